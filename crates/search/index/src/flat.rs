@@ -1,7 +1,10 @@
 //! Exact search: compares every allowed row.
 
+mod codes;
+
 use holdfast_types::Metric;
 
+pub use self::codes::FlatCodes;
 use crate::{
     allow::AllowedRows,
     kernel::{Scan, with_distance},

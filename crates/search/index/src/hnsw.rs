@@ -4,7 +4,6 @@
 //!
 //! | module          | what it does                                                               |
 //! |-----------------|----------------------------------------------------------------------------|
-//! | [`rows`]        | reads rows of any dense type as f32, normalised for cosine                 |
 //! | [`quantizer`]   | turns rows into 8-bit codes; distances from a query to codes               |
 //! | [`build`]       | builds the graph                                                           |
 //! | `write`         | makes every node reachable, orders nodes for locality, writes the file     |
@@ -24,7 +23,6 @@ mod index;
 mod layout;
 mod quantizer;
 mod rotation;
-mod rows;
 mod search;
 mod visited;
 mod walk;

@@ -8,10 +8,14 @@
 //! |------------|------------------------------------------------------------------------------|
 //! | [`dense`]  | f32 and i8 distances by simsimd, binary ones by popcount                     |
 //! | [`half16`] | binary16 and bfloat16 rows against an f32 query, accumulated in f32          |
+//! | [`codes`]  | inner products of 8-bit codes                                                |
+//! | [`floats`] | sums, maxima and rounding that prepare queries and rows                      |
 //! | [`lookup`] | estimated distances to 32 rows at a time, from 1-bit codes                  |
 //! | [`scalar`] | the reference implementation: plain loops in f64                             |
 
+pub(crate) mod codes;
 pub(crate) mod dense;
+pub(crate) mod floats;
 mod half16;
 pub(crate) mod lookup;
 pub(crate) mod scalar;
@@ -55,6 +59,22 @@ pub(crate) fn with_wide_vectors<T>(work: impl FnOnce() -> T) -> T {
         }
     }
     work()
+}
+
+/// Prefetches the cache lines of `items`.
+#[inline(always)]
+pub(crate) fn prefetch<T>(items: &[T]) {
+    #[cfg(target_arch = "x86_64")]
+    {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        let start = items.as_ptr().cast::<i8>();
+        for at in (0..size_of_val(items)).step_by(64) {
+            // SAFETY: the address is within `items`, and a prefetch reads no value.
+            unsafe { _mm_prefetch::<_MM_HINT_T0>(start.add(at)) };
+        }
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = items;
 }
 
 #[inline(always)]

@@ -3,6 +3,7 @@
 //! | module      | what it contains                             |
 //! |-------------|----------------------------------------------|
 //! | [`vectors`] | borrowed vector columns, and query vectors   |
+//! | `rows`      | reads rows of any dense type as f32          |
 //! | [`allow`]   | bit sets, and which rows a search may return |
 //! | [`search`]  | hits, the range of distances, cancellation   |
 //! | `kernel`    | distance functions, chosen once per search   |
@@ -21,6 +22,7 @@ pub mod flat;
 mod golden;
 pub mod hnsw;
 mod kernel;
+mod rows;
 pub mod scalar;
 pub mod search;
 pub mod sparse;
@@ -28,13 +30,13 @@ pub mod vectors;
 
 pub use allow::{AllowedRows, BitSet};
 pub use error::{BuildError, DamagedIndex};
-pub use flat::flat_search;
+pub use flat::{FlatCodes, flat_search};
 pub use hnsw::{
     BuildProgress, GraphBuilder, HnswBuild, HnswIndex, HnswLayout, HnswParams, MergedIndex,
     build_bytes, build_hnsw, lay_out_fast,
 };
 pub use scalar::{ScalarIndex, ScalarIndexKind, build_scalar};
-pub use search::{Cancel, Cancelled, DistanceRange, Neighbor};
+pub use search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats};
 pub use sparse::{
     SparseIndex, SparseScoring, SparseValues, TermStatistics, build_sparse, flat_sparse_search,
     flat_term_statistics, sparse_build_memory,

@@ -43,6 +43,26 @@ impl PartialEq for Neighbor {
 
 impl Eq for Neighbor {}
 
+/// How a search found its hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SearchMethod {
+    /// By a walk over the graph.
+    Graph,
+    /// By comparing the codes of all allowed rows, and the nearest of them exactly.
+    CodeScan,
+    /// By comparing all allowed rows exactly.
+    ExactScan,
+}
+
+/// What a search did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SearchStats {
+    /// The method that gave the hits.
+    pub method: SearchMethod,
+    /// Distances computed or estimated, including those of a walk that was abandoned for a scan.
+    pub distances: u64,
+}
+
 /// The range of distances that a search may return. Range searches use it, and iterators, which
 /// continue after the last distance that they have returned.
 #[derive(Clone, Copy, Debug, PartialEq)]

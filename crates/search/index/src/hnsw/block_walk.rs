@@ -1,14 +1,17 @@
 //! Walks over blocks of neighbours, by estimated distances.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
+use std::{cell::Cell, cmp::Reverse, collections::BinaryHeap};
 
 use super::{
     blocks::Blocks,
     visited::Visited,
-    walk::{Candidate, NodeDistance, prefetch},
+    walk::{Candidate, NodeDistance},
 };
 use crate::{
-    kernel::lookup::{Bounds, LookupQuery, ROWS},
+    kernel::{
+        lookup::{Bounds, LookupQuery, ROWS},
+        prefetch,
+    },
     search::{Cancel, Cancelled},
 };
 
@@ -17,6 +20,8 @@ pub(super) struct EstimateQuery {
     pub(super) lookup: LookupQuery,
     /// Estimates are this many times as large as distances.
     pub(super) scale: f32,
+    /// Number of estimates so far.
+    pub(super) estimates: Cell<u64>,
 }
 
 /// The nodes that a walk can expand.
@@ -78,6 +83,7 @@ pub(super) fn walk_blocks<D: NodeDistance>(
                 below: frontier.farthest(),
             };
             let mut nearer = query.lookup.estimate(block, bounds, &mut estimates);
+            query.estimates.update(|count| count + ROWS as u64);
             prefetch(std::mem::take(&mut second));
             while nearer != 0 {
                 let i = nearer.trailing_zeros() as usize;

@@ -22,7 +22,6 @@ use rayon::prelude::*;
 
 use super::{
     rotation::{PASSES, random_signs, rotate},
-    rows::FloatRows,
     walk::Links,
 };
 use crate::{
@@ -30,6 +29,7 @@ use crate::{
         lookup::{self, BITS_MAX, BITS_STEP, ROWS, TAIL},
         with_wide_vectors,
     },
+    rows::FloatRows,
     search::{Cancel, Cancelled},
 };
 

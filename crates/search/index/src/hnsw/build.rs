@@ -44,10 +44,9 @@ use self::{
 pub use self::{memory::build_bytes, progress::BuildProgress, reuse::MergedIndex};
 use super::{
     quantizer::Quantizer,
-    rows::FloatRows,
     write::{self, BuiltGraph},
 };
-use crate::{error::BuildError, search::Cancel, vectors::VectorData};
+use crate::{error::BuildError, rows::FloatRows, search::Cancel, vectors::VectorData};
 
 /// Parameters for building the graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

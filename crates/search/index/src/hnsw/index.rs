@@ -1,6 +1,9 @@
 //! Opens the file, validates it, and searches.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    cell::Cell,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::Bytes;
 use holdfast_types::{DataType, Metric};
@@ -9,7 +12,6 @@ use super::{
     block_walk::EstimateQuery,
     blocks::Blocks,
     layout::HnswLayout,
-    quantizer::PAD,
     rotation::{PASSES, rotate},
     search::Search,
     walk::{Links, NodeDistance, greedy_search},
@@ -20,10 +22,11 @@ use crate::{
     error::DamagedIndex,
     file::{Kind, Reader, Section},
     kernel::{
+        codes::PAD,
         lookup::{BITS_MAX, BITS_STEP, LookupQuery, ROWS, TAIL},
         with_distance,
     },
-    search::{Cancel, Cancelled, DistanceRange, Neighbor},
+    search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats},
     vectors::{QueryVector, VectorData},
 };
 
@@ -137,6 +140,7 @@ impl NeighbourCodes {
         rotate(&mut rotated, self.signs.get());
         EstimateQuery {
             lookup: LookupQuery::new(&rotated),
+            estimates: Cell::new(0),
             scale,
         }
     }
@@ -363,10 +367,36 @@ impl HnswIndex {
         within: &DistanceRange,
         cancel: &Cancel,
     ) -> Result<Vec<Neighbor>, Cancelled> {
+        let (hits, _) = self.search_explained(data, query, k, ef, allow, within, cancel)?;
+        Ok(hits)
+    }
+
+    /// Like [`Self::search`], and also tells what the search did.
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set.
+    ///
+    /// # Panics
+    /// Like [`Self::search`].
+    #[expect(clippy::too_many_arguments, reason = "the arguments of `search`")]
+    pub fn search_explained(
+        &self,
+        data: &VectorData<'_>,
+        query: &QueryVector,
+        k: usize,
+        ef: usize,
+        allow: AllowedRows<'_>,
+        within: &DistanceRange,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Neighbor>, SearchStats), Cancelled> {
         assert!(self.fits(data), "the vectors are not those of the index");
         cancel.check()?;
         if k == 0 || self.is_empty() {
-            return Ok(Vec::new());
+            let stats = SearchStats {
+                method: SearchMethod::ExactScan,
+                distances: 0,
+            };
+            return Ok((Vec::new(), stats));
         }
         let search = Search {
             index: self,
@@ -377,6 +407,7 @@ impl HnswIndex {
             allow,
             within,
             cancel,
+            distances: Cell::new(0),
         };
         with_distance(data, query, self.metric, search)
     }

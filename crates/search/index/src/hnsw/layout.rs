@@ -6,12 +6,12 @@ use holdfast_types::Metric;
 use super::{
     blocks::{self, Encoded},
     index::HnswIndex,
-    rows::FloatRows,
     write::{meta, tag},
 };
 use crate::{
     error::BuildError,
     file::{Kind, Reader, Writer, le_bytes},
+    rows::FloatRows,
     search::Cancel,
     vectors::VectorData,
 };

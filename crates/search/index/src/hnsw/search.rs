@@ -1,22 +1,22 @@
 //! One search in an index.
 
-use std::ops::Bound;
+use std::{cell::Cell, ops::Bound};
 
 use super::{
     block_walk::{PassingPool, Pool, walk_blocks},
     index::{HnswIndex, NeighbourCodes},
     quantizer::QuantizedQuery,
-    rows::float_query,
     walk::{
         Candidate, FilteredWalkParams, NodeDistance, RangeWalkParams, Side, nearest,
-        nearest_beyond, nearest_of, nearest_passing, prefetch,
+        nearest_beyond, nearest_of, nearest_passing,
     },
 };
 use crate::{
     allow::AllowedRows,
     file::Section,
-    kernel::Scan,
-    search::{Cancel, Cancelled, DistanceRange, Neighbor, TopK},
+    kernel::{Scan, prefetch},
+    rows::float_query,
+    search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats, TopK},
     vectors::{QueryVector, VectorData},
 };
 
@@ -43,11 +43,13 @@ struct CodeDistances<'a> {
     query: &'a QuantizedQuery,
     codes: &'a [u8],
     addends: Option<&'a [f32]>,
+    count: &'a Cell<u64>,
 }
 
 impl NodeDistance for CodeDistances<'_> {
     #[inline(always)]
     fn distance(&self, node: u32) -> f32 {
+        self.count.update(|count| count + 1);
         let stride = self.query.stride();
         let at = node as usize * stride;
         let addend = self.addends.map_or(0.0, |a| a[node as usize]);
@@ -89,15 +91,32 @@ pub(super) struct Search<'a> {
     pub(super) allow: AllowedRows<'a>,
     pub(super) within: &'a DistanceRange,
     pub(super) cancel: &'a Cancel,
+    /// Distances computed or estimated so far.
+    pub(super) distances: Cell<u64>,
 }
 
 impl Scan for Search<'_> {
-    type Out = Result<Vec<Neighbor>, Cancelled>;
+    type Out = Result<(Vec<Neighbor>, SearchStats), Cancelled>;
 
     fn run(self, exact: impl Fn(usize) -> f32) -> Self::Out {
+        let (hits, method) = self.hits(|row| {
+            self.distances.update(|count| count + 1);
+            exact(row)
+        })?;
+        let distances = self.distances.get();
+        Ok((hits, SearchStats { method, distances }))
+    }
+}
+
+impl Search<'_> {
+    fn hits(
+        &self,
+        exact: impl Fn(usize) -> f32,
+    ) -> Result<(Vec<Neighbor>, SearchMethod), Cancelled> {
+        let mut method = SearchMethod::Graph;
         let index = self.index;
         if index.len() <= self.ef.max(SCAN_ROWS_MAX) {
-            return self.scan(exact);
+            return Ok((self.scan(exact)?, SearchMethod::ExactScan));
         }
         // If the range has a lower bound, the walk compares distances with it, so they must be
         // exact.
@@ -112,6 +131,7 @@ impl Scan for Search<'_> {
                     query: &query,
                     codes: codes.codes.get(),
                     addends: codes.addends.as_ref().map(Section::get),
+                    count: &self.distances,
                 };
                 let found = match index.neighbours() {
                     Some(neighbours) => {
@@ -120,7 +140,10 @@ impl Scan for Search<'_> {
                     None => self.walk(&distances)?,
                 };
                 let found = match (found, self.allow) {
-                    (None, AllowedRows::Bits(_)) => Some(self.scan_codes(&distances)?),
+                    (None, AllowedRows::Bits(_)) => {
+                        method = SearchMethod::CodeScan;
+                        Some(self.scan_codes(&distances)?)
+                    }
                     (found, _) => found,
                 };
                 found.map(|found| self.compare_exactly(&found, &exact))
@@ -139,13 +162,11 @@ impl Scan for Search<'_> {
             }
         };
         match found {
-            Some(hits) => Ok(self.best(hits)),
-            None => self.scan(exact),
+            Some(hits) => Ok((self.best(hits), method)),
+            None => Ok((self.scan(exact)?, SearchMethod::ExactScan)),
         }
     }
-}
 
-impl Search<'_> {
     /// The nearest allowed nodes, by a walk over blocks. `None` if a scan is the better choice.
     fn walk_blocks<D: NodeDistance>(
         &self,
@@ -171,6 +192,7 @@ impl Search<'_> {
                 distance,
                 self.cancel,
             )?;
+            self.distances.update(|count| count + query.estimates.get());
             return Ok(found.filter(|found| found.len() >= self.k.min(allowed)));
         };
         if allowed == 0 {
@@ -189,6 +211,7 @@ impl Search<'_> {
         let pool = PassingPool::new(width, detour, |node| bits.get(self.row(node) as usize));
         let budget = (scan / 2).max(expected + expected / 2);
         let found = walk_blocks(blocks, start, pool, budget, &query, distance, self.cancel)?;
+        self.distances.update(|count| count + query.estimates.get());
         Ok(found.filter(|found| found.len() >= self.k.min(allowed)))
     }
 

@@ -3,7 +3,10 @@
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use super::visited::Visited;
-use crate::search::{Cancel, Cancelled};
+use crate::{
+    kernel::prefetch,
+    search::{Cancel, Cancelled},
+};
 
 /// Number of neighbours whose data is prefetched ahead of the one that is being compared.
 const PREFETCH_AHEAD: usize = 6;
@@ -18,22 +21,6 @@ pub(super) trait NodeDistance {
     fn distance(&self, node: u32) -> f32;
     /// Prefetches the memory that [`Self::distance`] will read.
     fn prefetch(&self, node: u32);
-}
-
-/// Prefetches the cache lines of `items`.
-#[inline(always)]
-pub(super) fn prefetch<T>(items: &[T]) {
-    #[cfg(target_arch = "x86_64")]
-    {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        let start = items.as_ptr().cast::<i8>();
-        for at in (0..size_of_val(items)).step_by(64) {
-            // SAFETY: the address is within `items`, and a prefetch reads no value.
-            unsafe { _mm_prefetch::<_MM_HINT_T0>(start.add(at)) };
-        }
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = items;
 }
 
 /// The links of all nodes of a level. Those of node `i` are `links[offsets[i]..offsets[i + 1]]`.

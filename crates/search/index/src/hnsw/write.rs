@@ -11,6 +11,7 @@ use super::{
 use crate::{
     error::BuildError,
     file::{Kind, Writer, le_bytes},
+    kernel::codes::store,
     search::Cancel,
     vectors::VectorData,
 };
@@ -266,7 +267,7 @@ pub(super) fn write_index(
             if i.is_multiple_of(ROWS_PER_POLL) {
                 cancel.check()?;
             }
-            Quantizer::store(codes.of(row), &mut stored);
+            store(codes.of(row), &mut stored);
         }
         writer.section(tag::CODES, stored);
         if metric == Metric::L2 {

@@ -10,11 +10,9 @@ use super::{
 };
 use crate::{
     error::BuildError,
-    hnsw::{
-        quantizer::{PAD, Quantizer},
-        rows::FloatRows,
-        walk::prefetch,
-    },
+    hnsw::quantizer::Quantizer,
+    kernel::{codes::PAD, prefetch},
+    rows::FloatRows,
     search::Cancel,
 };
 

@@ -5,8 +5,8 @@ use rayon::prelude::*;
 use super::graph::{PREFETCH_AHEAD, RowDistances};
 use crate::{
     error::BuildError,
-    hnsw::{rows::FloatRows, walk::prefetch},
-    kernel::{dense, ordered},
+    kernel::{dense, ordered, prefetch},
+    rows::FloatRows,
     search::Cancel,
 };
 

@@ -2,8 +2,11 @@
 
 use super::{GraphBuilder, HnswParams};
 use crate::{
-    hnsw::{blocks, layout::HnswLayout, quantizer::PAD},
-    kernel::lookup::{ROWS, TAIL},
+    hnsw::{blocks, layout::HnswLayout},
+    kernel::{
+        codes::PAD,
+        lookup::{ROWS, TAIL},
+    },
 };
 
 /// Bytes of a list on the heap, beside its elements: its header, and what the allocator adds.

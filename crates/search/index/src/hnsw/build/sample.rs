@@ -5,11 +5,9 @@ use holdfast_types::Metric;
 use super::codes::RowCodes;
 use crate::{
     error::BuildError,
-    hnsw::{
-        quantizer::{QuantizedQuery, Quantizer},
-        rows::FloatRows,
-    },
-    kernel::dense,
+    hnsw::quantizer::{QuantizedQuery, Quantizer},
+    kernel::{codes::store, dense},
+    rows::FloatRows,
     search::Cancel,
 };
 
@@ -95,7 +93,7 @@ pub(super) fn codes_preserve_neighbours(
         rows.read(i, &mut row);
         let codes = codes.of(i as u32);
         stored.clear();
-        Quantizer::store(codes, &mut stored);
+        store(codes, &mut stored);
         let addend = match metric {
             Metric::L2 => quantizer.addend(codes),
             _ => 0.0,

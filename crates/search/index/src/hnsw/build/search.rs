@@ -4,7 +4,7 @@ use super::{
     graph::{Graph, RowDistances},
     neighbours::{Chooser, Link},
 };
-use crate::hnsw::{visited::Visited, walk::prefetch};
+use crate::{hnsw::visited::Visited, kernel::prefetch};
 
 /// Searches a graph under construction. Kept between searches, so that they do not allocate.
 #[derive(Default)]

@@ -7,7 +7,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
-    AllowedRows, BitSet, Cancelled, DistanceRange, HnswParams, Neighbor, QueryVector, build_hnsw,
+    AllowedRows, BitSet, Cancelled, DistanceRange, HnswParams, Neighbor, QueryVector, SearchMethod,
+    build_hnsw,
     file::damage,
     flat_search,
     kernel::lookup::{ROWS, TAIL},
@@ -180,6 +181,41 @@ fn filters_of_every_share_are_served_by_both_layouts() {
             let got = found as f64 / wanted as f64;
             let (layout, passing) = (index.layout(), bits.count());
             assert!(got >= 0.9, "{layout:?}, {passing} rows pass: {got}");
+        }
+    }
+}
+
+#[test]
+fn a_search_tells_its_method_and_counts_its_distances() {
+    let (n, dim) = (4000, 16);
+    let rows = clustered(&mut StdRng::seed_from_u64(50), n, dim, 0.0);
+    let data = VectorData::F32 { dim, data: &rows };
+    let query = QueryVector::F32(rows[..dim].to_vec());
+    let few = BitSet::from_rows(&(0..200).collect(), n);
+    let (compact, fast) = build(&data, None, Metric::L2, 16);
+    for index in [HnswIndex::open(compact.into()).unwrap(), open_fast(fast)] {
+        for (ef, allow, method, distances) in [
+            (20, AllowedRows::All, SearchMethod::Graph, 100..=2000),
+            (
+                20,
+                AllowedRows::Bits(&few),
+                SearchMethod::CodeScan,
+                210..=230,
+            ),
+            (n, AllowedRows::All, SearchMethod::ExactScan, 4000..=4000),
+        ] {
+            let found = index.search_explained(
+                &data,
+                &query,
+                10,
+                ef,
+                allow,
+                &DistanceRange::ALL,
+                &Cancel::new(),
+            );
+            let stats = found.unwrap().1;
+            assert_eq!(stats.method, method);
+            assert!(distances.contains(&stats.distances), "{stats:?}");
         }
     }
 }

@@ -2,18 +2,21 @@
 
 use holdfast_types::Metric;
 
-use crate::vectors::{QueryVector, VectorData};
+use crate::{
+    kernel::floats,
+    vectors::{QueryVector, VectorData},
+};
 
 /// Dense, non-binary vectors that are read as f32.
 #[derive(Clone, Copy)]
-pub(super) struct FloatRows<'a> {
+pub(crate) struct FloatRows<'a> {
     data: VectorData<'a>,
     metric: Metric,
 }
 
 impl<'a> FloatRows<'a> {
     /// `None` for binary and sparse vectors.
-    pub(super) fn new(data: VectorData<'a>, metric: Metric) -> Option<Self> {
+    pub(crate) fn new(data: VectorData<'a>, metric: Metric) -> Option<Self> {
         match data {
             VectorData::Binary { .. } | VectorData::Sparse(_) => None,
             VectorData::F32 { .. }
@@ -23,21 +26,38 @@ impl<'a> FloatRows<'a> {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.data.len()
     }
 
-    pub(super) fn dim(&self) -> usize {
+    pub(crate) fn dim(&self) -> usize {
         self.data.dim()
     }
 
-    pub(super) fn metric(&self) -> Metric {
+    pub(crate) fn metric(&self) -> Metric {
         self.metric
     }
 
     /// Reads row `i` into `out`. For cosine it is scaled to unit length, unless it is the zero
     /// vector.
-    pub(super) fn read(&self, i: usize, out: &mut [f32]) {
+    pub(crate) fn read(&self, i: usize, out: &mut [f32]) {
+        self.widen(i, out);
+        if self.metric == Metric::Cosine {
+            normalise(out);
+        }
+    }
+
+    /// Like [`Self::read`]. Returns whether all stored elements are finite.
+    pub(crate) fn read_finite(&self, i: usize, out: &mut [f32]) -> bool {
+        self.widen(i, out);
+        let finite = floats::largest(out).is_finite();
+        if self.metric == Metric::Cosine {
+            normalise(out);
+        }
+        finite
+    }
+
+    fn widen(&self, i: usize, out: &mut [f32]) {
         let at = i * self.dim()..(i + 1) * self.dim();
         match self.data {
             VectorData::F32 { data, .. } => out.copy_from_slice(&data[at]),
@@ -48,12 +68,9 @@ impl<'a> FloatRows<'a> {
                 unreachable!("new refuses these types")
             }
         }
-        if self.metric == Metric::Cosine {
-            normalise(out);
-        }
     }
 
-    pub(super) fn to_vec(self, i: usize) -> Vec<f32> {
+    pub(crate) fn to_vec(self, i: usize) -> Vec<f32> {
         let mut out = vec![0.0; self.dim()];
         self.read(i, &mut out);
         out
@@ -68,7 +85,7 @@ fn fill(out: &mut [f32], values: impl Iterator<Item = f32>) {
 
 /// Scales a vector to unit length. The zero vector, and a vector with an element that is not
 /// finite, become zero.
-pub(super) fn normalise(v: &mut [f32]) {
+pub(crate) fn normalise(v: &mut [f32]) {
     let norm = v.iter().map(|&x| f64::from(x).powi(2)).sum::<f64>().sqrt();
     let inverse = if norm > 0.0 && norm.is_finite() {
         1.0 / norm
@@ -85,7 +102,7 @@ pub(super) fn normalise(v: &mut [f32]) {
 }
 
 /// A dense, non-binary query as f32, scaled to unit length for cosine.
-pub(super) fn float_query(query: &QueryVector, metric: Metric) -> Vec<f32> {
+pub(crate) fn float_query(query: &QueryVector, metric: Metric) -> Vec<f32> {
     let mut wide: Vec<f32> = match query {
         QueryVector::F32(v) => v.clone(),
         QueryVector::F16(v) => v.iter().map(|x| x.to_f32()).collect(),

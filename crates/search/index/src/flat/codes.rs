@@ -1,0 +1,344 @@
+//! Exact search that reads 8-bit codes first, and full vectors only where they could be hits.
+//!
+//! Without the mean of all rows, a row is `x = s c + e`: a step, codes and an error. Likewise the
+//! query is `q = t d + f`. By the Cauchy-Schwarz inequality,
+//!
+//! ```text
+//! |<q, x> - s t <d, c>| = |<q - f, e> + <f, x>| <= (|q| + |f|) |e| + |f| |x|
+//! ```
+//!
+//! With an allowance for rounding, this gives an interval around the distance that
+//! [`flat_search`] computes. A row whose interval starts after `k` others have ended is no hit.
+
+use std::ops::Bound;
+
+use holdfast_types::{DataType, Metric};
+
+use super::{ROWS_PER_POLL, flat_search};
+use crate::{
+    allow::AllowedRows,
+    kernel::{
+        Scan,
+        codes::{self, CodeQuery, PAD},
+        floats, prefetch, with_distance, with_wide_vectors,
+    },
+    rows::{FloatRows, float_query},
+    search::{Cancel, Cancelled, DistanceRange, Neighbor, TopK},
+    vectors::{QueryVector, VectorData},
+};
+
+/// With fewer dimensions, padded codes and their bounds are hardly smaller than the vectors.
+const DIM_MIN: usize = 48;
+/// Up to this length of rows and queries, no sum overflows.
+const LENGTH_MAX: f32 = 1e15;
+/// Added to each length. It is more than all squares that underflow could have contributed.
+const LENGTH_MIN: f32 = 1e-15;
+/// Codes pay off from this number of allowed rows for each hit.
+const ROWS_PER_HIT_MIN: usize = 4;
+/// Maximum number of rows in the sample that gives the mean.
+const MEAN_SAMPLE: usize = 64;
+
+/// The 8-bit codes of rows that have no index. They make exact searches faster, and do not change
+/// their results.
+pub struct FlatCodes {
+    metric: Metric,
+    mean: Vec<f32>,
+    mean_length: f32,
+    codes: Vec<u8>,
+    rows: Vec<Quantized>,
+}
+
+/// How a vector relates to its codes.
+#[derive(Clone, Copy)]
+struct Quantized {
+    step: f32,
+    /// Squared length of the vector.
+    square: f32,
+    length: f32,
+    /// Length of the difference between the vector and what the codes stand for.
+    error: f32,
+}
+
+impl Quantized {
+    /// Writes the codes of `vector`, and leaves the error in it. `None` if it is too long or not
+    /// finite.
+    fn new(vector: &mut [f32], codes: &mut [i8]) -> Option<Self> {
+        with_wide_vectors(
+            #[inline(always)]
+            || {
+                let square = floats::dot(vector, vector);
+                let length = length_from(square)?;
+                let step = floats::quantize(vector, codes);
+                for (x, &code) in vector.iter_mut().zip(&*codes) {
+                    *x -= step * f32::from(code);
+                }
+                Some(Self {
+                    step,
+                    square,
+                    length,
+                    error: length_from(floats::dot(vector, vector))?,
+                })
+            },
+        )
+    }
+}
+
+fn length_from(square: f32) -> Option<f32> {
+    Some(square.sqrt() + LENGTH_MIN).filter(|&length| length <= LENGTH_MAX)
+}
+
+impl std::fmt::Debug for FlatCodes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FlatCodes")
+            .field("metric", &self.metric)
+            .field("rows", &self.rows.len())
+            .finish_non_exhaustive()
+    }
+}
+
+impl FlatCodes {
+    /// Encodes the rows for searches by `metric`. `None` where codes do not help: for binary,
+    /// sparse and int8 vectors, fewer than 48 dimensions, no rows, and values that are not finite
+    /// or so large that sums could overflow.
+    #[must_use]
+    pub fn build(data: &VectorData<'_>, metric: Metric) -> Option<Self> {
+        let (dim, data_type) = (data.dim(), data.data_type());
+        let helps = dim >= DIM_MIN && data_type != DataType::Int8Vector && !data.is_empty();
+        let source =
+            FloatRows::new(*data, metric).filter(|_| helps && metric.applies_to(data_type))?;
+        let mean = sample_mean(&source);
+        let mut built = Self {
+            metric,
+            mean_length: length_from(floats::dot(&mean, &mean))?,
+            mean,
+            codes: Vec::with_capacity(data.len() * dim.next_multiple_of(PAD)),
+            rows: Vec::with_capacity(data.len()),
+        };
+        let (mut row, mut codes) = (vec![0.0; dim], vec![0; dim]);
+        for i in 0..data.len() {
+            if !source.read_finite(i, &mut row) {
+                return None;
+            }
+            floats::centre(&mut row, &built.mean);
+            built.rows.push(Quantized::new(&mut row, &mut codes)?);
+            codes::store(&codes, &mut built.codes);
+        }
+        Some(built)
+    }
+
+    /// The metric that the codes were built for.
+    #[must_use]
+    pub fn metric(&self) -> Metric {
+        self.metric
+    }
+
+    /// Bytes of memory that the codes take.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        Self::bytes_for(self.rows.len(), self.mean.len())
+    }
+
+    /// What [`Self::bytes`] will be for this number of rows and dimensions.
+    #[must_use]
+    pub fn bytes_for(rows: usize, dim: usize) -> usize {
+        rows * (dim.next_multiple_of(PAD) + size_of::<Quantized>()) + dim * size_of::<f32>()
+    }
+
+    /// The same hits as [`flat_search`], bit for bit. `data` are the vectors that the codes were
+    /// built from. With a metric other than [`Self::metric`], the codes are not used.
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set.
+    ///
+    /// # Panics
+    /// If `data` has another number of rows or dimensions than the codes, or the query does not fit
+    /// it ([`VectorData::check_query`]).
+    #[expect(clippy::too_many_arguments, reason = "the arguments of `flat_search`")]
+    pub fn search(
+        &self,
+        data: &VectorData<'_>,
+        query: &QueryVector,
+        metric: Metric,
+        allow: AllowedRows<'_>,
+        k: usize,
+        within: &DistanceRange,
+        cancel: &Cancel,
+    ) -> Result<Vec<Neighbor>, Cancelled> {
+        let rows = self.rows.len();
+        assert!(
+            data.len() == rows && data.dim() == self.mean.len(),
+            "the vectors are not those of the codes"
+        );
+        let allowed = match allow {
+            AllowedRows::All => rows,
+            AllowedRows::Bits(bits) => bits.count().min(rows),
+        };
+        let helps = metric == self.metric && (1..=allowed / ROWS_PER_HIT_MIN).contains(&k);
+        let Some(intervals) = helps.then(|| Intervals::new(self, query)).flatten() else {
+            return flat_search(data, query, metric, allow, k, within, cancel);
+        };
+        let candidates = match allow {
+            AllowedRows::All => intervals.candidates(0..rows, k, within, cancel),
+            AllowedRows::Bits(bits) => {
+                let ones = bits.ones().take_while(|&row| row < rows);
+                intervals.candidates(ones, k, within, cancel)
+            }
+        }?;
+        let scan = Rescore {
+            data,
+            candidates,
+            k,
+            within,
+            cancel,
+        };
+        with_distance(data, query, metric, scan)
+    }
+}
+
+fn sample_mean(rows: &FloatRows<'_>) -> Vec<f32> {
+    let sample = (0..rows.len()).step_by(rows.len().div_ceil(MEAN_SAMPLE));
+    let weight = 1.0 / sample.len() as f32;
+    let (mut mean, mut row) = (vec![0.0; rows.dim()], vec![0.0; rows.dim()]);
+    for i in sample {
+        rows.read(i, &mut row);
+        for (mean, x) in mean.iter_mut().zip(&row) {
+            *mean += x * weight;
+        }
+    }
+    mean
+}
+
+/// For one query, the interval that contains the distance to each row.
+struct Intervals<'a> {
+    codes: &'a FlatCodes,
+    query: CodeQuery,
+    /// The middle is `base + per_square * |x|² + per_dot * s * <d, c>`.
+    base: f32,
+    per_square: f32,
+    per_dot: f32,
+    /// The radius is `slack + slack_per_square * |x|² + per_length * |x| + per_error * |e|`.
+    slack: f32,
+    slack_per_square: f32,
+    per_length: f32,
+    per_error: f32,
+}
+
+impl<'a> Intervals<'a> {
+    /// `None` if the query is too long or not finite.
+    fn new(codes: &'a FlatCodes, query: &QueryVector) -> Option<Self> {
+        let dim = codes.mean.len();
+        let mut vector = float_query(query, codes.metric);
+        // For cosine, a query that is not finite has become zero.
+        if vector.len() != dim || vector.iter().all(|&x| x == 0.0) {
+            return None;
+        }
+        let along_mean = floats::dot(&vector, &codes.mean);
+        if codes.metric == Metric::L2 {
+            floats::centre(&mut vector, &codes.mean);
+        }
+        let mut narrow = vec![0; dim];
+        let q = Quantized::new(&mut vector, &mut narrow)?;
+        // A sum of n products, in any order, is off by about n * EPSILON / 2 of their absolute
+        // values at most. This covers eight such sums: those of the exact kernel and those here.
+        let rounding = 4.0 * (dim + 16) as f32 * f32::EPSILON;
+        let (base, per_square, weight, size) = match codes.metric {
+            Metric::L2 => (q.square, 1.0, 2.0, q.length * q.length),
+            _ => (-along_mean, 0.0, 1.0, q.length * codes.mean_length),
+        };
+        Some(Self {
+            codes,
+            query: CodeQuery::new(narrow),
+            base,
+            per_square,
+            per_dot: -weight * q.step,
+            slack: rounding * size,
+            slack_per_square: rounding * per_square,
+            per_length: weight * (q.error + rounding * q.length),
+            per_error: weight * (q.length + q.error),
+        })
+    }
+
+    #[inline(always)]
+    fn of(&self, row: usize) -> (f32, f32) {
+        let (x, stride) = (self.codes.rows[row], self.query.stride());
+        let dot = self.query.dot(&self.codes.codes[row * stride..][..stride]);
+        let middle = self.base + self.per_square * x.square + self.per_dot * (x.step * dot as f32);
+        let radius = (self.slack + self.slack_per_square * x.square)
+            + (self.per_length * x.length + self.per_error * x.error);
+        (middle - radius, middle + radius)
+    }
+
+    /// The rows that could be hits, each with the start of its interval, nearest first.
+    fn candidates(
+        &self,
+        rows: impl Iterator<Item = usize>,
+        k: usize,
+        within: &DistanceRange,
+        cancel: &Cancel,
+    ) -> Result<Vec<Neighbor>, Cancelled> {
+        let value = |bound, unbounded| match bound {
+            Bound::Included(value) | Bound::Excluded(value) => value,
+            Bound::Unbounded => unbounded,
+        };
+        let nearest = value(within.from, f32::NEG_INFINITY);
+        let mut farthest = value(within.to, f32::INFINITY);
+        let mut ends = TopK::new(k, self.codes.rows.len());
+        let mut candidates = Vec::with_capacity(128);
+        for (seen, row) in rows.enumerate() {
+            if seen % ROWS_PER_POLL == 0 {
+                cancel.check()?;
+            }
+            let (start, end) = self.of(row);
+            if start > farthest || end < nearest {
+                continue;
+            }
+            let at = |distance| Neighbor {
+                row: row as u32,
+                distance,
+            };
+            candidates.push(at(start));
+            // Only a row that is certainly in the range displaces others.
+            if start > nearest && end < farthest {
+                ends.offer(at(end));
+                farthest = ends.farthest().unwrap_or(farthest);
+            }
+        }
+        candidates.retain(|candidate| candidate.distance <= farthest);
+        candidates.sort_unstable();
+        Ok(candidates)
+    }
+}
+
+/// Compares candidates exactly, until no further one can be a hit.
+struct Rescore<'a> {
+    data: &'a VectorData<'a>,
+    candidates: Vec<Neighbor>,
+    k: usize,
+    within: &'a DistanceRange,
+    cancel: &'a Cancel,
+}
+
+impl Scan for Rescore<'_> {
+    type Out = Result<Vec<Neighbor>, Cancelled>;
+
+    fn run(self, exact: impl Fn(usize) -> f32) -> Self::Out {
+        let mut top = TopK::new(self.k, self.candidates.len());
+        for (i, candidate) in self.candidates.iter().enumerate() {
+            self.cancel.check()?;
+            if top.farthest().is_some_and(|last| candidate.distance > last) {
+                break;
+            }
+            if let Some(next) = self.candidates.get(i + 1) {
+                prefetch(self.data.row_bytes(next.row as usize));
+            }
+            let (row, distance) = (candidate.row, exact(candidate.row as usize));
+            if self.within.contains(distance) {
+                top.offer(Neighbor { row, distance });
+            }
+        }
+        Ok(top.into_sorted())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,57 @@
+//! Loops over f32 that prepare queries and rows, in forms that the compiler vectorises.
+//!
+//! Unlike simsimd's sums, these give the same bits on every processor, so they may go into files.
+
+/// Independent sums. The compiler may not reorder a single one.
+const LANES: usize = 16;
+/// In a sum with this number, 1.5 * 2^23, the last bit has the value 1.
+const ROUNDER: f32 = 12_582_912.0;
+
+/// Inner product of two vectors of the same length.
+#[inline(always)]
+pub(crate) fn dot(a: &[f32], b: &[f32]) -> f32 {
+    let ((a, a_rest), (b, b_rest)) = (a.as_chunks::<LANES>(), b.as_chunks::<LANES>());
+    let mut sums = [0.0; LANES];
+    for (a, b) in a.iter().zip(b) {
+        for i in 0..LANES {
+            sums[i] += a[i] * b[i];
+        }
+    }
+    let rest = a_rest.iter().zip(b_rest).map(|(a, b)| a * b);
+    sums.iter().sum::<f32>() + rest.sum::<f32>()
+}
+
+/// The largest absolute value; NaN if an element is NaN.
+#[inline(always)]
+pub(crate) fn largest(x: &[f32]) -> f32 {
+    f32::from_bits(x.iter().fold(0, |most, x| most.max(x.abs().to_bits())))
+}
+
+/// The nearest integer in `-limit..=limit`; `limit` for NaN.
+#[inline(always)]
+pub(crate) fn round_within(x: f32, limit: i8) -> i8 {
+    let limit = f32::from(limit);
+    let x = if x < limit { x } else { limit };
+    let x = if x > -limit { x } else { -limit };
+    (x + ROUNDER).to_bits() as i8
+}
+
+/// Writes codes in -127..=127 and returns their step, so that `x ≈ step * codes`.
+#[inline(always)]
+pub(crate) fn quantize(x: &[f32], codes: &mut [i8]) -> f32 {
+    let step = largest(x) / 127.0;
+    let step = if step.is_normal() { step } else { 1.0 };
+    let inverse = 1.0 / step;
+    for (code, x) in codes.iter_mut().zip(x) {
+        *code = round_within(x * inverse, 127);
+    }
+    step
+}
+
+/// Subtracts `mean` from `x`.
+#[inline(always)]
+pub(crate) fn centre(x: &mut [f32], mean: &[f32]) {
+    for (x, mean) in x.iter_mut().zip(mean) {
+        *x -= mean;
+    }
+}
