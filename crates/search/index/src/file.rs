@@ -16,9 +16,14 @@
 //! A change to any byte is detected: each is covered by the header's or a section's checksum, or
 //! must be zero.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
-use crate::error::{BuildError, DamagedIndex};
+use crate::{
+    aligned::{Aligned, advise_huge_pages},
+    error::{BuildError, DamagedIndex},
+};
 
 #[cfg(target_endian = "big")]
 compile_error!("index files are little-endian and are read in place");
@@ -75,10 +80,28 @@ impl Writer {
     }
 
     pub(crate) fn finish(self) -> Result<Vec<u8>, BuildError> {
-        let table_end = HEADER + self.sections.len() * ENTRY;
-        let mut table = Vec::with_capacity(self.sections.len() * ENTRY);
+        self.write(None)
+    }
+
+    /// Finishes with one more section, which is too large to be copied twice.
+    pub(crate) fn finish_with<T: Pod>(
+        self,
+        tag: u32,
+        elements: &[T],
+    ) -> Result<Vec<u8>, BuildError> {
+        self.write(Some((tag, Cow::Borrowed(as_bytes(elements)))))
+    }
+
+    fn write(self, last: Option<(u32, Cow<'_, [u8]>)>) -> Result<Vec<u8>, BuildError> {
+        let owned = self
+            .sections
+            .into_iter()
+            .map(|(tag, bytes)| (tag, bytes.into()));
+        let sections: Vec<_> = owned.chain(last).collect();
+        let table_end = HEADER + sections.len() * ENTRY;
+        let mut table = Vec::with_capacity(sections.len() * ENTRY);
         let mut end = table_end;
-        for (tag, bytes) in &self.sections {
+        for (tag, bytes) in &sections {
             let at = end.next_multiple_of(ALIGNMENT);
             table.extend(tag.to_le_bytes());
             table.extend(crc32c::crc32c(bytes).to_le_bytes());
@@ -86,9 +109,10 @@ impl Writer {
             table.extend((bytes.len() as u64).to_le_bytes());
             end = at + bytes.len();
         }
-        let count = u32::try_from(self.sections.len())
-            .map_err(|_| BuildError::TooLarge { what: "sections" })?;
+        let count =
+            u32::try_from(sections.len()).map_err(|_| BuildError::TooLarge { what: "sections" })?;
         let mut out = Vec::with_capacity(end);
+        advise_huge_pages(out.spare_capacity_mut());
         out.extend(MAGIC);
         out.extend(self.version.to_le_bytes());
         out.extend((self.kind as u32).to_le_bytes());
@@ -98,9 +122,9 @@ impl Writer {
         out.extend(checksum.to_le_bytes());
         out.resize(HEADER, 0);
         out.extend(&table);
-        for (_, bytes) in self.sections {
+        for (_, bytes) in sections {
             out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
-            out.extend(bytes);
+            out.extend_from_slice(&bytes);
         }
         Ok(out)
     }
@@ -275,34 +299,15 @@ fn zeros(bytes: &[u8], from: usize, to: usize) -> Result<(), DamagedIndex> {
     }
 }
 
-/// One cache line. A vector of these is aligned to 64 bytes.
-#[repr(C, align(64))]
-#[derive(Clone, Copy)]
-struct CacheLine([u8; ALIGNMENT]);
-
-struct AlignedBytes(Vec<CacheLine>, usize);
-
-impl AsRef<[u8]> for AlignedBytes {
-    fn as_ref(&self) -> &[u8] {
-        // SAFETY: a `CacheLine` is 64 initialised bytes without padding.
-        let all = unsafe {
-            std::slice::from_raw_parts(self.0.as_ptr().cast::<u8>(), self.0.len() * ALIGNMENT)
-        };
-        &all[..self.1]
-    }
-}
-
 /// `bytes` itself if its address is a multiple of 64, as that of a memory map is, else an aligned
 /// copy.
 fn aligned(bytes: Bytes) -> Bytes {
     if bytes.as_ptr().align_offset(ALIGNMENT) == 0 {
         return bytes;
     }
-    let mut lines = vec![CacheLine([0; ALIGNMENT]); bytes.len().div_ceil(ALIGNMENT)];
-    for (line, chunk) in lines.iter_mut().zip(bytes.chunks(ALIGNMENT)) {
-        line.0[..chunk.len()].copy_from_slice(chunk);
-    }
-    Bytes::from_owner(AlignedBytes(lines, bytes.len()))
+    let mut copy = Aligned::<u8>::zeros(bytes.len());
+    copy.copy_from_slice(&bytes);
+    Bytes::from_owner(copy)
 }
 
 /// Plain old data: types without padding for which every bit pattern is valid.
@@ -312,6 +317,10 @@ fn aligned(bytes: Bytes) -> Bytes {
 pub(crate) unsafe trait Pod: Copy + 'static {}
 // SAFETY: every bit pattern is a valid integer or float.
 unsafe impl Pod for u8 {}
+// SAFETY: as above.
+unsafe impl Pod for i8 {}
+// SAFETY: as above.
+unsafe impl Pod for i16 {}
 // SAFETY: as above.
 unsafe impl Pod for u16 {}
 // SAFETY: as above.
@@ -393,12 +402,13 @@ impl Section<u32> {
 
 /// The elements as little-endian bytes.
 pub(crate) fn le_bytes<T: Pod>(elements: &[T]) -> Vec<u8> {
+    as_bytes(elements).to_vec()
+}
+
+fn as_bytes<T: Pod>(elements: &[T]) -> &[u8] {
     // SAFETY: `Pod` types have no padding.
     // The bytes are little-endian, because the crate compiles for little-endian machines only.
-    let bytes = unsafe {
-        std::slice::from_raw_parts(elements.as_ptr().cast::<u8>(), size_of_val(elements))
-    };
-    bytes.to_vec()
+    unsafe { std::slice::from_raw_parts(elements.as_ptr().cast::<u8>(), size_of_val(elements)) }
 }
 
 #[cfg(test)]

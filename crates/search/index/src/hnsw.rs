@@ -14,6 +14,7 @@
 //! | [`search`]      | one search: chooses between walks and a scan, and compares hits exactly    |
 //! | [`walk`]        | walks over links                                                           |
 //! | [`block_walk`]  | walks over blocks                                                          |
+//! | [`pool`]        | the nearest nodes that a walk has found                                    |
 //! | [`visited`]     | the nodes that a walk has visited                                          |
 
 mod block_walk;
@@ -21,6 +22,7 @@ mod blocks;
 mod build;
 mod index;
 mod layout;
+mod pool;
 mod quantizer;
 mod rotation;
 mod search;
@@ -34,5 +36,7 @@ pub use build::{
 pub use index::HnswIndex;
 pub use layout::{HnswLayout, lay_out_fast};
 
+#[cfg(test)]
+mod recall_tests;
 #[cfg(test)]
 mod tests;

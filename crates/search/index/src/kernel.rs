@@ -64,17 +64,43 @@ pub(crate) fn with_wide_vectors<T>(work: impl FnOnce() -> T) -> T {
 /// Prefetches the cache lines of `items`.
 #[inline(always)]
 pub(crate) fn prefetch<T>(items: &[T]) {
-    #[cfg(target_arch = "x86_64")]
-    {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        let start = items.as_ptr().cast::<i8>();
-        for at in (0..size_of_val(items)).step_by(64) {
-            // SAFETY: the address is within `items`, and a prefetch reads no value.
-            unsafe { _mm_prefetch::<_MM_HINT_T0>(start.add(at)) };
-        }
+    if items.is_empty() {
+        return;
     }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = items;
+    let range = items.as_ptr_range();
+    let mut line = range.start.cast::<i8>().map_addr(|at| at & !63);
+    while line < range.end.cast() {
+        prefetch_line(line);
+        line = line.wrapping_add(64);
+    }
+}
+
+/// Prefetches the cache line at any address.
+#[inline(always)]
+pub(crate) fn prefetch_line<T>(at: *const T) {
+    // SAFETY: a prefetch reads no value and cannot fault.
+    #[cfg(target_arch = "x86_64")]
+    unsafe {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        _mm_prefetch::<_MM_HINT_T0>(at.cast());
+    }
+    // SAFETY: as above.
+    #[cfg(target_arch = "aarch64")]
+    unsafe {
+        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) at, options(nostack, readonly, preserves_flags));
+    }
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    let _ = at;
+}
+
+/// The positions of the set bits.
+#[inline(always)]
+pub(crate) fn ones(mut bits: u32) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let position = bits.trailing_zeros() as usize;
+        bits &= bits.checked_sub(1)?;
+        Some(position)
+    })
 }
 
 #[inline(always)]

@@ -12,8 +12,10 @@
 //! | [`sparse`]  | inverted lists over sparse vectors           |
 //! | [`scalar`]  | indexes over scalar and array columns        |
 //! | [`error`]   | why building or opening an index failed      |
+//! | `aligned`   | arrays on cache lines and huge pages         |
 //! | `file`      | the container format of all index files      |
 
+mod aligned;
 pub mod allow;
 pub mod error;
 mod file;

@@ -4,16 +4,20 @@ use std::{cell::Cell, cmp::Reverse, collections::BinaryHeap};
 
 use super::{
     blocks::Blocks,
+    pool::Pool,
     visited::Visited,
     walk::{Candidate, NodeDistance},
 };
 use crate::{
     kernel::{
         lookup::{Bounds, LookupQuery, ROWS},
-        prefetch,
+        ones, prefetch, prefetch_line,
     },
     search::{Cancel, Cancelled},
 };
+
+/// Words of the next block that are prefetched with each node that joins the frontier.
+const WORDS_PER_INSERT: usize = 32;
 
 /// A query for estimates.
 pub(super) struct EstimateQuery {
@@ -28,10 +32,10 @@ pub(super) struct EstimateQuery {
 pub(super) trait Frontier {
     /// Only nodes with a smaller estimate can still be expanded.
     fn farthest(&self) -> f32;
-    /// Adds a node with its estimate.
-    fn insert(&mut self, candidate: Candidate);
-    /// Removes the nearest node that is worth its expansion.
-    fn choose(&mut self) -> Option<u32>;
+    /// Adds a node that is not in `visited`, with its estimate.
+    fn insert(&mut self, candidate: Candidate, visited: &mut Visited);
+    /// Removes the nearest node that is worth its expansion. By then it is in `visited`.
+    fn choose(&mut self, visited: &mut Visited) -> Option<u32>;
     /// Whether the caller wants this node.
     fn wants(&self, node: u32) -> bool;
 }
@@ -56,19 +60,19 @@ pub(super) fn walk_blocks<D: NodeDistance>(
     // While one node is expanded, the memory of the next one is fetched. So the next one is chosen
     // before the neighbours of the first are known, which costs few additional expansions.
     let (mut chosen, mut expanded) = (Some(start), 0);
-    while let Some(node) = chosen.or_else(|| frontier.choose()) {
+    while let Some(node) = chosen.or_else(|| frontier.choose(&mut visited)) {
         cancel.check()?;
         expanded += 1;
         if expanded > budget {
             return Ok(None);
         }
-        chosen = frontier.choose();
+        chosen = frontier.choose(&mut visited);
         // It is fetched in parts, because the processor can wait for few cache lines at a time.
         let ahead = chosen.map_or(&[][..], |next| {
             distance.prefetch(next);
             blocks.of(next)
         });
-        let (first, mut second) = ahead.split_at(ahead.len() / 2);
+        let (first, mut second) = ahead.split_at(ahead.len() / 3);
         let own = distance.distance(node);
         if frontier.wants(node) {
             found.push(Candidate {
@@ -84,77 +88,69 @@ pub(super) fn walk_blocks<D: NodeDistance>(
             };
             let mut nearer = query.lookup.estimate(block, bounds, &mut estimates);
             query.estimates.update(|count| count + ROWS as u64);
-            prefetch(std::mem::take(&mut second));
-            while nearer != 0 {
-                let i = nearer.trailing_zeros() as usize;
-                nearer &= nearer - 1;
-                let node = block[blocks.stride - ROWS + i];
-                if estimates[i] < frontier.farthest() && visited.insert(node) {
-                    frontier.insert(Candidate {
-                        distance: estimates[i],
-                        node,
-                    });
-                }
+            prefetch(second.split_off(..second.len() / 2).unwrap_or_default());
+            let nodes = &block[blocks.stride - ROWS..];
+            // Two loops, so that no branch depends on whether a node has been visited.
+            for i in ones(nearer) {
+                nearer ^= u32::from(visited.contains(nodes[i])) << i;
+            }
+            for i in ones(nearer) {
+                prefetch(second.split_off(..WORDS_PER_INSERT).unwrap_or_default());
+                let (distance, node) = (estimates[i], nodes[i]);
+                prefetch_line(&blocks.offsets[node as usize]);
+                frontier.insert(Candidate { distance, node }, &mut visited);
             }
         }
+        prefetch(second);
     }
     found.sort_unstable();
     Ok(Some(found))
 }
 
-/// This bit of a node's number is set in a [`Pool`] once the node has been chosen, and in a
-/// [`PassingPool`] if it passes the filter. Node numbers are smaller.
-const FLAG: u32 = 1 << 31;
-
-/// The `width` nearest nodes so far, nearest first. All of them are expanded.
-pub(super) struct Pool {
-    nodes: Vec<Candidate>,
-    width: usize,
-    /// All nodes before this position have been chosen.
-    next: usize,
+/// The frontier of a walk without a filter: the nearest estimates so far.
+///
+/// A node has an estimate from each expanded node that links to it, and the smallest one counts. So
+/// one estimate that is too large does not lose a hit. The others take places in the pool too, which
+/// ends a walk sooner if it keeps meeting the same nodes.
+pub(super) struct NearestPool {
+    pool: Pool,
+    /// Number of further repeated nodes that may keep their places.
+    repeats: usize,
 }
 
-impl Pool {
-    pub(super) fn new(width: usize) -> Self {
+impl NearestPool {
+    /// Up to `repeats` of the `width` places may go to repeated nodes.
+    pub(super) fn new(width: usize, repeats: usize) -> Self {
         Self {
-            nodes: Vec::with_capacity(width + 1),
-            width,
-            next: 0,
+            pool: Pool::new(width),
+            repeats,
         }
     }
 }
 
-impl Frontier for Pool {
+impl Frontier for NearestPool {
     #[inline(always)]
     fn farthest(&self) -> f32 {
-        if self.nodes.len() == self.width {
-            self.nodes[self.width - 1].distance
-        } else {
-            f32::INFINITY
-        }
+        self.pool.farthest()
     }
 
     #[inline(always)]
-    fn insert(&mut self, candidate: Candidate) {
-        let nodes = &mut self.nodes;
-        let place = nodes.partition_point(|c| c.distance < candidate.distance);
-        if nodes.len() == self.width {
-            nodes.pop();
-        }
-        nodes.insert(place, candidate);
-        self.next = self.next.min(place);
+    fn insert(&mut self, candidate: Candidate, _visited: &mut Visited) {
+        self.pool.insert(candidate);
     }
 
     #[inline(always)]
-    fn choose(&mut self) -> Option<u32> {
-        while let Some(candidate) = self.nodes.get_mut(self.next) {
-            self.next += 1;
-            if candidate.node & FLAG == 0 {
-                candidate.node |= FLAG;
-                return Some(candidate.node & !FLAG);
+    fn choose(&mut self, visited: &mut Visited) -> Option<u32> {
+        loop {
+            let node = self.pool.choose()?;
+            if visited.insert(node) {
+                return Some(node);
+            }
+            match self.repeats.checked_sub(1) {
+                Some(left) => self.repeats = left,
+                None => self.pool.remove_chosen(),
             }
         }
-        None
     }
 
     #[inline(always)]
@@ -170,69 +166,51 @@ impl Frontier for Pool {
 /// the same recall takes half the expansions if one in ten nodes passes.
 pub(super) struct PassingPool<F> {
     passes: F,
-    /// A passing node is expanded unless this number of others are nearer.
-    width: usize,
-    /// The same for nodes that do not pass.
+    /// A node that does not pass is expanded unless this number of passing ones are nearer.
     detour: usize,
-    open: BinaryHeap<Reverse<Candidate>>,
-    /// The estimates of the `width` nearest passing nodes, nearest first.
-    passing: Vec<f32>,
+    passing: Pool,
+    others: BinaryHeap<Reverse<Candidate>>,
 }
 
 impl<F: Fn(u32) -> bool> PassingPool<F> {
+    /// The `width` nearest passing nodes are expanded.
     pub(super) fn new(width: usize, detour: usize, passes: F) -> Self {
         Self {
             passes,
-            width,
             detour,
-            open: BinaryHeap::with_capacity(4 * width),
-            passing: Vec::with_capacity(width + 1),
+            passing: Pool::new(width),
+            others: BinaryHeap::with_capacity(4 * width),
         }
-    }
-
-    #[inline(always)]
-    fn limit(&self, passes: bool) -> f32 {
-        let count = if passes { self.width } else { self.detour };
-        let last = self.passing.get(count - 1);
-        last.copied().unwrap_or(f32::INFINITY)
     }
 }
 
 impl<F: Fn(u32) -> bool> Frontier for PassingPool<F> {
     #[inline(always)]
     fn farthest(&self) -> f32 {
-        self.limit(true)
+        self.passing.farthest()
     }
 
     #[inline(always)]
-    fn insert(&mut self, mut candidate: Candidate) {
-        let passes = (self.passes)(candidate.node);
-        if candidate.distance >= self.limit(passes) {
-            return;
-        }
-        if passes {
-            candidate.node |= FLAG;
-            let place = self.passing.partition_point(|&x| x < candidate.distance);
-            if self.passing.len() == self.width {
-                self.passing.pop();
+    fn insert(&mut self, candidate: Candidate, visited: &mut Visited) {
+        if (self.passes)(candidate.node) {
+            if visited.insert(candidate.node) {
+                self.passing.insert(candidate);
             }
-            self.passing.insert(place, candidate.distance);
+        } else if candidate.distance < self.passing.distance_at(self.detour - 1)
+            && visited.insert(candidate.node)
+        {
+            self.others.push(Reverse(candidate));
         }
-        self.open.push(Reverse(candidate));
     }
 
     #[inline(always)]
-    fn choose(&mut self) -> Option<u32> {
-        while let Some(Reverse(nearest)) = self.open.pop() {
-            if nearest.distance <= self.limit(nearest.node & FLAG != 0) {
-                return Some(nearest.node & !FLAG);
-            }
-            if nearest.distance > self.farthest() {
-                // So are all others.
-                self.open.clear();
-            }
+    fn choose(&mut self, _visited: &mut Visited) -> Option<u32> {
+        let passing = self.passing.peek().map_or(f32::INFINITY, |c| c.distance);
+        let limit = passing.min(self.passing.distance_at(self.detour - 1));
+        match self.others.peek() {
+            Some(Reverse(other)) if other.distance <= limit => self.others.pop().map(|c| c.0.node),
+            _ => self.passing.choose(),
         }
-        None
     }
 
     #[inline(always)]

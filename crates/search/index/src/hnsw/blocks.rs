@@ -25,9 +25,10 @@ use super::{
     walk::Links,
 };
 use crate::{
+    aligned::Aligned,
     kernel::{
         lookup::{self, BITS_MAX, BITS_STEP, ROWS, TAIL},
-        with_wide_vectors,
+        prefetch, prefetch_line, with_wide_vectors,
     },
     rows::FloatRows,
     search::{Cancel, Cancelled},
@@ -106,12 +107,13 @@ pub(super) fn encode(
                 cancel.check()?;
                 let mut neighbours = list.to_vec();
                 if neighbours.len() < ROWS {
+                    let mut offset = Vec::new();
                     let linked = links.of(node as usize);
                     let mut more: Vec<(f32, u32)> = sources
                         .of(node as usize)
                         .iter()
                         .filter(|x| !linked.contains(x))
-                        .map(|&x| (rotated.offset(node, x, &mut Vec::new()).square, x))
+                        .map(|&x| (rotated.offset(node, x, &mut offset).square, x))
                         .collect();
                     more.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
                     let free = ROWS - neighbours.len();
@@ -153,7 +155,7 @@ fn reversed(links: Links<'_>) -> (Vec<u32>, Vec<u32>) {
 /// a scale per row, which takes half the memory of f32.
 struct RotatedRows {
     bits: usize,
-    values: Vec<i16>,
+    values: Aligned<i16>,
     scales: Vec<Scale>,
 }
 
@@ -184,7 +186,7 @@ impl RotatedRows {
         cancel: &Cancel,
     ) -> Result<Self, Cancelled> {
         let bits = signs.len() / PASSES;
-        let mut values = vec![0_i16; order.len() * bits];
+        let mut values = Aligned::<i16>::zeros(order.len() * bits);
         let mut scales = vec![Scale::default(); order.len()];
         let targets = values.par_chunks_mut(bits).zip(&mut scales).zip(order);
         targets.try_for_each_init(
@@ -216,9 +218,9 @@ impl RotatedRows {
         })
     }
 
-    /// Compares two rows. `offset` gets their difference.
+    /// Compares two rows. The first half of `offset` gets their difference.
     fn offset(&self, node: u32, neighbour: u32, offset: &mut Vec<f32>) -> Offset {
-        offset.resize(self.bits, 0.0);
+        offset.resize(2 * self.bits, 0.0);
         with_wide_vectors(
             #[inline(always)]
             || self.offset_by_any(node as usize, neighbour as usize, offset),
@@ -226,30 +228,37 @@ impl RotatedRows {
     }
 
     #[inline(always)]
-    fn offset_by_any(&self, node: usize, neighbour: usize, offset: &mut [f32]) -> Offset {
-        let values = |row: usize| {
-            self.values[row * self.bits..][..self.bits]
-                .as_chunks::<8>()
-                .0
-        };
+    fn offset_by_any(&self, node: usize, neighbour: usize, scratch: &mut [f32]) -> Offset {
+        let values = |row: usize| &self.values[row * self.bits..][..self.bits];
         let (unit, other_unit) = (self.scales[node].unit, self.scales[neighbour].unit);
+        let (offset, signed) = scratch.split_at_mut(self.bits);
+        let rows = values(node).iter().zip(values(neighbour));
+        for ((o, signed), (&own, &other)) in offset.iter_mut().zip(&mut *signed).zip(rows) {
+            let c = f32::from(own) * unit;
+            *o = f32::from(other) * other_unit - c;
+            *signed = if *o > 0.0 { c } else { -c };
+        }
         // Eight sums each, so that the compiler can use vector instructions.
         let (mut squares, mut sizes, mut centres) = ([0.0_f32; 8], [0.0_f32; 8], [0.0_f32; 8]);
-        let rows = values(node).iter().zip(values(neighbour));
-        for (offset, (own, other)) in offset.as_chunks_mut::<8>().0.iter_mut().zip(rows) {
+        for (o, signed) in offset
+            .as_chunks::<8>()
+            .0
+            .iter()
+            .zip(signed.as_chunks::<8>().0)
+        {
             for j in 0..8 {
-                let c = f32::from(own[j]) * unit;
-                let o = f32::from(other[j]) * other_unit - c;
-                offset[j] = o;
-                squares[j] += o * o;
-                sizes[j] += o.abs();
-                centres[j] += if o > 0.0 { c } else { -c };
+                squares[j] += o[j] * o[j];
+                sizes[j] += o[j].abs();
+                centres[j] += signed[j];
             }
         }
+        // Otherwise the compiler pairs up the three totals, and splits the registers above to match.
+        let [square, size, centre] =
+            std::hint::black_box([squares, sizes, centres]).map(|sums| sums.iter().sum());
         Offset {
-            square: squares.iter().sum(),
-            size: sizes.iter().sum(),
-            centre: centres.iter().sum(),
+            square,
+            size,
+            centre,
         }
     }
 
@@ -262,9 +271,13 @@ impl RotatedRows {
             // Without a neighbour: infinitely far, so that no walk goes there.
             let (mut addend, mut factor, mut to) = (f32::INFINITY, 0.0, node);
             if let Some(&neighbour) = neighbours.get(i) {
+                if let Some(&next) = neighbours.get(i + 1) {
+                    prefetch(&self.values[next as usize * self.bits..][..self.bits]);
+                    prefetch_line(&self.scales[next as usize]);
+                }
                 to = neighbour;
                 let o = self.offset(node, to, &mut offset);
-                lookup::store(block, i, &offset);
+                lookup::store(block, i, &offset[..self.bits]);
                 let ratio = if o.size > 0.0 { o.square / o.size } else { 0.0 };
                 (addend, factor) = match metric {
                     Metric::L2 => (o.square + 2.0 * ratio * o.centre, -2.0 * ratio),

@@ -18,11 +18,13 @@ use super::{
     write::{meta, metric_of, tag},
 };
 use crate::{
+    aligned::Aligned,
     allow::AllowedRows,
     error::DamagedIndex,
     file::{Kind, Reader, Section},
     kernel::{
         codes::PAD,
+        floats,
         lookup::{BITS_MAX, BITS_STEP, LookupQuery, ROWS, TAIL},
         with_distance,
     },
@@ -127,13 +129,13 @@ impl NeighbourCodes {
 
     /// Prepares a query for estimates.
     pub(super) fn query(&self, query: &[f32], mean: &[f32], metric: Metric) -> EstimateQuery {
-        let length = query.iter().map(|x| x * x).sum::<f32>().sqrt();
+        let length = floats::dot(query, query).sqrt();
         let scale = if metric == Metric::Ip && length.is_normal() {
             self.query_length / length
         } else {
             1.0
         };
-        let mut rotated = vec![0.0; self.bits];
+        let mut rotated = Aligned::<f32>::zeros(self.bits);
         for ((x, q), m) in rotated.iter_mut().zip(query).zip(mean) {
             *x = q * scale - m;
         }
@@ -451,9 +453,12 @@ impl HnswIndex {
 
     /// The node of the base level at which a walk starts.
     pub(super) fn start<D: NodeDistance>(&self, distance: &D) -> u32 {
+        // A block gives 32 estimates in the time of a few distances, so the base leads to the query
+        // sooner than level 1 does.
+        let skipped = usize::from(self.neighbours.is_some() && self.levels.len() > 1);
         let mut position = self.entry;
         let mut node = position as u32;
-        for (depth, range) in self.levels.iter().rev().enumerate() {
+        for (depth, range) in self.levels.iter().skip(skipped).rev().enumerate() {
             let nodes = &self.level_nodes.get()[range.clone()];
             if depth > 0 {
                 // Always found: `open` checked that every node of a level is also on the level

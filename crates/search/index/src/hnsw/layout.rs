@@ -86,8 +86,7 @@ pub fn lay_out_fast(
     }
     writer.section(tag::SIGNS, le_bytes(&encoded.signs));
     writer.section(tag::BLOCK_OFFSETS, le_bytes(&encoded.offsets));
-    writer.section(tag::BLOCKS, le_bytes(&encoded.words));
-    writer.finish()
+    writer.finish_with(tag::BLOCKS, &encoded.words)
 }
 
 fn encode(

@@ -67,11 +67,18 @@ impl Quantizer {
     }
 
     pub(super) fn encode(&self, row: &[f32]) -> Vec<i8> {
-        row.iter()
-            .zip(&self.mean)
-            // The cast turns NaN into 0.
-            .map(|(x, m)| ((x - m) / self.scale).round().clamp(-127.0, 127.0) as i8)
-            .collect()
+        let mut codes = vec![0; row.len()];
+        // With AVX2, rounding needs no call of the C library.
+        with_wide_vectors(
+            #[inline(always)]
+            || {
+                for ((code, x), m) in codes.iter_mut().zip(row).zip(&self.mean) {
+                    let x = ((x - m) / self.scale).round();
+                    *code = floats::round_within(if x.is_nan() { 0.0 } else { x }, 127);
+                }
+            },
+        );
+        codes
     }
 
     /// The part of a row's squared Euclidean distances that depends on the row alone.

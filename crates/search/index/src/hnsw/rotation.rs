@@ -16,7 +16,7 @@ pub(super) fn random_signs(dim: usize) -> Vec<f32> {
     Signs::new().take(PASSES * dim).collect()
 }
 
-/// Rotates `x`. Its length is a multiple of 8 and at least 8.
+/// Rotates `x`. Its length is at least 32.
 pub(super) fn rotate(x: &mut [f32], signs: &[f32]) {
     with_wide_vectors(
         #[inline(always)]
@@ -38,7 +38,7 @@ fn rotate_by_any(x: &mut [f32], signs: &[f32]) {
 }
 
 /// The Hadamard transform, scaled so that it keeps lengths. The length is a power of two and at
-/// least 8.
+/// least 32.
 #[inline(always)]
 fn hadamard(x: &mut [f32]) {
     let scale = 1.0 / (x.len() as f32).sqrt();
@@ -50,7 +50,15 @@ fn hadamard(x: &mut [f32]) {
         let (e, f, g, h) = (e + g, f + h, e - g, f - h);
         *c = [a + e, b + f, c0 + g, d + h, a - e, b - f, c0 - g, d - h];
     }
-    let mut half = 8;
+    // The loop below is slow for short distances. These two steps stay in registers.
+    for c in x.as_chunks_mut::<32>().0 {
+        for i in 0..8 {
+            let (a, b, d, e) = (c[i], c[i + 8], c[i + 16], c[i + 24]);
+            let (a, b, d, e) = (a + b, a - b, d + e, d - e);
+            (c[i], c[i + 8], c[i + 16], c[i + 24]) = (a + d, b + e, a - d, b - e);
+        }
+    }
+    let mut half = 32;
     while half < x.len() {
         for pair in x.chunks_exact_mut(2 * half) {
             let (first, second) = pair.split_at_mut(half);

@@ -3,7 +3,7 @@
 use std::{cell::Cell, ops::Bound};
 
 use super::{
-    block_walk::{PassingPool, Pool, walk_blocks},
+    block_walk::{NearestPool, PassingPool, walk_blocks},
     index::{HnswIndex, NeighbourCodes},
     quantizer::QuantizedQuery,
     walk::{
@@ -182,7 +182,10 @@ impl Search<'_> {
         let blocks = neighbours.blocks();
         let AllowedRows::Bits(bits) = self.allow else {
             let query = neighbours.query(query, mean, self.index.metric());
-            let (start, pool) = (self.index.start(distance), Pool::new(width));
+            let (start, pool) = (
+                self.index.start(distance),
+                NearestPool::new(width, self.ef / 3),
+            );
             let found = walk_blocks(
                 blocks,
                 start,

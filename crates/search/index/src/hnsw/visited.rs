@@ -1,53 +1,107 @@
 //! The set of nodes that a walk has visited.
 //!
-//! Each node has a mark, and a node is visited if its mark is the current epoch. So the set is
-//! cleared by taking the next epoch.
+//! It has two bits for each node, so that it stays in the processor's caches, and a list of the nodes,
+//! so that clearing it takes no longer in a larger graph.
 
 use std::cell::Cell;
 
+use crate::kernel::ones;
+
 thread_local! {
-    /// Marks and epoch of the last walk on this thread, kept so that walks do not allocate. They
-    /// can be reused for every index, because the marks only grow and no epoch is used twice.
-    static SPARE: Cell<(Vec<u16>, u16)> = const { Cell::new((Vec::new(), 0)) };
+    /// The memory of the last walk on this thread, kept so that walks do not allocate. No bit is
+    /// set.
+    static SPARE: Cell<(Vec<u32>, Vec<u32>)> = const { Cell::new((Vec::new(), Vec::new())) };
 }
 
+/// Nodes in a word. The lower bit of a node is set once a link to it has been seen, and the higher
+/// one once it is visited.
+const PER_WORD: usize = 16;
+/// Filling clears this number of words in the time that a single one takes.
+const WORDS_PER_STORE: usize = 8;
+
 pub(super) struct Visited {
-    marks: Vec<u16>,
-    epoch: u16,
+    words: Vec<u32>,
+    /// The nodes with a set bit, until there are so many that clearing all words is faster.
+    nodes: Vec<u32>,
+}
+
+/// The word of a node, and its lower bit.
+#[inline(always)]
+fn place(node: u32) -> (usize, u32) {
+    (
+        node as usize / PER_WORD,
+        1 << (node as usize % PER_WORD * 2),
+    )
 }
 
 impl Visited {
-    /// An empty set, for nodes below `nodes`.
-    pub(super) fn take(nodes: usize) -> Self {
-        let (marks, epoch) = SPARE.take();
-        let mut visited = Self { marks, epoch };
-        if visited.marks.len() < nodes {
-            visited.marks.resize(nodes, 0);
-        }
-        visited.epoch = match visited.epoch.checked_add(1) {
-            Some(next) => next,
-            None => {
-                visited.marks.fill(0);
-                1
-            }
-        };
-        visited
+    /// An empty set, for nodes below `count`.
+    pub(super) fn take(count: usize) -> Self {
+        let (mut words, nodes) = SPARE.take();
+        words.resize(words.len().max(count.div_ceil(PER_WORD)), 0);
+        Self { words, nodes }
+    }
+
+    #[inline(always)]
+    pub(super) fn contains(&self, node: u32) -> bool {
+        let (word, seen) = place(node);
+        self.words[word] & (2 * seen) != 0
     }
 
     /// Adds `node`. Returns whether it was not in the set yet.
     #[inline(always)]
     pub(super) fn insert(&mut self, node: u32) -> bool {
-        let mark = &mut self.marks[node as usize];
-        let first = *mark != self.epoch;
-        *mark = self.epoch;
-        first
+        let ((word, seen), new) = (place(node), !self.contains(node));
+        self.nodes.push(node);
+        self.words[word] |= 3 * seen;
+        new
+    }
+
+    /// Adds the targets of `links`, and appends those that were not in the set yet to `fresh`. If the
+    /// link to a node is `weak`, the node is only added if another link to it has been seen before.
+    #[inline(always)]
+    pub(super) fn follow(
+        &mut self,
+        links: &[u32],
+        weak: impl Fn(u32) -> bool,
+        fresh: &mut Vec<u32>,
+    ) {
+        if self.nodes.len() < self.words.len() / WORDS_PER_STORE {
+            self.nodes.extend_from_slice(links);
+        }
+        let words = &mut self.words[..];
+        for links in links.chunks(32) {
+            // Written without a branch, which the processor could not predict.
+            let mut new = 0;
+            for &node in links.iter().rev() {
+                let (word, seen) = place(node);
+                let old = words[word];
+                let visited = 2 * (seen & (old | u32::from(weak(node)).wrapping_sub(1)));
+                words[word] = old | seen | visited;
+                new = 2 * new + u32::from(visited & !old != 0);
+            }
+            for i in ones(new) {
+                fresh.push(links[i]);
+            }
+        }
     }
 }
 
 impl Drop for Visited {
     fn drop(&mut self) {
-        let spare = (std::mem::take(&mut self.marks), self.epoch);
-        // Fails if the thread is ending; then the marks are simply freed.
+        if self.nodes.len() < self.words.len() / WORDS_PER_STORE {
+            for &node in &self.nodes {
+                self.words[place(node).0] = 0;
+            }
+        } else {
+            self.words.fill(0);
+        }
+        self.nodes.clear();
+        let spare = (
+            std::mem::take(&mut self.words),
+            std::mem::take(&mut self.nodes),
+        );
+        // Fails if the thread is ending; then the memory is simply freed.
         let _kept = SPARE.try_with(|place| place.set(spare));
     }
 }
@@ -57,11 +111,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_do_not_survive_into_the_next_walk_even_when_epochs_wrap() {
-        for round in 0..70_000_usize {
-            let mut visited = Visited::take(3 + round % 5);
+    fn nodes_are_new_once_in_each_walk() {
+        for count in [100, 100, 100_000, 100_000, 100] {
+            let mut visited = Visited::take(count);
             assert!(visited.insert(2));
-            assert!(!visited.insert(2));
+            let mut fresh = Vec::new();
+            visited.follow(&[99, 99, 2, 3], |_| false, &mut fresh);
+            visited.follow(&[3, 4, 47, 60], |_| true, &mut fresh);
+            assert_eq!(fresh, [99, 3]);
+            visited.follow(&[47, 48], |_| true, &mut fresh);
+            visited.follow(&[47, 60], |_| false, &mut fresh);
+            assert_eq!(fresh, [99, 3, 47, 60]);
+            assert!(visited.contains(3) && !visited.contains(4));
         }
     }
 }

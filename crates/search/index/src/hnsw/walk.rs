@@ -2,9 +2,9 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
-use super::visited::Visited;
+use super::{pool::Pool, visited::Visited};
 use crate::{
-    kernel::prefetch,
+    kernel::{prefetch, prefetch_line},
     search::{Cancel, Cancelled},
 };
 
@@ -100,9 +100,67 @@ pub(super) fn greedy_search<D: NodeDistance>(
     }
 }
 
-/// This bit of a node's number is set in the pool once its links have been followed. Node numbers
-/// are smaller.
-const EXPANDED: u32 = 1 << 31;
+/// The nodes that a walk has reached and not compared yet.
+///
+/// The last neighbours of a node are compared only after the next node has been chosen. So there is
+/// work to do while the first neighbours of that one arrive from memory.
+struct Queue<'a, D> {
+    graph: Links<'a>,
+    distance: &'a D,
+    visited: Visited,
+    /// At most [`PREFETCH_AHEAD`] nodes, which have been prefetched.
+    waiting: Vec<u32>,
+}
+
+impl<'a, D: NodeDistance> Queue<'a, D> {
+    fn new(graph: Links<'a>, start: u32, distance: &'a D) -> Self {
+        let mut visited = Visited::take(graph.offsets.len() - 1);
+        let mut waiting = Vec::with_capacity(64);
+        visited.follow(&[start], |_| false, &mut waiting);
+        Self {
+            graph,
+            distance,
+            visited,
+            waiting,
+        }
+    }
+
+    /// Follows the links of `chosen` as in [`Visited::follow`], and reports the nodes that were waiting
+    /// and most of the new ones. `next` will be chosen next, unless one of these is nearer.
+    #[inline(always)]
+    fn advance(
+        &mut self,
+        chosen: Option<u32>,
+        next: Option<Candidate>,
+        weak: impl Fn(u32) -> bool,
+        mut report: impl FnMut(Candidate),
+    ) {
+        let (graph, waiting) = (self.graph, &mut self.waiting);
+        let prefetched = waiting.len();
+        if let Some(node) = chosen {
+            self.visited.follow(graph.of(node as usize), weak, waiting);
+        }
+        if let Some(next) = next {
+            prefetch(graph.of(next.node as usize));
+        }
+        for &ahead in waiting.iter().take(PREFETCH_AHEAD).skip(prefetched) {
+            self.distance.prefetch(ahead);
+        }
+        let ready = prefetched.max(waiting.len().saturating_sub(PREFETCH_AHEAD));
+        for (i, &node) in waiting[..ready].iter().enumerate() {
+            if let Some(&ahead) = waiting.get(i + PREFETCH_AHEAD) {
+                self.distance.prefetch(ahead);
+            }
+            prefetch_line(&graph.offsets[node as usize]);
+            let distance = self.distance.distance(node);
+            report(Candidate { distance, node });
+            if next.is_none_or(|next| distance < next.distance) {
+                prefetch(graph.of(node as usize));
+            }
+        }
+        waiting.drain(..ready);
+    }
+}
 
 /// The `ef` nearest nodes that a walk from `start` finds, nearest first.
 pub(super) fn nearest<D: NodeDistance>(
@@ -112,65 +170,25 @@ pub(super) fn nearest<D: NodeDistance>(
     distance: &D,
     cancel: &Cancel,
 ) -> Result<Vec<Candidate>, Cancelled> {
-    let mut visited = Visited::take(graph.offsets.len() - 1);
-    let mut pool: Vec<Candidate> = Vec::with_capacity(ef + 1);
-    let mut fresh: Vec<u32> = Vec::with_capacity(64);
-    visited.insert(start);
-    pool.push(Candidate {
-        distance: distance.distance(start),
-        node: start,
-    });
-    let mut at = 0;
-    while at < pool.len() {
-        let node = pool[at].node;
-        if node & EXPANDED != 0 {
-            at += 1;
-            continue;
-        }
+    let mut pool = Pool::new(ef);
+    let mut queue = Queue::new(graph, start, distance);
+    loop {
         cancel.check()?;
-        pool[at].node |= EXPANDED;
-        fresh.clear();
-        fresh.extend(
-            graph
-                .of(node as usize)
-                .iter()
-                .filter(|&&x| visited.insert(x)),
+        let chosen = pool.choose();
+        if chosen.is_none() && queue.waiting.is_empty() {
+            return Ok(pool.nodes_from(0).collect());
+        }
+        queue.advance(
+            chosen,
+            pool.peek(),
+            |_| false,
+            |candidate| {
+                if pool.admits(candidate.distance) {
+                    pool.insert(candidate);
+                }
+            },
         );
-        for &ahead in fresh.iter().take(PREFETCH_AHEAD) {
-            distance.prefetch(ahead);
-        }
-        let mut lowest = at + 1;
-        for (i, &x) in fresh.iter().enumerate() {
-            if let Some(&ahead) = fresh.get(i + PREFETCH_AHEAD) {
-                distance.prefetch(ahead);
-            }
-            let d = distance.distance(x);
-            let full = pool.len() == ef;
-            if full && d >= pool[ef - 1].distance {
-                continue;
-            }
-            let place = pool.partition_point(|c| c.distance < d);
-            if full {
-                pool.pop();
-            }
-            pool.insert(
-                place,
-                Candidate {
-                    distance: d,
-                    node: x,
-                },
-            );
-            lowest = lowest.min(place);
-            if place < 2 {
-                prefetch(&graph.offsets[x as usize..=x as usize + 1]);
-            }
-        }
-        at = lowest;
     }
-    for c in &mut pool {
-        c.node &= !EXPANDED;
-    }
-    Ok(pool)
 }
 
 /// What a filtered walk must find, and its budget.
@@ -194,64 +212,34 @@ pub(super) fn nearest_passing<D: NodeDistance>(
     passes: impl Fn(u32) -> bool,
     cancel: &Cancel,
 ) -> Result<Option<Vec<Candidate>>, Cancelled> {
-    let mut visited = Visited::take(graph.offsets.len() - 1);
     let mut open: BinaryHeap<Reverse<Candidate>> = BinaryHeap::with_capacity(params.settled * 4);
-    let mut found: Vec<Candidate> = Vec::with_capacity(params.keep + 1);
-    let mut fresh: Vec<u32> = Vec::with_capacity(64);
-    let mut compared = 1;
-    let first = Candidate {
-        distance: distance.distance(start),
-        node: start,
-    };
-    visited.insert(start);
-    open.push(Reverse(first));
-    if passes(start) {
-        found.push(first);
-    }
-    while let Some(Reverse(nearest)) = open.pop() {
+    let mut found = Pool::new(params.keep);
+    let mut queue = Queue::new(graph, start, distance);
+    let mut compared = 0;
+    while compared <= params.budget {
         cancel.check()?;
-        if found
-            .get(params.settled - 1)
-            .is_some_and(|last| nearest.distance > last.distance)
-        {
-            break;
+        let limit = found.distance_at(params.settled - 1);
+        let chosen = open.pop().map(|c| c.0).filter(|c| c.distance <= limit);
+        if chosen.is_none() && queue.waiting.is_empty() {
+            return Ok(Some(found.nodes_from(0).collect()));
         }
-        if compared > params.budget {
-            return Ok(None);
-        }
-        fresh.clear();
-        let links = graph.of(nearest.node as usize);
-        fresh.extend(links.iter().filter(|&&x| visited.insert(x)));
-        for &ahead in fresh.iter().take(PREFETCH_AHEAD) {
-            distance.prefetch(ahead);
-        }
-        compared += fresh.len();
-        for (i, &x) in fresh.iter().enumerate() {
-            if let Some(&ahead) = fresh.get(i + PREFETCH_AHEAD) {
-                distance.prefetch(ahead);
+        // Past the nearest fifth of the hits, a detour is only worth a distance if two links lead to it.
+        let near = found.distance_at((params.settled - 1) / 5);
+        let far = chosen.is_some_and(|c| c.distance > near);
+        let weak = |node| far && !passes(node);
+        let next = open.peek().map(|c| c.0);
+        queue.advance(chosen.map(|c| c.node), next, weak, |candidate| {
+            compared += 1;
+            if candidate.distance < found.distance_at(params.settled - 1) {
+                open.push(Reverse(candidate));
             }
-            let candidate = Candidate {
-                distance: distance.distance(x),
-                node: x,
-            };
-            // Distances are never NaN: exact ones have passed `ordered`, and codes are finite.
-            if found
-                .get(params.settled - 1)
-                .is_some_and(|last| candidate.distance >= last.distance)
-            {
-                // Too far to continue from. It may still be kept, for the exact comparison.
-                if found.len() < params.keep && passes(x) {
-                    insert(&mut found, candidate, params.keep);
-                }
-                continue;
+            // A node that is too far to continue from may still be kept, for the exact comparison.
+            if found.admits(candidate.distance) && passes(candidate.node) {
+                found.insert(candidate);
             }
-            open.push(Reverse(candidate));
-            if passes(x) {
-                insert(&mut found, candidate, params.keep);
-            }
-        }
+        });
     }
-    Ok(Some(found))
+    Ok(None)
 }
 
 /// The `keep` nearest of `nodes`, nearest first.
@@ -262,15 +250,14 @@ pub(super) fn nearest_of<D: NodeDistance>(
     cancel: &Cancel,
 ) -> Result<Vec<Candidate>, Cancelled> {
     let mut nodes = nodes.fuse();
-    let mut found: Vec<Candidate> = Vec::with_capacity(keep + 1);
-    let mut farthest = f32::INFINITY;
+    let mut found = Pool::new(keep);
     let mut chunk: Vec<u32> = Vec::with_capacity(SCAN_CHUNK);
     loop {
         cancel.check()?;
         chunk.clear();
         chunk.extend(nodes.by_ref().take(SCAN_CHUNK));
         if chunk.is_empty() {
-            return Ok(found);
+            return Ok(found.nodes_from(0).collect());
         }
         for &ahead in chunk.iter().take(SCAN_AHEAD) {
             distance.prefetch(ahead);
@@ -283,11 +270,8 @@ pub(super) fn nearest_of<D: NodeDistance>(
                 distance: distance.distance(node),
                 node,
             };
-            if candidate.distance < farthest || found.len() < keep {
-                insert(&mut found, candidate, keep);
-                if found.len() == keep {
-                    farthest = found[keep - 1].distance;
-                }
+            if found.admits(candidate.distance) {
+                found.insert(candidate);
             }
         }
     }
@@ -401,17 +385,7 @@ pub(super) fn nearest_beyond<D: NodeDistance>(
         }
         fresh.clear();
         let links = graph.of(nearest.node as usize);
-        fresh.extend(links.iter().filter(|&&x| visited.insert(x)));
+        visited.follow(links, |_| false, &mut fresh);
     }
     Ok(Some(best.into_sorted_vec()))
-}
-
-fn insert(found: &mut Vec<Candidate>, candidate: Candidate, keep: usize) {
-    let place = found.partition_point(|c| c < &candidate);
-    if place < keep {
-        if found.len() == keep {
-            found.pop();
-        }
-        found.insert(place, candidate);
-    }
 }

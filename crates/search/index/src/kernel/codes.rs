@@ -24,6 +24,8 @@ enum DotKernel {
     Avx512,
     #[cfg(target_arch = "x86_64")]
     Avx2,
+    #[cfg(target_arch = "aarch64")]
+    Neon,
     Plain,
 }
 
@@ -41,6 +43,10 @@ impl DotKernel {
                 return Self::Avx2;
             }
         }
+        #[cfg(target_arch = "aarch64")]
+        if std::arch::is_aarch64_feature_detected!("neon") {
+            return Self::Neon;
+        }
         Self::Plain
     }
 }
@@ -51,6 +57,7 @@ pub(crate) struct CodeQuery {
     /// Padded like a stored row. The padding is 0, so it does not change the result.
     narrow: Vec<i8>,
     /// The absolute values of `narrow`. Only for AVX2.
+    #[cfg(target_arch = "x86_64")]
     sizes: Vec<u8>,
     /// The same values as `narrow`. Only for the kernels that multiply 16-bit values.
     wide: Vec<i16>,
@@ -64,6 +71,7 @@ impl CodeQuery {
         narrow.resize(narrow.len().next_multiple_of(PAD), 0);
         let mut query = Self {
             kernel: DotKernel::detect(),
+            #[cfg(target_arch = "x86_64")]
             sizes: Vec::new(),
             wide: Vec::new(),
             bias: BIAS * narrow.iter().map(|&c| i32::from(c)).sum::<i32>(),
@@ -82,6 +90,8 @@ impl CodeQuery {
             DotKernel::Avx2 => self.sizes = self.narrow.iter().map(|c| c.unsigned_abs()).collect(),
             #[cfg(target_arch = "x86_64")]
             DotKernel::Avx512 => self.wide = self.narrow.iter().map(|&c| i16::from(c)).collect(),
+            #[cfg(target_arch = "aarch64")]
+            DotKernel::Neon => {}
             DotKernel::Plain => self.wide = self.narrow.iter().map(|&c| i16::from(c)).collect(),
         }
     }
@@ -108,6 +118,9 @@ impl CodeQuery {
             // SAFETY: as above; `sizes` is as long as `narrow`.
             #[cfg(target_arch = "x86_64")]
             DotKernel::Avx2 => return unsafe { x86::avx2(codes, &self.narrow, &self.sizes) },
+            // SAFETY: `detect` found the feature.
+            #[cfg(target_arch = "aarch64")]
+            DotKernel::Neon => return unsafe { neon::dot(codes, &self.narrow) },
             DotKernel::Plain => codes
                 .iter()
                 .zip(&self.wide)
@@ -203,6 +216,41 @@ mod x86 {
     }
 }
 
+#[cfg(target_arch = "aarch64")]
+mod neon {
+    use std::arch::aarch64::{
+        vaddq_s32, vaddvq_s32, vdupq_n_s8, vdupq_n_s32, veorq_s8, vget_low_s8, vld1q_s8,
+        vmlal_high_s8, vmull_s8, vpadalq_s16,
+    };
+
+    /// The inner product itself, without the bias of the codes. The sum of two products fits 16 bits.
+    #[target_feature(enable = "neon")]
+    pub(super) fn dot(codes: &[u8], query: &[i8]) -> i32 {
+        let mut sums = [vdupq_n_s32(0); 4];
+        for (codes, query) in codes
+            .as_chunks::<64>()
+            .0
+            .iter()
+            .zip(query.as_chunks::<64>().0)
+        {
+            for (i, sum) in sums.iter_mut().enumerate() {
+                // SAFETY: both chunks have four times 16 bytes.
+                let (c, q) = unsafe {
+                    (
+                        vld1q_s8(codes.as_ptr().add(16 * i).cast()),
+                        vld1q_s8(query.as_ptr().add(16 * i)),
+                    )
+                };
+                let c = veorq_s8(c, vdupq_n_s8(i8::MIN));
+                let low = vmull_s8(vget_low_s8(c), vget_low_s8(q));
+                *sum = vpadalq_s16(*sum, vmlal_high_s8(low, c, q));
+            }
+        }
+        let [a, b, c, d] = sums;
+        vaddvq_s32(vaddq_s32(vaddq_s32(a, b), vaddq_s32(c, d)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -212,7 +260,7 @@ mod tests {
     #[test]
     fn every_kernel_of_this_processor_is_exact() {
         let mut rng = StdRng::seed_from_u64(3);
-        for dim in [1, 2, 31, 63, 64, 65, 100, 384, 1000] {
+        for dim in [1, 2, 31, 63, 64, 65, 100, 384, 1000, 32_768] {
             let query: Vec<i8> = (0..dim).map(|_| rng.random_range(-127..=127)).collect();
             let row: Vec<i8> = (0..dim).map(|_| rng.random_range(-127..=127)).collect();
             let mut stored = Vec::new();

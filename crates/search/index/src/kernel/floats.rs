@@ -10,14 +10,20 @@ const ROUNDER: f32 = 12_582_912.0;
 /// Inner product of two vectors of the same length.
 #[inline(always)]
 pub(crate) fn dot(a: &[f32], b: &[f32]) -> f32 {
+    sum_of(a, b, |a, b| a * b)
+}
+
+/// The sum of `term` over the elements of two vectors of the same length.
+#[inline(always)]
+pub(crate) fn sum_of(a: &[f32], b: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
     let ((a, a_rest), (b, b_rest)) = (a.as_chunks::<LANES>(), b.as_chunks::<LANES>());
     let mut sums = [0.0; LANES];
     for (a, b) in a.iter().zip(b) {
         for i in 0..LANES {
-            sums[i] += a[i] * b[i];
+            sums[i] += term(a[i], b[i]);
         }
     }
-    let rest = a_rest.iter().zip(b_rest).map(|(a, b)| a * b);
+    let rest = a_rest.iter().zip(b_rest).map(|(&a, &b)| term(a, b));
     sums.iter().sum::<f32>() + rest.sum::<f32>()
 }
 

@@ -14,7 +14,8 @@
 //! 32 bytes of codes hold two groups, 16 bytes each. In byte `p`, the low half belongs to row
 //! [`row_of`]`(p)` and the high half to the row 16 after it.
 
-use super::with_wide_vectors;
+use super::{floats, with_wide_vectors};
+use crate::aligned::Aligned;
 
 /// Rows of a block.
 pub(crate) const ROWS: usize = 32;
@@ -26,7 +27,7 @@ pub(crate) const BITS_STEP: usize = 64;
 pub(crate) const BITS_MAX: usize = 4096;
 /// Maximum size of an element of a quantized query. Four groups of four elements add up to less
 /// than 256, so four lookups can be added in bytes.
-const LEVEL_MAX: f32 = 15.0;
+const LEVEL_MAX: i8 = 15;
 
 /// The row whose group is in the low half of byte `p` of 16. This order makes the sums come out in
 /// the order of the rows.
@@ -119,7 +120,7 @@ pub(crate) struct Bounds {
 pub(crate) struct LookupQuery {
     kernel: LookupKernel,
     /// 16 bytes per group: the sum for each combination of its bits.
-    tables: Vec<u8>,
+    tables: Aligned<u8>,
     unit: f32,
     shift: f32,
 }
@@ -140,27 +141,20 @@ impl LookupQuery {
             "codes cannot have {} bits",
             query.len()
         );
-        let largest = query.iter().fold(0.0_f32, |a, x| a.max(x.abs()));
-        let unit = 2.0 * largest / LEVEL_MAX;
+        let unit = 2.0 * floats::largest(query) / f32::from(LEVEL_MAX);
         let unit = if unit.is_normal() { unit } else { 1.0 };
         let inverse = 2.0 / unit;
-        let mut total = 0;
-        let mut tables = vec![0; query.len() * 4];
-        for (table, group) in tables
-            .as_chunks_mut::<16>()
-            .0
-            .iter_mut()
-            .zip(query.as_chunks::<4>().0)
-        {
-            for (j, &x) in group.iter().enumerate() {
-                // Rounds without a call of the C library. The cast turns NaN into 0.
-                let level = (x.abs() * inverse + 0.5).min(LEVEL_MAX) as u8;
-                total += u32::from(level);
-                let flip = if x < 0.0 { 0xff } else { 0 };
-                for (entry, with) in table.iter_mut().zip(&WITH_BIT[j]) {
-                    *entry += (with ^ flip) & level;
-                }
-            }
+        let mut levels = vec![0; query.len()];
+        for (level, x) in levels.iter_mut().zip(query) {
+            *level = floats::round_within(x * inverse, LEVEL_MAX);
+        }
+        let total: u32 = levels.iter().map(|x| u32::from(x.unsigned_abs())).sum();
+        let mut tables = Aligned::<u8>::zeros(query.len() * 4);
+        let groups = levels.as_chunks::<4>().0;
+        for (table, group) in tables.as_chunks_mut::<16>().0.iter_mut().zip(groups) {
+            let part = |bit: usize| PARTS[bit][(group[bit] + LEVEL_MAX) as usize % 32];
+            // No byte of the sum carries into the next.
+            *table = (part(0) + part(1) + part(2) + part(3)).to_le_bytes();
         }
         Self {
             kernel: LookupKernel::detect(),
@@ -229,17 +223,20 @@ impl LookupQuery {
     }
 }
 
-/// For each of four bits: 0xff at the positions of a table where the bit is set.
-const WITH_BIT: [[u8; 16]; 4] = {
-    let mut with = [[0; 16]; 4];
-    let mut at = 0;
-    while at < 64 {
-        if ((at % 16) >> (at / 16)) & 1 == 1 {
-            with[at / 16][at % 16] = 0xff;
+/// What an element adds to the 16 bytes of a table, for each of four bits and each level from
+/// `-LEVEL_MAX` up: its size, where the bit agrees with its sign.
+static PARTS: [[u128; 32]; 4] = {
+    let mut parts = [[0; 32]; 4];
+    let mut i = 0;
+    while i < 4 * 32 * 16 {
+        let (bit, at, byte) = (i / 512, i / 16 % 32, i % 16);
+        let level = at as i8 - LEVEL_MAX;
+        if (byte >> bit & 1 == 1) == (level > 0) {
+            parts[bit][at] |= (level.unsigned_abs() as u128) << (8 * byte);
         }
-        at += 1;
+        i += 1;
     }
-    with
+    parts
 };
 
 #[cfg(target_arch = "x86_64")]

@@ -9,9 +9,10 @@ use super::{
     kernel::DotKernel,
 };
 use crate::{
+    aligned::Aligned,
     error::BuildError,
     hnsw::quantizer::Quantizer,
-    kernel::{codes::PAD, prefetch},
+    kernel::{codes::PAD, prefetch, prefetch_line},
     rows::FloatRows,
     search::Cancel,
 };
@@ -24,7 +25,7 @@ pub(in crate::hnsw) struct RowCodes {
     dim: usize,
     /// `dim`, padded with zeros so that kernels need no loop for a remainder.
     stride: usize,
-    codes: Vec<i8>,
+    codes: Aligned<i8>,
     sums: Vec<Sums>,
 }
 
@@ -46,7 +47,7 @@ impl RowCodes {
     ) -> Result<Self, BuildError> {
         let dim = rows.dim();
         let stride = dim.next_multiple_of(PAD);
-        let mut codes = vec![0_i8; rows.len() * stride];
+        let mut codes = Aligned::<i8>::zeros(rows.len() * stride);
         let mut sums = vec![Sums::default(); rows.len()];
         codes
             .par_chunks_mut(stride * ROWS_PER_TASK)
@@ -121,6 +122,12 @@ impl RowDistances for CodeDistances<'_> {
         self.distance_of_dot(a_sums, b_sums, dot)
     }
 
+    #[inline(always)]
+    fn prefetch(&self, row: u32) {
+        prefetch(self.codes.padded(row));
+        prefetch_line(&self.codes.sums[row as usize]);
+    }
+
     fn by_inner_product(&self) -> bool {
         self.by_inner_product
     }
@@ -167,7 +174,32 @@ impl CodeDistances<'_> {
     #[cfg(target_arch = "x86_64")]
     #[target_feature(enable = "avx2")]
     fn distances_avx2(&self, from: u32, to: &[u32], out: &mut Vec<f32>) {
-        self.distances_by(from, to, out, |a, b, _| x86::dot_avx2(a, b));
+        for &row in to.iter().take(4) {
+            self.prefetch(row);
+        }
+        let (codes, sums, stride) = (
+            &self.codes.codes[..],
+            &self.codes.sums[..],
+            self.codes.stride,
+        );
+        let (own, own_sums) = (self.codes.padded(from), sums[from as usize]);
+        // The last row fills up the last four.
+        let row = |i: usize| to[i.min(to.len() - 1)] as usize;
+        out.resize(to.len().next_multiple_of(4), 0.0);
+        for (chunk, out) in out.as_chunks_mut::<4>().0.iter_mut().enumerate() {
+            let (mut rows, mut ahead, mut others) = ([own; 4], [own.as_ptr(); 4], [own_sums; 4]);
+            for i in 0..4 {
+                let (now, next) = (row(4 * chunk + i), row(4 * chunk + 4 + i));
+                (rows[i], others[i]) = (&codes[now * stride..][..stride], sums[now]);
+                ahead[i] = codes.as_ptr().wrapping_add(next * stride);
+                prefetch_line(sums.as_ptr().wrapping_add(next));
+            }
+            let dots = x86::four_dots_avx2(own, rows, ahead);
+            for i in 0..4 {
+                out[i] = self.distance_of_dot(own_sums, others[i], dots[i]);
+            }
+        }
+        out.truncate(to.len());
     }
 
     #[cfg(target_arch = "x86_64")]
@@ -176,11 +208,5 @@ impl CodeDistances<'_> {
         self.distances_by(from, to, out, |a, b, sum| {
             x86::biased_dot_vnni(a, b) - 128 * sum
         });
-    }
-
-    #[inline(always)]
-    fn prefetch(&self, row: u32) {
-        prefetch(self.codes.padded(row));
-        prefetch(&self.codes.sums[row as usize..=row as usize]);
     }
 }

@@ -57,6 +57,10 @@ impl RowDistances for FloatDistances<'_> {
         })
     }
 
+    fn prefetch(&self, row: u32) {
+        prefetch(self.floats.of(row));
+    }
+
     fn by_inner_product(&self) -> bool {
         self.by_inner_product
     }

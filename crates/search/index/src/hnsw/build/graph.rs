@@ -13,7 +13,7 @@ use rayon::prelude::*;
 use super::{
     HnswParams,
     level::Level,
-    neighbours::{Chooser, Link},
+    neighbours::{Chooser, Chosen, Link},
     progress::BuildProgress,
     reuse::OldGraphs,
     search::Searcher,
@@ -29,6 +29,8 @@ pub(super) const DIVERSITY: f32 = 1.1;
 const BATCH_SHARE: usize = 32;
 /// Maximum rows of a batch. Their links are kept until all have been found.
 const BATCH_MAX: usize = 4096;
+/// Maximum rows that a thread takes at a time. At the end of a batch, the others wait for it.
+const ROWS_PER_TASK: usize = 8;
 
 /// The distances by which a graph is built. They are never NaN.
 pub(super) trait RowDistances: Sync {
@@ -36,6 +38,8 @@ pub(super) trait RowDistances: Sync {
     fn distance(&self, a: u32, b: u32) -> f32;
     /// The distances from one row to others. Replaces the content of `out`.
     fn distances(&self, from: u32, to: &[u32], out: &mut Vec<f32>);
+    /// Prefetches what a distance to this row will read.
+    fn prefetch(&self, row: u32);
     /// Whether the distances are negative inner products. Otherwise they are squared Euclidean.
     fn by_inner_product(&self) -> bool;
 
@@ -72,7 +76,7 @@ pub(super) struct Graph<'a, D> {
 }
 
 /// The links of a new row, for each of its levels from the base up.
-type Found = Vec<Vec<Link>>;
+type Found = Vec<Chosen>;
 
 /// Builds a graph over the rows below `rows`, on the current rayon pool.
 pub(super) fn build_graph<D: RowDistances>(
@@ -166,6 +170,12 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         self.levels[level].links(self.list_of(level, row))
     }
 
+    /// Prefetches what [`Self::links`] will read.
+    #[inline(always)]
+    pub(super) fn prefetch_links(&self, level: usize, row: u32) {
+        self.levels[level].prefetch(self.list_of(level, row));
+    }
+
     #[inline(always)]
     fn list_of(&self, level: usize, row: u32) -> usize {
         if level == 0 {
@@ -194,9 +204,9 @@ impl<'a, D: RowDistances> Graph<'a, D> {
                 });
                 chooser.candidates.clear();
                 chooser.candidates.extend(links);
-                Ok::<_, BuildError>((row, chooser.choose(distances, 0, width).to_vec()))
+                Ok::<_, BuildError>((row, chooser.choose(distances, 0, width, 0)))
             };
-            let kept: Vec<(u32, Vec<Link>)> = (start as u32..(start + BATCH_MAX).min(rows) as u32)
+            let kept: Vec<(u32, Chosen)> = (start as u32..(start + BATCH_MAX).min(rows) as u32)
                 .into_par_iter()
                 .filter(|&row| old.keeps(row))
                 .map_init(Default::default, keep)
@@ -211,18 +221,34 @@ impl<'a, D: RowDistances> Graph<'a, D> {
     /// Inserts the rows with these places in the order.
     fn insert(&mut self, batch: std::ops::Range<usize>, cancel: &Cancel) -> Result<(), BuildError> {
         let graph = &*self;
-        let find = |searcher: &mut Searcher, at: usize| {
+        let approach = |searcher: &mut Searcher, at: usize| {
             cancel.check()?;
-            Ok::<_, BuildError>(searcher.find_links(graph, graph.order[at], graph.level_of(at)))
+            let (path, start) = searcher.approach(graph, graph.order[at], graph.level_of(at));
+            Ok::<_, BuildError>((path, at, start))
         };
-        let found: Vec<Found> = batch
+        let mut starts: Vec<_> = batch
             .clone()
             .into_par_iter()
+            .map_init(Searcher::default, approach)
+            .collect::<Result<_, _>>()?;
+        // Rows with similar paths read the same part of the graph, which then is in the processor's caches.
+        starts.sort_by(|a, b| a.0.cmp(&b.0));
+        let find = |searcher: &mut Searcher, (_, at, start): (_, usize, Link)| {
+            cancel.check()?;
+            let row = graph.order[at];
+            Ok::<_, BuildError>((
+                row,
+                searcher.find_links(graph, row, graph.level_of(at), start),
+            ))
+        };
+        let found: Vec<(u32, Found)> = starts
+            .into_par_iter()
+            .with_max_len(ROWS_PER_TASK)
             .map_init(Searcher::default, find)
             .collect::<Result<_, _>>()?;
         for level in 0..=self.level_of(batch.start) {
-            let rows = self.order[batch.clone()].iter().zip(&found);
-            let links: Vec<(u32, &Vec<Link>)> = rows
+            let rows = found.iter().map(|(row, found)| (row, found));
+            let links: Vec<(u32, &Chosen)> = rows
                 .filter(|&(&row, _)| level > 0 || !self.old.keeps(row))
                 .filter_map(|(&row, found)| Some((row, found.get(level)?)))
                 .collect();
@@ -235,14 +261,14 @@ impl<'a, D: RowDistances> Graph<'a, D> {
     fn connect(
         &mut self,
         level: usize,
-        new: &[(u32, &Vec<Link>)],
+        new: &[(u32, &Chosen)],
         cancel: &Cancel,
     ) -> Result<(), BuildError> {
         let mut back: Vec<(u32, Link)> = Vec::with_capacity(new.len() * self.params.m);
-        for (row, links) in new {
+        for (row, chosen) in new {
             let list = self.list_of(level, *row);
-            self.levels[level].set(list, links);
-            back.extend(links.iter().map(|link| {
+            self.levels[level].set(list, chosen);
+            back.extend(chosen.links.iter().map(|link| {
                 let distance = link.distance;
                 (
                     link.row,
@@ -270,10 +296,11 @@ impl<'a, D: RowDistances> Graph<'a, D> {
             let new = links.iter().map(|(_, link)| *link);
             chooser.candidates.clear();
             chooser.candidates.extend(lists.iter(*list).chain(new));
-            Ok::<_, BuildError>(chooser.choose(distances, min, max).to_vec())
+            Ok::<_, BuildError>(chooser.choose(distances, min, max, lists.diverse(*list)))
         };
-        let chosen: Vec<Vec<Link>> = full
+        let chosen: Vec<Chosen> = full
             .par_iter()
+            .with_max_len(8 * ROWS_PER_TASK)
             .map_init(Chooser::default, choose)
             .collect::<Result<_, _>>()?;
         for ((list, _), chosen) in full.iter().zip(&chosen) {

@@ -53,12 +53,15 @@ impl DotKernel {
 #[cfg(target_arch = "x86_64")]
 pub(super) mod x86 {
     use std::arch::x86_64::{
-        __m256i, _mm_add_epi32, _mm_cvtsi128_si32, _mm_shuffle_epi32, _mm256_abs_epi8,
-        _mm256_add_epi32, _mm256_castsi256_si128, _mm256_extracti128_si256, _mm256_loadu_si256,
-        _mm256_madd_epi16, _mm256_maddubs_epi16, _mm256_set1_epi16, _mm256_setzero_si256,
-        _mm256_sign_epi8, _mm512_add_epi32, _mm512_dpbusd_epi32, _mm512_loadu_si512,
-        _mm512_reduce_add_epi32, _mm512_set1_epi8, _mm512_setzero_si512, _mm512_xor_si512,
+        __m128i, __m256i, _mm_add_epi32, _mm_cvtsi128_si32, _mm_shuffle_epi32, _mm256_abs_epi8,
+        _mm256_add_epi32, _mm256_castsi256_si128, _mm256_extracti128_si256, _mm256_hadd_epi32,
+        _mm256_loadu_si256, _mm256_madd_epi16, _mm256_maddubs_epi16, _mm256_set1_epi16,
+        _mm256_setzero_si256, _mm256_sign_epi8, _mm512_add_epi32, _mm512_dpbusd_epi32,
+        _mm512_loadu_si512, _mm512_reduce_add_epi32, _mm512_set1_epi8, _mm512_setzero_si512,
+        _mm512_xor_si512,
     };
+
+    use crate::kernel::prefetch_line;
 
     /// `|a|` times `b` with the sign of `a`: the multiply-add instruction needs one unsigned operand. A pair of products
     /// is at most `2 * 127^2`, which fits its 16 bits.
@@ -92,6 +95,47 @@ pub(super) mod x86 {
         let sum = _mm_add_epi32(sum, _mm_shuffle_epi32::<0b01_00_11_10>(sum));
         let sum = _mm_add_epi32(sum, _mm_shuffle_epi32::<0b10_11_00_01>(sum));
         _mm_cvtsi128_si32(sum)
+    }
+
+    /// [`dot_avx2`] for four rows, which share the work on `a` and on the totals. Meanwhile the rows `ahead` are
+    /// prefetched line by line: all at once, they would make the processor wait.
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    pub(in super::super) fn four_dots_avx2(
+        a: &[i8],
+        rows: [&[i8]; 4],
+        ahead: [*const i8; 4],
+    ) -> [i32; 4] {
+        for row in rows {
+            assert_eq!(a.len(), row.len(), "rows of different dimension");
+        }
+        let ones = _mm256_set1_epi16(1);
+        let mut sums = [_mm256_setzero_si256(); 4];
+        for line in 0..a.len() / 64 {
+            for row in ahead {
+                prefetch_line(row.wrapping_add(64 * line));
+            }
+            for at in [64 * line, 64 * line + 32] {
+                // SAFETY: `at + 32` is at most the length of `a` and of the rows.
+                let load = |row: &[i8]| unsafe { _mm256_loadu_si256(row.as_ptr().add(at).cast()) };
+                let a = load(a);
+                for i in 0..4 {
+                    let pairs = _mm256_maddubs_epi16(
+                        _mm256_abs_epi8(a),
+                        _mm256_sign_epi8(load(rows[i]), a),
+                    );
+                    sums[i] = _mm256_add_epi32(sums[i], _mm256_madd_epi16(pairs, ones));
+                }
+            }
+        }
+        let [a, b, c, d] = sums;
+        let halves = _mm256_hadd_epi32(_mm256_hadd_epi32(a, b), _mm256_hadd_epi32(c, d));
+        let totals = _mm_add_epi32(
+            _mm256_castsi256_si128(halves),
+            _mm256_extracti128_si256::<1>(halves),
+        );
+        // SAFETY: both types are 16 bytes of integers.
+        unsafe { std::mem::transmute::<__m128i, [i32; 4]>(totals) }
     }
 
     /// The sum of `(a + 128) * b`: the multiply-add instruction needs one unsigned operand. It stays below
@@ -134,6 +178,13 @@ mod tests {
         for len in [64, 128, 192, 384, 1024, 32_768] {
             let random: Vec<i8> = (0..len).map(|_| rng.random_range(-127..=127)).collect();
             let rows = [random, vec![127; len], vec![-127; len], vec![0; len]];
+            #[cfg(target_arch = "x86_64")]
+            for a in rows.iter().filter(|_| kernels.contains(&DotKernel::Avx2)) {
+                let four = rows.each_ref().map(Vec::as_slice);
+                // SAFETY: AVX2 is present.
+                let dots = unsafe { x86::four_dots_avx2(a, four, [a.as_ptr(); 4]) };
+                assert_eq!(dots, four.map(|b| DotKernel::Simsimd.dot(a, b, 0)));
+            }
             for (a, b) in rows.iter().flat_map(|a| rows.iter().map(move |b| (a, b))) {
                 let dot: i32 = a
                     .iter()

@@ -1,12 +1,18 @@
 //! The link lists of one level, in flat arrays.
 
-use super::neighbours::Link;
+use super::neighbours::{Chosen, Link};
+use crate::{
+    aligned::Aligned,
+    kernel::{prefetch, prefetch_line},
+};
 
 /// Lists of at most `width` links each. The distances are apart from the rows, because searches read only the rows.
 pub(super) struct Level {
     width: usize,
     lengths: Vec<u16>,
-    rows: Vec<u32>,
+    /// [`Chosen::diverse`] of each list.
+    diverse: Vec<u16>,
+    rows: Aligned<u32>,
     distances: Vec<f32>,
 }
 
@@ -16,7 +22,8 @@ impl Level {
         Self {
             width,
             lengths: vec![0; lists],
-            rows: vec![0; lists * width],
+            diverse: vec![0; lists],
+            rows: Aligned::zeros(lists * width),
             distances: vec![0.0; lists * width],
         }
     }
@@ -43,6 +50,13 @@ impl Level {
         &self.rows[self.range(list)]
     }
 
+    /// Prefetches what [`Self::links`] will read.
+    #[inline(always)]
+    pub(super) fn prefetch(&self, list: usize) {
+        prefetch_line(&self.lengths[list]);
+        prefetch(&self.rows[list * self.width..][..self.width]);
+    }
+
     /// The links of a list with their distances.
     pub(super) fn iter(&self, list: usize) -> impl Iterator<Item = Link> {
         let range = self.range(list);
@@ -51,10 +65,16 @@ impl Level {
         links.map(|(&row, &distance)| Link { distance, row })
     }
 
+    /// Number of first links of a list that are known to be diverse.
+    pub(super) fn diverse(&self, list: usize) -> usize {
+        self.diverse[list].into()
+    }
+
     /// Replaces a list. There are at most `width` links.
-    pub(super) fn set(&mut self, list: usize, links: &[Link]) {
+    pub(super) fn set(&mut self, list: usize, chosen: &Chosen) {
+        self.diverse[list] = chosen.diverse as u16;
         self.lengths[list] = 0;
-        let fits = self.extend(list, links.iter().copied());
+        let fits = self.extend(list, chosen.links.iter().copied());
         assert!(fits, "more links than a list can have");
     }
 

@@ -15,7 +15,7 @@ impl Link {
     /// The order of links: by distance, then row.
     pub(super) fn nearer(&self, other: &Self) -> Ordering {
         let by_distance = self.distance.total_cmp(&other.distance);
-        by_distance.then(self.row.cmp(&other.row))
+        by_distance.then((self.row & !KNOWN).cmp(&(other.row & !KNOWN)))
     }
 }
 
@@ -23,15 +23,28 @@ impl Link {
 /// have none that lead away.
 const EQUAL_SHARE: usize = 4;
 
+/// While links are chosen, this bit of a row's number is set if an earlier choice found it diverse.
+/// Row numbers are smaller.
+const KNOWN: u32 = 1 << 31;
+
+/// The links of a row.
+#[derive(Clone, Default)]
+pub(super) struct Chosen {
+    pub(super) links: Vec<Link>,
+    /// Among this number of first links, none makes another unnecessary.
+    pub(super) diverse: usize,
+}
+
 /// Chooses links. Kept between choices, so that they do not allocate.
 #[derive(Default)]
 pub(super) struct Chooser {
     /// What to choose from.
     pub(super) candidates: Vec<Link>,
-    chosen: Vec<Link>,
     passed_over: Vec<Link>,
     /// The chosen rows, roughly in the order of how often they make another one unnecessary.
     tried: Vec<u32>,
+    /// Those of them that are not [`KNOWN`].
+    tried_new: Vec<u32>,
 }
 
 impl Chooser {
@@ -40,40 +53,63 @@ impl Chooser {
     /// A candidate is passed over if it is nearer to a chosen one than to the row: it can be reached through that one. So
     /// links lead in different directions, and far ones remain. If fewer than `min` are left, the nearest of those that
     /// were passed over are added.
+    ///
+    /// The first `known` candidates are the diverse ones of an earlier choice, and are not compared with each other again.
     pub(super) fn choose<D: RowDistances>(
         &mut self,
         distances: &D,
         min: usize,
         max: usize,
-    ) -> &[Link] {
-        self.chosen.clear();
-        self.candidates.sort_unstable_by(Link::nearer);
+        known: usize,
+    ) -> Chosen {
         if self.candidates.len() <= max {
-            self.chosen.extend_from_slice(&self.candidates);
-            return &self.chosen;
+            self.candidates.sort_unstable_by(Link::nearer);
+            return Chosen {
+                links: self.candidates.clone(),
+                diverse: 0,
+            };
         }
+        for candidate in &mut self.candidates[..known] {
+            candidate.row |= KNOWN;
+        }
+        self.candidates.sort_unstable_by(Link::nearer);
         self.passed_over.clear();
         self.tried.clear();
+        self.tried_new.clear();
+        let mut links = Vec::with_capacity(max);
         let equal_max = max.div_ceil(EQUAL_SHARE);
-        for &candidate in &self.candidates {
-            if self.chosen.len() >= equal_max && distances.means_equal(candidate.distance) {
+        for (i, &Link { distance, row }) in self.candidates.iter().enumerate() {
+            if let Some(ahead) = self.candidates.get(i + 3) {
+                distances.prefetch(ahead.row & !KNOWN);
+            }
+            if links.len() >= equal_max && distances.means_equal(distance) {
                 continue;
             }
-            let through =
-                |&row: &u32| distances.is_shortcut(candidate.row, row, candidate.distance);
-            if let Some(at) = self.tried.iter().position(through) {
-                self.tried.swap(at, at / 2);
-                self.passed_over.push(candidate);
+            let (known, row) = (row & KNOWN != 0, row & !KNOWN);
+            let tried = if known {
+                &mut self.tried_new
+            } else {
+                &mut self.tried
+            };
+            if let Some(at) = tried
+                .iter()
+                .position(|&other| distances.is_shortcut(row, other, distance))
+            {
+                tried.swap(at, at / 2);
+                self.passed_over.push(Link { distance, row });
                 continue;
             }
-            self.tried.push(candidate.row);
-            self.chosen.push(candidate);
-            if self.chosen.len() == max {
+            self.tried.push(row);
+            if !known {
+                self.tried_new.push(row);
+            }
+            links.push(Link { distance, row });
+            if links.len() == max {
                 break;
             }
         }
-        let missing = min.saturating_sub(self.chosen.len());
-        self.chosen.extend(self.passed_over.iter().take(missing));
-        &self.chosen
+        let diverse = links.len();
+        links.extend(self.passed_over.iter().take(min.saturating_sub(diverse)));
+        Chosen { links, diverse }
     }
 }

@@ -1,13 +1,14 @@
 //! What a sample of the rows shows: by which distances the graph should be built.
 
 use holdfast_types::Metric;
+use rayon::prelude::*;
 
 use super::codes::RowCodes;
 use crate::{
     error::BuildError,
     hnsw::quantizer::{QuantizedQuery, Quantizer},
     kernel::{codes::store, dense},
-    rows::FloatRows,
+    rows::{FloatRows, square},
     search::Cancel,
 };
 
@@ -39,7 +40,7 @@ pub(super) fn norms_are_similar(rows: &FloatRows<'_>, cancel: &Cancel) -> Result
     for i in (0..rows.len()).step_by(step) {
         cancel.check()?;
         rows.read(i, &mut row);
-        let square: f64 = row.iter().map(|&x| f64::from(x).powi(2)).sum();
+        let square = square(&row);
         count += 1.0;
         sum += square.sqrt();
         squares += square;
@@ -85,6 +86,23 @@ pub(super) fn codes_preserve_neighbours(
             }
         })
         .collect();
+    let share = queries.len().div_ceil(rayon::current_num_threads());
+    let found = queries
+        .par_chunks_mut(share)
+        .map(|queries| neighbours_found(queries, rows, quantizer, codes, cancel))
+        .sum::<Result<usize, _>>()?;
+    Ok(found as f64 >= (queries.len() * TRIAL_NEIGHBOURS) as f64 * TRIAL_RECALL)
+}
+
+/// How many exact neighbours of the queries in the sample are among the nearest by codes.
+fn neighbours_found(
+    queries: &mut [TrialQuery],
+    rows: &FloatRows<'_>,
+    quantizer: &Quantizer,
+    codes: &RowCodes,
+    cancel: &Cancel,
+) -> Result<usize, BuildError> {
+    let (sample, metric) = (rows.len().min(TRIAL_ROWS), rows.metric());
     // Each row is read once and not kept: rows can have many dimensions.
     let mut row = vec![0.0; rows.dim()];
     let mut stored = Vec::new();
@@ -107,8 +125,7 @@ pub(super) fn codes_preserve_neighbours(
             query.distances.push((coded, exact));
         }
     }
-    let found: usize = queries.iter_mut().map(TrialQuery::found).sum();
-    Ok(found as f64 >= (queries.len() * TRIAL_NEIGHBOURS) as f64 * TRIAL_RECALL)
+    Ok(queries.iter_mut().map(TrialQuery::found).sum())
 }
 
 impl TrialQuery {

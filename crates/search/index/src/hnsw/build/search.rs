@@ -2,9 +2,12 @@
 
 use super::{
     graph::{Graph, RowDistances},
-    neighbours::{Chooser, Link},
+    neighbours::{Chooser, Chosen, Link},
 };
-use crate::{hnsw::visited::Visited, kernel::prefetch};
+use crate::{
+    hnsw::{pool::Pool, visited::Visited, walk::Candidate},
+    kernel::ones,
+};
 
 /// Searches a graph under construction. Kept between searches, so that they do not allocate.
 #[derive(Default)]
@@ -15,21 +18,52 @@ pub(super) struct Searcher {
     chooser: Chooser,
 }
 
-/// This bit of a row's number is set in the pool once its links have been followed. Row numbers are smaller.
-const EXPANDED: u32 = 1 << 31;
+/// Rows are expanded until this number of their neighbours wait to be compared, so that the memory of
+/// most can be prefetched in time.
+const COMPARED_TOGETHER: usize = 20;
+/// The links of the row this number of places further in the pool are prefetched.
+const LINKS_AHEAD: usize = 3;
+/// For this nearest part of the pool, all neighbours are compared. For the rest, only those that two
+/// expanded rows link to: most rows are seen just once, and few of those are near.
+const STRONG_SHARE: usize = 6;
+/// Minimum size of that part.
+const STRONG_MIN: usize = 32;
 /// If old neighbours of a row are in the graph, this part of `efConstruction` is enough.
 const KNOWN_PLACE_SHARE: usize = 4;
 
 impl Searcher {
+    /// Descends through the levels above `own`. Returns the row at which each of them was left, and the
+    /// last one as a link.
+    pub(super) fn approach<D: RowDistances>(
+        &mut self,
+        graph: &Graph<'_, D>,
+        row: u32,
+        own: usize,
+    ) -> (Vec<u32>, Link) {
+        let mut nearest = Link {
+            distance: graph.distances.distance(row, graph.entry()),
+            row: graph.entry(),
+        };
+        let mut path = Vec::new();
+        if own > 0 || !graph.old.keeps(row) {
+            for level in (own + 1..=graph.top()).rev() {
+                nearest = self.descend(graph, level, row, nearest);
+                path.push(nearest.row);
+            }
+        }
+        (path, nearest)
+    }
+
     /// The links of a new row whose highest level is `own`, for each level from the base up. There are none for the base
-    /// if the row keeps its old ones.
+    /// if the row keeps its old ones. `start` comes from [`Self::approach`].
     pub(super) fn find_links<D: RowDistances>(
         &mut self,
         graph: &Graph<'_, D>,
         row: u32,
         own: usize,
-    ) -> Vec<Vec<Link>> {
-        let mut found = vec![Vec::new(); own + 1];
+        start: Link,
+    ) -> Vec<Chosen> {
+        let mut found = vec![Chosen::default(); own + 1];
         let keeps_base = graph.old.keeps(row);
         if own == 0 {
             if keeps_base {
@@ -42,14 +76,7 @@ impl Searcher {
                 return found;
             }
         }
-        let entry = graph.entry();
-        let mut nearest = Link {
-            distance: graph.distances.distance(row, entry),
-            row: entry,
-        };
-        for level in (own + 1..=graph.top()).rev() {
-            nearest = self.descend(graph, level, row, nearest);
-        }
+        let mut nearest = start;
         for level in (usize::from(keeps_base)..=own).rev() {
             self.pool.clear();
             self.pool.push(nearest);
@@ -81,7 +108,7 @@ impl Searcher {
         graph: &Graph<'_, D>,
         level: usize,
         row: u32,
-    ) -> Vec<Link> {
+    ) -> Chosen {
         self.chooser.candidates.clone_from(&self.pool);
         if let (Some(first), Some(last)) = (self.pool.first(), self.pool.last())
             && graph.distances.means_equal(last.distance)
@@ -89,7 +116,7 @@ impl Searcher {
             self.add_links_of_equal(graph, level, row, first.row);
         }
         let links = graph.links_min(level);
-        self.chooser.choose(graph.distances, links, links).to_vec()
+        self.chooser.choose(graph.distances, links, links, 0)
     }
 
     /// Adds the links of an equal row to the candidates. If all rows that were found are equal to the new one, none of
@@ -136,52 +163,59 @@ impl Searcher {
     /// Walks from the rows in the pool. Afterwards it has the `ef` nearest rows that were found, nearest first:
     /// Algorithm 2.
     fn walk<D: RowDistances>(&mut self, graph: &Graph<'_, D>, level: usize, row: u32, ef: usize) {
-        let pool = &mut self.pool;
-        pool.truncate(ef);
+        let mut pool = Pool::new(ef.min(graph.rows()));
         let mut visited = Visited::take(graph.rows());
-        for start in pool.iter() {
-            visited.insert(start.row);
+        for &Link {
+            distance,
+            row: node,
+        } in &self.pool
+        {
+            visited.insert(node);
+            pool.insert(Candidate { distance, node });
         }
-        let mut at = 0;
-        while at < pool.len() {
-            if pool[at].row & EXPANDED != 0 {
-                at += 1;
-                continue;
+        let strong = (ef / STRONG_SHARE).max(STRONG_MIN);
+        loop {
+            self.fresh.clear();
+            while self.fresh.len() < COMPARED_TOGETHER
+                && let Some(next) = pool.choose()
+            {
+                // Probably expanded soon.
+                if let Some(ahead) = pool.nodes_from(pool.rank() + LINKS_AHEAD).next() {
+                    graph.prefetch_links(level, ahead.node);
+                }
+                let weak = pool.rank() >= strong;
+                visited.follow(graph.links(level, next), |_| weak, &mut self.fresh);
             }
-            let links = graph.links(level, pool[at].row);
-            pool[at].row |= EXPANDED;
-            // Probably the next ones: while this row's neighbours are compared, their links arrive.
-            for next in pool.iter().skip(at + 1).take(2) {
-                prefetch(graph.links(level, next.row & !EXPANDED));
+            if self.fresh.is_empty() {
+                break;
             }
-            // Written without a branch, which the processor could not predict.
-            self.fresh.resize(links.len(), 0);
-            let mut fresh = 0;
-            for &row in links {
-                self.fresh[fresh] = row;
-                fresh += usize::from(visited.insert(row));
-            }
-            let fresh = &self.fresh[..fresh];
-            graph.distances.distances(row, fresh, &mut self.distances);
-            let mut lowest = at + 1;
-            for (&row, &distance) in fresh.iter().zip(&self.distances) {
-                if pool.len() == ef {
-                    if distance >= pool[ef - 1].distance {
-                        continue;
+            graph
+                .distances
+                .distances(row, &self.fresh, &mut self.distances);
+            let soon = pool
+                .nodes_from(pool.rank() + LINKS_AHEAD)
+                .next()
+                .map_or(f32::INFINITY, |c| c.distance);
+            for (nodes, distances) in self.fresh.chunks(32).zip(self.distances.chunks(32)) {
+                // Written without a branch, which the processor could not predict.
+                let admitted = distances
+                    .iter()
+                    .rfold(0, |bits, &d| 2 * bits + u32::from(pool.admits(d)));
+                for i in ones(admitted) {
+                    let (node, distance) = (nodes[i], distances[i]);
+                    if distance < soon {
+                        graph.prefetch_links(level, node);
                     }
-                    pool.pop();
-                }
-                let place = pool.partition_point(|link| link.distance < distance);
-                pool.insert(place, Link { distance, row });
-                lowest = lowest.min(place);
-                if place <= at + 1 {
-                    prefetch(graph.links(level, row));
+                    pool.insert(Candidate { distance, node });
                 }
             }
-            at = lowest;
         }
-        for link in pool {
-            link.row &= !EXPANDED;
-        }
+        self.pool.clear();
+        self.pool.extend(pool.nodes_from(0).map(
+            |Candidate {
+                 distance,
+                 node: row,
+             }| Link { distance, row },
+        ));
     }
 }

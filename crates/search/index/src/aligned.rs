@@ -1,0 +1,68 @@
+//! Arrays that are read at random: aligned to cache lines, and on huge pages where possible.
+
+use std::ops::{Deref, DerefMut};
+
+use crate::file::{ALIGNMENT, Pod};
+
+/// An array that starts at a cache line.
+pub(crate) struct Aligned<T> {
+    /// The array is the part from `start` on.
+    items: Vec<T>,
+    start: usize,
+}
+
+impl<T: Pod + Default> Aligned<T> {
+    pub(crate) fn zeros(len: usize) -> Self {
+        let mut items = vec![T::default(); len + ALIGNMENT / size_of::<T>()];
+        advise_huge_pages(&items);
+        let start = items.as_ptr().addr().wrapping_neg() % ALIGNMENT / size_of::<T>();
+        items.truncate(start + len);
+        Self { items, start }
+    }
+}
+
+impl<T> Deref for Aligned<T> {
+    type Target = [T];
+
+    #[inline(always)]
+    fn deref(&self) -> &[T] {
+        &self.items[self.start..]
+    }
+}
+
+impl<T> DerefMut for Aligned<T> {
+    #[inline(always)]
+    fn deref_mut(&mut self) -> &mut [T] {
+        &mut self.items[self.start..]
+    }
+}
+
+impl<T> AsRef<[T]> for Aligned<T> {
+    fn as_ref(&self) -> &[T] {
+        self
+    }
+}
+
+/// Asks for huge pages where `items` has none of its pages yet. With small pages, nearly every step
+/// of a walk misses the TLB. A kernel that refuses only makes walks slower.
+pub(crate) fn advise_huge_pages<T>(items: &[T]) {
+    #[cfg(target_os = "linux")]
+    {
+        const HUGE_PAGE: usize = 2 << 20;
+        let start = items.as_ptr().cast::<u8>();
+        let skipped = start.addr().wrapping_neg() % HUGE_PAGE;
+        let len = size_of_val(items).saturating_sub(skipped) / HUGE_PAGE * HUGE_PAGE;
+        if len > 0 {
+            // SAFETY: the range is within `items`, and this advice changes no contents.
+            unsafe {
+                libc::madvise(
+                    start.add(skipped).cast_mut().cast(),
+                    len,
+                    libc::MADV_HUGEPAGE,
+                )
+            };
+        }
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = items;
+}
