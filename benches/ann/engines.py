@@ -3,12 +3,14 @@
     PROGRAM build SET INDEX METRIC DIM M EF_CONSTRUCTION    builds the index, writes it to INDEX and ends
     PROGRAM serve SET INDEX METRIC DIM M EF_CONSTRUCTION    opens it, then answers each line of standard input
 
-A line to a server is `EF TOP_K PERCENT`: search every query of the set with this effort, under the filter that passes
-PERCENT of the rows. All answers are JSON, one per line:
+A line to a server is `EF TOP_K FILTER`: search every query of the set with this effort, under one of
+`sets.FILTERS`. All answers are JSON, one per line:
 
     build                      {"cpu_seconds": 4.2}
     serve, once it is ready    {"memory_mib": 37.0}, and "rows_mib" if the full vectors come on top
     serve, for each line       {"cpu_seconds": 0.2, "found": [TOP_K rows per query, -1 where there is none]}
+
+Holdfast also reports the elapsed `seconds`, and uses as many threads as RAYON_NUM_THREADS says.
 """
 
 from __future__ import annotations
@@ -93,9 +95,9 @@ class Server:
             raise Failed(f"{self.engine.name} ended with {self.process.wait()}: {log}")
         return json.loads(line)
 
-    def search(self, ef: int, percent: int) -> tuple[float, np.ndarray]:
+    def search(self, ef: int, passing: str) -> tuple[float, np.ndarray]:
         """Searches all queries. Returns the processor time, and the rows found."""
-        self.requests.write(f"{ef} {TOP_K} {percent}\n")
+        self.requests.write(f"{ef} {TOP_K} {passing}\n")
         self.requests.flush()
         answer = self._answer()
         return answer["cpu_seconds"], np.array(answer["found"]).reshape(self.data.queries, TOP_K)
@@ -142,7 +144,7 @@ def hnswlib(work: Path) -> Path:
 
 
 #: Every engine. hnswlib is the one to which the others are compared.
-NAMES = ("hnswlib", "holdfast", "holdfast-hnsw_rs", "symphonyqg", "glass", "qdrant", "faiss")
+NAMES = ("hnswlib", "holdfast-fast", "holdfast-compact", "holdfast-hnsw_rs", "symphonyqg", "glass", "qdrant", "faiss")
 
 
 def prepared(name: str, work: Path) -> Engine:
@@ -150,6 +152,6 @@ def prepared(name: str, work: Path) -> Engine:
     if name == "hnswlib":
         return Engine(name, (str(hnswlib(work)),), filters=True)
     if name.startswith("holdfast"):
-        _, _, builder = name.partition("-")
-        return Engine(name, (str(holdfast()),), extra=(builder,) if builder else (), filters=True)
+        _, _, variant = name.partition("-")
+        return Engine(name, (str(holdfast()),), extra=(variant,), filters=True)
     return Engine(name, (sys.executable, str(HERE / "peer_server.py"), name), filters=name == "faiss")

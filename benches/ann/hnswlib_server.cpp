@@ -85,17 +85,17 @@ int main(int argc, char **argv) {
     while (std::getline(std::cin, line)) {
         std::istringstream words(line);
         size_t ef, top_k;
-        int percent;
-        words >> ef >> top_k >> percent;
+        std::string passing;
+        words >> ef >> top_k >> passing;
         Filter filter;
-        if (percent < 100) {
-            filter.passes = read<uint8_t>(folder + "/filter_" + std::to_string(percent) + ".u8");
+        if (passing != "100") {
+            filter.passes = read<uint8_t>(folder + "/filter_" + passing + ".u8");
         }
         index.setEf(ef);
         std::vector<int64_t> found(queries.size() / dim * top_k, -1);
         const double start = cpu_seconds();
         for (size_t query = 0; query < queries.size() / dim; query++) {
-            auto hits = index.searchKnn(queries.data() + query * dim, top_k, percent < 100 ? &filter : nullptr);
+            auto hits = index.searchKnn(queries.data() + query * dim, top_k, passing != "100" ? &filter : nullptr);
             for (size_t at = query * top_k; !hits.empty(); hits.pop()) {
                 found[at++] = int64_t(hits.top().second);
             }

@@ -39,10 +39,10 @@ def run(engines: list[Engine], data: VectorSet, options: argparse.Namespace) -> 
                 "rows_mib": server.rows_mib,
                 "searches": {},
             }
-        for percent in map(int, options.filters):
-            taking_part = {n: s for n, s in servers.items() if percent == 100 or s.engine.filters}
-            for name, searches in _searches(taking_part, percent, options.rounds).items():
-                results[name]["searches"][str(percent)] = searches
+        for passing in options.filters:
+            taking_part = {n: s for n, s in servers.items() if passing == "100" or s.engine.filters}
+            for name, searches in _searches(taking_part, passing, options.rounds).items():
+                results[name]["searches"][passing] = searches
     return results
 
 
@@ -58,14 +58,14 @@ def _built(engine: Engine, data: VectorSet, index: Any, options: argparse.Namesp
     return seconds
 
 
-def _searches(servers: dict[str, Server], percent: int, rounds: int) -> dict[str, list[list[float]]]:
+def _searches(servers: dict[str, Server], passing: str, rounds: int) -> dict[str, list[list[float]]]:
     """Finds the recall of each effort, then measures the efforts next to a target in turns."""
     tried: dict[str, dict[int, tuple[float, float]]] = {}
     for name, server in servers.items():
         tried[name] = {}
         for effort in EFFORTS:
-            seconds, found = server.search(effort, percent)
-            recall = server.data.recall(percent, found)
+            seconds, found = server.search(effort, passing)
+            recall = server.data.recall(passing, found)
             tried[name][effort] = (recall, seconds)
             if recall >= TARGETS[-1] + 0.002:
                 break
@@ -76,7 +76,7 @@ def _searches(servers: dict[str, Server], percent: int, rounds: int) -> dict[str
             for name, efforts in needed.items():
                 if place < len(efforts):
                     effort = efforts[place]
-                    times[name][effort].append(servers[name].search(effort, percent)[0])
+                    times[name][effort].append(servers[name].search(effort, passing)[0])
     queries = next(iter(servers.values())).data.queries
     return {
         name: [[effort, recall, _median(times[name][effort]) / queries] for effort, (recall, _) in efforts.items()]

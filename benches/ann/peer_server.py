@@ -202,12 +202,12 @@ def main() -> None:
     peer.load(folder)
     answer(memory_mib=resident_mib() - before)
     for line in sys.stdin:
-        ef, top_k, percent = map(int, line.split())
-        passes = None if percent == 100 else np.fromfile(folder / f"filter_{percent}.u8", dtype=np.uint8)
+        ef, top_k, passing = line.split()
+        passes = None if passing == "100" else np.fromfile(folder / f"filter_{passing}.u8", dtype=np.uint8)
         started = time.process_time()
-        found = peer.search(queries, ef, top_k, passes)
+        found = peer.search(queries, int(ef), int(top_k), passes)
         spent = time.process_time() - started
-        answer(cpu_seconds=spent, found=np.asarray(found)[:, :top_k].astype(np.int64).ravel().tolist())
+        answer(cpu_seconds=spent, found=np.asarray(found)[:, : int(top_k)].astype(np.int64).ravel().tolist())
 
 
 if __name__ == "__main__":

@@ -27,27 +27,27 @@ def table(measured: dict[str, Any], data: VectorSet, options: argparse.Namespace
         built = engine["build_cpu_seconds"]
         cells += [f"{built:.1f}", f"{built / base['build_cpu_seconds']:.2f}", _memory(engine)]
         out.append(f"| {name} | " + " | ".join(cells) + " |")
-    for percent in [f for f in options.filters if f != "100"]:
+    for passing in [f for f in options.filters if f != "100"]:
         out += [
-            f"\nA filter that passes {percent} % of the rows:\n",
+            f"\nA filter that passes {passing} % of the rows:\n" if passing.isdigit() else f"\nA {passing} filter:\n",
             "| engine | " + " | ".join(f"queries/s at {t:.2f} | x" for t in TARGETS) + " |",
             "|---|" + "---:|" * (2 * len(TARGETS)),
         ]
-        for name, engine in _fastest_first(measured, percent):
-            cells = [c for t in TARGETS for c in _speed(engine, base, percent, t)]
+        for name, engine in _fastest_first(measured, passing):
+            cells = [c for t in TARGETS for c in _speed(engine, base, passing, t)]
             out.append(f"| {name} | " + " | ".join(cells) + " |")
     return "\n".join(out)
 
 
-def _fastest_first(measured: dict[str, Any], percent: str) -> list[tuple[str, dict[str, Any]]]:
-    taking_part = [(name, engine) for name, engine in measured.items() if percent in engine["searches"]]
-    return sorted(taking_part, key=lambda e: at_recall(e[1]["searches"][percent], 0.95) or float("inf"))
+def _fastest_first(measured: dict[str, Any], passing: str) -> list[tuple[str, dict[str, Any]]]:
+    taking_part = [(name, engine) for name, engine in measured.items() if passing in engine["searches"]]
+    return sorted(taking_part, key=lambda e: at_recall(e[1]["searches"][passing], 0.95) or float("inf"))
 
 
-def _speed(engine: dict[str, Any], base: dict[str, Any], percent: str, target: float) -> list[str]:
+def _speed(engine: dict[str, Any], base: dict[str, Any], passing: str, target: float) -> list[str]:
     """Queries per second at a recall, and the ratio. With `*`, the smallest effort already has a higher recall."""
-    searches = engine["searches"][percent]
-    seconds, compared = at_recall(searches, target), at_recall(base["searches"].get(percent, []), target)
+    searches = engine["searches"][passing]
+    seconds, compared = at_recall(searches, target), at_recall(base["searches"].get(passing, []), target)
     if seconds is None:
         return ["-", "-"]
     above = "*" if searches[0][1] >= target else ""
@@ -64,6 +64,7 @@ def plot(results: dict[str, dict[str, Any]], path: Path) -> Path:
     import matplotlib
 
     matplotlib.use("svg")
+    matplotlib.rcParams["svg.fonttype"] = "none"
     from matplotlib import pyplot
 
     figure, panels = pyplot.subplots(1, len(results), figsize=(6.5 * len(results), 5), squeeze=False)
@@ -76,5 +77,5 @@ def plot(results: dict[str, dict[str, Any]], path: Path) -> Path:
         panel.grid(which="both", alpha=0.3)
         panel.legend()
     figure.tight_layout()
-    figure.savefig(path)
+    figure.savefig(path, metadata={"Date": None})
     return path

@@ -1,6 +1,6 @@
 """Measures Holdfast's vector index beside other engines: speed at equal recall, filters, building, memory.
 
-    python benches/ann/run.py --data FOLDER [--rows N] [--sets real,synthetic] [--engines hnswlib,holdfast]
+    python benches/ann/run.py --data FOLDER [--rows N] [--sets real,synthetic] [--engines holdfast-fast] [--threads 2]
 
 The first run installs the peers into an environment of its own below --work, which takes some minutes and a C++
 compiler. FOLDER has `base_f16.npy` and `query_f32.npy`: vectors saved with numpy.save, one per row.
@@ -55,7 +55,8 @@ def parse() -> argparse.Namespace:
     )
     parser.add_argument("--sets", type=names, default=["real", "synthetic"], help="sets to measure: real,synthetic")
     parser.add_argument("--engines", type=names, help="engines to measure (all); hnswlib always takes part")
-    parser.add_argument("--filters", type=names, default=["100", "50", "10", "1"], help="percent of the rows that pass")
+    parser.add_argument("--filters", type=names, help="filters to measure (all): 100,50,10,1,correlated")
+    parser.add_argument("--threads", type=int, help="instead, compare Holdfast on this number of threads and on one")
     parser.add_argument("--rows", type=int, default=20_000, help="rows of each set")
     parser.add_argument("--queries", type=int, default=1_000, help="queries of each set")
     parser.add_argument("--rounds", type=int, default=5, help="times that each search is measured")
@@ -74,8 +75,12 @@ def main() -> int:
     import engines
     import measure
     import report
+    import scaling
     import sets
 
+    options.filters = options.filters or list(sets.FILTERS)
+    if unknown := {*options.filters} - {*sets.FILTERS}:
+        raise SystemExit(f"--filters: {', '.join(sorted(unknown))}: the filters are {', '.join(sets.FILTERS)}")
     wanted = {*(options.engines or engines.NAMES), "hnswlib"}
     if unknown := wanted - {*engines.NAMES}:
         raise SystemExit(f"--engines: {', '.join(sorted(unknown))}: the engines are {', '.join(engines.NAMES)}")
@@ -91,13 +96,17 @@ def main() -> int:
         else:
             raise SystemExit(f"--sets: {name}: the sets are real and synthetic")
         data = sets.prepare(options.work / f"{name}-{len(vectors[0])}", *vectors, metric)
+        if options.threads:
+            print(scaling.table([e for e in chosen if e.name.startswith("holdfast")], data, options), flush=True)
+            continue
         measured = measure.run(chosen, data, options)
         results[name] = measured
         text = report.table(measured, data, options)
         print(text, flush=True)
         (data.folder / "table.md").write_text(text + "\n")
         (data.folder / "figures.json").write_text(json.dumps(measured, indent=1) + "\n")
-    print(f"plot: {report.plot(results, options.work / 'ann.svg')}")
+    if results:
+        print(f"plot: {report.plot(results, options.work / 'ann.svg')}")
     return 0
 
 

@@ -4,8 +4,8 @@ A set is a folder. Every file is a little-endian array without a header, so that
 
     base.f32  queries.f32       rows of `dim` numbers
     truth.i32                   the rows nearest to each query, nearest first, `TOP_K` per query
-    filter_P.u8  truth_P.i32    a byte per row, 1 where the filter passes (P percent of the rows), and its answers
-    set.json                    rows, queries, dim, metric
+    filter_P.u8  truth_P.i32    a byte per row, 1 where the filter passes (P is one of `FILTERS`), and its answers
+    set.json                    rows, queries, dim, metric, filters
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from pathlib import Path
 import numpy as np
 
 TOP_K = 10
-#: Percent of the rows that a filter passes. 100 stands for no filter.
-FILTERS = (100, 50, 10, 1)
+#: Percent of the rows that a filter passes. 100 stands for no filter. `correlated` passes the tenth of the rows that
+#: lies farthest in one direction, as a filter by topic does: most queries are far from all rows that pass.
+FILTERS = ("100", "50", "10", "1", "correlated")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,14 +37,14 @@ class VectorSet:
     def name(self) -> str:
         return self.folder.name
 
-    def truth(self, percent: int) -> np.ndarray:
+    def truth(self, passing: str) -> np.ndarray:
         """The exact answers, a row per query."""
-        name = "truth.i32" if percent == 100 else f"truth_{percent}.i32"
+        name = "truth.i32" if passing == "100" else f"truth_{passing}.i32"
         return np.fromfile(self.folder / name, dtype="<i4").reshape(self.queries, TOP_K)
 
-    def recall(self, percent: int, found: np.ndarray) -> float:
+    def recall(self, passing: str, found: np.ndarray) -> float:
         """The share of the exact answers that were found. `found` has -1 where there is no answer."""
-        matches = (found[:, :, None] == self.truth(percent)[:, None, :]).any(axis=1)
+        matches = (found[:, :, None] == self.truth(passing)[:, None, :]).any(axis=1)
         return float(matches.mean())
 
 
@@ -86,6 +87,7 @@ def prepare(folder: Path, base: np.ndarray, queries: np.ndarray, metric: str) ->
     """Writes a set with filters and exact answers, unless it is there already."""
     described = {"rows": len(base), "queries": len(queries), "dim": base.shape[1], "metric": metric}
     made = VectorSet(folder, **described)
+    described["filters"] = list(FILTERS)
     head = folder / "set.json"
     if head.is_file() and json.loads(head.read_text()) == described:
         return made
@@ -93,17 +95,21 @@ def prepare(folder: Path, base: np.ndarray, queries: np.ndarray, metric: str) ->
     base.astype("<f4").tofile(folder / "base.f32")
     queries.astype("<f4").tofile(folder / "queries.f32")
     random = np.random.default_rng(5)
-    for percent in FILTERS:
-        passes = random.random(len(base)) < percent / 100
+    for passing in FILTERS:
+        if passing == "correlated":
+            along = base @ (base[0] - base.mean(axis=0))
+            passes = along >= np.quantile(along, 0.9)
+        else:
+            passes = random.random(len(base)) < int(passing) / 100
         rows = np.flatnonzero(passes)
         if len(rows) < TOP_K:
-            raise SystemExit(f"{len(base)} rows are too few for a filter that passes {percent} %: use more --rows")
+            raise SystemExit(f"{len(base)} rows are too few for the filter {passing}: use more --rows")
         answers = rows[_nearest(base[rows], queries, metric)].astype("<i4")
-        if percent == 100:
+        if passing == "100":
             answers.tofile(folder / "truth.i32")
         else:
-            passes.astype(np.uint8).tofile(folder / f"filter_{percent}.u8")
-            answers.tofile(folder / f"truth_{percent}.i32")
+            passes.astype(np.uint8).tofile(folder / f"filter_{passing}.u8")
+            answers.tofile(folder / f"truth_{passing}.i32")
     head.write_text(json.dumps(described))  # last: without it the set counts as unfinished
     return made
 

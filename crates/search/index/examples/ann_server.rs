@@ -5,14 +5,16 @@ use std::{
     env, fs,
     io::{self, BufRead, Write},
     path::{Path, PathBuf},
+    time::Instant,
 };
 
 use bytes::Bytes;
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, DistanceRange, GraphBuilder, HnswBuild, HnswIndex, HnswParams,
-    MergedIndex, QueryVector, VectorData,
+    AllowedRows, BitSet, Cancel, DistanceRange, GraphBuilder, HnswBuild, HnswIndex, HnswLayout,
+    HnswParams, MergedIndex, QueryVector, VectorData, lay_out_fast,
 };
 use holdfast_types::Metric;
+use rayon::prelude::*;
 
 /// What is searched, and how.
 struct Arguments {
@@ -22,6 +24,7 @@ struct Arguments {
     dim: usize,
     params: HnswParams,
     builder: GraphBuilder,
+    layout: HnswLayout,
     /// Number of indexes that are merged. With 0, the index is built from the rows alone.
     merged: u32,
 }
@@ -44,6 +47,13 @@ fn memory_mib(line: &str) -> f64 {
     let found = status.lines().find_map(|l| l.strip_prefix(line));
     let kib = found.and_then(|l| l.split_whitespace().next()?.parse::<f64>().ok());
     kib.expect("the line has a number") / 1024.0
+}
+
+/// Maps a file, as the server does with indexes and flushed vectors.
+fn map(path: &Path) -> Bytes {
+    let file = fs::File::open(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    // SAFETY: the benchmark does not change a file while an engine has it open.
+    Bytes::from_owner(unsafe { memmap2::Mmap::map(&file) }.expect("the file can be mapped"))
 }
 
 fn read_floats(path: &Path) -> Vec<f32> {
@@ -88,18 +98,21 @@ fn build(to: &Arguments, base: &[f32], data: &VectorData<'_>) {
         })
         .collect();
     let before = memory_mib("VmRSS:");
-    let start = cpu_seconds();
+    let (start, clock) = (cpu_seconds(), Instant::now());
     let build = HnswBuild {
         builder: to.builder,
         merged: &merged,
         ..HnswBuild::new(to.metric, to.params)
     };
     let built = build.run(data, None, &Cancel::new());
-    let bytes = built.expect("the index can be built");
-    let spent = cpu_seconds() - start;
+    let mut bytes = built.expect("the index can be built");
+    if to.layout == HnswLayout::Fast {
+        bytes = lay_out_fast(bytes, data, &Cancel::new()).expect("the index can be laid out");
+    }
+    let (spent, seconds) = (cpu_seconds() - start, clock.elapsed().as_secs_f64());
     let peak = memory_mib("VmHWM:") - before;
     fs::write(&to.index, &bytes).expect("the index can be written");
-    println!("{{\"cpu_seconds\": {spent:.6}, \"peak_mib\": {peak:.1}}}");
+    println!("{{\"cpu_seconds\": {spent:.6}, \"seconds\": {seconds:.6}, \"peak_mib\": {peak:.1}}}");
 }
 
 fn serve(to: &Arguments, data: &VectorData<'_>) {
@@ -108,44 +121,53 @@ fn serve(to: &Arguments, data: &VectorData<'_>) {
         .map(|query| QueryVector::F32(query.to_vec()))
         .collect();
     let before = memory_mib("VmRSS:");
-    let bytes = Bytes::from(fs::read(&to.index).expect("the index can be read"));
-    let index = HnswIndex::open(bytes).expect("the index is valid");
+    let index = HnswIndex::open(map(&to.index)).expect("the index is valid");
     let memory = memory_mib("VmRSS:") - before;
     let rows = (data.len() * to.dim * 4) as f64 / 1_048_576.0;
     println!("{{\"memory_mib\": {memory:.1}, \"rows_mib\": {rows:.1}}}");
     let cancel = Cancel::new();
     for line in io::stdin().lock().lines() {
         let line = line.expect("a line can be read");
-        let numbers: Vec<usize> = line.split(' ').map_while(|n| n.parse().ok()).collect();
-        let &[ef, top_k, percent] = numbers.as_slice() else {
-            panic!("`{line}` is not EF TOP_K PERCENT");
+        let words: Vec<&str> = line.split(' ').collect();
+        let &[ef, top_k, filter] = words.as_slice() else {
+            panic!("`{line}` is not EF TOP_K FILTER");
         };
+        let (ef, top_k) = (number(ef), number(top_k));
         let filter =
-            (percent < 100).then(|| read_filter(&to.set.join(format!("filter_{percent}.u8"))));
+            (filter != "100").then(|| read_filter(&to.set.join(format!("filter_{filter}.u8"))));
         let allow = filter.as_ref().map_or(AllowedRows::All, AllowedRows::Bits);
-        let start = cpu_seconds();
-        let hits: Vec<_> = queries
-            .iter()
-            .map(|query| index.search(data, query, top_k, ef, allow, &DistanceRange::ALL, &cancel))
-            .collect();
-        let spent = cpu_seconds() - start;
+        let search = |query| {
+            index.search_explained(data, query, top_k, ef, allow, &DistanceRange::ALL, &cancel)
+        };
+        let (start, clock) = (cpu_seconds(), Instant::now());
+        let hits: Vec<_> = queries.par_iter().with_max_len(8).map(search).collect();
+        let (spent, seconds) = (cpu_seconds() - start, clock.elapsed().as_secs_f64());
+        let mut distances = 0;
         let mut found = Vec::with_capacity(queries.len() * top_k);
         for hits in hits {
-            let hits = hits.expect("the search is not cancelled");
+            let (hits, stats) = hits.expect("the search is not cancelled");
+            distances += stats.distances;
             let rows = hits.iter().map(|hit| i64::from(hit.row));
             found.extend(rows.chain(std::iter::repeat(-1)).take(top_k));
         }
-        println!("{{\"cpu_seconds\": {spent:.6}, \"found\": {found:?}}}");
+        println!(
+            "{{\"cpu_seconds\": {spent:.6}, \"seconds\": {seconds:.6}, \"distances\": {distances}, \"found\": {found:?}}}"
+        );
         io::stdout().flush().expect("the answer can be written");
     }
+}
+
+fn number(text: &str) -> usize {
+    text.parse().expect("the argument is a number")
 }
 
 fn main() {
     let words: Vec<String> = env::args().skip(1).collect();
     let [mode, set, index, metric, dim, m, ef_construction, more @ ..] = words.as_slice() else {
-        panic!("usage: build|serve SET INDEX ip|l2 DIM M EF_CONSTRUCTION [hnsw_rs | merged PARTS]");
+        panic!(
+            "usage: build|serve SET INDEX ip|l2 DIM M EF_CONSTRUCTION [compact | fast | hnsw_rs | merged PARTS]"
+        );
     };
-    let number = |text: &String| text.parse::<usize>().expect("the argument is a number");
     let to = Arguments {
         set: set.into(),
         index: index.into(),
@@ -163,18 +185,23 @@ fn main() {
             [name] if name == "hnsw_rs" => GraphBuilder::HnswRs,
             _ => GraphBuilder::default(),
         },
+        layout: HnswLayout::of(more == ["fast"]),
         merged: match more {
             [name, parts] if name == "merged" => number(parts) as u32,
             _ => 0,
         },
     };
-    let base = read_floats(&to.set.join("base.f32"));
+    let file = map(&to.set.join("base.f32"));
+    // SAFETY: every bit pattern is an f32. A map starts at a page, so no bytes are skipped.
+    let (_, base, _) = unsafe { file.align_to::<f32>() };
+    // Touches every page, so that the vectors do not count as memory of the index.
+    std::hint::black_box(base.iter().step_by(1024).sum::<f32>());
     let data = VectorData::F32 {
         dim: to.dim,
-        data: &base,
+        data: base,
     };
     if mode == "build" {
-        build(&to, &base, &data);
+        build(&to, base, &data);
     } else {
         serve(&to, &data);
     }
