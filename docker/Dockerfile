@@ -14,13 +14,11 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-# `dist` makes the fastest server. To try things out, `--build-arg PROFILE=release` builds sooner.
-ARG PROFILE=dist
 # Part of the version that the server shows: `--build-arg COMMIT=$(git rev-parse --short HEAD)`. The
 # build has no access to git.
 ARG COMMIT=
-RUN BUILD_COMMIT="${COMMIT}" cargo build --locked --profile "${PROFILE}" --bin holdfast \
-    && docker/root.sh "target/${PROFILE}/holdfast" /root-of-image \
+RUN BUILD_COMMIT="${COMMIT}" cargo build --locked --release --bin holdfast \
+    && docker/root.sh target/release/holdfast /root-of-image \
     && install -d -m 0750 /state-of-image/holdfast
 
 FROM scratch
