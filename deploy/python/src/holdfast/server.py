@@ -15,6 +15,8 @@ from holdfast.binary import environment, path_of_binary
 READY = "holdfast ready "
 # Small files for small data. Settings of the caller, and those in the environment, take precedence.
 SMALL_FILES = {"HOLDFAST_WAL__SEGMENT_BYTES": "1MiB"}
+# Any one of these marks a data directory of Holdfast, which can start without the others.
+OWN_NAMES = {"meta.redb", "wal", "objects"}
 
 
 class ServerError(RuntimeError):
@@ -118,11 +120,11 @@ class Server:
         return self._addresses[which]
 
     def _refuse_data_of_others(self) -> None:
-        """Milvus-lite stores its data under the same names."""
+        """Milvus-lite stores its data under the same paths, and has a ``LOCK`` file too."""
         if self.path.exists() and not self.path.is_dir():
             raise ServerError(f"{self.path} is a file; Holdfast stores its data in a folder")
         found = {entry.name for entry in self.path.iterdir()} if self.path.exists() else set()
-        if found - {self.log_path.name} and "LOCK" not in found:
+        if found - {self.log_path.name, "LOCK"} and not found & OWN_NAMES:
             raise ServerError(f"{self.path} has files of another program; choose an empty folder")
 
     def _last_words(self) -> str:
