@@ -21,18 +21,23 @@ ADDRESS = "http://127.0.0.1:19530"
 DISTANCE = re.compile(r"\d\.\d{8,}")
 
 
-def main() -> None:
-    """Run the session."""
-    found = SESSION.search(Path(sys.argv[1]).read_text(encoding="utf-8"))
+def run_session(readme: Path, uri: str) -> None:
+    """Run the session against this server, and exit if it fails."""
+    found = SESSION.search(readme.read_text(encoding="utf-8"))
     if found is None or ADDRESS not in found[1]:
         sys.exit("the README has no session")
-    with tempfile.TemporaryDirectory() as folder, holdfast.Server(folder) as server:
-        code = found[1].replace(ADDRESS, server.uri)
-        done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    code = found[1].replace(ADDRESS, uri)
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     if done.returncode != 0:
         sys.exit(f"the README's session failed:\n{done.stderr}")
     if DISTANCE.sub("…", done.stdout.strip()) != DISTANCE.sub("…", found[2].strip()):
         sys.exit(f"the README's session printed something else:\n{done.stdout}")
+
+
+def main() -> None:
+    """Start a server, and run the session."""
+    with tempfile.TemporaryDirectory() as folder, holdfast.Server(folder) as server:
+        run_session(Path(sys.argv[1]), server.uri)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,59 @@
+# shellcheck shell=bash
+# A bare Debian 12 in a temporary folder. scripts/try-service and scripts/try-cargo-install source this file.
+
+if [ "$(id -u)" -ne 0 ]; then
+    echo "$0 needs root, for debootstrap and chroot" >&2
+    exit 1
+fi
+umask 022
+work=$(mktemp -d)
+root=$work/root
+trap 'rm -rf --one-file-system "$work"' EXIT
+
+# need PROGRAM PACKAGE: ends the script if the program is missing.
+need() {
+    command -v "$1" > /dev/null && return
+    echo "$1 is missing (Debian: apt install $2)" >&2
+    exit 1
+}
+
+# quietly COMMAND...: shows the output only if the command fails.
+quietly() {
+    "$@" > "$work/output" 2>&1 && return
+    cat "$work/output" >&2
+    return 1
+}
+
+# isolated COMMAND...: its mounts are invisible to the rest of the machine, and they and its processes end with it.
+isolated() {
+    unshare --mount --pid --fork --kill-child "$@"
+}
+
+# inside [NAME=VALUE]... COMMAND...: runs a command in $root, without the caller's environment.
+inside() {
+    isolated --root "$root" --mount-proc env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin "$@"
+}
+
+# bare_debian PACKAGE...: fills $root with a minimal system and these packages. A copy stays in target/debian for the
+# next run. DEBIAN_MIRROR replaces debootstrap's default mirror.
+bare_debian() {
+    local IFS=, copy
+    copy=target/debian/$(cksum <<< "$*" | cut -d ' ' -f 1).tar
+    mkdir -p "$root" target/debian
+    if [ -e "$copy" ]; then
+        tar -C "$root" --numeric-owner -xf "$copy"
+        return
+    fi
+    need debootstrap debootstrap
+    echo "installing Debian 12 with $*"
+    quietly isolated --mount-proc debootstrap --variant=minbase --include="$*" bookworm "$root" ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"}
+    inside apt-get clean
+    tar -C "$root" --numeric-owner -cf "$copy.part" .
+    mv "$copy.part" "$copy"
+}
+
+# client: makes $work/client, a Python environment with pymilvus, outside of $root.
+client() {
+    python3 -m venv "$work/client"
+    "$work/client/bin/pip" install --quiet --disable-pip-version-check --no-compile "$(grep '^pymilvus==' tests/requirements.txt)"
+}
