@@ -144,7 +144,56 @@ def haystack(uri: str, collection: str, _: Path) -> None:
     assert [hit.content for hit in left] == [TEXTS[2]], left
 
 
-SESSIONS = {session.__name__: session for session in (mem0, memsearch, langchain, haystack)}
+def llama_index(uri: str, collection: str, _: Path) -> None:
+    """An index with dense, BM25 and hybrid retrievers, over the blocking client and the asynchronous one."""
+    from llama_index.core import VectorStoreIndex
+    from llama_index.core.embeddings import BaseEmbedding
+    from llama_index.core.schema import NodeRelationship, RelatedNodeInfo, TextNode
+    from llama_index.core.vector_stores import MetadataFilter, MetadataFilters
+    from llama_index.vector_stores.milvus import MilvusVectorStore
+    from llama_index.vector_stores.milvus.utils import BM25BuiltInFunction
+
+    class Words(BaseEmbedding):
+        def _get_text_embedding(self, text: str) -> list[float]:
+            return embed(text)
+
+        def _get_query_embedding(self, query: str) -> list[float]:
+            return embed(query)
+
+        async def _aget_query_embedding(self, query: str) -> list[float]:
+            return embed(query)
+
+    nodes = [TextNode(text=text, metadata={"n": i}) for i, text in enumerate(TEXTS)]
+    for i, node in enumerate(nodes):
+        node.relationships[NodeRelationship.SOURCE] = RelatedNodeInfo(node_id=f"document-{i}")
+
+    async def session() -> None:
+        bm25 = {"enable_sparse": True, "sparse_embedding_function": BM25BuiltInFunction()}
+        store = MilvusVectorStore(uri, collection_name=collection, dim=DIMENSIONS, consistency_level="Strong", **bm25)
+        index = VectorStoreIndex.from_vector_store(store, embed_model=Words())
+        index.insert_nodes(nodes)
+
+        async def expect(texts: list[str], **options: object) -> None:
+            # It has three words of the second text, two of the third and one of the first.
+            question = "plays chess sundays small islands tea"
+            for mode in ("default", "sparse", "hybrid"):
+                retriever = index.as_retriever(vector_store_query_mode=mode, similarity_top_k=3, **options)
+                for found in (retriever.retrieve(question), await retriever.aretrieve(question)):
+                    assert [hit.text for hit in found] == texts, (mode, found)
+
+        await expect([TEXTS[1], TEXTS[2], TEXTS[0]])
+        others = MetadataFilters(filters=[MetadataFilter(key="n", operator="!=", value=1)])
+        await expect([TEXTS[2], TEXTS[0]], filters=others)
+
+        index.delete_ref_doc("document-2")
+        await expect([TEXTS[1], TEXTS[0]])
+        await store.adelete_nodes(filters=others)
+        await expect([TEXTS[1]])
+
+    asyncio.run(session())
+
+
+SESSIONS = {session.__name__: session for session in (mem0, memsearch, langchain, haystack, llama_index)}
 
 if __name__ == "__main__":
     library, uri, collection, folder = sys.argv[1:]
