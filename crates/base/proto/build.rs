@@ -54,6 +54,10 @@ fn main() -> Result<(), Box<dyn Error>> {
             .build_transport(false)
             .codec_path(codec)
             .bytes(".")
+            .extern_path(
+                ".milvus.proto.schema.FloatArray",
+                "crate::milvus::schema::FloatArray",
+            )
             .compile_fds(set)?;
     }
     Ok(())

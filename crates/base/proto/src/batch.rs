@@ -33,7 +33,9 @@ pub enum BatchError {
 /// The rows have a type that Arrow IPC does not support.
 pub fn to_bytes(rows: &RecordBatch) -> Result<Bytes, ArrowError> {
     let options = IpcWriteOptions::try_new(ARROW_ALIGNMENT, false, MetadataVersion::V5)?;
-    let out = Vec::with_capacity(rows.get_array_memory_size());
+    // With room for the schema, and for the validity bit that is written for each value.
+    let values = rows.get_array_memory_size();
+    let out = Vec::with_capacity(values + values / 16 + 512 * rows.num_columns());
     let mut writer = StreamWriter::try_new_with_options(out, &rows.schema(), options)?;
     writer.write(rows)?;
     Ok(writer.into_inner()?.into())

@@ -13,6 +13,10 @@ fn not_finite(value: f32) -> String {
 
 /// Refuses NaN and infinities.
 pub(crate) fn check_finite(values: &[f32]) -> Result<(), String> {
+    // Without an early exit, so that the compiler checks many elements at a time.
+    if values.iter().fold(true, |all, x| all & x.is_finite()) {
+        return Ok(());
+    }
     match values.iter().find(|x| !x.is_finite()) {
         Some(x) => Err(not_finite(*x)),
         None => Ok(()),

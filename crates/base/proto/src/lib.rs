@@ -12,6 +12,7 @@
 //! | [`status`]      | errors as clients see them                              |
 //! | [`schema`]      | collection schemas, checked                             |
 //! | [`field_data`]  | columns between protobuf and Arrow                      |
+//! | `float_array`   | the message that holds the elements of vectors          |
 //! | [`ids`]         | primary keys                                            |
 //! | [`placeholder`] | the query vectors of a search                           |
 //! | [`template`]    | values for the placeholders of a filter                 |
@@ -34,6 +35,7 @@ pub mod codec;
 pub mod decoded_size;
 pub mod elements;
 pub mod field_data;
+mod float_array;
 pub mod ids;
 pub mod json;
 pub mod kv;

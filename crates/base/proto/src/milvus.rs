@@ -12,6 +12,7 @@ pub mod common {
 }
 /// Collections, fields and columns.
 pub mod schema {
+    pub use crate::float_array::FloatArray;
     tonic::include_proto!("milvus.proto.schema");
 }
 /// Messages of Milvus's log, as far as the public API mentions them.

@@ -15,6 +15,7 @@ pub struct Builder {
     transport: bool,
     codec: String,
     bytes: Vec<String>,
+    extern_paths: Vec<(String, String)>,
 }
 
 /// Generates clients with `connect`, and servers.
@@ -26,6 +27,7 @@ pub fn configure() -> Builder {
         transport: true,
         codec: "tonic_prost::ProstCodec".to_owned(),
         bytes: Vec::new(),
+        extern_paths: Vec::new(),
     }
 }
 
@@ -65,6 +67,13 @@ impl Builder {
         self
     }
 
+    /// Uses an existing Rust type for a message, instead of generating one.
+    #[must_use]
+    pub fn extern_path(mut self, message: impl Into<String>, rust: impl Into<String>) -> Self {
+        self.extern_paths.push((message.into(), rust.into()));
+        self
+    }
+
     /// Generates code for these files, and for what they import from `includes`.
     ///
     /// # Errors
@@ -85,7 +94,11 @@ impl Builder {
     pub fn compile_fds(self, files: FileDescriptorSet) -> io::Result<()> {
         let mut code = CodeGenBuilder::new();
         code.build_transport(self.transport);
-        prost_build::Config::new()
+        let mut config = prost_build::Config::new();
+        for (message, rust) in self.extern_paths {
+            config.extern_path(message, rust);
+        }
+        config
             .bytes(self.bytes)
             .service_generator(Box::new(Generator {
                 clients: self.clients,
