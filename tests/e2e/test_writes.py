@@ -6,11 +6,12 @@ Milvus".
 """
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import simple_rows
 from expect import refused
-from pymilvus import DataType, FieldOp, MilvusException
+from pymilvus import DataType, FieldOp, MilvusClient, MilvusException
 
 
 def count(client, name, filter=""):
@@ -212,6 +213,32 @@ def test_array_elements_are_appended_and_removed(client, rich):
     client.upsert(rich, {"id": 1, "tags": [2]}, field_ops={"tags": FieldOp.array_remove()})
     assert row(client, rich, 1)["tags"] == [1, 3]
     assert row(client, rich, 1)["s"] == "one"
+
+
+@pytest.mark.process
+def test_appends_of_several_clients_to_rows_on_several_channels_each_count_once(start_server):
+    env = {"HOLDFAST_CHANNELS": "3", "HOLDFAST_PROXY__WRITE_RETRIES_MAX": "200"}
+    client = MilvusClient(start_server(env=env).uri)
+    schema = client.create_schema()
+    schema.add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("v", DataType.FLOAT_VECTOR, dim=2)
+    schema.add_field("tags", DataType.ARRAY, element_type=DataType.INT64, max_capacity=25)
+    index = client.prepare_index_params()
+    index.add_index("v", index_type="FLAT", metric_type="L2")
+    client.create_collection("c", schema=schema, index_params=index, consistency_level="Strong", num_shards=3)
+    client.insert("c", [{"id": key, "v": [0.0, 1.0], "tags": [-1]} for key in range(12)])
+
+    def append(tags):
+        rows = [{"id": key, "tags": tags(key)} for key in range(12)]
+        return client.upsert("c", rows, field_ops={"tags": FieldOp.array_append()})["upsert_count"]
+
+    with ThreadPoolExecutor(4) as pool:
+        assert list(pool.map(lambda n: append(lambda _: [n]), range(20))) == [12] * 20
+    # One row is wrong, so no channel gets any.
+    with pytest.raises(MilvusException, match="capacity"):
+        append(lambda key: [99] * (9 if key == 5 else 1))
+    rows = client.query("c", filter="id >= 0", output_fields=["tags"])
+    assert [sorted(row["tags"]) for row in rows] == [list(range(-1, 20))] * 12
 
 
 def test_an_append_over_the_capacity_is_refused_and_changes_nothing(client, rich):

@@ -1,15 +1,17 @@
 //! An upsert of some fields: read, merge, write, and retry on a conflict.
 //!
 //! The write is stored only if none of its keys was written since they were read. So no change of
-//! another client gets lost in between.
+//! another client gets lost in between. The rows of each channel are written, and retried, by
+//! themselves.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
 
 use arrow_array::RecordBatch;
+use futures::future::{join_all, try_join_all};
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
     read::Guarantee,
@@ -18,7 +20,9 @@ use holdfast_node_api::{
 use holdfast_proto::milvus::milvus;
 use holdfast_runtime::MemoryKind;
 use holdfast_segment::QuerySpec;
-use holdfast_types::{Code, Coded, Failure, FieldId, PartitionId, Pk, PkList, Timestamp};
+use holdfast_types::{
+    ChannelId, Code, Coded, Failure, FieldId, PartitionId, Pk, PkList, Timestamp,
+};
 
 use crate::{
     Proxy,
@@ -32,9 +36,9 @@ use crate::{
         insert::mutation_result,
         merge::{Changes, MergedRows, merge},
         request::check_all_loaded,
-        row_router::{RowRouter, delete_parts},
+        row_router::{RowRouter, channels, delete_parts},
         rows::{ROWS_BYTES_MAX, RequestColumns, keys_in},
-        send::send,
+        send::{outcome, send},
     },
 };
 
@@ -58,6 +62,30 @@ pub(crate) struct PartialUpsert {
     pub(crate) names_partition: bool,
 }
 
+impl PartialUpsert {
+    /// One upsert for the rows of each channel. Rows must keep their keys, or they would change
+    /// their channel.
+    fn by_channel(&self, meta: &CollectionMeta) -> Result<Vec<Arc<Self>>, Failure> {
+        let mut rows_of: BTreeMap<ChannelId, Vec<u32>> = BTreeMap::new();
+        for (row, key) in (0..).zip(self.keys.iter()) {
+            let channel = meta.shards[meta.shard_of(&key) as usize];
+            rows_of.entry(channel).or_default().push(row);
+        }
+        let of_rows = |rows: Vec<u32>| {
+            let given = self.given.take(&rows.into())?;
+            Ok(Arc::new(Self {
+                keys: given.keys(&meta.schema)?,
+                given,
+                new_keys: None,
+                array_ops: self.array_ops.clone(),
+                router: self.router.clone(),
+                names_partition: self.names_partition,
+            }))
+        };
+        rows_of.into_values().map(of_rows).collect()
+    }
+}
+
 /// Rows as they were stored at one point in time.
 struct StoredRows {
     at: Timestamp,
@@ -73,7 +101,6 @@ pub(crate) async fn upsert(
     partial: PartialUpsert,
 ) -> Result<milvus::MutationResult, Failure> {
     check_all_loaded(meta)?;
-    let partial = Arc::new(partial);
     let fields = meta.schema.fields.iter().map(|f| f.id);
     // BM25 functions compute theirs anew.
     let fields = fields.filter(|id| meta.schema.bm25_of(*id).is_none());
@@ -93,43 +120,91 @@ pub(crate) async fn upsert(
                 .within("partial upsert: send fewer rows at a time, or raise memory_budget")
         })?;
 
-    let mut tries = 0;
-    let (ts, found) = loop {
-        let before = with_view!(proxy, meta, ALL_PARTITIONS, Guarantee::Strong, |view| read(
-            proxy, view, &partial, &fields
-        ))?;
-        let since = before.at;
-        let (owned_meta, what) = (Arc::clone(meta), Arc::clone(&partial));
-        let (parts, found) = proxy
-            .pool
-            .run(move || changes(&owned_meta, &what, before))
-            .await??;
-        match send(proxy, meta, parts, Some(since)).await {
-            Ok(ts) => break (ts, found),
-            Err(failure)
-                if failure.code == Code::Conflict && tries < proxy.options.write_retries_max =>
-            {
-                tries += 1;
-                tracing::debug!(tries, %failure, "another write changed the rows of a partial upsert; trying again");
-                tokio::time::sleep(pause(tries)).await;
-            }
-            Err(failure) if failure.code == Code::Conflict => {
-                return Err(
-                    failure.within(format_args!("nothing was written after {tries} retries"))
-                );
-            }
-            Err(failure) => return Err(failure),
-        }
-    };
     let keys = partial.new_keys.as_ref().unwrap_or(&partial.keys).clone();
     let rows = u32::try_from(partial.given.rows)
         .map_err(|_| Failure::internal("more rows than a request has"))?;
+    let owned_meta = Arc::clone(meta);
+    let by_channel = match channels(meta) {
+        1 => vec![Arc::new(partial)],
+        _ => {
+            proxy
+                .pool
+                .run(move || partial.by_channel(&owned_meta))
+                .await??
+        }
+    };
+    // All rows are checked before any is written.
+    let attempts = by_channel
+        .iter()
+        .map(|partial| prepare(proxy, meta, partial, &fields));
+    let attempts = try_join_all(attempts).await?;
+    let writes = by_channel
+        .iter()
+        .zip(attempts)
+        .map(|(partial, first)| write(proxy, meta, partial, &fields, first));
+    let written = join_all(writes).await;
+    let found: usize = written.iter().flatten().map(|(_, found)| found).sum();
+    let ts = outcome(written.into_iter().map(|result| result.map(|(ts, _)| ts)))?;
     let delete_cnt = i64::try_from(found).unwrap_or(i64::MAX);
     Ok(milvus::MutationResult {
         upsert_cnt: i64::from(rows),
         delete_cnt,
         ..mutation_result(keys, rows, ts)
     })
+}
+
+/// A write that is right if none of its keys was written since they were read.
+struct Attempt {
+    parts: Vec<WritePart>,
+    read_at: Timestamp,
+    /// How many of the rows exist.
+    found: usize,
+}
+
+async fn prepare(
+    proxy: &Proxy,
+    meta: &Arc<CollectionMeta>,
+    partial: &Arc<PartialUpsert>,
+    fields: &[FieldId],
+) -> Result<Attempt, Failure> {
+    let before = with_view!(proxy, meta, ALL_PARTITIONS, Guarantee::Strong, |view| read(
+        proxy, view, partial, fields
+    ))?;
+    let read_at = before.at;
+    let (meta, partial) = (Arc::clone(meta), Arc::clone(partial));
+    let (parts, found) = proxy
+        .pool
+        .run(move || changes(&meta, &partial, before))
+        .await??;
+    Ok(Attempt {
+        parts,
+        read_at,
+        found,
+    })
+}
+
+/// Writes the rows of one channel. Returns the timestamp, and how many of them existed.
+async fn write(
+    proxy: &Proxy,
+    meta: &Arc<CollectionMeta>,
+    partial: &Arc<PartialUpsert>,
+    fields: &[FieldId],
+    mut attempt: Attempt,
+) -> Result<(Timestamp, usize), Failure> {
+    let mut tries = 0;
+    loop {
+        let failure = match send(proxy, meta, attempt.parts, Some(attempt.read_at)).await {
+            Err(failure) if failure.code == Code::Conflict => failure,
+            sent => return Ok((sent?, attempt.found)),
+        };
+        if tries == proxy.options.write_retries_max {
+            return Err(failure.within(format_args!("nothing was written after {tries} retries")));
+        }
+        tries += 1;
+        tracing::debug!(tries, %failure, "another write changed the rows of a partial upsert; trying again");
+        tokio::time::sleep(pause(tries)).await;
+        attempt = prepare(proxy, meta, partial, fields).await?;
+    }
 }
 
 /// A random pause, so that writers that collided once do not collide again and again.

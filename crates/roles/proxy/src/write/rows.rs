@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use arrow_array::{ArrayRef, RecordBatch};
+use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
 use holdfast_proto::{field_data, milvus::schema::FieldData};
 use holdfast_types::{
     CollectionSchema, Failure, FieldId, FieldSchema, PkList, Value, columns,
@@ -25,6 +25,22 @@ pub(crate) struct RequestColumns {
 }
 
 impl RequestColumns {
+    /// Some of the rows, at least one.
+    pub(crate) fn take(&self, rows: &UInt32Array) -> Result<Self, Failure> {
+        let taken = self.columns.iter().map(|(field, column)| {
+            let column = arrow_select::take::take(column, rows, None);
+            Ok((
+                *field,
+                column.map_err(|e| Failure::internal(e.to_string()))?,
+            ))
+        });
+        Ok(Self {
+            rows: rows.len(),
+            columns: taken.collect::<Result<_, Failure>>()?,
+            bytes: self.bytes / self.rows * rows.len(),
+        })
+    }
+
     /// Converts and checks the columns of a request. Rows without a value for a field get its
     /// default, or null.
     pub(crate) fn read(

@@ -59,10 +59,18 @@ pub(crate) async fn send_as(
             })
             .instrument(child_span("stream-node: write"))
     });
+    let acks = join_all(writes).await.into_iter();
+    outcome(acks.map(|ack| ack.map(|ack| ack.ts)))
+}
+
+/// The outcome of a request from that on each of its channels.
+pub(crate) fn outcome(
+    channels: impl Iterator<Item = Result<Timestamp, Failure>>,
+) -> Result<Timestamp, Failure> {
     let (mut stored, mut refused) = (Vec::new(), Vec::new());
-    for result in join_all(writes).await {
+    for result in channels {
         match result {
-            Ok(ack) => stored.push(ack.ts),
+            Ok(ts) => stored.push(ts),
             Err(failure) => refused.push(failure),
         }
     }

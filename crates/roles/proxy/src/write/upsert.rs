@@ -47,9 +47,9 @@ pub(crate) async fn upsert(
     let array_ops = array_ops(&meta, &request.field_ops, &request.fields_data)?;
     let is_partial = request.partial_update || !array_ops.is_empty();
     let auto_id = meta.schema.primary().auto_id;
-    if (is_partial || auto_id) && channels(&meta) > 1 {
+    if auto_id && channels(&meta) > 1 {
         return Err(unsupported(
-            "a partial upsert, or one with keys made by the server, of a collection whose shards are on several channels",
+            "an upsert with keys made by the server, into a collection whose shards are on several channels",
         ));
     }
     let rows = request.num_rows;

@@ -141,17 +141,7 @@ async fn an_upsert_that_needs_several_events_is_refused() {
         made.upsert(request).await.unwrap_err().code,
         Code::Unsupported
     );
-    let given = world(Setup {
-        shards: channels(),
-        ..Setup::of(plain())
-    })
-    .await;
-    let request = changing(1, vec![longs("id", [1]), longs("n", [1])]);
-    assert_eq!(
-        given.upsert(request).await.unwrap_err().code,
-        Code::Unsupported
-    );
-    assert!(made.requests().is_empty() && given.requests().is_empty());
+    assert!(made.requests().is_empty());
 }
 
 #[tokio::test]
