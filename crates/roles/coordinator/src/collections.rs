@@ -119,13 +119,8 @@ impl CoordinatorService {
             .parts
             .channels
             .iter()
-            .map(|&channel| (0, channel))
+            .map(|&channel| (snapshot.shards_on(channel), channel))
             .collect();
-        for used in snapshot.collections().flat_map(|c| &c.shards) {
-            if let Some((count, _)) = load.iter_mut().find(|(_, channel)| channel == used) {
-                *count += 1;
-            }
-        }
         load.sort_unstable();
         let channels = load.iter().map(|(_, channel)| *channel).cycle();
         channels.take(shards as usize).collect()

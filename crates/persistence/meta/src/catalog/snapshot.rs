@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_types::{CollectionId, DatabaseId, Failure};
+use holdfast_types::{ChannelId, CollectionId, DatabaseId, Failure};
 
 use super::{
     alias_not_found, buckets::Buckets, collection_name_not_found, collection_not_found,
@@ -25,6 +25,10 @@ pub struct CatalogSnapshot {
     collections: Buckets<CollectionId, Arc<CollectionMeta>>,
     /// Names and aliases of active collections.
     names: HashMap<DatabaseId, Arc<Buckets<String, Named>>>,
+    /// The collections that are being dropped.
+    dropping: Arc<BTreeMap<CollectionId, Arc<CollectionMeta>>>,
+    /// How many shards of the other collections each channel has.
+    shards: BTreeMap<ChannelId, usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -107,7 +111,8 @@ impl CatalogSnapshot {
 
     /// All active collections of all databases, in no particular order.
     pub fn collections(&self) -> impl Iterator<Item = &Arc<CollectionMeta>> {
-        self.in_state(CollectionState::Active)
+        let all = self.collections.iter().map(|(_, meta)| meta);
+        all.filter(|meta| meta.state == CollectionState::Active)
     }
 
     /// The active collections of a database, in order of names.
@@ -128,9 +133,13 @@ impl CatalogSnapshot {
     /// Collections that are being dropped and whose data has not been removed yet, in order of ids.
     #[must_use]
     pub fn list_dropping(&self) -> Vec<Arc<CollectionMeta>> {
-        let mut found: Vec<_> = self.in_state(CollectionState::Dropping).cloned().collect();
-        found.sort_by_key(|c| c.id);
-        found
+        self.dropping.values().cloned().collect()
+    }
+
+    /// How many shards lie on a channel.
+    #[must_use]
+    pub fn shards_on(&self, channel: ChannelId) -> usize {
+        self.shards.get(&channel).copied().unwrap_or(0)
     }
 
     /// The alias, and the collection that it stands for.
@@ -185,6 +194,8 @@ impl CatalogSnapshot {
             groups: Arc::default(),
             collections: Buckets::new(),
             names: HashMap::new(),
+            dropping: Arc::default(),
+            shards: BTreeMap::new(),
         };
         let entries = range.items.iter().map(|v| (&*v.key, Some(&v.value)));
         snapshot.apply(entries)?;
@@ -247,7 +258,11 @@ impl CatalogSnapshot {
         };
         self.collections.remove(&id);
         if old.state == CollectionState::Dropping {
+            Arc::make_mut(&mut self.dropping).remove(&id);
             return;
+        }
+        for channel in &old.shards {
+            self.shards.entry(*channel).and_modify(|count| *count -= 1);
         }
         if let Some(names) = self.names.get_mut(&old.database) {
             let names = Arc::make_mut(names);
@@ -263,7 +278,11 @@ impl CatalogSnapshot {
     fn add(&mut self, meta: &Arc<CollectionMeta>) {
         self.collections.insert(meta.id, Arc::clone(meta));
         if meta.state == CollectionState::Dropping {
+            Arc::make_mut(&mut self.dropping).insert(meta.id, Arc::clone(meta));
             return;
+        }
+        for channel in &meta.shards {
+            *self.shards.entry(*channel).or_default() += 1;
         }
         let names = self
             .names
@@ -290,13 +309,6 @@ impl CatalogSnapshot {
             .into_iter()
             .flat_map(|names| names.iter())
             .map(|(name, named)| (name, *named)))
-    }
-
-    fn in_state(&self, state: CollectionState) -> impl Iterator<Item = &Arc<CollectionMeta>> {
-        self.collections
-            .iter()
-            .map(|(_, meta)| meta)
-            .filter(move |meta| meta.state == state)
     }
 
     fn alias_of(&self, database: DatabaseId, alias: &str, named: Named) -> Option<AliasMeta> {
