@@ -14,6 +14,8 @@
 //!   the file's name and ends, as it would have without a handler. At the next start, the file
 //!   can't be read and causes an error.
 
+mod copied;
+
 use std::{
     ffi::{c_int, c_void},
     fs::File,
@@ -33,12 +35,22 @@ use std::{
 use memmap2::Mmap;
 use parking_lot::Mutex;
 
+use self::copied::Copied;
+pub use self::copied::copied_file_bytes;
+
 /// Bytes read at a time before a file is mapped.
 const CHUNK: usize = 1 << 20;
 
 /// The bytes of an immutable file.
 #[derive(Debug)]
-pub(crate) struct MappedFile(Option<Mapping>);
+pub(crate) struct MappedFile(Contents);
+
+#[derive(Debug)]
+enum Contents {
+    Mapped(Mapping),
+    /// An empty file, or a small one when maps are scarce.
+    Copied(Copied),
+}
 
 #[derive(Debug)]
 struct Mapping {
@@ -66,8 +78,8 @@ impl MappedFile {
                 "the file has {found} bytes, not {size}"
             )));
         }
-        if size == 0 {
-            return Ok(Self(None));
+        if Copied::is_better(size, USED.load(SeqCst).saturating_sub(FREE.lock().len())) {
+            return Ok(Self(Contents::Copied(Copied::read(file, size)?)));
         }
         read_through(file, size)?;
         // SAFETY: a mapping is sound while nothing changes or truncates the file. Objects and
@@ -77,7 +89,7 @@ impl MappedFile {
         // safety: every reader verifies checksums and offsets before it follows them.
         let pages = unsafe { Mmap::map(file) }?;
         let registration = Registration::new(&pages, name)?;
-        Ok(Self(Some(Mapping {
+        Ok(Self(Contents::Mapped(Mapping {
             registration,
             pages,
         })))
@@ -87,21 +99,23 @@ impl MappedFile {
     /// such as the offsets of texts. Zeros in their place could lead them anywhere. Files that are
     /// not marked must have readers that check each number they follow, every time.
     pub(crate) fn mark_trusted(&self) {
-        if let Some(mapping) = &self.0 {
+        if let Contents::Mapped(mapping) = &self.0 {
             mapping.registration.entry().trusted.store(true, SeqCst);
         }
     }
 
     /// Whether a page of the file was lost after it was mapped.
     pub(crate) fn is_damaged(&self) -> bool {
-        let mapping = self.0.as_ref();
-        mapping.is_some_and(|mapping| mapping.registration.entry().damaged.load(SeqCst))
+        matches!(&self.0, Contents::Mapped(m) if m.registration.entry().damaged.load(SeqCst))
     }
 }
 
 impl AsRef<[u8]> for MappedFile {
     fn as_ref(&self) -> &[u8] {
-        self.0.as_ref().map_or(&[], |mapping| &mapping.pages)
+        match &self.0 {
+            Contents::Mapped(mapping) => &mapping.pages,
+            Contents::Copied(copied) => copied.bytes(),
+        }
     }
 }
 

@@ -1,0 +1,65 @@
+//! Small files that are read into memory instead of being mapped.
+//!
+//! Linux allows a process 65,530 maps by default, and each segment needs at least three. Many small
+//! collections would use them up, so they get only a part.
+
+use std::{
+    fs::File,
+    io,
+    ops::Range,
+    os::unix::fs::FileExt,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use super::unreadable;
+
+/// Files up to this size are small.
+const SMALL_BYTES: u64 = 64 << 10;
+/// Small files are mapped only while there are fewer maps than this.
+const MAPS_FOR_SMALL: usize = 16_384;
+/// Columns and indexes are used in place if they start at a multiple of this.
+const ALIGNMENT: usize = 64;
+
+static BYTES: AtomicU64 = AtomicU64::new(0);
+
+/// Memory that open files take because they were read instead of mapped.
+#[must_use]
+pub fn copied_file_bytes() -> u64 {
+    BYTES.load(Relaxed)
+}
+
+#[derive(Debug)]
+pub(super) struct Copied {
+    buffer: Vec<u8>,
+    file: Range<usize>,
+}
+
+impl Copied {
+    /// Whether a file of this size should be read, when this many are mapped.
+    pub(super) fn is_better(size: u64, maps: usize) -> bool {
+        size == 0 || (size <= SMALL_BYTES && maps >= MAPS_FOR_SMALL)
+    }
+
+    pub(super) fn read(file: &File, size: u64) -> io::Result<Self> {
+        let size = usize::try_from(size).map_err(io::Error::other)?;
+        let mut buffer = vec![0; size + ALIGNMENT];
+        let start = buffer.as_ptr().align_offset(ALIGNMENT);
+        file.read_exact_at(&mut buffer[start..start + size], 0)
+            .map_err(|e| unreadable(format!("it cannot be read: {e}")))?;
+        BYTES.fetch_add(buffer.len() as u64, Relaxed);
+        Ok(Self {
+            buffer,
+            file: start..start + size,
+        })
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.buffer[self.file.clone()]
+    }
+}
+
+impl Drop for Copied {
+    fn drop(&mut self) {
+        BYTES.fetch_sub(self.buffer.len() as u64, Relaxed);
+    }
+}

@@ -1,0 +1,26 @@
+//! Uses up the maps of a process, so it needs one of its own.
+
+use bytes::Bytes;
+use holdfast_storage::{Store, copied_file_bytes, paths};
+use holdfast_types::{CollectionId, IndexId, SegmentId, ShardId};
+
+#[tokio::test]
+async fn more_small_files_can_be_open_than_the_kernel_allows_maps() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open_local(dir.path()).unwrap();
+    let shard = ShardId {
+        collection: CollectionId(1),
+        index: 0,
+    };
+    let path = paths::index_file(shard, SegmentId(2), IndexId(3), 4);
+    let object = store.put(&path, Bytes::from("contents")).await.unwrap();
+    let mut open = Vec::new();
+    for _ in 0..70_000 {
+        let bytes = store.map(&object).await.unwrap();
+        assert_eq!((&*bytes, bytes.as_ptr().addr() % 64), (&b"contents"[..], 0));
+        open.push(bytes);
+    }
+    assert!(copied_file_bytes() >= 50_000 * 8);
+    drop(open);
+    assert_eq!(copied_file_bytes(), 0);
+}
