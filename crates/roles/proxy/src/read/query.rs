@@ -11,6 +11,7 @@ use holdfast_proto::{
     milvus::{milvus, schema},
     status,
 };
+use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_segment::QuerySpec;
 use holdfast_types::{DataType, Failure, FieldId, FieldSchema, limits::MAX_TOP_K};
 
@@ -33,6 +34,10 @@ use crate::{
 
 /// From this size on, rows are encoded before more are read.
 const PIECE_BYTES: u64 = 8 << 20;
+/// The same when memory is short.
+const PIECE_BYTES_MIN: u64 = 256 << 10;
+/// Copies of a piece on its way: from each kind of node, and merged.
+const PIECE_COPIES: u64 = 3;
 /// Number of `QueryResults.fields_data`.
 const FIELDS_DATA: u32 = 2;
 /// What a client can do if there is no memory for the rows.
@@ -253,11 +258,13 @@ async fn rows(
     };
     let schema = &view.meta.schema;
     let mut columns = AnswerColumns::new(proxy, output, schema, expected, REMEDY)?;
+    let bytes_max = output.row_bytes_max(schema).saturating_mul(expected);
     let (mut left, mut skipped, mut after) = (wanted, plan.offset, None);
     loop {
         let mut spec = plan.spec(proxy, view, output.fields.clone(), Some(left));
         spec.after = after;
-        let found = view.query_piece(proxy, spec, plan.ignore_growing, Some(PIECE_BYTES));
+        let (piece_bytes, _on_its_way) = next_piece(&proxy.budget, bytes_max);
+        let found = view.query_piece(proxy, spec, plan.ignore_growing, Some(piece_bytes));
         let found = found.await?;
         let skip = skipped.min(found.len());
         left = left.saturating_sub(found.len());
@@ -277,6 +284,17 @@ async fn rows(
         message: results(view, plan, Vec::new(), output.names.clone()),
         encoded: Some(columns.finish(FIELDS_DATA)),
     })
+}
+
+/// The size of the next piece of an answer with at most `bytes_max`, and the memory for it. Pieces
+/// get smaller as more are on their way, so together they never take more than half of what reads
+/// may have.
+fn next_piece(budget: &Arc<MemoryBudget>, bytes_max: u64) -> (u64, Reservation) {
+    let kind = MemoryKind::Query;
+    let free = (budget.available(kind) / 2).saturating_sub(budget.used(kind));
+    let bytes = (free / 4 / PIECE_COPIES).clamp(PIECE_BYTES_MIN, PIECE_BYTES);
+    let counted = bytes.min(bytes_max).saturating_sub(PIECE_BYTES_MIN);
+    (bytes, budget.charge(kind, PIECE_COPIES * counted))
 }
 
 fn too_large(meta: &CollectionMeta, proxy: &Proxy) -> Failure {
