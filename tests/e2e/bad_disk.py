@@ -40,6 +40,8 @@ class BadDisk:
             os.close(self._device)
             pytest.skip(f"FUSE cannot be mounted here: {os.strerror(ctypes.get_errno())}")
         threading.Thread(target=self._serve, daemon=True).start()
+        # Returns once the handshake is over. Before that, the kernel refuses the notice that `fail` sends.
+        os.statvfs(path)
 
     def __enter__(self) -> BadDisk:
         return self

@@ -90,10 +90,12 @@ def test_an_iterator_whose_rows_are_gone_is_refused(start_server):
 
 
 def test_an_iterator_over_truncated_rows_is_refused(client, simple):
-    client.insert(simple, simple_rows(range(50)))
+    client.insert(simple, simple_rows(range(2_000)))
     client.flush(simple)
-    iterator = client.query_iterator(simple, batch_size=10, output_fields=["n"])
-    assert len(iterator.next()) == 10
+    iterator = client.query_iterator(simple, batch_size=1, output_fields=["n"])
+    assert len(iterator.next()) == 1
     client.truncate_collection(simple)
+    # In a cluster, query-nodes may serve the old rows for a moment. Until then, pages are right.
     with refused(PARAMETER, "truncat"):
-        iterator.next()
+        for key in range(1, 2_000):
+            assert [row["id"] for row in iterator.next()] == [key]

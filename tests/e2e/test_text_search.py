@@ -297,7 +297,10 @@ def test_a_function_is_added_to_a_collection_with_rows(client, name):
     def found():
         return len(client.search(name, ["apple"], anns_field="text_terms", limit=500)[0])
 
-    wait_until("the terms of the rows that existed", lambda: found() == len(bm25(texts, "apple")))
+    # Several times, so that each proxy of a cluster is asked.
+    wait_until(
+        "the terms of the rows that existed", lambda: all(found() == len(bm25(texts, "apple")) for _ in range(4))
+    )
     check(client, name, texts)
 
 

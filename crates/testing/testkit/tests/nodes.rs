@@ -539,8 +539,10 @@ async fn the_log_is_trimmed_during_flushes_and_replay_is_limited() {
         rig.wal.tail(ChannelId(0), Lsn(1)).await.is_err()
     })
     .await;
-    let covered = rig.newest().await[0].covers_lsn;
-    assert!(covered > Lsn(50), "flushed up to {covered} only");
+    until("the flushes have caught up", async || {
+        rig.newest().await[0].covers_lsn > Lsn(50)
+    })
+    .await;
     rig.crash().await;
     assert_eq!(rig.strong().await.1, map(&rows_of(0..100, last)));
 }
