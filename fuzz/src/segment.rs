@@ -155,6 +155,7 @@ fn read_everything(segment: &SealedSegment) {
                     group_by: None,
                     at,
                     ttl_before: None,
+                    explain: None,
                 };
                 drop(segment.search(&spec, cancel));
             }

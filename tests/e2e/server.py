@@ -90,6 +90,12 @@ async def wait_until_async(what: str, condition, timeout: float = 30.0, interval
         await asyncio.sleep(interval)
 
 
+def cpu_seconds(pid: int) -> float:
+    """Processor time that a process has used, to the nanosecond."""
+    # The id that clock_getcpuclockid(3) returns on Linux. Python does not offer that call.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 class StartFailed(Exception):
     """The process ended or timed out before its ready line."""
 
@@ -247,6 +253,10 @@ class Server:
                 return answer.status, answer.read().decode()
         except urllib.error.HTTPError as refused:
             return refused.code, refused.read().decode()
+
+    def cpu_seconds(self) -> float:
+        """Processor time that the server has used."""
+        return cpu_seconds(self.process.pid)
 
     def resident_bytes(self) -> int:
         """Resident memory of the process, as the kernel reports it."""

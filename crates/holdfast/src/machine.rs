@@ -22,7 +22,10 @@ pub(crate) fn memory() -> u64 {
         &read_or_empty("/proc/self/mountinfo"),
         read,
     );
-    let memory = machine_memory().into_iter().chain(limit).min();
+    let memory = size_in("/proc/meminfo", "MemTotal:")
+        .into_iter()
+        .chain(limit)
+        .min();
     memory.unwrap_or(MEMORY_DEFAULT)
 }
 
@@ -31,21 +34,6 @@ pub(crate) fn memory_budget(configured: Size) -> u64 {
     match configured {
         Size(0) => memory() / 2,
         Size(bytes) => bytes,
-    }
-}
-
-/// Limits the heaps of glibc's allocator to one per core. By default there are eight, and each keeps
-/// memory that threads have freed: a server with a budget of 64 MiB then grew by up to 285 MiB, and
-/// grows by half of that with one per core. Must be called before there are other threads.
-pub(crate) fn limit_heaps() {
-    #[cfg(target_env = "gnu")]
-    {
-        let heaps = i32::try_from(cores().max(2)).unwrap_or(i32::MAX);
-        // SAFETY: only this thread exists, and the call changes nothing but a limit.
-        #[expect(unsafe_code, reason = "the allocator has no other interface")]
-        let accepted = unsafe { libc::mallopt(libc::M_ARENA_MAX, heaps) };
-        // It refuses only parameters that it does not know.
-        debug_assert_eq!(accepted, 1);
     }
 }
 
@@ -77,11 +65,10 @@ pub(crate) fn cores() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get)
 }
 
-fn machine_memory() -> Option<u64> {
-    let text = fs::read_to_string("/proc/meminfo").ok()?;
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+/// The size in bytes that follows `label` in a file of /proc.
+pub(crate) fn size_in(file: &str, label: &str) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
 }

@@ -8,6 +8,7 @@
 //! | [`config`]          | settings: defaults, then a file, then the environment, then flags |
 //! | [`data_dir`]        | the data directory and its lock                                   |
 //! | [`machine`]         | memory and cores that this process may use                        |
+//! | [`allocator`]       | returns freed memory to the system                                |
 //! | [`store`]           | the object store: a local folder or a bucket                      |
 //! | [`serving`]         | the roles of a standalone server, and the public gRPC server      |
 //! | [`public_routes`]   | what the public port answers                                      |
@@ -25,6 +26,7 @@
 //! | [`login`]           | whether clients must log in                                       |
 //! | [`health`]          | a client for the HTTP endpoints of other processes                |
 
+mod allocator;
 mod audit;
 mod backups;
 mod certs;
@@ -61,7 +63,7 @@ use clap::Parser;
 const VERSION: &str = env!("BUILD_VERSION");
 
 fn main() -> ExitCode {
-    machine::limit_heaps();
+    allocator::configure();
     match run(cli::Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

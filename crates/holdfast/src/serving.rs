@@ -25,7 +25,7 @@ use tonic::transport::Server;
 use tonic_health::server::HealthReporter;
 
 use crate::{
-    VERSION,
+    VERSION, allocator,
     config::Size,
     machine,
     public_routes::public_routes,
@@ -58,10 +58,13 @@ impl Resources {
         if let Some(warning) = machine::budget_warning(memory_budget) {
             tracing::warn!("{warning}");
         }
+        let budget = MemoryBudget::new(machine::memory_budget(memory_budget));
+        // It ends with the process.
+        drop(tokio::spawn(allocator::watch(Arc::clone(&budget))));
         Ok(Self {
             clock: Arc::new(SystemClock::new()),
             pool: CpuPool::new(threads)?,
-            budget: MemoryBudget::new(machine::memory_budget(memory_budget)),
+            budget,
         })
     }
 }
@@ -154,6 +157,7 @@ impl Roles {
             settings.owner,
             settings.stream_node,
             &holdfast_stream_node::Components {
+                dead_rows_retention: Some(settings.coordinator.dead_rows_retention),
                 meta,
                 catalog: Arc::clone(&catalog),
                 wal: Arc::clone(&wal),
@@ -310,6 +314,7 @@ pub(crate) fn serve(
     let server = Server::builder()
         .tcp_nodelay(true)
         .accept_http1(true)
+        .max_frame_size(256 << 10)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(16 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(30)))

@@ -14,11 +14,12 @@ mod threads;
 
 use std::{
     any::Any,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use holdfast_types::{Code, Coded};
@@ -29,6 +30,13 @@ use self::{priority::Thread, threads::Threads};
 
 /// Jobs per thread that may be queued. When there are more, [`CpuPool::run`] waits.
 const QUEUED_PER_THREAD: usize = 64;
+/// A job that copies at most this many bytes is short.
+const SHORT_BYTES_MAX: u64 = 128 << 10;
+/// A short job that took this long has held up its async thread, for example to wait for a disk.
+const SHORT_TIME_MAX: Duration = Duration::from_millis(5);
+/// After that, short jobs go to the pool for this many times as long as it took. So async threads
+/// lose at most a twentieth of their time to such jobs.
+const BACKOFF_FACTOR: u32 = 20;
 
 /// The job gave no result: it panicked (the panic is logged), or the pool is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,6 +60,9 @@ pub struct CpuPool {
     threads: Threads,
     free_slots: Arc<Semaphore>,
     jobs_submitted: AtomicU64,
+    started: Instant,
+    /// Short jobs run in place from this many microseconds after `started`.
+    in_place_from: AtomicU64,
 }
 
 impl CpuPool {
@@ -65,6 +76,8 @@ impl CpuPool {
             threads: Threads::start(threads)?,
             free_slots: Arc::new(Semaphore::new(threads * QUEUED_PER_THREAD)),
             jobs_submitted: AtomicU64::new(0),
+            started: Instant::now(),
+            in_place_from: AtomicU64::new(0),
         }))
     }
 
@@ -99,6 +112,50 @@ impl CpuPool {
             drop(tx.send(span.in_scope(job)));
         }));
         rx.await.map_err(|_| Cancelled)
+    }
+
+    /// Runs a job that is expected to take a fraction of a millisecond. It runs on the caller's
+    /// thread, because handing it over would cost as much as the job, unless such jobs were slow
+    /// recently.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub async fn run_short<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Cancelled> {
+        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let before = self.started.elapsed();
+        if micros(before) < self.in_place_from.load(Ordering::Relaxed) {
+            return self.run(job).await;
+        }
+        let done = catch_unwind(AssertUnwindSafe(job)).map_err(|panic| {
+            log_panic(&*panic);
+            Cancelled
+        });
+        let took = self.started.elapsed().saturating_sub(before);
+        if took > SHORT_TIME_MAX {
+            let from = micros(before + took * BACKOFF_FACTOR);
+            self.in_place_from.fetch_max(from, Ordering::Relaxed);
+        }
+        // A task that runs many of them in a row lets others have the thread.
+        tokio::task::consume_budget().await;
+        done
+    }
+
+    /// Runs a job that copies or converts at most this many bytes: as a short job if they are few.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub async fn run_sized<T: Send + 'static>(
+        &self,
+        bytes: u64,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Cancelled> {
+        match bytes <= SHORT_BYTES_MAX {
+            true => self.run_short(job).await,
+            false => self.run(job).await,
+        }
     }
 
     /// Runs a job that computes for long and divides its work with rayon, like an index build. The

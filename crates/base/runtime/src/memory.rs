@@ -20,7 +20,7 @@ use std::{
 };
 
 use holdfast_types::{Code, Coded};
-use metrics::{counter, gauge};
+use metrics::{Gauge, counter, gauge};
 use tokio::sync::Notify;
 
 /// What memory is used for.
@@ -121,6 +121,8 @@ pub struct MemoryBudget {
     total: u64,
     used: Mutex<Used>,
     released: Notify,
+    /// By kind. Kept, because finding a metric by its name costs more than a reservation.
+    gauges: [Gauge; MemoryKind::ALL.len()],
 }
 
 impl MemoryBudget {
@@ -128,14 +130,17 @@ impl MemoryBudget {
     #[must_use]
     pub fn new(total: u64) -> Arc<Self> {
         gauge!("holdfast_runtime_memory_budget_bytes").set(total as f64);
+        let gauges = MemoryKind::ALL
+            .map(|kind| gauge!("holdfast_runtime_memory_bytes", "kind" => kind.name()));
         for kind in MemoryKind::ALL {
-            publish(kind, 0);
+            gauges[kind.index()].set(0.0);
             count_refusals(kind, 0);
         }
         Arc::new(Self {
             total,
             used: Mutex::default(),
             released: Notify::new(),
+            gauges,
         })
     }
 
@@ -288,7 +293,7 @@ impl MemoryBudget {
             });
         }
         used[kind.index()] = own + bytes;
-        publish(kind, own + bytes);
+        self.publish(kind, own + bytes);
         Ok(Reservation {
             budget: Arc::clone(self),
             kind,
@@ -299,7 +304,7 @@ impl MemoryBudget {
     fn add(&self, kind: MemoryKind, bytes: u64) {
         let mut used = self.lock();
         used[kind.index()] += bytes;
-        publish(kind, used[kind.index()]);
+        self.publish(kind, used[kind.index()]);
     }
 
     fn release(&self, kind: MemoryKind, bytes: u64) {
@@ -308,9 +313,13 @@ impl MemoryBudget {
         }
         let mut used = self.lock();
         used[kind.index()] -= bytes;
-        publish(kind, used[kind.index()]);
+        self.publish(kind, used[kind.index()]);
         drop(used);
         self.released.notify_waiters();
+    }
+
+    fn publish(&self, kind: MemoryKind, bytes: u64) {
+        self.gauges[kind.index()].set(bytes as f64);
     }
 
     fn lock(&self) -> MutexGuard<'_, Used> {
@@ -322,10 +331,6 @@ impl MemoryBudget {
 /// Counts refused reservations, including those that waited first.
 fn count_refusals(kind: MemoryKind, times: u64) {
     counter!("holdfast_runtime_memory_refusals_total", "kind" => kind.name()).increment(times);
-}
-
-fn publish(kind: MemoryKind, bytes: u64) {
-    gauge!("holdfast_runtime_memory_bytes", "kind" => kind.name()).set(bytes as f64);
 }
 
 /// Reserved bytes. Dropping it releases them.

@@ -6,6 +6,7 @@
 //! | [`time`]            | the hybrid logical [`Timestamp`], and when a row is visible  |
 //! | [`data_type`]       | the data types a field may have                              |
 //! | [`metric`]          | distance metrics and the sign convention of a distance       |
+//! | [`minhash`]   | how a binary vector is read as a MinHash signature |
 //! | [`value`]           | one scalar value, and primary keys                           |
 //! | [`schema`]          | collections and their fields                                 |
 //! | [`columns`]         | how a field is laid out as an Arrow column                   |
@@ -26,6 +27,7 @@ pub mod file_role;
 pub mod ids;
 pub mod limits;
 pub mod metric;
+pub mod minhash;
 pub mod name;
 pub mod pinned_segments;
 pub mod resource_group;
@@ -42,6 +44,7 @@ pub use ids::{
     ManifestVersion, PartitionId, RowIdx, SegmentId, ShardId,
 };
 pub use metric::Metric;
+pub use minhash::MinHashParams;
 pub use pinned_segments::PinnedSegments;
 pub use resource_group::ResourceGroupSize;
 pub use schema::{CollectionSchema, FieldSchema, FunctionKind, FunctionSchema};

@@ -23,13 +23,15 @@ pub enum Metric {
     /// How well a text fits the words of a query, by their frequencies in the text and in all texts;
     /// larger is closer. For the output of a BM25 function.
     Bm25,
+    /// The share of equal values in two MinHash signatures; larger is closer. For binary vectors.
+    MhJaccard,
 }
 
 impl Metric {
     /// Whether a larger score is closer.
     #[must_use]
     pub fn larger_is_closer(self) -> bool {
-        matches!(self, Self::Ip | Self::Cosine | Self::Bm25)
+        matches!(self, Self::Ip | Self::Cosine | Self::Bm25 | Self::MhJaccard)
     }
 
     /// The score a client sees for an internal distance (smaller is closer). Its own inverse.
@@ -46,7 +48,9 @@ impl Metric {
     #[must_use]
     pub fn applies_to(self, data_type: DataType) -> bool {
         match data_type {
-            DataType::BinaryVector => matches!(self, Self::Hamming | Self::Jaccard),
+            DataType::BinaryVector => {
+                matches!(self, Self::Hamming | Self::Jaccard | Self::MhJaccard)
+            }
             DataType::SparseFloatVector => matches!(self, Self::Ip | Self::Bm25),
             DataType::FloatVector
             | DataType::Float16Vector
@@ -85,13 +89,14 @@ impl fmt::Display for Metric {
             Self::Hamming => "HAMMING",
             Self::Jaccard => "JACCARD",
             Self::Bm25 => "BM25",
+            Self::MhJaccard => "MHJACCARD",
         })
     }
 }
 
 /// The text is not the name of a metric that Holdfast supports.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("metric_type: {0:?} is not one of L2, IP, COSINE, HAMMING, JACCARD, BM25")]
+#[error("metric_type: {0:?} is not one of L2, IP, COSINE, HAMMING, JACCARD, BM25, MHJACCARD")]
 pub struct UnknownMetric(pub String);
 
 impl FromStr for Metric {
@@ -105,6 +110,7 @@ impl FromStr for Metric {
             "HAMMING" => Ok(Self::Hamming),
             "JACCARD" => Ok(Self::Jaccard),
             "BM25" => Ok(Self::Bm25),
+            "MHJACCARD" => Ok(Self::MhJaccard),
             _ => Err(UnknownMetric(text.to_owned())),
         }
     }

@@ -11,11 +11,13 @@
 //! | `filter`        | the typed filter                                          |
 //! | `read`          | searches, queries and fetches, with their view            |
 //! | `hits`          | the hits of a search                                      |
+//! | `explained`     | hits with the work of each segment                        |
 //! | `backup`        | backups, and the shards in them                           |
 //! | `stream_node`, `query_node`, `worker`, `coordinator` | messages of one role only |
 
 mod backup;
 mod coordinator;
+mod explained;
 mod filter;
 mod hits;
 mod query_node;
@@ -28,6 +30,8 @@ mod worker;
 
 use holdfast_proto::internal::node as pb;
 use holdfast_types::{CollectionId, Failure, Timestamp};
+
+pub(crate) use self::explained::ExplainedHits;
 
 /// A type that is sent as a protobuf message.
 pub(crate) trait WireMessage: Sized {

@@ -16,6 +16,7 @@ use holdfast_types::{CollectionId, Failure, ManifestVersion};
 use tonic::{Request, Response, Status};
 
 use crate::{
+    codec::ExplainedHits,
     connection::{CallConnection, origin},
     limits::MESSAGE_BYTES_MAX,
     remote::{
@@ -64,7 +65,7 @@ impl QueryNode for RemoteQueryNode {
 
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
         let send = |connection, request| async move { client(connection).search(request).await };
-        self.0.call(Reads, search, send).await
+        ExplainedHits::ask(search, |search| self.0.call(Reads, search, send)).await
     }
 
     async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
@@ -131,7 +132,7 @@ impl query_node_server::QueryNode for GrpcService<dyn QueryNode> {
         &self,
         request: Request<pb::SearchRequest>,
     ) -> Result<Response<pb::Hits>, Status> {
-        let work = |search: NodeSearch| self.service.search(search);
+        let work = |search| ExplainedHits::answer(search, |search| self.service.search(search));
         self.gate.answer(request, work).await
     }
 

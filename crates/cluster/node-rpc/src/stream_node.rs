@@ -20,6 +20,7 @@ use holdfast_types::{ChannelId, CollectionId, Failure, PartitionId, Timestamp};
 use tonic::{Request, Response, Status};
 
 use crate::{
+    codec::ExplainedHits,
     connection::{CallConnection, origin},
     limits::MESSAGE_BYTES_MAX,
     remote::{
@@ -53,7 +54,7 @@ impl StreamNode for RemoteStreamNode {
 
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
         let send = |connection, request| async move { client(connection).search(request).await };
-        self.0.call(Reads, search, send).await
+        ExplainedHits::ask(search, |search| self.0.call(Reads, search, send)).await
     }
 
     async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
@@ -143,7 +144,7 @@ impl stream_node_server::StreamNode for GrpcService<dyn StreamNode> {
         &self,
         request: Request<pb::SearchRequest>,
     ) -> Result<Response<pb::Hits>, Status> {
-        let work = |search: NodeSearch| self.service.search(search);
+        let work = |search| ExplainedHits::answer(search, |search| self.service.search(search));
         self.gate.answer(request, work).await
     }
 

@@ -199,6 +199,9 @@ impl Process<'_> {
         let mut stream_node = None;
         if me.has(MemberRole::StreamNode) {
             let components = holdfast_stream_node::Components {
+                dead_rows_retention: me
+                    .has(MemberRole::Coordinator)
+                    .then_some(config.coordinator.dead_rows_retention),
                 meta: Arc::clone(&meta),
                 catalog: Arc::clone(&catalog),
                 wal: Arc::clone(&wal),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_types::{
     Bm25Params, ChannelId, CollectionId, CollectionSchema, DataType, DatabaseId, FieldId, IndexId,
-    Metric, PartitionId, PinnedSegments, Pk, ShardId, Timestamp,
+    Metric, MinHashParams, PartitionId, PinnedSegments, Pk, ShardId, Timestamp,
 };
 
 use crate::groups::DEFAULT_RESOURCE_GROUP;
@@ -169,6 +169,8 @@ pub enum IndexKind {
     SparseBm25(Bm25Params),
     /// Binary vectors without an index: a search compares all of them.
     BinFlat,
+    /// The bands of MinHash signatures, each with the list of its rows.
+    MinHashLsh(MinHashParams),
     /// Each value of a scalar field, with the list of its rows.
     Inverted,
     /// For few distinct scalar values: each with a bitmap of its rows.
@@ -205,6 +207,12 @@ pub struct IndexMeta {
     pub json_path: Option<JsonPathMeta>,
     /// Time of creation.
     pub created: Timestamp,
+}
+
+impl IndexMeta {
+    /// The key under which a description names the index that is built, if another type was asked
+    /// for. Clients may send it back when they copy a definition.
+    pub const SERVED_BY: &str = "served_by";
 }
 
 /// An index that is built for each segment.

@@ -1,7 +1,7 @@
 //! The loop that schedules index builds.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     time::Duration,
 };
 
@@ -16,23 +16,38 @@ use holdfast_types::{Code, CollectionId, Failure, IndexId, SegmentId, Timestamp}
 use crate::{CoordinatorService, index_jobs, metrics::Job};
 
 /// The missing indexes of each collection that lacks some, as of the last look at it.
-type MissingIndexes = BTreeMap<CollectionId, Vec<IndexJob>>;
+type MissingIndexes = BTreeMap<CollectionId, Vec<MissingIndex>>;
+
+/// An index over this many rows takes seconds. One such build may run beside the others, so that
+/// it does not wait for one that takes an hour.
+const SMALL_ROWS: u64 = 20_000;
+
+struct MissingIndex {
+    job: IndexJob,
+    is_small: bool,
+}
+
+/// The builds under way, and whether each is small.
+type RunningJobs = HashMap<(SegmentId, IndexId), bool>;
 
 impl CoordinatorService {
     /// Has workers build missing indexes, a few at a time, until `shutdown`.
     pub(crate) async fn build_indexes(&self, shutdown: &Shutdown) {
         let mut running = FuturesUnordered::new();
-        let mut running_jobs: HashSet<(SegmentId, IndexId)> = HashSet::new();
+        let mut running_jobs = RunningJobs::new();
         let mut missing = MissingIndexes::new();
         while !shutdown.is_triggered() {
-            if running.len() < self.options.index_builds_max {
-                let free_slots = self.options.index_builds_max - running.len();
+            if self.has_slot(&running_jobs, true) {
                 self.find_missing_indexes(&mut missing).await;
-                let jobs = self.index_jobs_ready(&missing, &running_jobs);
-                let waiting = jobs.len().saturating_sub(free_slots);
-                for job in jobs.into_iter().take(free_slots) {
-                    running_jobs.insert((job.segment, job.index));
-                    running.push(self.build(job.clone()));
+                let mut waiting = 0;
+                for MissingIndex { job, is_small } in self.index_jobs_ready(&missing, &running_jobs)
+                {
+                    if self.has_slot(&running_jobs, *is_small) {
+                        running_jobs.insert((job.segment, job.index), *is_small);
+                        running.push(self.build(job.clone()));
+                    } else {
+                        waiting += 1;
+                    }
                 }
                 Job::Index.count(waiting, running.len());
             }
@@ -47,6 +62,12 @@ impl CoordinatorService {
                 () = self.index_work.wait(&self.parts.catalog, idle) => {}
             }
         }
+    }
+
+    /// Whether another build may start.
+    fn has_slot(&self, running: &RunningJobs, is_small: bool) -> bool {
+        running.len() < self.options.index_builds_max
+            || (is_small && running.values().all(|is_small| !is_small))
     }
 
     /// How long to wait if nothing is announced.
@@ -72,7 +93,14 @@ impl CoordinatorService {
                 Ok(manifests) => {
                     let jobs = index_jobs::missing(&meta, &manifests, self.options.index_rows_min);
                     if !jobs.is_empty() {
-                        missing.insert(meta.id, jobs);
+                        let segments = manifests.iter().flat_map(|m| &m.segments);
+                        let small = segments.filter(|s| s.rows <= SMALL_ROWS);
+                        let small: HashSet<SegmentId> = small.map(|s| s.id).collect();
+                        let sized = |job: IndexJob| MissingIndex {
+                            is_small: small.contains(&job.segment),
+                            job,
+                        };
+                        missing.insert(meta.id, jobs.into_iter().map(sized).collect());
                     }
                 }
                 Err(failure) => {
@@ -90,7 +118,7 @@ impl CoordinatorService {
         missing.retain(|id, _| snapshot.collection(*id).is_some());
         if complete {
             let wanted = missing.values().flatten();
-            let wanted: HashSet<_> = wanted.map(|j| (j.segment, j.index)).collect();
+            let wanted: HashSet<_> = wanted.map(|m| (m.job.segment, m.job.index)).collect();
             let mut failures = self.index_failures.lock();
             failures.retain(|key| wanted.contains(&key));
         }
@@ -100,8 +128,8 @@ impl CoordinatorService {
     fn index_jobs_ready<'m>(
         &self,
         missing: &'m MissingIndexes,
-        running_jobs: &HashSet<(SegmentId, IndexId)>,
-    ) -> Vec<&'m IndexJob> {
+        running_jobs: &RunningJobs,
+    ) -> Vec<&'m MissingIndex> {
         let snapshot = self.parts.catalog.snapshot();
         let is_loaded = |id: &CollectionId| {
             let meta = snapshot.collection(*id);
@@ -117,10 +145,10 @@ impl CoordinatorService {
             let meta = snapshot.collection(job.shard.collection);
             meta.is_some_and(|meta| meta.segment_index(job.index).is_some())
         };
-        let ready = jobs.filter(|job| {
+        let ready = jobs.filter(|MissingIndex { job, .. }| {
             let key = (job.segment, job.index);
             is_defined(job)
-                && !running_jobs.contains(&key)
+                && !running_jobs.contains_key(&key)
                 && !failures.must_wait(key, now)
                 && !merging.contains(&job.segment)
         });

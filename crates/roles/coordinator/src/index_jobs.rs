@@ -10,6 +10,9 @@ use holdfast_types::{FileRole, Timestamp};
 /// Whether the segment needs an index file. It does not if a search compares all rows anyway, or if
 /// the segment is older than the field and has no vectors of it.
 fn needs_file(index: SegmentIndex<'_>, segment: &SegmentEntry, rows_min: u64) -> bool {
+    if is_dead(segment) {
+        return false;
+    }
     let SegmentIndex::Defined(index) = index else {
         return segment.rows >= rows_min;
     };
@@ -18,6 +21,7 @@ fn needs_file(index: SegmentIndex<'_>, segment: &SegmentEntry, rows_min: u64) ->
         IndexKind::Hnsw { .. }
         | IndexKind::SparseInverted
         | IndexKind::SparseBm25(_)
+        | IndexKind::MinHashLsh(_)
         | IndexKind::Inverted
         | IndexKind::Bitmap
         | IndexKind::StlSort => {}
@@ -28,6 +32,11 @@ fn needs_file(index: SegmentIndex<'_>, segment: &SegmentEntry, rows_min: u64) ->
         segment.files.iter().any(|f| f.role == role)
     };
     segment.rows >= rows_min && (!is_vector || has_vectors())
+}
+
+/// Whether only reads of the past see any of its rows.
+fn is_dead(segment: &SegmentEntry) -> bool {
+    segment.deleted_rows == segment.rows
 }
 
 fn has_index(index: SegmentIndex<'_>, segment: &SegmentEntry) -> bool {
@@ -77,7 +86,7 @@ pub(crate) fn progress(
     let counted = manifests
         .iter()
         .flat_map(|m| &m.segments)
-        .filter(|s| until.is_none_or(|until| s.min_ts <= until));
+        .filter(|s| !is_dead(s) && until.is_none_or(|until| s.min_ts <= until));
     let index = SegmentIndex::Defined(index);
     for segment in counted {
         progress.total_rows += segment.rows;

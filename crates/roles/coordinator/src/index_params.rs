@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_meta::{IndexKind, JsonPathMeta};
+use holdfast_meta::{IndexKind, IndexMeta, JsonPathMeta};
 use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, Metric};
 
 use crate::properties::{MMAP, WARMUP, check_bool, check_field};
@@ -67,6 +67,9 @@ pub(crate) fn resolve(
         scalar::resolve(field, schema, index_type, &params)?
     };
     asked.clone_into(&mut resolved.asked);
+    resolved
+        .asked
+        .retain(|(key, _)| key != IndexMeta::SERVED_BY);
     let mut show = |key: &str, value: String| {
         resolved.asked.retain(|(k, v)| k != key || !v.is_empty());
         if !resolved.asked.iter().any(|(k, _)| k == key) {
@@ -137,6 +140,7 @@ fn flatten(asked: &[(String, String)]) -> Result<ParamMap, Failure> {
     for (key, value) in asked.iter().filter(|(key, _)| key != PARAMS) {
         params.insert(key.clone(), value.clone());
     }
+    params.remove(IndexMeta::SERVED_BY);
     Ok(params)
 }
 

@@ -23,7 +23,6 @@
 //! | `relocate`     | moves segments between nodes by hand                              |
 //! | `flush`        | flush, and statistics of stored segments                          |
 //! | `merge_plans`  | which segments are worth merging                                  |
-//! | `segment_rows` | how many rows a merged segment may have                           |
 //! | `dead_rows`    | which dead rows merges may drop                                   |
 //! | `compactions`  | the state of compactions                                          |
 //! | `merges`       | the loop that schedules merges                                    |
@@ -59,7 +58,6 @@ mod partitions;
 mod properties;
 mod reconcile;
 mod relocate;
-mod segment_rows;
 pub mod service;
 #[cfg(test)]
 mod tests;

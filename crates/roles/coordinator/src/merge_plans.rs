@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use holdfast_node_api::worker::CompactionJob;
+use holdfast_segment::{SegmentSize, growing::DEAD_ROWS_MIN};
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId, Timestamp};
 
@@ -45,8 +46,8 @@ pub(crate) struct Limits {
     pub(crate) drop_deleted_before: Timestamp,
     /// Rows written at or before this have exceeded the collection's time to live.
     pub(crate) expired_before: Option<Timestamp>,
-    /// Maximum rows of a merged segment.
-    pub(crate) rows_max: u64,
+    /// What the memory of workers allows for a merged segment.
+    pub(crate) size_max: SegmentSize,
 }
 
 /// The fields of a collection that matter for its merges.
@@ -83,6 +84,14 @@ pub(crate) fn plan(
         Mode::Automatic | Mode::Requested => options.segment_bytes,
         Mode::Forced => options.forced_segment_bytes,
     };
+    let bytes_max = bytes_max.min(limits.size_max.bytes);
+    let job = |sources| CompactionJob {
+        shard: manifest.shard,
+        sources,
+        drop_deleted_before: limits.drop_deleted_before,
+        expired_before: limits.expired_before,
+    };
+    let mut jobs = Vec::new();
     let many_pending_deletes = has_many_pending_deletes(manifest, options, mode, limits);
     let mut partitions: BTreeMap<PartitionId, Vec<Candidate<'_>>> = BTreeMap::new();
     for entry in manifest.segments.iter().filter(|s| !busy.contains(&s.id)) {
@@ -107,7 +116,12 @@ pub(crate) fn plan(
                         || (many_pending_deletes && has_pending_deletes)
                 }
             };
-        let small = mode == Mode::Forced || live_bytes < options.segment_bytes / 2;
+        // Merged with live rows, these would be indexed. They wait until they can be dropped.
+        if entry.deleted_rows == entry.rows && entry.rows >= DEAD_ROWS_MIN as u64 {
+            jobs.extend(must_rewrite.then(|| job(vec![entry.id])));
+            continue;
+        }
+        let small = mode == Mode::Forced || live_bytes < bytes_max / 2;
         if must_rewrite || small {
             let of_partition = partitions.entry(entry.partition).or_default();
             of_partition.push(Candidate {
@@ -123,9 +137,8 @@ pub(crate) fn plan(
         Mode::Automatic => options.small_segments_min,
         Mode::Requested | Mode::Forced => 2,
     };
-    let mut jobs = Vec::new();
     for candidates in partitions.into_values() {
-        for Group { group, is_cut } in pack(candidates, bytes_max, limits.rows_max, mode) {
+        for Group { group, is_cut } in pack(candidates, bytes_max, limits.size_max.rows, mode) {
             if group.len() >= group_size_min || group.iter().any(|c| c.must_rewrite) {
                 if is_cut {
                     tracing::info!(
@@ -134,12 +147,7 @@ pub(crate) fn plan(
                         "a merge leaves out segments, so that none has more than 2 GiB of terms or sparse vectors of a field"
                     );
                 }
-                jobs.push(CompactionJob {
-                    shard: manifest.shard,
-                    sources: group.iter().map(|c| c.entry.id).collect(),
-                    drop_deleted_before: limits.drop_deleted_before,
-                    expired_before: limits.expired_before,
-                });
+                jobs.push(job(group.iter().map(|c| c.entry.id).collect()));
             }
         }
     }

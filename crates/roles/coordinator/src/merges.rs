@@ -18,7 +18,7 @@ use crate::{
     functions,
     merge_plans::{self, Limits, Mode},
     metrics::Job,
-    properties, segment_rows,
+    properties,
 };
 
 /// Maximum attempts of a merge that a client waits for.
@@ -157,7 +157,7 @@ impl CoordinatorService {
         let limits = Limits {
             drop_deleted_before: dead_rows.droppable(meta.id),
             expired_before: properties::expired_before(&meta.properties, self.wall_clock()),
-            rows_max: segment_rows::rows_max(
+            size_max: holdfast_scan::segment_size_max(
                 meta,
                 self.parts.budget.total(),
                 self.parts.graph_builder,

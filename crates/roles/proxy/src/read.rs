@@ -14,6 +14,7 @@
 //! | `nearest`     | the nearest rows for the queries of a search                       |
 //! | `terms`       | searches by text: the terms of the queries, and their weights      |
 //! | `results`     | the answer of a search                                             |
+//! | `explain`     | what a search did, as an output field                              |
 //! | `columns`     | the output fields of an answer, encoded while they are read        |
 //! | `hybrid`      | several searches, ranked together                                  |
 //! | `rerank`      | the functions of a request that rank its hits                      |
@@ -31,6 +32,7 @@ pub(crate) mod cells;
 pub(crate) mod chain;
 pub(crate) mod columns;
 pub(crate) mod decay;
+mod explain;
 pub(crate) mod filter;
 pub(crate) mod guarantee;
 pub(crate) mod highlight;

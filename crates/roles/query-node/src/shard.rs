@@ -79,7 +79,7 @@ impl State {
     /// beyond the budget; new writes wait instead.
     fn account(&mut self) {
         let open = self.open.values();
-        let overlays: usize = open.map(|o| o.open.segment.deletes_bytes()).sum();
+        let overlays: usize = open.map(|o| o.open.segment.memory_bytes()).sum();
         self.memory.resize(self.recent_bytes + overlays as u64);
     }
 

@@ -7,14 +7,14 @@
 use std::sync::Arc;
 
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_segment::{PastDeletes, SegmentFile, StoredDeletes};
+use holdfast_segment::{PastDeletes, SealedRows, SegmentFile, StoredDeletes};
 use holdfast_storage::{FileEntry, Manifest, SegmentEntry, delete_log, paths};
 use holdfast_types::{
     Code, Epoch, Failure, FileRole, ManifestVersion, Pk, PkList, ShardId, Timestamp,
 };
 
 use crate::{
-    flush::{Flusher, StoredAs},
+    flush::Flusher,
     shard::{Shard, Unflushed},
 };
 
@@ -80,13 +80,9 @@ impl Flusher {
                 segments.extend(past.await?);
             }
         }
-        for segment in &unflushed.segments {
-            let stored_as = StoredAs {
-                deletes_lsn: unflushed.lsn,
-                at: Some(at),
-            };
-            segments.extend(self.store_segment(shard.id, segment, stored_as).await?);
-        }
+        let rows = SealedRows::VisibleAt(at);
+        let stored = self.store_segments(shard.id, &unflushed.segments, rows, unflushed.lsn);
+        segments.extend(stored.await?.entries);
         if segments.is_empty() {
             return Ok(None);
         }

@@ -5,25 +5,25 @@
 //! both and says which position it covers. A crash before the commit leaves objects that no
 //! manifest lists; garbage collection deletes them, and the log still has the rows.
 
+mod segments;
+
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::StreamExt;
 use holdfast_node_api::stream_node::Flushed;
 use holdfast_runtime::{Clock, MemoryKind, Shutdown};
-use holdfast_scan::Cancel;
-use holdfast_segment::{KeySet, SegmentFiles};
+use holdfast_segment::{KeySet, SealedRows};
 use holdfast_storage::{
-    DeleteLogEntry, FileEntry, Manifest, ManifestEvent, Manifests, NextManifest, ObjectInfo,
-    SegmentEntry, Store,
+    DeleteLogEntry, Manifest, ManifestEvent, Manifests, NextManifest, ObjectInfo, Store,
     delete_log::{self, DeleteLog, DeleteLogRange},
     manifests::LoadError,
-    paths,
 };
 use holdfast_types::{
     Code, Coded, Epoch, Failure, FileRole, Lsn, ManifestVersion, Pk, ShardId, Timestamp,
 };
 use tokio::sync::Notify;
 
+use self::segments::StoredSegments;
 use crate::{
     channel::{Channel, StopReason},
     metrics,
@@ -32,18 +32,6 @@ use crate::{
 
 /// Pause after the first failed flush.
 const RETRY_MIN: Duration = Duration::from_millis(500);
-/// How long a flush waits for memory. After that it goes on without, because flushing is what frees
-/// memory.
-const SEAL_MEMORY_WAIT: Duration = Duration::from_secs(5);
-
-/// How a segment in memory is written.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct StoredAs {
-    /// See [`SegmentEntry::deletes_lsn`].
-    pub(crate) deletes_lsn: Lsn,
-    /// Only the rows that were visible then, for an export; `None` for a flush.
-    pub(crate) at: Option<Timestamp>,
-}
 
 /// Writes new rows to the object store.
 pub(crate) struct Flusher {
@@ -112,14 +100,11 @@ impl Flusher {
             return Ok(nothing);
         };
         let started = self.clock().monotonic();
-        let mut entries = Vec::with_capacity(cut.segments.len());
-        for segment in &cut.segments {
-            let stored_as = StoredAs {
-                deletes_lsn: cut.lsn,
-                at: None,
-            };
-            entries.extend(self.store_segment(shard.id, segment, stored_as).await?);
-        }
+        let oldest_read = self.oldest_read(shard.id, &cut).await;
+        let rows = SealedRows::Readable { oldest_read };
+        let stored = self.store_segments(shard.id, &cut.segments, rows, cut.lsn);
+        let stored = stored.await?;
+        let entries = &stored.entries;
         let log = self
             .store_deletes(shard.id, before.as_deref(), &cut)
             .await?;
@@ -132,7 +117,7 @@ impl Flusher {
                     self.channel.epoch,
                     created,
                     &cut,
-                    &entries,
+                    &stored,
                     log.as_ref(),
                 )))
             })
@@ -154,70 +139,6 @@ impl Flusher {
             segments: entries.iter().map(|e| e.id).collect(),
             ts: cut.ts,
         })
-    }
-
-    /// Writes the files of a segment in memory. `None` if that leaves no rows.
-    pub(crate) async fn store_segment(
-        &self,
-        shard: ShardId,
-        segment: &Arc<MemorySegment>,
-        StoredAs { deletes_lsn, at }: StoredAs,
-    ) -> Result<Option<SegmentEntry>, Failure> {
-        // While the files are written, the rows are in memory twice.
-        let bytes = segment.bytes();
-        let budget = &self.channel.node.components.budget;
-        let reserved = budget.reserve(MemoryKind::Build, bytes, SEAL_MEMORY_WAIT);
-        let _memory = match reserved.await {
-            Err(error) if at.is_none() => {
-                tracing::warn!(
-                    shard = %shard, %error,
-                    "flushing beyond the memory budget, because only flushing frees memory"
-                );
-                budget.charge(MemoryKind::Build, bytes)
-            }
-            reserved => reserved?,
-        };
-        let sealing = Arc::clone(segment);
-        let SegmentFiles { files, stats } = self
-            .channel
-            .node
-            .components
-            .pool
-            .run(move || match at {
-                None => sealing.rows.seal(&Cancel::new()),
-                Some(at) => sealing.rows.seal_at(at, &Cancel::new()),
-            })
-            .await??;
-        let Some(stats) = stats else { return Ok(None) };
-        let mut stored = Vec::with_capacity(files.len());
-        for file in files {
-            let role = file.role;
-            let object = self
-                .put(
-                    |attempt| {
-                        paths::segment_file(shard, segment.id, self.channel.epoch, attempt, role)
-                    },
-                    file.bytes,
-                )
-                .await?;
-            stored.push(FileEntry { role, object });
-        }
-        Ok(Some(SegmentEntry {
-            id: segment.id,
-            partition: segment.partition,
-            rows: stats.rows,
-            bytes: stats.bytes,
-            min_ts: stats.min_ts,
-            max_ts: stats.max_ts,
-            pk_min: stats.pk_min,
-            pk_max: stats.pk_max,
-            deletes_lsn,
-            deleted_rows: stats.deleted_rows,
-            files: stored,
-            indexes: Vec::new(),
-            level: 0,
-            created: Timestamp::from_unix_ms(self.clock().unix_ms()),
-        }))
     }
 
     /// Writes the deletes that may concern rows in segments of the manifest. These are the deletes
@@ -494,7 +415,7 @@ fn next_manifest(
     epoch: Epoch,
     created: Timestamp,
     cut: &Cut,
-    entries: &[SegmentEntry],
+    stored: &StoredSegments,
     log: Option<&DeleteLogEntry>,
 ) -> NextManifest {
     let mut next = current.map_or_else(|| NextManifest::empty(created), |m| m.next(created));
@@ -506,7 +427,8 @@ fn next_manifest(
     if next.segments.is_empty() {
         next.delete_logs.clear();
     }
-    next.segments.extend_from_slice(entries);
+    next.segments.extend_from_slice(&stored.entries);
+    next.complete_from = next.complete_from.max(stored.complete_from);
     next.epoch = epoch;
     next.covers_lsn = cut.lsn;
     next.covers_ts = next.covers_ts.max(cut.ts);

@@ -40,6 +40,9 @@ pub struct Components {
     pub pool: Arc<CpuPool>,
     /// Limits memory.
     pub budget: Arc<MemoryBudget>,
+    /// How long the coordinator keeps dead rows, if this process has its settings. Flushes leave
+    /// out older ones.
+    pub dead_rows_retention: Option<Duration>,
 }
 
 /// The stream-node role: the channels that this node owns or is standby for.

@@ -366,6 +366,12 @@ impl Shard {
             .sum()
     }
 
+    /// About how many of these bytes belong to rows that were replaced or deleted.
+    pub(crate) fn dead_bytes(&self) -> u64 {
+        let state = self.state.read();
+        state.growing.values().map(|s| s.dead_bytes()).sum()
+    }
+
     /// The first record that a restart would have to replay for this shard.
     pub(crate) fn first_unflushed(&self) -> Option<Lsn> {
         self.state.read().first_unflushed

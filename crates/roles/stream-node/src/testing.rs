@@ -37,6 +37,7 @@ pub(crate) async fn node_with(dir: &tempfile::TempDir, options: &Options) -> Arc
         clock: Arc::new(SystemClock::new()),
         pool: CpuPool::new(1).unwrap(),
         budget: MemoryBudget::new(1 << 30),
+        dead_rows_retention: None,
     };
     Node::new("test", options, &parts)
 }

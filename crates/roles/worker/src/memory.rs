@@ -11,6 +11,8 @@ use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, FileRole, Fun
 const COPIES: u64 = 6;
 /// Bytes of an entry of a sparse vector: its dimension and its value.
 const SPARSE_ENTRY: u64 = 8;
+/// Bytes for each band of a signature: its hash and its row, in all these copies.
+const MINHASH_BAND: u64 = COPIES * 16;
 
 /// Bytes that building this index over a segment needs, beside the mapped files.
 pub(crate) fn of_index_build(
@@ -27,6 +29,7 @@ pub(crate) fn of_index_build(
             let entries = file_bytes(segment, FileRole::Vector(field.id)) / SPARSE_ENTRY;
             sparse_build_memory(segment.rows, entries)
         }
+        IndexBuild::MinHash(params) => MINHASH_BAND * segment.rows * u64::from(params.bands),
         IndexBuild::Scalar(_) | IndexBuild::JsonPath { .. } | IndexBuild::Text => {
             COPIES * file_bytes(segment, FileRole::Columns)
         }

@@ -95,13 +95,14 @@ impl WorkerService {
         }
         holdfast_scan::apply_delete_logs(store, pool, &manifest.delete_logs, &segments).await?;
         let segments: Vec<_> = segments.into_iter().map(|(_, segment)| segment).collect();
-        let deletes: usize = segments.iter().map(|s| s.deletes_bytes()).sum();
+        let deletes: usize = segments.iter().map(|s| s.memory_bytes()).sum();
         let rows: u64 = sources.iter().map(|s| s.rows).sum();
         let computed: u64 = sources
             .iter()
             .map(|s| memory::of_missing_outputs(&meta.schema, s))
             .sum();
-        memory.resize(output + deletes as u64 + rows * NEW_ROW_BYTES + computed);
+        // Each column is gathered before its file is made of it.
+        memory.resize(2 * output + deletes as u64 + rows * NEW_ROW_BYTES + computed);
         let (schema, drop_before, expired) = (
             Arc::clone(&meta.schema),
             job.drop_deleted_before,

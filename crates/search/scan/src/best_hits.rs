@@ -51,6 +51,7 @@ mod tests {
             group_by: None,
             at: Timestamp(9),
             ttl_before: None,
+            explain: None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Runs reads over many segments, and merges their results.
 
-use std::{collections::HashMap, hash::BuildHasher, sync::Arc};
+use std::{collections::HashMap, hash::BuildHasher, sync::Arc, time::Instant};
 
 use arrow_array::RecordBatch;
 use futures::future::try_join_all;
@@ -13,6 +13,9 @@ use crate::{CancelOnDrop, Readable, best_hits::BestHits};
 
 /// A search of at least this many query vectors is divided among the pool's threads.
 const SPREAD_QUERIES: usize = 8;
+/// A search that compares at most this many vector elements is short: about a fifth of a
+/// millisecond.
+const SHORT_COST_MAX: u64 = 1 << 20;
 
 pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     pool: &CpuPool,
@@ -41,6 +44,23 @@ pub async fn search<S: Readable>(
     segments: Vec<Arc<S>>,
     spec: &Arc<SearchSpec>,
 ) -> Result<Vec<Vec<Hit>>, Failure> {
+    if segments.is_empty() {
+        return Ok(vec![Vec::new(); spec.queries.len()]);
+    }
+    let left = segments.iter().try_fold(SHORT_COST_MAX, |left, segment| {
+        left.checked_sub(segment.search_cost(spec)?)
+    });
+    if left.is_some() {
+        let spec = Arc::clone(spec);
+        let job = move || {
+            let (best, cancel) = (BestHits::new(spec.queries.len()), Cancel::new());
+            for segment in segments {
+                search_segment(&*segment, &spec, &best, &cancel)?;
+            }
+            Ok(best.take())
+        };
+        return pool.run_short(job).await?;
+    }
     let slices = slices(spec, pool.threads());
     let best: Vec<Arc<BestHits>> = slices
         .iter()
@@ -56,11 +76,26 @@ pub async fn search<S: Readable>(
         })
         .collect();
     run_on_each(pool, tasks, |(best, segment, spec), cancel| {
-        best.merge(segment.search(&spec, cancel)?, &spec);
-        Ok(())
+        search_segment(&*segment, &spec, &best, cancel)
     })
     .await?;
     Ok(best.iter().flat_map(|best| best.take()).collect())
+}
+
+fn search_segment(
+    segment: &impl Readable,
+    spec: &SearchSpec,
+    best: &BestHits,
+    cancel: &Cancel,
+) -> Result<(), Failure> {
+    let explain = spec.explain.as_ref().map(|e| (e, Instant::now()));
+    let (hits, mut work) = segment.search(spec, cancel)?;
+    if let Some((explanation, started)) = explain {
+        work.time = started.elapsed();
+        explanation.add(work);
+    }
+    best.merge(hits, spec);
+    Ok(())
 }
 
 /// Divides the search by query vectors, one part per thread.
@@ -133,7 +168,9 @@ pub async fn fetch<S: Readable, H: BuildHasher + Send + 'static>(
     fields: Vec<FieldId>,
     schema: Arc<CollectionSchema>,
 ) -> Result<RecordBatch, Failure> {
-    pool.run(move || {
+    let columns = fields.iter().filter_map(|id| schema.field_by_id(*id));
+    let row_bytes: u64 = columns.map(|field| field.value_bytes_max().max(64)).sum();
+    pool.run_sized(row_bytes.saturating_mul(rows.len() as u64), move || {
         gather(&rows, &fields, &schema, |id, rows| {
             let segment = segments.get(&id).ok_or_else(|| {
                 Failure::new(Code::Conflict, format!("segment {id} is no longer held"))

@@ -50,6 +50,7 @@ pub fn index_build(
         })),
         IndexKind::SparseInverted => Ok(Some(IndexBuild::Sparse)),
         IndexKind::SparseBm25(_) => Ok(Some(IndexBuild::SparseBm25)),
+        IndexKind::MinHashLsh(params) => Ok(Some(IndexBuild::MinHash(params))),
         IndexKind::Inverted => scalar(ScalarIndexKind::Inverted),
         IndexKind::Bitmap => scalar(ScalarIndexKind::Bitmap),
         IndexKind::StlSort => scalar(ScalarIndexKind::Sorted),
@@ -65,6 +66,7 @@ pub fn index_kind_name(index: SegmentIndex<'_>) -> &'static str {
     match index.kind {
         IndexKind::Flat => "FLAT",
         IndexKind::BinFlat => "BIN_FLAT",
+        IndexKind::MinHashLsh(_) => "MINHASH_LSH",
         IndexKind::Hnsw { .. } => "HNSW",
         IndexKind::SparseInverted | IndexKind::SparseBm25(_) => "SPARSE_INVERTED_INDEX",
         IndexKind::Inverted => "INVERTED",

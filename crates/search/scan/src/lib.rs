@@ -12,6 +12,7 @@
 //! | [`query`]      | finds the rows of all segments that a query returns, then reads their fields |
 //! | [`open`]       | opens the segment of a manifest entry, with its deletes                    |
 //! | [`index_kind`] | how a segment builds an index of the catalog, and what a manifest calls it |
+//! | [`segment_size`] | how large a segment may be within the memory budget                      |
 
 mod best_hits;
 mod cancel;
@@ -20,10 +21,11 @@ mod index_kind;
 mod open;
 mod query;
 mod readable;
+mod segment_size;
 
 pub use cancel::CancelOnDrop;
 pub use fan_out::{count, fetch, search, term_statistics};
-pub use holdfast_index::Cancel;
+pub use holdfast_index::{Cancel, GraphBuilder};
 pub use index_kind::{index_build, index_kind_name};
 pub use open::{
     IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,
@@ -31,3 +33,4 @@ pub use open::{
 };
 pub use query::Query;
 pub use readable::Readable;
+pub use segment_size::segment_size_max;

@@ -5,7 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use arrow_array::RecordBatch;
 use holdfast_index::{Cancel, TermStatistics};
 use holdfast_segment::{
-    FoundRow, GrowingSegment, Hit, QuerySpec, SealedSegment, SearchSpec, SegmentError, TermSpec,
+    FoundRow, GrowingSegment, Hit, QuerySpec, SealedSegment, SearchSpec, SearchWork, SegmentError,
+    TermSpec,
 };
 use holdfast_types::{Failure, FieldId, RowIdx};
 
@@ -13,11 +14,18 @@ use crate::check_intact;
 
 /// A segment, growing or sealed.
 pub trait Readable: Send + Sync + 'static {
-    /// The best hits of each query vector.
+    /// The best hits of each query vector, and the work that it took.
     ///
     /// # Errors
     /// `DeadlineExceeded` when cancelled; whatever the segment refuses.
-    fn search(&self, spec: &SearchSpec, cancel: &Cancel) -> Result<Vec<Vec<Hit>>, Failure>;
+    fn search(
+        &self,
+        spec: &SearchSpec,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure>;
+    /// About how many vector elements a search compares, if that can be told beforehand.
+    fn search_cost(&self, spec: &SearchSpec) -> Option<u64>;
+
     /// Matching rows in key order, with the newest row of each key.
     ///
     /// # Errors
@@ -43,8 +51,16 @@ pub trait Readable: Send + Sync + 'static {
 macro_rules! readable {
     ($segment:ty, $checked:expr) => {
         impl Readable for $segment {
-            fn search(&self, spec: &SearchSpec, cancel: &Cancel) -> Result<Vec<Vec<Hit>>, Failure> {
-                $checked(self, || <$segment>::search(self, spec, cancel))
+            fn search(
+                &self,
+                spec: &SearchSpec,
+                cancel: &Cancel,
+            ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure> {
+                $checked(self, || <$segment>::search_explained(self, spec, cancel))
+            }
+
+            fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
+                <$segment>::search_cost(self, spec)
             }
 
             fn find(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<Vec<FoundRow>, Failure> {

@@ -6,8 +6,8 @@ use arrow_array::{Array, ArrayRef, BooleanArray, Float64Array, StringArray};
 use bytes::Bytes;
 use holdfast_expr::PathStep;
 use holdfast_index::{
-    BuildError, Cancel, GraphBuilder, HnswBuild, HnswLayout, MergedIndex, SparseValues, VectorData,
-    build_scalar, build_sparse, lay_out_fast,
+    BuildError, Cancel, GraphBuilder, HnswBuild, HnswLayout, MergedIndex, ScalarIndexKind,
+    SparseValues, VectorData, build_scalar, build_sparse, lay_out_fast,
 };
 use holdfast_text::inverted::TextIndexBuilder;
 use holdfast_types::{CollectionSchema, DataType, FieldId, IndexId};
@@ -17,6 +17,7 @@ use crate::{
     IndexBuild, JsonCast, SealedSegment, SegmentError,
     fields::{column, downcast},
     filter::{json::at_path, text},
+    minhash::Signatures,
 };
 
 /// Documents read between two checks of the cancel flag.
@@ -119,6 +120,11 @@ fn build_from(
                     });
                 }
             }
+        }
+        IndexBuild::MinHash(params) => {
+            let column = segment.vectors(field).map_err(|e| column_error(&e))?;
+            let signatures = Signatures::of(column, *params).map_err(|e| column_error(&e))?;
+            build_scalar(ScalarIndexKind::Sorted, &signatures.band_hashes())?
         }
         IndexBuild::Scalar(kind) => {
             if definition.data_type.is_vector() || definition.data_type == DataType::Json {

@@ -330,6 +330,7 @@ pub(crate) fn search_spec(field: &FieldSchema, metric: Metric, top_k: usize) -> 
         group_by: None,
         at: Timestamp::MAX,
         ttl_before: None,
+        explain: None,
     }
 }
 

@@ -13,6 +13,7 @@
 //! together.
 
 mod chunk;
+mod codes;
 mod keys;
 mod read;
 mod seal;
@@ -27,6 +28,7 @@ use holdfast_types::{
 };
 use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 
+pub use self::seal::{DEAD_ROWS_MIN, SealPlan, SealedRows, SegmentSize};
 use self::{chunk::Chunk, keys::KeyMap};
 use crate::{SegmentError, fields::ReadSchema};
 
@@ -126,11 +128,12 @@ impl GrowingSegment {
         self.state.read().deleted
     }
 
-    /// Memory that rows, timestamps and keys take, in bytes.
+    /// Memory that rows, timestamps, keys and codes take, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let state = self.state.read();
-        state.bytes + state.keys.bytes()
+        let codes: usize = state.chunks.iter().map(|chunk| chunk.codes_bytes()).sum();
+        state.bytes + state.keys.bytes() + codes
     }
 
     /// Timestamps of the oldest and the newest row. `None` if the segment is empty.

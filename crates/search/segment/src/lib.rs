@@ -8,6 +8,7 @@
 //! |------------------------------|-----------------------------------------------------------|
 //! | [`spec`]                     | requests to segments, and their results                   |
 //! | [`error`]                    | errors of segments                                        |
+//! | [`explain`]                  | what a search did in each segment                         |
 //! | [`growing`]                  | a segment in memory, to which rows are appended           |
 //! | [`sealed`]                   | a segment that is read from its files                     |
 //! | [`filter`]                   | finds the rows of a batch that satisfy a predicate        |
@@ -21,6 +22,7 @@
 //! | `file`                       | the file formats; files are verified before they are read |
 //! | `write`                      | writes rows as the files of a segment                     |
 //! | `grouping`                   | grouping searches                                         |
+//! | `minhash`                    | searches over MinHash signatures                          |
 //! | `rows`                       | makes hits and ordered rows from row numbers              |
 //! | [`functions`]                | computes the fields that functions fill                   |
 //! | [`terms`]                    | the statistics of texts, for BM25                         |
@@ -29,6 +31,7 @@
 
 pub mod build;
 pub mod error;
+pub mod explain;
 mod fields;
 mod file;
 pub mod filter;
@@ -41,6 +44,7 @@ pub mod growing;
 pub mod key_set;
 pub mod merge;
 pub mod merge_results;
+mod minhash;
 #[cfg(test)]
 mod model_tests;
 pub mod past_deletes;
@@ -58,10 +62,11 @@ mod write;
 
 pub use build::{MergeSource, build_index, build_merged_index};
 pub use error::{DamagedSegment, SegmentError};
+pub use explain::{Explanation, Method, SearchWork};
 pub use filter::eval;
 pub use functions::{analyzers, function_output};
 pub use gather::gather;
-pub use growing::GrowingSegment;
+pub use growing::{GrowingSegment, SealPlan, SealedRows, SegmentSize};
 pub use key_set::KeySet;
 pub use merge::{Merged, merge};
 pub use merge_results::{merge_fetched, merge_hit_lists, merge_hits, merge_rows};

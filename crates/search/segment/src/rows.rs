@@ -21,7 +21,9 @@ pub(crate) fn check_search<'s>(
         )));
     }
     let has_statistics = matches!(spec.params.scoring, SparseScoring::Bm25 { .. });
-    if has_statistics != (spec.metric == Metric::Bm25) {
+    if has_statistics != (spec.metric == Metric::Bm25)
+        || spec.params.minhash.is_some() != (spec.metric == Metric::MhJaccard)
+    {
         return Err(SegmentError::Invalid(format!(
             "metric_type: {} with the scores of another metric",
             spec.metric

@@ -9,9 +9,13 @@
 //! | `open`       | verifies the files and checks that they belong together     |
 //! | `visibility` | the deleted rows, and which rows are visible at a timestamp |
 //! | `indexes`    | opens index files, and evaluates conditions with them       |
+//! | `filtering`  | finds the rows that pass a filter                           |
+//! | `filter_cache` | the rows that passed recent filters                       |
 //! | `search`     | plans and runs vector searches                              |
 //! | `query`      | query, count and fetch                                      |
 
+mod filter_cache;
+mod filtering;
 mod indexes;
 mod open;
 mod query;
@@ -30,7 +34,7 @@ use holdfast_types::{
 use parking_lot::RwLock;
 use roaring::RoaringBitmap;
 
-use self::{indexes::OpenIndex, visibility::Deletes};
+use self::{filter_cache::FilterCache, indexes::OpenIndex, visibility::Deletes};
 use crate::{
     DamagedSegment, IndexFile, SegmentError, SegmentStats,
     fields::ReadSchema,
@@ -62,6 +66,7 @@ struct Core {
     deletes: RwLock<Deletes>,
     /// What was counted for searches by text.
     terms: TermCache,
+    filters: FilterCache,
     /// Names and bytes of the files that reads use, without indexes.
     files: Vec<(String, Bytes)>,
 }
@@ -139,11 +144,11 @@ impl SealedSegment {
         self.core.deletes.read().len()
     }
 
-    /// Memory that the set of deleted rows takes, in bytes. The segment's other data is in its
-    /// files.
+    /// Memory for the set of deleted rows and for the answers to filters, in bytes. The segment's
+    /// other data is in its files.
     #[must_use]
-    pub fn deletes_bytes(&self) -> usize {
-        self.core.deletes.read().bytes()
+    pub fn memory_bytes(&self) -> usize {
+        self.core.deletes.read().bytes() + FilterCache::bytes_max(self.len())
     }
 
     /// The segment's indexes.
@@ -173,21 +178,16 @@ impl SealedSegment {
     /// the earliest timestamp counts.
     pub fn delete(&self, keys: &PkList, ts: Timestamp) -> usize {
         let core = &self.core;
-        let mut rows = Vec::new();
-        for key in keys.iter() {
-            for row in core.keys.rows(&key) {
-                if core.timestamp(row) < ts {
-                    rows.push(row as u32);
-                }
-            }
-        }
-        if rows.is_empty() {
+        let versions = keys.iter().map(|key| core.keys.rows(&key));
+        let versions: Vec<_> = versions.filter(|rows| !rows.is_empty()).collect();
+        if versions.is_empty() {
             return 0;
         }
         let mut deletes = core.deletes.write();
-        rows.into_iter()
-            .filter(|row| deletes.delete(*row, ts))
-            .count()
+        versions
+            .into_iter()
+            .map(|rows| deletes.delete_key(rows, ts, |row| core.timestamp(row)))
+            .sum()
     }
 
     /// The same segment with an additional index, or with a new file for an index. Rows and deletes

@@ -1,6 +1,6 @@
 //! Requests to segments, and their results.
 
-use std::sync::Arc;
+use std::{ops::Bound, sync::Arc};
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
@@ -9,11 +9,11 @@ use holdfast_index::{
     DistanceRange, HnswLayout, HnswParams, QueryVector, ScalarIndexKind, SparseScoring,
 };
 use holdfast_types::{
-    CollectionSchema, FieldId, FileRole, IndexId, Metric, Pk, PkList, RowIdx, SegmentId, Timestamp,
-    columns, schema::TIMESTAMP_FIELD,
+    CollectionSchema, FieldId, FileRole, IndexId, Metric, MinHashParams, Pk, PkList, RowIdx,
+    SegmentId, Timestamp, columns, schema::TIMESTAMP_FIELD,
 };
 
-use crate::table::key_at;
+use crate::{Explanation, table::key_at};
 
 /// A nearest-neighbour search over one vector field.
 #[derive(Clone, Debug)]
@@ -38,6 +38,25 @@ pub struct SearchSpec {
     pub at: Timestamp,
     /// Rows that were written at or before this are expired, and not returned.
     pub ttl_before: Option<Timestamp>,
+    /// Gets the work of each segment, if the client asked for that.
+    pub explain: Option<Explanation>,
+}
+
+impl SearchSpec {
+    /// The cost of comparing this many rows with each query vector, in vector elements. `None` for
+    /// searches whose cost does not follow from that.
+    pub(crate) fn cost_of(&self, schema: &CollectionSchema, rows: usize) -> Option<u64> {
+        /// What a row costs besides its elements.
+        const PER_ROW: u64 = 32;
+        /// What a hit costs.
+        const PER_HIT: u64 = 1_024;
+        let dim = schema.field_by_id(self.field)?.dim.filter(|dim| *dim > 0)?;
+        let per_query = rows as u64 * (u64::from(dim) + PER_ROW) + self.top_k as u64 * PER_HIT;
+        let is_plain = self.group_by.is_none()
+            && self.params.minhash.is_none()
+            && self.within.from == Bound::Unbounded;
+        is_plain.then(|| per_query.saturating_mul(self.queries.len() as u64))
+    }
 }
 
 /// Search-time settings. An index ignores those that do not apply to it.
@@ -53,6 +72,13 @@ pub struct SearchParams {
     /// Sparse: how rows are scored. For the metric BM25, with the average length of the texts; the
     /// values of a query are then the weights of its terms.
     pub scoring: SparseScoring,
+    /// For the metric MHJACCARD: how signatures are divided.
+    pub minhash: Option<MinHashParams>,
+}
+
+impl SearchParams {
+    /// The beam width if the client sets none, unless `top_k` is larger.
+    pub const EF_DEFAULT: usize = 64;
 }
 
 /// Grouping of hits.
@@ -290,6 +316,8 @@ pub enum IndexBuild {
     Sparse,
     /// Inverted lists over the output of a BM25 function.
     SparseBm25,
+    /// Inverted lists over the bands of MinHash signatures.
+    MinHash(MinHashParams),
     /// An index over a scalar field, or over the elements of an array field.
     Scalar(ScalarIndexKind),
     /// The terms of a field with `enable_match`, with the rows and positions where they occur.

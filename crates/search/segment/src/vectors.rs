@@ -17,7 +17,7 @@ use holdfast_index::{
 use holdfast_types::{DataType, FieldSchema, columns};
 use roaring::RoaringBitmap;
 
-use crate::{SearchSpec, SegmentError, fields::downcast, sparse_column};
+use crate::{SearchSpec, SegmentError, fields::downcast, minhash::Signatures, sparse_column};
 
 /// The vectors of consecutive rows of a segment. A *position* is the number of a vector, not
 /// counting nulls. A *row* is the number of a row, counting nulls.
@@ -218,6 +218,10 @@ impl VectorColumn {
         cancel: &Cancel,
     ) -> Result<Vec<Neighbor>, SegmentError> {
         let within = &spec.within;
+        if let (Some(params), QueryVector::Binary(query)) = (spec.params.minhash, query) {
+            let positions = (0..self.positions() as u32).filter(|at| allow.allows(*at as usize));
+            return Signatures::of(self, params)?.nearest(query, positions, k, within, cancel);
+        }
         let found = match (self.data()?, query) {
             (VectorData::Sparse(rows), QueryVector::Sparse(query)) => {
                 flat_sparse_search(&rows, query, spec.params.scoring, allow, k, within, cancel)?

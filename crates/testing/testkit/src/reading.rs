@@ -216,6 +216,7 @@ impl Nodes {
             group_by: None,
             at: ts,
             ttl_before: None,
+            explain: None,
         });
         let search = NodeSearch {
             view: view.clone(),

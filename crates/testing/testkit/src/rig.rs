@@ -271,6 +271,7 @@ impl Rig {
         let shutdown = Shutdown::new();
         let channels: Vec<ChannelId> = (0..self.settings.channels).map(ChannelId).collect();
         let components = holdfast_stream_node::Components {
+            dead_rows_retention: None,
             meta: Arc::clone(&meta),
             catalog: Arc::clone(&catalog),
             wal: Arc::clone(&wal) as _,

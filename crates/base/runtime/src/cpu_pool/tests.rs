@@ -119,3 +119,27 @@ async fn a_panic_cancels_a_parallel_job() {
         .await;
     assert_eq!(panicked, Err(Cancelled));
 }
+
+#[tokio::test]
+async fn short_jobs_run_in_place_until_one_is_slow() {
+    let pool = CpuPool::new(1).unwrap();
+    let thread = || std::thread::current().id();
+    let slow = move || {
+        let since = std::time::Instant::now();
+        while since.elapsed() < 40 * super::SHORT_TIME_MAX {}
+        thread()
+    };
+    assert_ne!(pool.run_sized(1 << 20, thread).await.unwrap(), thread());
+    assert_eq!(pool.run_short(slow).await.unwrap(), thread());
+    assert_ne!(pool.run_short(thread).await.unwrap(), thread());
+}
+
+#[tokio::test]
+async fn a_short_job_that_panics_fails_only_its_caller() {
+    let pool = CpuPool::new(1).unwrap();
+    assert_eq!(
+        pool.run_short(|| panic!("a defect")).await,
+        Err::<(), _>(Cancelled)
+    );
+    assert_eq!(pool.run_short(|| 7).await, Ok(7));
+}

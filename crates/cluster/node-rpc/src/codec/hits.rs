@@ -56,6 +56,7 @@ impl WireMessage for Vec<Vec<Hit>> {
             timestamps,
             rows: Some(rows.into_wire()?),
             groups,
+            work: Vec::new(),
         })
     }
 
@@ -67,6 +68,7 @@ impl WireMessage for Vec<Vec<Hit>> {
             timestamps,
             rows,
             groups,
+            work: _,
         } = wire;
         let keys: PkList = required("keys", keys)?;
         let rows: Vec<RowRef> = required("rows", rows)?;

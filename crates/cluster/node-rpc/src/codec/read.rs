@@ -10,10 +10,12 @@ use holdfast_node_api::{
     read::{NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadView, ShardView},
 };
 use holdfast_proto::{elements, internal::node as pb};
-use holdfast_segment::{GroupBy, QuerySpec, SearchParams, SearchSpec, TermSpec, TermStatistics};
+use holdfast_segment::{
+    Explanation, GroupBy, QuerySpec, SearchParams, SearchSpec, TermSpec, TermStatistics,
+};
 use holdfast_types::{
-    CollectionId, Failure, FieldId, Lsn, ManifestVersion, Metric, PartitionId, SegmentId,
-    Timestamp,
+    CollectionId, Failure, FieldId, Lsn, ManifestVersion, Metric, MinHashParams, PartitionId,
+    SegmentId, Timestamp,
     limits::{MAX_NQ, MAX_TOP_K},
 };
 
@@ -368,14 +370,17 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
                 drop_ratio_search,
                 exact,
                 scoring,
+                minhash,
             },
         within: DistanceRange { from, to },
         filter,
         group_by,
         at,
         ttl_before,
+        explain,
     } = spec;
     Ok(pb::SearchSpec {
+        explain: explain.is_some(),
         field: field.0,
         metric: metric_to_wire(*metric).into(),
         queries: queries.iter().map(vector_to_wire).collect(),
@@ -383,6 +388,10 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         ef: ef.map(|ef| ef as u64),
         drop_ratio_search: *drop_ratio_search,
         exact: *exact,
+        minhash: minhash.map(|m| pb::MinHash {
+            element_bits: m.element_bits,
+            bands: m.bands,
+        }),
         from: bound_to_wire(*from),
         to: bound_to_wire(*to),
         filter: filter.as_deref().map(filter::to_wire),
@@ -420,6 +429,8 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         at,
         ttl_before,
         bm25,
+        explain,
+        minhash,
     } = wire;
     // An iterator's search looks for one more hit than it returns.
     if top_k > MAX_TOP_K + 1 {
@@ -432,6 +443,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         return Err(Malformed::new("drop_ratio_search", "not in 0..1"));
     }
     Ok(SearchSpec {
+        explain: explain.then(Explanation::default),
         field: FieldId(field),
         metric: metric_from_wire(metric)?,
         queries: queries
@@ -443,6 +455,10 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
             ef: ef.map(|ef| size("ef", ef)).transpose()?,
             drop_ratio_search,
             exact,
+            minhash: minhash.map(|m| MinHashParams {
+                element_bits: m.element_bits,
+                bands: m.bands,
+            }),
             scoring: bm25.map_or(
                 SparseScoring::InnerProduct,
                 |pb::Bm25Scoring {
@@ -622,6 +638,7 @@ fn metric_to_wire(metric: Metric) -> pb::Metric {
         Metric::Hamming => pb::Metric::Hamming,
         Metric::Jaccard => pb::Metric::Jaccard,
         Metric::Bm25 => pb::Metric::Bm25,
+        Metric::MhJaccard => pb::Metric::MhJaccard,
     }
 }
 
@@ -633,6 +650,7 @@ fn metric_from_wire(number: i32) -> Result<Metric, Malformed> {
         Ok(pb::Metric::Hamming) => Metric::Hamming,
         Ok(pb::Metric::Jaccard) => Metric::Jaccard,
         Ok(pb::Metric::Bm25) => Metric::Bm25,
+        Ok(pb::Metric::MhJaccard) => Metric::MhJaccard,
         Ok(pb::Metric::Unset) | Err(_) => return Err(unknown("metric", number)),
     })
 }

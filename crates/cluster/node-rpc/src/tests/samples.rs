@@ -126,6 +126,7 @@ pub(super) fn search_of(vector: Vec<f32>) -> NodeSearch {
         group_by: None,
         at: Timestamp(5),
         ttl_before: None,
+        explain: None,
     };
     NodeSearch {
         view: view(),

@@ -312,6 +312,7 @@ impl World {
                 group_by: None,
                 at: Timestamp(1),
                 ttl_before: None,
+                explain: None,
             }),
         }
     }

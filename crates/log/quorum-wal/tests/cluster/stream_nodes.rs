@@ -30,6 +30,7 @@ pub(crate) async fn parts(cluster: &Cluster, objects: &std::path::Path) -> Compo
     let catalog = Catalog::open(Arc::clone(&cluster.store), now).await;
     let store = Arc::new(Store::open_local(objects).expect("a store"));
     Components {
+        dead_rows_retention: None,
         meta: Arc::clone(&cluster.store),
         catalog: catalog.expect("a catalog"),
         wal: Arc::new(cluster.wal().await),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use holdfast_proto::persisted::catalog as pb;
 use holdfast_types::{
-    Bm25Params, ChannelId, CollectionId, DatabaseId, FieldId, IndexId, Metric, PartitionId,
-    SegmentId, Timestamp,
+    Bm25Params, ChannelId, CollectionId, DatabaseId, FieldId, IndexId, Metric, MinHashParams,
+    PartitionId, SegmentId, Timestamp,
 };
 
 use super::{InvalidField, pairs_from_wire, pairs_to_wire, positive, schema};
@@ -180,6 +180,13 @@ fn index_to_wire(index: &IndexMeta) -> pb::Index {
         IndexKind::SparseBm25(Bm25Params { k1, b }) => {
             Kind::SparseBm25(pb::SparseBm25 { k1: *k1, b: *b })
         }
+        &IndexKind::MinHashLsh(MinHashParams {
+            element_bits,
+            bands,
+        }) => Kind::MinHash(pb::MinHash {
+            element_bits,
+            bands,
+        }),
         IndexKind::BinFlat => Kind::BinFlat(pb::BinFlat {}),
         IndexKind::Inverted => Kind::Inverted(pb::Inverted {}),
         IndexKind::Bitmap => Kind::Bitmap(pb::Bitmap {}),
@@ -199,6 +206,7 @@ fn index_to_wire(index: &IndexMeta) -> pb::Index {
                 Metric::Hamming => pb::Metric::Hamming,
                 Metric::Jaccard => pb::Metric::Jaccard,
                 Metric::Bm25 => pb::Metric::Bm25,
+                Metric::MhJaccard => pb::Metric::MhJaccard,
             })
             .into(),
         json_path: json_path.as_ref().map(|json_path| {
@@ -243,6 +251,13 @@ fn index_from_wire(wire: pb::Index) -> Result<IndexMeta, InvalidField> {
             checked.map_err(|problem| InvalidField::new("sparse_bm25", problem))?;
             IndexKind::SparseBm25(params)
         }
+        Some(Kind::MinHash(pb::MinHash {
+            element_bits,
+            bands,
+        })) => IndexKind::MinHashLsh(MinHashParams {
+            element_bits,
+            bands,
+        }),
         Some(Kind::BinFlat(pb::BinFlat {})) => IndexKind::BinFlat,
         Some(Kind::Inverted(pb::Inverted {})) => IndexKind::Inverted,
         Some(Kind::Bitmap(pb::Bitmap {})) => IndexKind::Bitmap,
@@ -276,6 +291,7 @@ fn metric_from_wire(number: i32) -> Result<Option<Metric>, InvalidField> {
         Ok(pb::Metric::Hamming) => Ok(Some(Metric::Hamming)),
         Ok(pb::Metric::Jaccard) => Ok(Some(Metric::Jaccard)),
         Ok(pb::Metric::Bm25) => Ok(Some(Metric::Bm25)),
+        Ok(pb::Metric::MhJaccard) => Ok(Some(Metric::MhJaccard)),
         Err(_) => Err(InvalidField::new(
             "metric",
             format!("metric {number} is not known"),

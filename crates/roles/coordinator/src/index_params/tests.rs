@@ -68,6 +68,7 @@ fn shown(r: &ResolvedIndex) -> String {
         ),
         IndexKind::Flat => "flat".to_owned(),
         IndexKind::BinFlat => "bin_flat".to_owned(),
+        IndexKind::MinHashLsh(_) => "minhash".to_owned(),
         IndexKind::SparseInverted => "sparse".to_owned(),
         IndexKind::SparseBm25(Bm25Params { k1, b }) => format!("bm25 k1={k1} b={b}"),
         IndexKind::Inverted => "inverted".to_owned(),
@@ -509,7 +510,6 @@ fn features_that_are_not_built_are_refused_as_unsupported() {
         ("text", "NGRAM"),
         ("int", "HYBRID"),
         ("json", "RTREE"),
-        ("binary", "MINHASH_LSH"),
         ("binary", "BIN_FLAT metric_type=SUBSTRUCTURE"),
         (
             "json",

@@ -3,11 +3,13 @@
 use std::str::FromStr;
 
 use holdfast_meta::IndexKind;
-use holdfast_types::{Bm25Params, Code, CollectionSchema, DataType, Failure, FieldSchema, Metric};
+use holdfast_types::{
+    Bm25Params, Code, CollectionSchema, DataType, Failure, FieldSchema, Metric, MinHashParams,
+};
 
 use super::{
     AUTOINDEX, INDEX_TYPE, METRIC_TYPE, ParamMap, ResolvedIndex, integer, is_alterable, one_of,
-    scalar, unknown_type, unsupported, wrong_field,
+    scalar, unknown_type, wrong_field,
 };
 use crate::properties::check_bool;
 
@@ -38,14 +40,13 @@ const DENSE: [&str; 18] = [
     "GPU_CAGRA",
     "GPU_BRUTE_FORCE",
 ];
-const BINARY: [&str; 3] = [AUTOINDEX, "BIN_FLAT", "BIN_IVF_FLAT"];
+const MINHASH_LSH: &str = "MINHASH_LSH";
+const BINARY: [&str; 4] = [AUTOINDEX, "BIN_FLAT", "BIN_IVF_FLAT", MINHASH_LSH];
 const SPARSE: [&str; 3] = [AUTOINDEX, "SPARSE_INVERTED_INDEX", "SPARSE_WAND"];
-/// Index types of other engines for vectors that Holdfast does not build.
-const UNSUPPORTED: [&str; 1] = ["MINHASH_LSH"];
 
 /// Whether this is an index type of vectors.
 pub(super) fn is_known(index_type: &str) -> bool {
-    [&DENSE[..], &BINARY, &SPARSE, &UNSUPPORTED]
+    [&DENSE[..], &BINARY, &SPARSE]
         .iter()
         .any(|names| names.contains(&index_type))
 }
@@ -61,9 +62,6 @@ pub(super) fn resolve(
         DataType::SparseFloatVector => &SPARSE,
         _ => &DENSE,
     };
-    if UNSUPPORTED.contains(&index_type) {
-        return Err(unsupported(index_type));
-    }
     if !types.contains(&index_type) {
         let known = is_known(index_type) || scalar::is_known(index_type);
         return Err(if known {
@@ -74,7 +72,8 @@ pub(super) fn resolve(
     }
     if index_type == AUTOINDEX {
         let mut others = params.keys().map(String::as_str);
-        if others.any(|key| ![INDEX_TYPE, METRIC_TYPE].contains(&key) && !is_alterable(key)) {
+        if others.any(|key| ![INDEX_TYPE, METRIC_TYPE, LAYOUT].contains(&key) && !is_alterable(key))
+        {
             return Err(Failure::invalid(
                 "only metric type can be passed when use AutoIndex",
             ));
@@ -85,6 +84,14 @@ pub(super) fn resolve(
         Some(_) => metric_of_texts(field, params)?,
     };
     let kind = match field.data_type {
+        _ if (index_type == MINHASH_LSH) != (metric == Metric::MhJaccard) => {
+            return Err(Failure::invalid(
+                "the index type MINHASH_LSH and the metric type MHJACCARD only go together: set both",
+            ));
+        }
+        DataType::BinaryVector if index_type == MINHASH_LSH => {
+            IndexKind::MinHashLsh(minhash_params(field, params)?)
+        }
         DataType::BinaryVector => {
             integer(params, "nlist", 1, 65_536)?;
             IndexKind::BinFlat
@@ -127,7 +134,7 @@ fn metric(data_type: DataType, params: &ParamMap) -> Result<Metric, Failure> {
                 "only the output field of a BM25 function supports the metric type BM25",
             ));
         }
-        (DataType::BinaryVector, "SUBSTRUCTURE" | "SUPERSTRUCTURE" | "MHJACCARD") => {
+        (DataType::BinaryVector, "SUBSTRUCTURE" | "SUPERSTRUCTURE") => {
             return unsupported("use HAMMING or JACCARD");
         }
         _ => {}
@@ -166,6 +173,26 @@ fn metric_of_texts(field: &FieldSchema, params: &ParamMap) -> Result<Metric, Fai
         }
         _ => Ok(Metric::Bm25),
     }
+}
+
+fn minhash_params(field: &FieldSchema, params: &ParamMap) -> Result<MinHashParams, Failure> {
+    for key in ["with_raw_data", "mh_lsh_code_in_mem"] {
+        params
+            .get(key)
+            .map_or(Ok(()), |value| check_bool(key, value))?;
+    }
+    let number = |key, default| {
+        let given = integer(params, key, 1, INT_MAX)?;
+        Ok::<_, Failure>(given.map_or(default, |n| u32::try_from(n).expect("in 1..=i32::MAX")))
+    };
+    let minhash = MinHashParams {
+        element_bits: number("mh_element_bit_width", 8)?,
+        bands: number("mh_lsh_band", 1)?,
+    };
+    minhash
+        .band_bytes(field.dim.unwrap_or(0) as usize)
+        .map_err(Failure::invalid)?;
+    Ok(minhash)
 }
 
 fn bm25_params(params: &ParamMap) -> Result<Bm25Params, Failure> {
@@ -228,12 +255,12 @@ fn dense(field: &FieldSchema, index_type: &str, params: &ParamMap) -> Result<Ind
     if index_type.contains("IVF") || index_type.starts_with("SCANN") {
         integer(params, "nlist", 1, 65_536)?;
     }
-    let (mut m, mut ef_construction, mut fast) = (M_DEFAULT, EF_CONSTRUCTION_DEFAULT, false);
+    one_of(params, LAYOUT, &["compact", "fast"])?;
+    let fast = params
+        .get(LAYOUT)
+        .is_some_and(|layout| layout.eq_ignore_ascii_case("fast"));
+    let (mut m, mut ef_construction) = (M_DEFAULT, EF_CONSTRUCTION_DEFAULT);
     if index_type.starts_with("HNSW") {
-        one_of(params, LAYOUT, &["compact", "fast"])?;
-        fast = params
-            .get(LAYOUT)
-            .is_some_and(|layout| layout.eq_ignore_ascii_case("fast"));
         if let Some(asked) = integer(params, "M", 2, 2_048)? {
             m = u32::try_from(asked).expect("in 2..=2048");
         }

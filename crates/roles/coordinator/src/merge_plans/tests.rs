@@ -32,7 +32,10 @@ fn options() -> Options {
 const LATE: Limits = Limits {
     drop_deleted_before: Timestamp::MAX,
     expired_before: None,
-    rows_max: u64::MAX,
+    size_max: SegmentSize {
+        rows: u64::MAX,
+        bytes: u64::MAX,
+    },
 };
 
 fn plans_at(manifest: &Manifest, mode: Mode, limits: Limits) -> Vec<Vec<i64>> {
@@ -193,7 +196,10 @@ fn a_segment_older_than_a_function_is_written_again_once() {
 fn merged_segments_have_no_more_rows_than_an_index_may_cover() {
     let rows = sized(&[1, 1, 1, 1]).segments[0].rows;
     let limits = Limits {
-        rows_max: rows * 2 + 1,
+        size_max: SegmentSize {
+            rows: rows * 2 + 1,
+            ..LATE.size_max
+        },
         ..LATE
     };
     let manifest = sized(&[1, 1, 1, 1]);
@@ -307,4 +313,26 @@ fn numbers_from_a_damaged_manifest_do_not_overflow() {
     for mode in [Mode::Automatic, Mode::Requested, Mode::Forced] {
         assert_eq!(plans(&manifest, mode).concat().len(), 4);
     }
+}
+
+#[test]
+fn a_merge_is_no_larger_than_the_memory_allows() {
+    let mut limits = LATE;
+    limits.size_max.bytes = 25 * MB;
+    for mode in [Mode::Requested, Mode::Forced] {
+        assert_eq!(plans_at(&sized(&[10; 4]), mode, limits), [[1, 2], [3, 4]]);
+    }
+}
+
+#[test]
+fn a_segment_of_dead_rows_is_never_merged_with_live_ones() {
+    let mut manifest = sized(&[1, 1, 1]);
+    let dead = &mut manifest.segments[0];
+    (dead.rows, dead.deleted_rows, dead.created) = (5_000, 5_000, Timestamp(10));
+    let early = Limits {
+        drop_deleted_before: Timestamp(9),
+        ..LATE
+    };
+    assert_eq!(plans_at(&manifest, Mode::Requested, early), [[2, 3]]);
+    assert_eq!(plans(&manifest, Mode::Requested), [vec![1], vec![2, 3]]);
 }

@@ -224,6 +224,21 @@ fn params(index: &IndexMeta) -> Vec<KeyValuePair> {
     {
         shown.push(kv::pair(METRIC_TYPE, metric.to_string()));
     }
+    let built = name_of(&index.kind);
+    if kv::get(&shown, INDEX_TYPE) != Some(built) {
+        let served_by = match index.kind {
+            IndexKind::Hnsw {
+                m,
+                ef_construction,
+                fast,
+            } => {
+                let layout = if fast { "fast" } else { "compact" };
+                format!("{built} (M {m}, efConstruction {ef_construction}, layout {layout})")
+            }
+            _ => built.to_owned(),
+        };
+        shown.push(kv::pair(IndexMeta::SERVED_BY, served_by));
+    }
     shown
 }
 
@@ -234,6 +249,7 @@ fn name_of(kind: &IndexKind) -> &'static str {
         IndexKind::Hnsw { .. } => "HNSW",
         IndexKind::SparseInverted | IndexKind::SparseBm25(_) => "SPARSE_INVERTED_INDEX",
         IndexKind::BinFlat => "BIN_FLAT",
+        IndexKind::MinHashLsh(_) => "MINHASH_LSH",
         IndexKind::Inverted => "INVERTED",
         IndexKind::Bitmap => "BITMAP",
         IndexKind::StlSort => "STL_SORT",

@@ -62,7 +62,7 @@ impl<'a> AnswerColumns<'a> {
         self.reserve(self.bytes() as u64 + bytes)?;
         let (output, schema) = (self.output.clone(), Arc::clone(&self.schema));
         let mut columns = std::mem::take(&mut self.columns);
-        let encoded = self.proxy.pool.run(move || {
+        let encoded = self.proxy.pool.run_sized(bytes, move || {
             let pieces = output.to_wire(&schema, &rows)?;
             for (column, piece) in columns.iter_mut().zip(pieces) {
                 column.push(piece, rows.num_rows())?;

@@ -129,6 +129,11 @@ fn parse(
                 "requests[{i}].group_by_field: grouping in a hybrid search"
             )));
         }
+        if search.plan.explain.is_some() {
+            return Err(unsupported(&format!(
+                "requests[{i}].explain: explaining one search of a hybrid search"
+            )));
+        }
         if search.plan.is_iterator {
             return Err(Failure::invalid(format!(
                 "requests[{i}]: iterators don't go with a hybrid search"

@@ -6,7 +6,7 @@ use holdfast_expr::Predicate;
 use holdfast_index::{DistanceRange, QueryVector, SparseScoring};
 use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_proto::kv::Params;
-use holdfast_segment::{GroupBy, SearchParams, SearchSpec};
+use holdfast_segment::{Explanation, GroupBy, SearchParams, SearchSpec};
 use holdfast_types::{
     Bm25Params, DataType, Failure, FieldSchema, Metric, Timestamp,
     limits::{MAX_GROUP_SIZE, MAX_TOP_K},
@@ -44,6 +44,8 @@ pub(crate) struct SearchPlan {
     pub(crate) ignore_growing: bool,
     /// Name of the analyzer for the texts of the queries.
     pub(crate) analyzer: Option<String>,
+    /// Gets the work of each segment, if the client asked for that.
+    pub(crate) explain: Option<Explanation>,
 }
 
 impl SearchPlan {
@@ -118,6 +120,7 @@ impl SearchPlan {
             is_iterator,
             ignore_growing,
             analyzer,
+            explain: (params.boolean("explain")? == Some(true)).then(Explanation::default),
         })
     }
 
@@ -140,6 +143,7 @@ impl SearchPlan {
             group_by: self.group_by.clone(),
             at,
             ttl_before,
+            explain: self.explain.clone(),
         }
     }
 
@@ -302,6 +306,10 @@ fn search_params(
     {
         return Err(params.invalid("nprobe", format_args!("{nprobe} is not in 1..=65536")));
     }
+    let ef = match ef {
+        Some(ef) => Some(ef),
+        None => ef_of_other_types(meta, field, params)?,
+    };
     let drop_ratio_search = params.number::<f32>("drop_ratio_search")?.unwrap_or(0.0);
     if !(0.0..1.0).contains(&drop_ratio_search) {
         return Err(params.invalid(
@@ -331,7 +339,28 @@ fn search_params(
         drop_ratio_search,
         exact,
         scoring,
+        minhash: meta.indexes_on(field.id).find_map(|i| match i.kind {
+            IndexKind::MinHashLsh(params) => Some(params),
+            _ => None,
+        }),
     })
+}
+
+/// The beam width for index types that a graph serves, from their own parameter for the effort of a
+/// search. That never makes it narrower than the default.
+fn ef_of_other_types(
+    meta: &CollectionMeta,
+    field: &FieldSchema,
+    params: &Params,
+) -> Result<Option<usize>, Failure> {
+    let mut asked = meta.indexes_on(field.id).flat_map(|index| &index.asked);
+    let (key, factor) = match asked.find(|(key, _)| key == "index_type") {
+        Some((_, name)) if name.contains("IVF") || name.starts_with("SCANN") => ("nprobe", 4),
+        Some((_, name)) if name == "DISKANN" => ("search_list", 1),
+        _ => return Ok(None),
+    };
+    let ef = params.number::<u32>(key)?.map(|n| n as usize * factor);
+    Ok(ef.filter(|ef| *ef > SearchParams::EF_DEFAULT))
 }
 
 /// The distances that are searched: within the range of a range search, and beyond the last page of

@@ -9,13 +9,13 @@ use holdfast_proto::{
     status,
 };
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_segment::{GroupValue, Hit, RowRef};
+use holdfast_segment::{Explanation, GroupValue, Hit, RowRef};
 use holdfast_types::{Code, Coded, DataType, Failure, PkList};
 use prost::Message;
 
 use crate::{
     Proxy,
-    read::{columns::AnswerColumns, output::Output, plan::SearchPlan, view::View},
+    read::{columns::AnswerColumns, explain, output::Output, plan::SearchPlan, view::View},
     reply::Reply,
 };
 
@@ -45,6 +45,13 @@ impl Results {
     pub(crate) fn add_highlights(&mut self, results: Vec<HighlightResult>, memory: Reservation) {
         self.data.highlight_results = results;
         self.highlights = Some(memory);
+    }
+
+    /// Adds the work of the search as an output field.
+    pub(crate) fn add_explanation(&mut self, explanation: &Explanation) {
+        let column = explain::column(explanation, self.data.scores.len());
+        self.data.output_fields.push(column.field_name.clone());
+        self.data.fields_data.push(column);
     }
 
     /// The answer of a call.

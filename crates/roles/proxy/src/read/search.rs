@@ -113,9 +113,12 @@ pub(crate) async fn search(
     let scope = Scope::of(&meta, partitions)?;
     let _memory = search.embed_texts(proxy, &meta).await?;
     let guarantee = guarantee(proxy, &meta, requested)?;
-    let (results, ts) = with_view!(proxy, &meta, scope, guarantee, |view| run(
+    let (mut results, ts) = with_view!(proxy, &meta, scope, guarantee, |view| run(
         proxy, view, &search, &output
     ))?;
+    if let Some(explanation) = &search.plan.explain {
+        results.add_explanation(explanation);
+    }
     let session_ts = if search.plan.is_iterator { ts.0 } else { 0 };
     Ok(results.into_reply(collection_name, session_ts))
 }

@@ -17,6 +17,10 @@ use parking_lot::{Mutex, MutexGuard};
 use super::ChannelState;
 use crate::shard::Shard;
 
+/// A shard is flushed early when dead rows take this much memory, and three quarters of what its
+/// new rows take.
+const DEAD_BYTES_MAX: u64 = 32 << 20;
+
 /// The shards that changed since the last look at them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ChangedShards(Arc<Mutex<BTreeSet<ShardId>>>);
@@ -72,7 +76,10 @@ impl Upkeep {
         if let Some(lsn) = first {
             self.by_position.insert((lsn, id));
         }
-        let is_full = shard.is_some_and(|s| s.unflushed_bytes() >= segment_bytes_max);
+        let is_full = shard.is_some_and(|shard| {
+            let bytes = shard.unflushed_bytes();
+            bytes >= segment_bytes_max || shard.dead_bytes() >= DEAD_BYTES_MAX.max(bytes / 4 * 3)
+        });
         for (set, belongs) in [
             (&mut self.full, is_full),
             (&mut self.lingering, shard.is_some_and(Shard::lingers)),

@@ -6,7 +6,8 @@ use arrow_array::RecordBatch;
 use holdfast_runtime::Reservation;
 use holdfast_scan::{Cancel, Readable};
 use holdfast_segment::{
-    FoundRow, GrowingSegment, Hit, QuerySpec, SearchSpec, TermSpec, TermStatistics,
+    FoundRow, GrowingSegment, Hit, Method, QuerySpec, SearchSpec, SearchWork, TermSpec,
+    TermStatistics,
 };
 use holdfast_types::{
     CollectionSchema, Failure, FieldId, Lsn, PartitionId, PkList, RowIdx, SegmentId, Timestamp,
@@ -76,11 +77,29 @@ impl MemorySegment {
     pub(crate) fn bytes(&self) -> u64 {
         self.rows.bytes() as u64
     }
+
+    /// About how much of it belongs to rows that were replaced or deleted.
+    pub(super) fn dead_bytes(&self) -> u64 {
+        self.bytes() / self.rows.len().max(1) as u64 * self.rows.deleted() as u64
+    }
 }
 
 impl Readable for MemorySegment {
-    fn search(&self, spec: &SearchSpec, cancel: &Cancel) -> Result<Vec<Vec<Hit>>, Failure> {
-        Readable::search(&self.rows, spec, cancel)
+    fn search(
+        &self,
+        spec: &SearchSpec,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure> {
+        let (hits, work) = Readable::search(&self.rows, spec, cancel)?;
+        if work.method == Method::CodeScan {
+            // The search may have made the codes.
+            self.memory.lock().resize(self.bytes());
+        }
+        Ok((hits, work))
+    }
+
+    fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
+        self.rows.search_cost(spec)
     }
 
     fn find(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<Vec<FoundRow>, Failure> {

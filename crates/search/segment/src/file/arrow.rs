@@ -40,8 +40,9 @@ const ALIGNMENT: usize = 64;
 pub(crate) fn write(schema: &Schema, batches: &[RecordBatch]) -> Result<Bytes, SegmentError> {
     let options = IpcWriteOptions::try_new(ALIGNMENT, false, arrow_ipc::MetadataVersion::V5)?;
     let size: usize = batches.iter().map(RecordBatch::get_array_memory_size).sum();
-    let mut writer =
-        FileWriter::try_new_with_options(Vec::with_capacity(size + (16 << 10)), schema, options)?;
+    // With room for the footer, and for the validity bit that is written for each value.
+    let out = Vec::with_capacity(size + size / 7 + (16 << 10));
+    let mut writer = FileWriter::try_new_with_options(out, schema, options)?;
     for batch in batches {
         writer.write(batch)?;
     }

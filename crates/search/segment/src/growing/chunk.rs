@@ -11,12 +11,14 @@ use std::{
 use arrow_array::{ArrayRef, RecordBatch, UInt64Array};
 use arrow_select::concat::concat;
 use holdfast_expr::Predicate;
+use holdfast_index::FlatCodes;
 use holdfast_types::{
     CollectionSchema, FieldId, Pk, Timestamp, columns, schema::TIMESTAMP_FIELD, time::visible,
 };
 
+use super::codes::LazyCodes;
 use crate::{
-    SegmentError, fields, filter,
+    SearchSpec, SegmentError, fields, filter,
     table::{self, RowChunk},
     terms::TermCache,
     vectors::{self, VectorColumn},
@@ -24,9 +26,9 @@ use crate::{
 
 /// Maximum rows of a merged chunk.
 pub(super) const ROWS_MAX: usize = 65_536;
-/// Maximum size of a merged chunk in bytes. Limited because the rows are in memory twice during the
-/// merge.
-pub(super) const BYTES_MAX: usize = 16 << 20;
+/// Maximum size of a merged chunk in bytes. Larger chunks are searched no faster, and each merge
+/// copies the rows.
+pub(super) const BYTES_MAX: usize = 2 << 20;
 /// Stands for a row that is not deleted.
 const ALIVE: u64 = u64::MAX;
 
@@ -38,6 +40,8 @@ pub(crate) struct Chunk {
     timestamps: UInt64Array,
     keys: ArrayRef,
     vectors: Vec<(FieldId, VectorColumn)>,
+    /// One for each of `vectors`.
+    codes: Box<[LazyCodes]>,
     /// Timestamp of each row's earliest delete. Changed only under the segment's write lock.
     deleted: Box<[AtomicU64]>,
     bytes: usize,
@@ -96,6 +100,7 @@ impl Chunk {
             timestamps: table::timestamps(&scalars)?.clone(),
             keys: fields::column(&scalars, schema, schema.primary().id)?,
             scalars,
+            codes: vectors.iter().map(|_| LazyCodes::default()).collect(),
             vectors,
             deleted,
             bytes,
@@ -204,6 +209,16 @@ impl Chunk {
             .iter()
             .find(|(id, _)| *id == field)
             .map(|(_, vectors)| vectors)
+    }
+
+    /// The codes for this search, if the chunk is searched often enough to have some.
+    pub(super) fn codes(&self, spec: &SearchSpec) -> Option<&FlatCodes> {
+        let at = self.vectors.iter().position(|(id, _)| *id == spec.field)?;
+        self.codes[at].for_search(&self.vectors[at].1, spec)
+    }
+
+    pub(super) fn codes_bytes(&self) -> usize {
+        self.codes.iter().map(LazyCodes::bytes).sum()
     }
 
     pub(super) fn timestamp(&self, i: usize) -> Timestamp {

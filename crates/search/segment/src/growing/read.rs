@@ -1,15 +1,15 @@
 //! Reads of a growing segment: search, query, count and fetch.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, cell::Cell, sync::Arc, time::Duration};
 
 use arrow_array::{ArrayRef, RecordBatch};
 use holdfast_expr::Predicate;
 use holdfast_index::{AllowedRows, BitSet, Cancel, Neighbor, TermStatistics};
 use holdfast_types::{FieldId, Pk, PkList, RowIdx, Timestamp};
 
-use super::{GrowingSegment, chunk::Chunk, locate};
+use super::{GrowingSegment, chunk::Chunk, codes, locate};
 use crate::{
-    FoundRow, Hit, Holder, QuerySpec, Rows, SearchSpec, SegmentError, TermSpec,
+    FoundRow, Hit, Holder, Method, QuerySpec, Rows, SearchSpec, SearchWork, SegmentError, TermSpec,
     filter::{self, TextMatches},
     grouping, rows, table,
     vectors::{self, VectorColumn},
@@ -29,6 +29,18 @@ impl GrowingSegment {
         spec: &SearchSpec,
         cancel: &Cancel,
     ) -> Result<Vec<Vec<Hit>>, SegmentError> {
+        Ok(self.search_explained(spec, cancel)?.0)
+    }
+
+    /// Like [`Self::search`], and says what work that was.
+    ///
+    /// # Errors
+    /// As [`Self::search`].
+    pub fn search_explained(
+        &self,
+        spec: &SearchSpec,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
         let schema = self.read_schema.get();
         rows::check_search(&schema, spec)?;
         let chunks = self.snapshot();
@@ -46,15 +58,39 @@ impl GrowingSegment {
             let Some(column) = chunk.vectors(spec.field) else {
                 continue;
             };
-            searched.push((chunk.base() as u32, column, column.allowed_positions(bits)));
+            let codes = (bits.count() >= codes::ROWS_MIN)
+                .then(|| chunk.codes(spec))
+                .flatten();
+            searched.push((
+                chunk.base() as u32,
+                column,
+                column.allowed_positions(bits),
+                codes,
+            ));
         }
+        let scans = Cell::new(0);
         let mut answers = Vec::with_capacity(spec.queries.len());
         for query in spec.queries.iter() {
             let nearest = |k: usize| -> Result<Vec<Neighbor>, SegmentError> {
                 let mut found: Vec<Neighbor> = Vec::new();
-                for (base, column, positions) in &searched {
+                scans.update(|scans| scans + 1);
+                for (base, column, positions, codes) in &searched {
                     let allow = AllowedRows::Bits(positions);
-                    let near = column.nearest(query, spec, allow, k, cancel)?;
+                    let near = match codes {
+                        None => column.nearest(query, spec, allow, k, cancel)?,
+                        Some(codes) => {
+                            let (data, within) = (column.data()?, &spec.within);
+                            column.to_rows(codes.search(
+                                &data,
+                                query,
+                                spec.metric,
+                                allow,
+                                k,
+                                within,
+                                cancel,
+                            )?)
+                        }
+                    };
                     found.extend(near.into_iter().map(|n| Neighbor {
                         row: n.row + base,
                         ..n
@@ -83,7 +119,30 @@ impl GrowingSegment {
                 }
             });
         }
-        Ok(answers)
+        let work = SearchWork {
+            segment: self.id,
+            is_growing: true,
+            method: match searched.iter().any(|(.., codes)| codes.is_some()) {
+                true => Method::CodeScan,
+                false if searched.is_empty() => Method::Skipped,
+                false => Method::ExactScan,
+            },
+            rows: chunks.iter().map(|chunk| chunk.len() as u64).sum(),
+            passed: total as u64,
+            distances: scans.get() * total as u64,
+            time: Duration::ZERO,
+        };
+        Ok((answers, work))
+    }
+
+    /// About how many vector elements a search compares. `None` if that can't be told beforehand,
+    /// as for any filter.
+    #[must_use]
+    pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
+        // A large write holds the lock for long.
+        let rows = self.state.try_read()?.rows;
+        spec.cost_of(&self.read_schema.get(), rows)
+            .filter(|_| spec.filter.is_none())
     }
 
     /// The statistics of terms over the visible rows.
@@ -261,10 +320,15 @@ impl GrowingSegment {
         let mut allowed = Vec::with_capacity(chunks.len());
         for chunk in chunks {
             cancel.check()?;
+            let first_from =
+                |row: usize| only.map(|only| only.partition_point(|r| (*r as usize) < row));
+            let start = first_from(chunk.base());
+            if start.is_some() && start == first_from(chunk.base() + chunk.len()) {
+                continue;
+            }
             let mut words = chunk.visible(at, ttl_before);
-            if let Some(only) = only {
+            if let Some((only, start)) = only.zip(start) {
                 let mut kept = vec![0_u64; words.len()];
-                let start = only.partition_point(|row| (*row as usize) < chunk.base());
                 for row in &only[start..] {
                     let i = *row as usize - chunk.base();
                     if i >= chunk.len() {

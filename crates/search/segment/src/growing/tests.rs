@@ -235,3 +235,67 @@ fn fields_added_later_are_read_from_older_rows() {
         .unwrap();
     assert!(hit_ids(&hits[0]).is_empty());
 }
+
+#[test]
+fn a_flush_keeps_dead_rows_apart_and_leaves_out_those_that_no_read_sees() {
+    let (segment, cancel) = (growing(&plain(), 1), Cancel::new());
+    let keys: Vec<i64> = (0..600).collect();
+    for ts in [10, 20, 30, 40] {
+        remove(&segment, &keys, ts);
+        put(&segment, &keys, ts);
+    }
+    // Rows and dead rows of each segment.
+    for (oldest_read, rows_max, expected, complete_from) in [
+        (19, 9_000, vec![(600, 0), (1_800, 1_800)], 0),
+        (25, 9_000, vec![(600, 0), (1_200, 1_200)], 20),
+        (25, 1_000, vec![(600, 0), (600, 600), (600, 600)], 20),
+        (30, 9_000, vec![(1_200, 600)], 30),
+        (99, 250, vec![(200, 0); 3], 40),
+    ] {
+        let rows = SealedRows::Readable {
+            oldest_read: Timestamp(oldest_read),
+        };
+        let size = SegmentSize {
+            rows: rows_max,
+            bytes: u64::MAX,
+        };
+        let plan = segment.plan_seal(rows, size, &cancel).unwrap();
+        let open = |i| crate::fixture::open(&plain(), 2, plan.write(i, &cancel).unwrap());
+        let sealed: Vec<_> = (0..plan.sizes().len()).map(open).collect();
+        let sizes: Vec<_> = sealed.iter().map(|s| (s.len(), s.deleted())).collect();
+        assert_eq!(
+            (sizes, plan.complete_from()),
+            (expected, Timestamp(complete_from))
+        );
+        for at in [oldest_read, 100] {
+            let spec = QuerySpec {
+                at: Timestamp(at),
+                ..query_spec()
+            };
+            let found = sealed
+                .iter()
+                .flat_map(|s| ints_of(&s.query(&spec, &cancel).unwrap()));
+            assert_eq!(found.collect::<Vec<_>>(), keys, "at {at}");
+        }
+    }
+}
+
+#[test]
+fn rows_that_are_searched_often_get_codes_and_the_same_hits() {
+    let vectors = vector(120, "v", DataType::FloatVector, 128);
+    let schema = schema_of(vec![field(ID.0, "id", DataType::Int64), vectors.clone()]);
+    let segment = growing(&schema, 1);
+    put(&segment, &(0..1_000).collect::<Vec<_>>(), 10);
+    let (spec, bytes) = (search_spec(&vectors, Metric::L2, 10), segment.bytes());
+    let search = || segment.search_explained(&spec, &Cancel::new()).unwrap();
+    let (exact, work) = search();
+    assert_eq!(
+        (work.method, segment.bytes()),
+        (crate::Method::ExactScan, bytes)
+    );
+    for _ in 0..20 {
+        assert_eq!(search().0, exact);
+    }
+    assert_eq!(search().1.method, crate::Method::CodeScan);
+    assert!(segment.bytes() >= bytes + 1_000 * 128);
+}

@@ -79,11 +79,16 @@ fn check(changes: &[(i64, bool)], sealed: usize, at: u64) {
         assert!(reached || file == deletes.bytes, "nothing had changed");
     }
     // The rows that were visible, written from memory.
-    let fresh = segment.seal_at(Timestamp(at), &Cancel::new()).unwrap();
+    let size = crate::SegmentSize {
+        rows: u64::MAX,
+        bytes: u64::MAX,
+    };
+    let visible = crate::SealedRows::VisibleAt(Timestamp(at));
+    let fresh = segment.plan_seal(visible, size, &Cancel::new()).unwrap();
     if expect.is_empty() {
-        assert!(fresh.stats.is_none());
+        assert!(fresh.sizes().is_empty());
     } else {
-        let fresh = open(&schema, 3, fresh);
+        let fresh = open(&schema, 3, fresh.write(0, &Cancel::new()).unwrap());
         assert_eq!((fresh.len(), fresh.deleted()), (expect.len(), 0));
         let found = fresh.query(&query(Timestamp::MAX), &Cancel::new()).unwrap();
         assert_eq!(ints_of(&found), expect);

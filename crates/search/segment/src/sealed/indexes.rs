@@ -8,7 +8,7 @@ use holdfast_expr::{
 };
 use holdfast_index::{HnswIndex, ScalarIndex, SparseIndex};
 use holdfast_text::inverted::TextIndex;
-use holdfast_types::{DataType, FieldId, IndexId, Metric, Value};
+use holdfast_types::{DataType, FieldId, IndexId, Metric, MinHashParams, Value};
 use roaring::RoaringBitmap;
 
 use super::{Core, SealedSegment};
@@ -40,6 +40,7 @@ enum Kind {
 pub(super) enum VectorIndex {
     Hnsw(Box<HnswIndex>),
     Sparse(Box<SparseIndex>),
+    MinHash(Box<ScalarIndex>, MinHashParams),
 }
 
 impl OpenIndex {
@@ -78,6 +79,9 @@ impl OpenIndex {
                 }
                 Kind::Vectors(VectorIndex::Sparse(lists.into()))
             }
+            IndexBuild::MinHash(params) => {
+                Kind::Vectors(VectorIndex::MinHash(scalar(file.bytes)?, params))
+            }
             IndexBuild::Scalar(_) => Kind::Scalar(scalar(file.bytes)?),
             IndexBuild::Text => {
                 let index = TextIndex::open(file.bytes).map_err(|e| foreign(e.to_string()))?;
@@ -115,6 +119,7 @@ impl OpenIndex {
             Kind::Vectors(index) if self.field == field => match index {
                 VectorIndex::Hnsw(graph) if graph.metric() != metric => None,
                 VectorIndex::Sparse(lists) if lists.metric() != metric => None,
+                VectorIndex::MinHash(..) if metric != Metric::MhJaccard => None,
                 index => Some(index),
             },
             _ => None,

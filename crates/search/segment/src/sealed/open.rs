@@ -99,6 +99,7 @@ impl SealedSegment {
             stats,
             deletes: RwLock::new(Deletes::new(rows, deleted)),
             terms: TermCache::default(),
+            filters: super::FilterCache::default(),
             files: read_later,
         });
         let indexes = indexes

@@ -1,27 +1,26 @@
 //! Plans and runs vector searches: finds the allowed rows, and decides whether to use an index.
 
-use std::sync::Arc;
+use std::{cell::Cell, time::Duration};
 
-use holdfast_expr::Predicate;
-use holdfast_index::{
-    AllowedRows, BitSet, Cancel, DistanceRange, Neighbor, QueryVector, TermStatistics,
-};
-use holdfast_types::{Metric, PkList, Timestamp};
+use holdfast_index::{AllowedRows, Cancel, DistanceRange, Neighbor, QueryVector, TermStatistics};
+use holdfast_types::Metric;
 
-use super::{Core, SealedSegment, indexes::VectorIndex, visibility::RowSet};
+use super::{SealedSegment, indexes::VectorIndex, visibility::RowSet};
 use crate::{
-    GroupValue, Hit, Holder, SearchSpec, SegmentError, TermSpec,
-    filter::{self, TextMatches, truth},
-    grouping, rows,
-    vectors::VectorColumn,
+    GroupValue, Hit, Holder, Method, SearchParams, SearchSpec, SearchWork, SegmentError, TermSpec,
+    grouping, minhash::Signatures, rows, vectors::VectorColumn,
 };
 
-/// With fewer passing rows than this, comparing all of them is faster than any index.
+/// A segment with fewer vectors than this is always searched exactly.
 const FLAT_ROWS: usize = 4_096;
-/// If fewer than this share of the rows pass, a graph walk mostly visits rows that do not pass.
+/// With fewer passing rows than this, comparing their vectors is as fast as comparing codes first.
+const FLAT_PASSING: usize = 128;
+/// If fewer than this share of the rows pass, inverted lists mostly hold rows that do not.
 const FLAT_SHARE: f64 = 0.04;
-/// Minimum beam width if the client does not set one.
-const EF_MIN: usize = 64;
+/// About how many rows a walk compares for each place in its beam.
+const ROWS_PER_EF: usize = 16;
+/// This many rows are compared by their codes in the time of one by its vector.
+const CODES_PER_VECTOR: usize = 3;
 
 /// How a search is run.
 #[derive(Debug)]
@@ -49,6 +48,18 @@ impl SealedSegment {
         spec: &SearchSpec,
         cancel: &Cancel,
     ) -> Result<Vec<Vec<Hit>>, SegmentError> {
+        Ok(self.search_explained(spec, cancel)?.0)
+    }
+
+    /// Like [`Self::search`], and says what work that was.
+    ///
+    /// # Errors
+    /// As [`Self::search`].
+    pub fn search_explained(
+        &self,
+        spec: &SearchSpec,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
         let core = &*self.core;
         let schema = core.read_schema.get();
         let field = rows::check_search(&schema, spec)?;
@@ -62,6 +73,7 @@ impl SealedSegment {
             plan: self.plan(spec, column, &allowed),
             allowed,
             cancel,
+            work: Cell::new((Method::Skipped, 0)),
         };
         let mut answers = Vec::with_capacity(spec.queries.len());
         for query in spec.queries.iter() {
@@ -87,7 +99,50 @@ impl SealedSegment {
                 Ok((core.keys.get(row as usize), core.timestamp(row as usize)))
             })?);
         }
-        Ok(answers)
+        let (method, distances) = search.work.get();
+        let work = SearchWork {
+            segment: core.id,
+            is_growing: false,
+            method,
+            rows: self.len() as u64,
+            passed: search.passing as u64,
+            distances,
+            time: Duration::ZERO,
+        };
+        Ok((answers, work))
+    }
+
+    /// About how many vector elements a search compares. `None` if that can't be told beforehand,
+    /// as for a filter that this segment has not evaluated yet.
+    #[must_use]
+    pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
+        let (core, schema, rows) = (&*self.core, self.schema(), self.len());
+        let live = rows - self.deleted();
+        let passing = match &spec.filter {
+            None => live,
+            Some(filter) => core.filters.get(filter, schema.version)?.count().min(live),
+        };
+        let vectors = core.vectors(spec.field).ok()?.positions();
+        let compared = match self.plan_for(spec, vectors, passing) {
+            Plan::Nothing | Plan::Flat => passing,
+            Plan::Index(_) => {
+                let ef = spec
+                    .params
+                    .ef
+                    .unwrap_or(SearchParams::EF_DEFAULT)
+                    .max(spec.top_k);
+                let walked = ef.saturating_mul(ROWS_PER_EF * rows / passing);
+                walked.min(passing) / CODES_PER_VECTOR
+            }
+        };
+        // In these cases each row is looked at, to find those that count.
+        let checks_rows =
+            spec.ttl_before.is_some() || spec.at < core.stats.max_ts || vectors < rows;
+        let selecting = if checks_rows { rows * 8 } else { rows / 16 };
+        Some(
+            spec.cost_of(&schema, compared)?
+                .saturating_add(selecting as u64),
+        )
     }
 
     /// The statistics of terms over the visible rows.
@@ -127,156 +182,31 @@ impl SealedSegment {
         column: &VectorColumn,
         allowed: &RowSet,
     ) -> Plan<'a> {
-        let passing = passing_vectors(column, allowed);
+        self.plan_for(spec, column.positions(), passing_vectors(column, allowed))
+    }
+
+    fn plan_for(&self, spec: &SearchSpec, vectors: usize, passing: usize) -> Plan<'_> {
         if passing == 0 || spec.top_k == 0 {
             return Plan::Nothing;
         }
-        let few = passing < FLAT_ROWS
-            || (passing as f64) < FLAT_SHARE * column.positions() as f64
-            // A walk would visit most rows anyway.
-            || spec.top_k >= passing / 2;
-        let index = self
-            .indexes
-            .iter()
-            .find_map(|index| index.vectors(spec.field, spec.metric));
-        let plan = match index {
-            Some(index) if !spec.params.exact && !few => Plan::Index(index),
-            _ => Plan::Flat,
+        let mut indexes = self.indexes.iter();
+        let Some(index) = indexes.find_map(|index| index.vectors(spec.field, spec.metric)) else {
+            return Plan::Flat;
         };
-        tracing::debug!(
-            segment = self.core.id.0,
-            rows = column.len(),
-            passing,
-            indexed = matches!(plan, Plan::Index(_)),
-            "search planned"
-        );
-        plan
-    }
-
-    /// The rows that are visible and for which the filter is true.
-    pub(super) fn allowed(
-        &self,
-        filter: Option<&Predicate>,
-        at: Timestamp,
-        ttl_before: Option<Timestamp>,
-        cancel: &Cancel,
-    ) -> Result<RowSet, SegmentError> {
-        let visible = self.core.visible(at, ttl_before);
-        let Some(filter) = filter.filter(|f| !f.is_always_true()) else {
-            return Ok(visible);
+        let few = match index {
+            // The index itself chooses between a walk and a scan of its codes.
+            VectorIndex::Hnsw(_) => vectors < FLAT_ROWS || passing < FLAT_PASSING,
+            VectorIndex::MinHash(..) => passing < FLAT_PASSING,
+            VectorIndex::Sparse(_) => {
+                passing < FLAT_ROWS || (passing as f64) < FLAT_SHARE * vectors as f64
+            }
         };
-        let (mut bits, rest) = self.filter_by_indexes(visible, filter);
-        if let Some(rest) = rest {
-            let texts = self.text_matches(&rest)?;
-            for chunk in 0..self.core.chunks.len() {
-                let passing = self
-                    .core
-                    .passing_in_chunk(chunk, &rest, &texts, &bits, cancel)?;
-                if let Some(words) = passing {
-                    bits = with_words(bits, self.core.chunks[chunk].base, &words);
-                }
-            }
+        // For half of the rows, an index would visit most of them anyway.
+        match few || spec.params.exact || spec.top_k >= passing / 2 {
+            true => Plan::Flat,
+            false => Plan::Index(index),
         }
-        Ok(RowSet::Some(Arc::new(bits)))
     }
-
-    /// The text matches of a filter, with the rows that the text indexes know.
-    pub(super) fn text_matches<'p>(
-        &self,
-        filter: &'p Predicate,
-    ) -> Result<TextMatches<'p>, SegmentError> {
-        let schema = self.core.read_schema.get();
-        TextMatches::prepare(filter, &schema, |condition| self.eval_by_index(condition))
-    }
-
-    /// Evaluates those conditions of the filter that indexes or the primary keys can answer.
-    /// Returns the rows of `visible` that pass them, and the rest of the filter.
-    pub(super) fn filter_by_indexes(
-        &self,
-        visible: RowSet,
-        filter: &Predicate,
-    ) -> (BitSet, Option<Predicate>) {
-        let core = &*self.core;
-        let rows = core.keys.len();
-        let mut bits = visible.into_bits(rows);
-        let mut rest: Vec<Predicate> = Vec::new();
-        let primary = core.read_schema.get().primary().id;
-        for condition in filter.conjuncts() {
-            if condition.is_always_true() {
-                continue;
-            }
-            if let Some(keys) = condition.pk_equals(primary) {
-                bits.and(&core.rows_of(&keys));
-            } else if let Some(passing) = self.eval_by_index(condition) {
-                bits.and(&BitSet::from_rows(&passing, rows));
-            } else {
-                rest.push(condition.clone());
-            }
-        }
-        rest.sort_by_key(filter::cost);
-        let rest = match rest.len() {
-            0 => None,
-            1 => rest.pop(),
-            _ => Some(Predicate::And(rest)),
-        };
-        (bits, rest)
-    }
-}
-
-impl Core {
-    /// All rows with these keys.
-    pub(super) fn rows_of(&self, keys: &PkList) -> BitSet {
-        let mut bits = BitSet::new(self.keys.len());
-        for key in keys.iter() {
-            for row in self.keys.rows(&key) {
-                bits.set(row);
-            }
-        }
-        bits
-    }
-
-    /// The rows of one chunk that are in `bits` and pass the filter. `None` if `bits` has no row of
-    /// the chunk.
-    pub(super) fn passing_in_chunk(
-        &self,
-        chunk: usize,
-        filter: &Predicate,
-        texts: &TextMatches<'_>,
-        bits: &BitSet,
-        cancel: &Cancel,
-    ) -> Result<Option<Vec<u64>>, SegmentError> {
-        cancel.check()?;
-        let chunk = &self.chunks[chunk];
-        // Chunks start at whole words, which was checked when the segment was opened.
-        let words = chunk.base / 64..(chunk.base + chunk.batch.num_rows()).div_ceil(64);
-        let selected = &bits.words()[words];
-        if truth::count(selected) == 0 {
-            return Ok(None);
-        }
-        let rows = chunk.base..chunk.base + chunk.batch.num_rows();
-        let schema = self.read_schema.get();
-        let batch = filter::with_presence(filter, &chunk.batch, &schema, |field| {
-            let field = schema
-                .field_by_id(field)
-                .ok_or(SegmentError::UnknownField(field))?;
-            Ok(self.vectors_or_null(field)?.presence(rows.clone()))
-        })?;
-        let rows = filter::Slice {
-            batch: &batch,
-            schema: &schema,
-            first_row: chunk.base,
-            texts,
-        };
-        filter::passing(filter, rows, selected, cancel).map(Some)
-    }
-}
-
-/// `bits`, but with `words` in place of those from row `base` on.
-fn with_words(bits: BitSet, base: usize, words: &[u64]) -> BitSet {
-    let len = bits.len();
-    let mut all = bits.into_words();
-    all[base / 64..base / 64 + words.len()].copy_from_slice(words);
-    BitSet::from_words(all, len)
 }
 
 /// The number of allowed rows that have a vector.
@@ -299,6 +229,8 @@ struct VectorSearch<'a> {
     passing: usize,
     plan: Plan<'a>,
     cancel: &'a Cancel,
+    /// The most expensive method so far, and the number of distances.
+    work: Cell<(Method, u64)>,
 }
 
 impl VectorSearch<'_> {
@@ -317,6 +249,11 @@ impl VectorSearch<'_> {
         }
     }
 
+    fn count(&self, method: Method, distances: u64) {
+        self.work
+            .update(|(before, sum)| (before.max(method), sum + distances));
+    }
+
     fn allow(&self) -> AllowedRows<'_> {
         match &self.allowed {
             RowSet::All => AllowedRows::All,
@@ -325,6 +262,7 @@ impl VectorSearch<'_> {
     }
 
     fn flat(&self, query: &QueryVector, k: usize) -> Result<Vec<Neighbor>, SegmentError> {
+        self.count(Method::ExactScan, self.passing as u64);
         let allowed = self.allowed.some();
         let positions = allowed.map(|bits| self.column.allowed_positions(bits));
         let allow = positions
@@ -343,20 +281,50 @@ impl VectorSearch<'_> {
         let data = self.column.data()?;
         match index {
             VectorIndex::Hnsw(graph) => {
-                let ef = self.spec.params.ef.unwrap_or(EF_MIN.max(k));
-                let allow = self.allow();
+                let ef = self
+                    .spec
+                    .params
+                    .ef
+                    .unwrap_or(SearchParams::EF_DEFAULT.max(k));
+                let search = |within| {
+                    let (found, stats) = graph.search_explained(
+                        &data,
+                        query,
+                        k,
+                        ef,
+                        self.allow(),
+                        within,
+                        self.cancel,
+                    )?;
+                    self.count(stats.method.into(), stats.distances);
+                    Ok::<_, SegmentError>(found)
+                };
                 let within = &self.spec.within;
                 if matches!(within.from, std::ops::Bound::Unbounded) {
                     // The range has only an upper bound. A search without it finds the k nearest
                     // rows with the usual recall, and the first of them are those in the range.
-                    let all = &DistanceRange::ALL;
-                    let mut found = graph.search(&data, query, k, ef, allow, all, self.cancel)?;
+                    let mut found = search(&DistanceRange::ALL)?;
                     let complete = found.len() >= k.min(self.passing);
                     found.retain(|n| within.contains(n.distance));
                     return Ok(complete.then_some(found));
                 }
-                let found = graph.search(&data, query, k, ef, allow, within, self.cancel)?;
+                let found = search(within)?;
                 Ok((found.len() >= k.min(self.passing)).then_some(found))
+            }
+            VectorIndex::MinHash(bands, params) => {
+                let (QueryVector::Binary(query), true) =
+                    (query, self.spec.params.minhash == Some(*params))
+                else {
+                    return Ok(None);
+                };
+                let signatures = Signatures::of(self.column, *params)?;
+                let found = signatures.candidates(bands, query).map(|rows| {
+                    self.count(Method::InvertedLists, 0);
+                    let allowed = rows.iter().filter(|row| self.allow().allows(*row as usize));
+                    let positions = allowed.filter_map(|row| self.column.position(row));
+                    signatures.nearest(query, positions, k, &self.spec.within, self.cancel)
+                });
+                found.transpose()
             }
             // Inverted lists reach every row that has anything in common with the query, unless the
             // client asked to leave out small entries of the query.
@@ -364,6 +332,7 @@ impl VectorSearch<'_> {
                 let QueryVector::Sparse(query) = query else {
                     return Ok(None);
                 };
+                self.count(Method::InvertedLists, 0);
                 let found = lists.search(
                     &data,
                     query,

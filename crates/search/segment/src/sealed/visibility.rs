@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
+    ops::Range,
     sync::Arc,
 };
 
@@ -10,6 +11,9 @@ use holdfast_types::{Timestamp, time::visible};
 
 use super::Core;
 
+/// From this number of versions on, a delete of a key goes on where the last one stopped.
+const MANY_VERSIONS: usize = 8;
+
 /// The deleted rows, with the timestamp of the earliest delete of each.
 #[derive(Debug)]
 pub(super) struct Deletes {
@@ -17,6 +21,9 @@ pub(super) struct Deletes {
     by_time: BTreeSet<(Timestamp, u32)>,
     /// The rows that are not deleted. Copied before a change while a reader uses it.
     live: Arc<BitSet>,
+    /// For keys with many versions, by their first row: the timestamp of the last delete, and the
+    /// row where it stopped. Without this, a key that is written n times would cost n² steps.
+    progress: HashMap<usize, (Timestamp, usize)>,
 }
 
 /// A set of rows.
@@ -60,6 +67,7 @@ impl Deletes {
             by_time: deletes.iter().map(|(row, ts)| (*ts, *row)).collect(),
             by_row: deletes.into_iter().collect(),
             live: Arc::new(live),
+            progress: HashMap::new(),
         }
     }
 
@@ -69,7 +77,9 @@ impl Deletes {
 
     /// Memory of the maps and the bit set, in bytes. An estimate that is rather too high.
     pub(super) fn bytes(&self) -> usize {
-        self.by_row.capacity() * 26 + self.by_time.len() * 32 + self.live.len() / 8
+        (self.by_row.capacity() + self.progress.capacity()) * 26
+            + self.by_time.len() * 32
+            + self.live.len() / 8
     }
 
     pub(super) fn deleted(&self, row: u32) -> Option<Timestamp> {
@@ -82,9 +92,32 @@ impl Deletes {
         deletes
     }
 
+    /// Deletes those `rows` of one key that were `inserted` before `ts`. Returns how many were not
+    /// deleted yet.
+    pub(super) fn delete_key(
+        &mut self,
+        rows: Range<usize>,
+        ts: Timestamp,
+        inserted: impl Fn(usize) -> Timestamp,
+    ) -> usize {
+        let mut row = match self.progress.get(&rows.start) {
+            Some(&(last, stopped)) if last <= ts => stopped,
+            _ => rows.start,
+        };
+        let mut deleted = 0;
+        while row < rows.end && inserted(row) < ts {
+            deleted += usize::from(self.delete(row as u32, ts));
+            row += 1;
+        }
+        if rows.len() >= MANY_VERSIONS {
+            self.progress.insert(rows.start, (ts, row));
+        }
+        deleted
+    }
+
     /// Marks a row as deleted at `ts`, unless it was deleted earlier. Returns whether it was not
     /// deleted before.
-    pub(super) fn delete(&mut self, row: u32, ts: Timestamp) -> bool {
+    fn delete(&mut self, row: u32, ts: Timestamp) -> bool {
         match self.by_row.get(&row) {
             Some(before) if *before <= ts => false,
             Some(before) => {
@@ -141,5 +174,30 @@ impl Core {
             }
         }
         RowSet::Some(Arc::new(bits))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn deletes_of_a_key_with_many_versions_take_linear_time_and_the_earliest_counts() {
+        let (mut deletes, steps) = (Deletes::new(100, Vec::new()), Cell::new(0));
+        let inserted = |row: usize| {
+            steps.update(|steps| steps + 1);
+            Timestamp(row as u64 * 10)
+        };
+        for (after, newly_deleted) in [(7, 1), (3, 0), (5, 0)] {
+            for row in 0..100 {
+                let ts = Timestamp(row * 10 + after);
+                assert_eq!(deletes.delete_key(0..100, ts, inserted), newly_deleted);
+            }
+        }
+        assert!(steps.get() <= 600, "{}", steps.get());
+        let earliest = (0..100_u32).map(|row| (row, Timestamp(u64::from(row) * 10 + 3)));
+        assert_eq!(deletes.by_row(), earliest.collect::<Vec<_>>());
     }
 }

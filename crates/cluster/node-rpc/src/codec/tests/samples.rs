@@ -317,6 +317,10 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
             drop_ratio_search,
             exact,
             scoring,
+            minhash: exact.then_some(holdfast_types::MinHashParams {
+                element_bits: 16,
+                bands: 3,
+            }),
         });
     let group_by =
         (access(), 1..9_usize, any::<bool>()).prop_map(|(access, group_size, strict)| GroupBy {
@@ -354,6 +358,7 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
             group_by,
             at,
             ttl_before,
+            explain: None,
         },
     );
     (view(), segment_filter(), spec).prop_map(|(view, segment_filter, spec)| NodeSearch {

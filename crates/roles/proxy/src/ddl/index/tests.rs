@@ -99,7 +99,12 @@ fn parameters_are_shown_as_given_and_completed() {
     let mut index = index(1, 101, "v");
     assert_eq!(
         text(&index),
-        ["index_type=AUTOINDEX", "M=16", "metric_type=COSINE"]
+        [
+            "index_type=AUTOINDEX",
+            "M=16",
+            "metric_type=COSINE",
+            "served_by=HNSW (M 16, efConstruction 200, layout compact)"
+        ]
     );
     index.asked = vec![("metric_type".to_owned(), "IP".to_owned())];
     assert_eq!(text(&index), ["metric_type=IP", "index_type=HNSW"]);

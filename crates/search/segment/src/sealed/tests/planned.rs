@@ -188,7 +188,8 @@ fn the_graph_is_used_where_it_is_faster_and_results_are_complete() {
         filter: Some(predicate(&schema, "n == 3")),
         ..spec.clone()
     };
-    assert_eq!(planned(&few), "Flat");
+    let (_, work) = segment.search_explained(&few, &Cancel::new()).unwrap();
+    assert_eq!(work.method, crate::Method::CodeScan);
     assert_eq!(recall(&few), 1.0);
     let none = crate::SearchSpec {
         filter: Some(predicate(&schema, "n > 100")),
@@ -316,4 +317,43 @@ fn grouping_returns_the_best_groups_with_at_most_the_requested_size() {
             assert_eq!(merged.len(), found.len());
         }
     }
+}
+
+#[test]
+fn a_remembered_filter_sees_later_deletes_and_earlier_times() {
+    let schema = schema_of(vec![
+        field(ID.0, "id", DataType::Int64),
+        vector(120, "v", DataType::FloatVector, 16),
+    ]);
+    let segment = sealed(&schema, &descending(2_000), 5);
+    let spec = |filter: &str, at| crate::SearchSpec {
+        filter: Some(predicate(&schema, filter)),
+        at: Timestamp(at),
+        ..search_spec(schema.field("v").unwrap(), Metric::L2, 10)
+    };
+    let ids = |filter: &str, at| {
+        let mut ids =
+            crate::fixture::hit_ids(&segment.search(&spec(filter, at), &Cancel::new()).unwrap()[0]);
+        ids.sort_unstable();
+        ids
+    };
+    let filter = "id > 10 and id < 14";
+    segment.delete(&holdfast_types::PkList::Int(vec![11]), Timestamp(50));
+    assert_eq!(segment.search_cost(&spec(filter, 99)), None);
+    assert_eq!(ids(filter, 99), [12, 13]);
+    assert!(segment.search_cost(&spec(filter, 99)).is_some());
+    segment.delete(&holdfast_types::PkList::Int(vec![12]), Timestamp(60));
+    assert_eq!(ids(filter, 99), [13]);
+    assert_eq!(ids(filter, 49), [11, 12, 13]);
+    for id in 20..60 {
+        assert_eq!(
+            ids(&format!("id > {} and id < {}", id - 1, id + 1), 99),
+            [id]
+        );
+    }
+    assert_eq!(
+        segment.search_cost(&spec(filter, 99)),
+        None,
+        "it was evicted"
+    );
 }

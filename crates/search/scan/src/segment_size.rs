@@ -1,10 +1,12 @@
-//! How many rows a merged segment may have, so that workers have the memory to build an index over it.
+//! How large a segment may be, so that there is memory to write it and to build an index over it.
 
 use holdfast_index::{GraphBuilder, HnswLayout, HnswParams, build_bytes};
 use holdfast_meta::{CollectionMeta, IndexKind};
+use holdfast_segment::SegmentSize;
 use holdfast_types::FieldSchema;
 
-/// An index build may need the memory budget divided by this. So there is room for it beside writes and reads.
+/// An index build, or the files of a segment, may take the memory budget divided by this. So there is room for
+/// them beside writes and reads.
 const BUDGET_DIVISOR: u64 = 4;
 /// Number of rows for which the memory is computed. It grows in proportion.
 const SAMPLE: u64 = 1 << 20;
@@ -15,14 +17,18 @@ const LIKELY: HnswParams = HnswParams {
 };
 
 /// The maximum, for workers with this memory budget and this builder.
-pub(crate) fn rows_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilder) -> u64 {
+#[must_use]
+pub fn segment_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilder) -> SegmentSize {
     let fields = meta.schema.vectors();
     let fields = fields.filter(|field| HnswParams::supports(field.data_type));
     let rows = fields.map(|field| {
         let bytes = graph_bytes(meta, field, builder).max(SAMPLE);
         budget / BUDGET_DIVISOR / (bytes / SAMPLE)
     });
-    rows.min().unwrap_or(u64::MAX)
+    SegmentSize {
+        rows: rows.min().unwrap_or(u64::MAX),
+        bytes: budget / BUDGET_DIVISOR,
+    }
 }
 
 /// Memory for building the graph of a field over [`SAMPLE`] rows.

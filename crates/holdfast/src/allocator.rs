@@ -1,0 +1,112 @@
+//! Keeps the memory of the process close to what the budget counts: the allocator holds on to freed
+//! memory, and is made to return it.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_runtime::{MemoryBudget, MemoryKind};
+
+/// Time between two looks at the memory of the process.
+const PERIOD: Duration = Duration::from_millis(100);
+/// While the process is within its budget, freed memory is kept for this many periods. It is likely
+/// to be needed again, and new pages cost more than the rows that are written to them.
+const PERIODS_KEPT: u32 = 50;
+/// Less than this is not worth returning.
+const BYTES_MIN: u64 = 8 << 20;
+
+/// Sets up glibc's allocator. Must be called before there are other threads.
+pub(crate) fn configure() {
+    #[cfg(target_env = "gnu")]
+    for (parameter, value) in [
+        // By default there are eight heaps per core, and each keeps what its threads have freed.
+        (libc::M_ARENA_MAX, crate::machine::cores().max(2)),
+        // Larger blocks are returned when they are freed. By default these two limits grow to 32
+        // and 64 MiB, and such blocks leave holes that smaller ones do not fill.
+        (libc::M_MMAP_THRESHOLD, 4 << 20),
+        (libc::M_TRIM_THRESHOLD, 16 << 20),
+    ] {
+        // SAFETY: only this thread exists, and the call changes nothing but a limit.
+        #[expect(unsafe_code, reason = "the allocator has no other interface")]
+        let accepted = unsafe { libc::mallopt(parameter, value.try_into().unwrap_or(i32::MAX)) };
+        // It refuses only parameters that it does not know.
+        debug_assert_eq!(accepted, 1);
+    }
+}
+
+/// Returns freed memory to the system, and counts files that were read instead of mapped.
+pub(crate) async fn watch(budget: Arc<MemoryBudget>) {
+    let mut files = budget.charge(MemoryKind::Sealed, 0);
+    let mut trimming = Trimming::default();
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        files.resize(holdfast_storage::copied_file_bytes());
+        let Some(resident) = anonymous_bytes() else {
+            continue;
+        };
+        if trimming.is_due(resident, budget.used_total(), budget.total()) {
+            let left = tokio::task::spawn_blocking(trim).await.ok().flatten();
+            trimming.done(left.unwrap_or(resident), budget.used_total());
+        }
+    }
+}
+
+/// Decides when freed memory is returned.
+#[derive(Debug, Default)]
+struct Trimming {
+    /// What the process had beyond the counted memory after the last time.
+    overhead: u64,
+    periods: u32,
+}
+
+impl Trimming {
+    fn is_due(&mut self, resident: u64, counted: u64, budget: u64) -> bool {
+        let overhead = resident.saturating_sub(counted);
+        self.overhead = self.overhead.min(overhead);
+        self.periods = self.periods.saturating_add(1);
+        let has_grown = overhead >= self.overhead + BYTES_MIN;
+        let wait = match (has_grown, resident > budget) {
+            (true, true) => 0,
+            (true, false) => PERIODS_KEPT,
+            // Memory that was never counted is freed without a sign.
+            (false, _) => 6 * PERIODS_KEPT,
+        };
+        self.periods >= wait
+    }
+
+    fn done(&mut self, resident: u64, counted: u64) {
+        (self.overhead, self.periods) = (resident.saturating_sub(counted), 0);
+    }
+}
+
+/// Returns the free pages of all heaps to the system. Gives the anonymous memory that is left.
+fn trim() -> Option<u64> {
+    #[cfg(target_env = "gnu")]
+    #[expect(unsafe_code, reason = "the allocator has no other interface")]
+    // SAFETY: the call takes the allocator's locks, and touches only memory that is free.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+    anonymous_bytes()
+}
+
+/// The memory of this process that the kernel can't take back.
+fn anonymous_bytes() -> Option<u64> {
+    crate::machine::size_in("/proc/self/status", "RssAnon:")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn freed_memory_is_returned_at_once_only_above_the_budget() {
+        let periods_until_due = |resident_mib: u64, counted_mib: u64| {
+            let mut trimming = Trimming::default();
+            trimming.done(130 << 20, 100 << 20);
+            (1..1_000).find(|_| trimming.is_due(resident_mib << 20, counted_mib << 20, 512 << 20))
+        };
+        assert_eq!(periods_until_due(600, 400), Some(1));
+        assert_eq!(periods_until_due(400, 200), Some(50));
+        // Nothing was freed, so doing it often would only cost time.
+        assert_eq!(periods_until_due(530, 500), Some(300));
+    }
+}

@@ -1,0 +1,37 @@
+//! The explanation of a search, as an output field: every client can show that.
+
+use holdfast_proto::milvus::schema::{self, field_data::Field, scalar_field::Data};
+use holdfast_segment::{Explanation, Method, SearchWork};
+use holdfast_types::DataType;
+use serde_json::{Value, json};
+
+/// No field of a collection can have this name.
+const FIELD: &str = "$explain";
+
+/// A JSON column for this many hits. The first has the work of all segments, the others null.
+pub(super) fn column(explanation: &Explanation, hits: usize) -> schema::FieldData {
+    let segments: Value = explanation.segments().iter().map(to_json).collect();
+    let values = std::iter::once(segments).chain(std::iter::repeat(Value::Null));
+    let data = values.take(hits).map(|v| v.to_string().into()).collect();
+    schema::FieldData {
+        r#type: DataType::Json.wire_number(),
+        field_name: FIELD.to_owned(),
+        field: Some(Field::Scalars(schema::ScalarField {
+            data: Some(Data::JsonData(schema::JsonArray { data })),
+            valid_data: Vec::new(),
+        })),
+        ..Default::default()
+    }
+}
+
+fn to_json(work: &SearchWork) -> Value {
+    json!({
+        "segment": work.segment.0,
+        "state": if work.is_growing { "growing" } else { "sealed" },
+        "method": work.method.name(),
+        "rows": work.rows,
+        "rows_passed": work.passed,
+        "distances": (work.method != Method::InvertedLists).then_some(work.distances),
+        "microseconds": u64::try_from(work.time.as_micros()).unwrap_or(u64::MAX),
+    })
+}

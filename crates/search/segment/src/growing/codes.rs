@@ -1,0 +1,48 @@
+//! The 8-bit codes of the vectors of a chunk. They are made once the chunk is searched often, so
+//! rows that are only loaded and flushed never pay for them.
+
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+use holdfast_index::FlatCodes;
+
+use crate::{SearchSpec, vectors::VectorColumn};
+
+/// Making the codes takes about as long as this many exact scans.
+const SCANS_BEFORE: usize = 8;
+/// Fewer vectors are compared directly.
+pub(super) const ROWS_MIN: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct LazyCodes {
+    scans: AtomicUsize,
+    codes: OnceLock<Option<FlatCodes>>,
+}
+
+impl LazyCodes {
+    /// Counts a search, and returns the codes if there are any for its metric.
+    pub(super) fn for_search(
+        &self,
+        column: &VectorColumn,
+        spec: &SearchSpec,
+    ) -> Option<&FlatCodes> {
+        let queries = spec.queries.len();
+        let before = self.scans.fetch_add(queries, Relaxed);
+        // Exactly one search makes them. Others do not wait for it.
+        if (before..before + queries).contains(&SCANS_BEFORE) {
+            self.codes
+                .get_or_init(|| FlatCodes::build(&column.data().ok()?, spec.metric));
+        }
+        self.get().filter(|codes| codes.metric() == spec.metric)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.get().map_or(0, FlatCodes::bytes)
+    }
+
+    fn get(&self) -> Option<&FlatCodes> {
+        self.codes.get()?.as_ref()
+    }
+}

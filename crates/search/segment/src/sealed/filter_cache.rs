@@ -1,0 +1,77 @@
+//! The rows that passed the filters of recent reads. Rows never change, so an answer holds as long
+//! as the schema does. It ignores deletes, which readers apply afterwards.
+
+use std::{
+    collections::VecDeque,
+    fmt::{self, Write},
+    sync::Arc,
+};
+
+use holdfast_expr::Predicate;
+use holdfast_index::BitSet;
+use holdfast_types::CollectionSchema;
+use parking_lot::Mutex;
+
+/// Filters per segment. Each takes one bit per row.
+const FILTERS_MAX: usize = 16;
+/// Longer filters are not kept: they take memory, and are mostly lists of keys that come once.
+const TEXT_BYTES_MAX: usize = 512;
+/// Segments with fewer rows evaluate a filter about as fast as they would find it here.
+const ROWS_MIN: usize = 1_024;
+
+#[derive(Debug)]
+struct Entry {
+    filter: Predicate,
+    schema_version: i32,
+    rows: Arc<BitSet>,
+}
+
+/// The most recently used filter comes first.
+#[derive(Debug, Default)]
+pub(super) struct FilterCache(Mutex<VecDeque<Entry>>);
+
+impl FilterCache {
+    /// The memory that the cache of a segment with this many rows may take.
+    pub(super) fn bytes_max(rows: usize) -> usize {
+        if rows < ROWS_MIN {
+            0
+        } else {
+            FILTERS_MAX * (rows / 8 + TEXT_BYTES_MAX)
+        }
+    }
+
+    /// Whether the answer to this filter is worth keeping.
+    pub(super) fn admits(filter: &Predicate, schema: &CollectionSchema, rows: usize) -> bool {
+        rows >= ROWS_MIN && write!(Remaining(TEXT_BYTES_MAX), "{}", filter.to_text(schema)).is_ok()
+    }
+
+    pub(super) fn get(&self, filter: &Predicate, schema_version: i32) -> Option<Arc<BitSet>> {
+        let mut entries = self.0.lock();
+        let is_it = |e: &Entry| e.schema_version == schema_version && e.filter == *filter;
+        let at = entries.iter().position(is_it)?;
+        let entry = entries.remove(at)?;
+        let rows = Arc::clone(&entry.rows);
+        entries.push_front(entry);
+        Some(rows)
+    }
+
+    pub(super) fn insert(&self, filter: Predicate, schema_version: i32, rows: Arc<BitSet>) {
+        let mut entries = self.0.lock();
+        entries.truncate(FILTERS_MAX - 1);
+        entries.push_front(Entry {
+            filter,
+            schema_version,
+            rows,
+        });
+    }
+}
+
+/// Fails when more than this many bytes are written.
+struct Remaining(usize);
+
+impl Write for Remaining {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        self.0 = self.0.checked_sub(text.len()).ok_or(fmt::Error)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,165 @@
+//! Finds the rows that pass a filter: from the cache, by indexes, or from the columns.
+
+use std::sync::Arc;
+
+use holdfast_expr::Predicate;
+use holdfast_index::{BitSet, Cancel};
+use holdfast_types::{PkList, Timestamp};
+
+use super::{Core, FilterCache, SealedSegment, visibility::RowSet};
+use crate::{
+    SegmentError,
+    filter::{self, TextMatches, truth},
+};
+
+impl SealedSegment {
+    /// The rows that are visible and for which the filter is true.
+    pub(super) fn allowed(
+        &self,
+        filter: Option<&Predicate>,
+        at: Timestamp,
+        ttl_before: Option<Timestamp>,
+        cancel: &Cancel,
+    ) -> Result<RowSet, SegmentError> {
+        let visible = self.core.visible(at, ttl_before);
+        let Some(filter) = filter.filter(|f| !f.is_always_true()) else {
+            return Ok(visible);
+        };
+        let (cache, schema) = (&self.core.filters, self.schema());
+        let mut passing = match cache.get(filter, schema.version) {
+            Some(passing) => passing,
+            None if self.deleted() <= self.len() / 2
+                && FilterCache::admits(filter, &schema, self.len()) =>
+            {
+                let passing = self.passing(RowSet::All, filter, cancel)?;
+                cache.insert(filter.clone(), schema.version, Arc::clone(&passing));
+                passing
+            }
+            None => return self.passing(visible, filter, cancel).map(RowSet::Some),
+        };
+        if let Some(visible) = visible.some() {
+            Arc::make_mut(&mut passing).and(visible);
+        }
+        Ok(RowSet::Some(passing))
+    }
+
+    /// Those of `rows` for which the filter is true.
+    fn passing(
+        &self,
+        rows: RowSet,
+        filter: &Predicate,
+        cancel: &Cancel,
+    ) -> Result<Arc<BitSet>, SegmentError> {
+        let (mut bits, rest) = self.filter_by_indexes(rows, filter);
+        if let Some(rest) = rest {
+            let texts = self.text_matches(&rest)?;
+            for chunk in 0..self.core.chunks.len() {
+                let passing = self
+                    .core
+                    .passing_in_chunk(chunk, &rest, &texts, &bits, cancel)?;
+                if let Some(words) = passing {
+                    bits = with_words(bits, self.core.chunks[chunk].base, &words);
+                }
+            }
+        }
+        Ok(Arc::new(bits))
+    }
+
+    /// The text matches of a filter, with the rows that the text indexes know.
+    pub(super) fn text_matches<'p>(
+        &self,
+        filter: &'p Predicate,
+    ) -> Result<TextMatches<'p>, SegmentError> {
+        let schema = self.core.read_schema.get();
+        TextMatches::prepare(filter, &schema, |condition| self.eval_by_index(condition))
+    }
+
+    /// Evaluates those conditions of the filter that indexes or the primary keys can answer.
+    /// Returns the rows of `visible` that pass them, and the rest of the filter.
+    pub(super) fn filter_by_indexes(
+        &self,
+        visible: RowSet,
+        filter: &Predicate,
+    ) -> (BitSet, Option<Predicate>) {
+        let core = &*self.core;
+        let rows = core.keys.len();
+        let mut bits = visible.into_bits(rows);
+        let mut rest: Vec<Predicate> = Vec::new();
+        let primary = core.read_schema.get().primary().id;
+        for condition in filter.conjuncts() {
+            if condition.is_always_true() {
+                continue;
+            }
+            if let Some(keys) = condition.pk_equals(primary) {
+                bits.and(&core.rows_of(&keys));
+            } else if let Some(passing) = self.eval_by_index(condition) {
+                bits.and(&BitSet::from_rows(&passing, rows));
+            } else {
+                rest.push(condition.clone());
+            }
+        }
+        rest.sort_by_key(filter::cost);
+        let rest = match rest.len() {
+            0 => None,
+            1 => rest.pop(),
+            _ => Some(Predicate::And(rest)),
+        };
+        (bits, rest)
+    }
+}
+
+impl Core {
+    /// All rows with these keys.
+    pub(super) fn rows_of(&self, keys: &PkList) -> BitSet {
+        let mut bits = BitSet::new(self.keys.len());
+        for key in keys.iter() {
+            for row in self.keys.rows(&key) {
+                bits.set(row);
+            }
+        }
+        bits
+    }
+
+    /// The rows of one chunk that are in `bits` and pass the filter. `None` if `bits` has no row of
+    /// the chunk.
+    pub(super) fn passing_in_chunk(
+        &self,
+        chunk: usize,
+        filter: &Predicate,
+        texts: &TextMatches<'_>,
+        bits: &BitSet,
+        cancel: &Cancel,
+    ) -> Result<Option<Vec<u64>>, SegmentError> {
+        cancel.check()?;
+        let chunk = &self.chunks[chunk];
+        // Chunks start at whole words, which was checked when the segment was opened.
+        let words = chunk.base / 64..(chunk.base + chunk.batch.num_rows()).div_ceil(64);
+        let selected = &bits.words()[words];
+        if truth::count(selected) == 0 {
+            return Ok(None);
+        }
+        let rows = chunk.base..chunk.base + chunk.batch.num_rows();
+        let schema = self.read_schema.get();
+        let batch = filter::with_presence(filter, &chunk.batch, &schema, |field| {
+            let field = schema
+                .field_by_id(field)
+                .ok_or(SegmentError::UnknownField(field))?;
+            Ok(self.vectors_or_null(field)?.presence(rows.clone()))
+        })?;
+        let rows = filter::Slice {
+            batch: &batch,
+            schema: &schema,
+            first_row: chunk.base,
+            texts,
+        };
+        filter::passing(filter, rows, selected, cancel).map(Some)
+    }
+}
+
+/// `bits`, but with `words` in place of those from row `base` on.
+fn with_words(bits: BitSet, base: usize, words: &[u64]) -> BitSet {
+    let len = bits.len();
+    let mut all = bits.into_words();
+    all[base / 64..base / 64 + words.len()].copy_from_slice(words);
+    BitSet::from_words(all, len)
+}
