@@ -78,6 +78,11 @@ run *flags:
 embeddings *flags:
     .venv/bin/python examples/real_embeddings.py {{flags}}
 
+# Measure backups and the recovery from a bucket: just bench-recovery --rows 100000
+bench-recovery *flags:
+    cargo build --release --bin holdfast
+    .venv/bin/python benches/recovery.py --bin target/release/holdfast {{flags}}
+
 # Take a server to its limits: just limits --short index_build
 limits *flags:
     cargo build --release --bin holdfast
@@ -85,9 +90,9 @@ limits *flags:
 
 # Compare a release build with milvus-lite: just bench --data FOLDER --rows 20000
 bench *flags:
-    cargo build --profile dist --bin holdfast
+    cargo build --release --bin holdfast
     .venv/bin/pip install --quiet -r benches/requirements.txt
-    .venv/bin/python benches/run.py --bin target/dist/holdfast {{flags}}
+    .venv/bin/python benches/run.py --bin target/release/holdfast {{flags}}
 
 # Format all code
 format:

@@ -43,7 +43,7 @@ from certificates import write_certificates  # noqa: E402 - found by the line ab
 from channel import open_channel  # noqa: E402
 from cluster import Cluster  # noqa: E402
 from inserts import binary  # noqa: E402
-from server import Server, wait_until  # noqa: E402
+from server import Server, cpu_seconds, wait_until  # noqa: E402
 
 COLLECTION = "access"
 PASSWORD = "a-password-for-measuring"
@@ -128,12 +128,6 @@ def search(dim: int, chance: random.Random) -> bytes:
     return bytes(request.SerializeToString())
 
 
-def processor_seconds(pid: int) -> float:
-    """Processor time of a process's threads, more precise than that of the process. Threads that ended do not count."""
-    threads = Path(f"/proc/{pid}/task").iterdir()
-    return sum(int((thread / "schedstat").read_text().split()[0]) for thread in threads) / 1e9
-
-
 def measure(server: Measured, searches: list[bytes]) -> None:
     """Sends the searches, and opens some connections."""
     with open_channel(server.uri, server.authority) as channel, ThreadPoolExecutor(CLIENTS) as clients:
@@ -149,9 +143,9 @@ def measure(server: Measured, searches: list[bytes]) -> None:
             return time.perf_counter() - sent
 
         timed(searches[0])
-        began, before = time.perf_counter(), processor_seconds(server.pid)
+        began, before = time.perf_counter(), cpu_seconds(server.pid)
         latencies = list(clients.map(timed, searches))
-        spent = processor_seconds(server.pid) - before - server.idle * (time.perf_counter() - began)
+        spent = cpu_seconds(server.pid) - before - server.idle * (time.perf_counter() - began)
     server.processor.append(spent / len(searches) * 1e6)
     server.latency.append(statistics.median(latencies) * 1e6)
     opened = []
@@ -172,9 +166,9 @@ def cost(options: argparse.Namespace, folder: Path) -> None:
         for server in running:
             fill(server, options.rows, options.dim)
         for server in running:
-            before = processor_seconds(server.pid)
+            before = cpu_seconds(server.pid)
             time.sleep(IDLE)
-            server.idle = (processor_seconds(server.pid) - before) / IDLE
+            server.idle = (cpu_seconds(server.pid) - before) / IDLE
         for turn in range(options.rounds):
             for server in running if turn % 2 == 0 else running[::-1]:
                 measure(server, searches)

@@ -34,7 +34,7 @@ from pymilvus.grpc_gen import milvus_pb2, schema_pb2
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "e2e"))
 
 from cluster import Cluster
-from server import Server
+from server import Server, cpu_seconds
 
 COLLECTION = "inserts"
 INSERT = "/milvus.proto.milvus.MilvusService/Insert"
@@ -119,11 +119,7 @@ def cluster(name: str, path: Path, folder: Path) -> Iterator[Engine]:
 
 def processor_seconds(pids: list[int]) -> float:
     """User and system time of these processes."""
-    ticks = 0
-    for pid in pids:
-        after_name = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        ticks += int(after_name[11]) + int(after_name[12])
-    return ticks / os.sysconf("SC_CLK_TCK")
+    return sum(map(cpu_seconds, pids))
 
 
 # ---- the load ------------------------------------------------------------------------------------------

@@ -1,8 +1,8 @@
 """Measures a Holdfast binary end to end with pymilvus, and milvus-lite in the same run for comparison.
 
     pip install -r benches/requirements.txt
-    cargo build --profile dist
-    python benches/run.py --bin target/dist/holdfast --data FOLDER [--rows N]
+    cargo build --release
+    python benches/run.py --bin target/release/holdfast --data FOLDER [--rows N]
 
 The folder is that of examples/real_embeddings.py. Both servers run in their own processes on this machine and get the
 same calls. Their measurements alternate (`--rounds`), so that load from other programs affects both. Trust the ratios

@@ -60,6 +60,7 @@ def main() -> int:
     parser.add_argument(
         "--memory", action="store_true", help="fail only if a server needs more memory than its container has"
     )
+    parser.add_argument("--collections", type=int, help="how many, for the cases with many of them")
     parser.add_argument("--list", action="store_true", help="list the cases")
     parser.add_argument("--scratch", type=Path, help="where the servers keep their data (default: a temporary folder)")
     parser.add_argument(
@@ -83,7 +84,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="holdfast-limits-", dir=options.scratch) as folder:
         wrapper = tuple(shlex.split(options.wrapper))
         broken = sum(
-            run(name, Setup(Path(folder) / name, options.short, wrapper), options.memory)
+            run(name, Setup(Path(folder) / name, options.short, wrapper, options.collections), options.memory)
             for name in options.cases or list(CASES)
         )
     print(f"\n{broken} limits broken" if broken else "\nall limits kept")

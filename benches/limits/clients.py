@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import multiprocessing
+import os
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 from pymilvus import DataType, MilvusClient, MilvusException
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "e2e"))
+
+import bulk
 
 SPAWN = multiprocessing.get_context("spawn")
 SMALL = "small"
@@ -33,24 +40,32 @@ def create(client: MilvusClient, name: str, dim: int, index: str | None = "FLAT"
         client.load_collection(name)
 
 
-def index_of(client: MilvusClient, kind: str = "HNSW") -> Any:
+def index_of(client: MilvusClient, kind: str = "HNSW", ef_construction: int = 200) -> Any:
     """The argument for `create_index`."""
     index = client.prepare_index_params()
-    params = {"M": 16, "efConstruction": 200} if kind == "HNSW" else {}
+    params = {"M": 16, "efConstruction": ef_construction} if kind == "HNSW" else {}
     index.add_index("v", index_type=kind, metric_type="L2", params=params)
     return index
 
 
+def vectors_of(seed: int, count: int, dim: int) -> np.ndarray:
+    """Random vectors."""
+    return np.random.default_rng(seed).standard_normal((count, dim), dtype=np.float32)
+
+
 def rows_of(start: int, count: int, dim: int) -> list[dict[str, Any]]:
     """Rows with random vectors."""
-    vectors = np.random.default_rng(start).standard_normal((count, dim)).astype(np.float32)
+    vectors = vectors_of(start, count, dim)
     return [{"id": start + i, "v": vectors[i]} for i in range(count)]
 
 
-def fill(client: MilvusClient, name: str, rows: int, dim: int, batch: int = 2_000) -> None:
+def fill(
+    client: MilvusClient, name: str, rows: int, dim: int, batch: int = 2_000, text: str = "", first: int = 0
+) -> None:
     """Inserts rows. Waits while the server has no memory for them."""
     for start in range(0, rows, batch):
-        client.insert(name, rows_of(start, min(batch, rows - start), dim), timeout=600)
+        vectors = vectors_of(start, min(batch, rows - start), dim)
+        bulk.insert(client, name, first + start, vectors, [text] * len(vectors) if text else [])
 
 
 # ---- what runs in the processes ------------------------------------------------------------------------
@@ -87,6 +102,8 @@ def _probe(uri: str, kind: str, ready: Any, ended: Any, answers: Any) -> None:
 
 
 def _insert_forever(uri: str, name: str, dim: int, number: int, batch: int, ended: Any) -> None:
+    # Such a client would run on another machine. Here it must not take the cores from the probes.
+    os.nice(19)
     client = MilvusClient(uri)
     rows = rows_of(number * 1_000_000_000, batch, dim)
     while not ended.is_set():

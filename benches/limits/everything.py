@@ -7,13 +7,15 @@ import time
 from collections.abc import Iterator
 
 import clients
+import unread
 from pymilvus import MilvusClient, MilvusException
 from setup import Finding, Setup, case, memory
+from tenants import add_many
 
 
 @case
 def everything_at_once(setup: Setup) -> Iterator[Finding]:
-    """Imports, index builds, merges, slow filters, large answers and new collections for ten minutes"""
+    """Imports, upserts, index builds, merges, slow filters, large and unread answers and many collections for ten minutes"""
     slow = " or ".join(f't like "%z{i}%"' for i in range(5_000))
     with setup.container(2_048) as container, contextlib.ExitStack() as stack:
         client = MilvusClient(container.uri)
@@ -23,6 +25,10 @@ def everything_at_once(setup: Setup) -> Iterator[Finding]:
         for number in range(200):
             row = clients.rows_of(number, 1, 8)[0]
             client.insert("texts", [{**row, "t": "x" * 65_000}])
+        clients.create(client, "replaced", 128, "HNSW")
+        add_many(client, setup.size(100, 2_000))
+        for connection in unread.queries(container.server.grpc_port, "texts", 200, connections=20):
+            stack.callback(connection.close)
         stack.enter_context(clients.inserting(container.uri, "large", 256, clients=2, batch=2_000))
         stack.enter_context(clients.querying(container.uri, "texts", slow, clients=2, timeout=1))
         began, calls, failures = time.monotonic(), 0, []
@@ -34,6 +40,7 @@ def everything_at_once(setup: Setup) -> Iterator[Finding]:
                 client.insert(name, clients.rows_of(0, 200, 32), timeout=60)
                 client.query("texts", filter="id >= 0", limit=200, output_fields=["t"], timeout=60)
                 client.flush(name, timeout=60)
+                clients.fill(client, "replaced", 2_000, 128)
                 client.compact("large")
                 client.drop_collection(name)
             except MilvusException as failure:

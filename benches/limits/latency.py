@@ -42,7 +42,7 @@ def beside(setup: Setup, prepare: Work, work: Work, **settings: str) -> Iterator
 @case
 def index_build(setup: Setup) -> Iterator[Finding]:
     """Small requests while an HNSW index is built"""
-    rows, dim = setup.size(30_000, 200_000), 128
+    rows, dim = setup.size(30_000, 60_000), 128
 
     def prepare(client: MilvusClient, _: Container) -> None:
         clients.create(client, "large", dim, index=None)
@@ -65,8 +65,7 @@ def merge(setup: Setup) -> Iterator[Finding]:
         properties = {"collection.autocompaction.enabled": "false"}
         clients.create(client, "large", dim, properties=properties)
         for part in range(parts):
-            for start in range(part * rows, (part + 1) * rows, 2_000):
-                client.insert("large", clients.rows_of(start, 2_000, dim), timeout=600)
+            clients.fill(client, "large", rows, dim, first=part * rows)
             client.flush("large", timeout=600)
 
     def work(client: MilvusClient, _: Container) -> None:

@@ -36,6 +36,8 @@ class Setup:
     folder: Path
     short: bool
     wrapper: tuple[str, ...] = ()
+    #: How many collections the cases with many of them have, if not their own number.
+    collections: int | None = None
     _number: int = 0
 
     def size(self, short: int, full: int) -> int:

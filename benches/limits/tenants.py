@@ -2,29 +2,56 @@
 
 from __future__ import annotations
 
+import statistics
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
 
 import clients
 from container import MIB, Container
 from pymilvus import MilvusClient, MilvusException
+from pymilvus.client.utils import check_status
+from pymilvus.grpc_gen import milvus_pb2, schema_pb2
 from setup import Finding, Setup, at_most, case, memory, wait
 
 ROWS = 8
 
 
-def _add(client: MilvusClient, number: int) -> None:
-    name = f"t{number}"
-    clients.create(client, name, clients.DIM, "HNSW")
-    client.insert(name, clients.rows_of(number * ROWS, ROWS, clients.DIM))
+def add_many(client: MilvusClient, total: int, first: int = 0, flush: bool = False) -> None:
+    """Adds loaded collections of a few rows until there are `total`."""
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(partial(_add, client, flush=flush), range(first, total)))
+
+
+def _add(client: MilvusClient, number: int, flush: bool = False) -> None:
+    """Adds one, without the half second that pymilvus sleeps after `create_index`."""
+    name, stub = f"t{number}", client._get_connection()._stub
+    fields = [
+        {"name": "id", "data_type": "Int64", "is_primary_key": True},
+        {"name": "v", "data_type": "FloatVector", "type_params": [{"key": "dim", "value": str(clients.DIM)}]},
+    ]
+    schema = schema_pb2.CollectionSchema(name=name, fields=fields).SerializeToString()
+    index = [{"key": "index_type", "value": "HNSW"}, {"key": "metric_type", "value": "L2"}]
+    check_status(stub.CreateCollection(milvus_pb2.CreateCollectionRequest(collection_name=name, schema=schema)))
+    check_status(
+        stub.CreateIndex(milvus_pb2.CreateIndexRequest(collection_name=name, field_name="v", extra_params=index))
+    )
+    check_status(stub.LoadCollection(milvus_pb2.LoadCollectionRequest(collection_name=name)))
+    clients.fill(client, name, ROWS, clients.DIM)
+    if flush:
+        check_status(stub.Flush(milvus_pb2.FlushRequest(collection_names=[name])).status)
 
 
 def _cost(container: Container, times: int, call: Callable[[int], object]) -> float:
-    """Processor time of the server for one call, in milliseconds."""
-    before = container.cpu_seconds()
+    """The median processor time of the server for one call, in milliseconds."""
+    clock = [container.cpu_seconds()]
     for number in range(times):
         call(number)
-    return (container.cpu_seconds() - before) / times * 1e3
+        clock.append(container.cpu_seconds())
+    return statistics.median(after - before for before, after in pairwise(clock)) * 1e3
 
 
 def _costs(client: MilvusClient, container: Container, first: int, times: int) -> dict[str, float]:
@@ -40,24 +67,40 @@ def _costs(client: MilvusClient, container: Container, first: int, times: int) -
 @case
 def many_collections(setup: Setup) -> Iterator[Finding]:
     """What a collection costs the server among many others, and what a restart takes"""
-    total, times = setup.size(300, 10_000), setup.size(50, 100)
+    total, times = setup.collections or setup.size(300, 10_000), setup.size(50, 100)
     with setup.container(4_096) as container:
         client = MilvusClient(container.uri)
         few = _costs(client, container, 0, times)
-        used = container.used()
-        for number in range(times, total):
-            _add(client, number)
+        used, before = container.used(), container.cpu_seconds()
+        add_many(client, total, first=times)
         per_collection = (container.used() - used) / (total - times)
+        average = (container.cpu_seconds() - before) / (total - times) * 1e3
+        yield Finding("processor time per collection on the way, background work included", f"{average:.2f} ms")
         many = _costs(client, container, total, times)
         for what, cost in many.items():
-            value = f"{cost:.1f} ms, {cost / max(few[what], 0.1):.1f} times that of the first"
-            yield Finding(f"processor time, {what}", value, "2 times", cost <= 2 * max(few[what], 1))
+            value = f"{cost:.2f} ms, {cost / few[what]:.1f} times that of the first"
+            yield Finding(f"processor time, {what}", value, "2 times", cost <= 2 * few[what])
         yield at_most("memory per collection", per_collection / 1024, 64, "KiB")
         before = container.cpu_seconds()
-        time.sleep(5)
-        yield at_most("cores busy when idle", (container.cpu_seconds() - before) / 5, 0.02, "cores")
+        time.sleep(idle := setup.size(5, 20))
+        yield at_most("busy when idle", (container.cpu_seconds() - before) / idle * 100, 2, "% of a core")
         yield memory(container)
         yield from _restart(container, total, setup.size(60, 600))
+        yield memory(container)
+
+
+@case
+def flushed_collections(setup: Setup) -> Iterator[Finding]:
+    """Loaded collections that are flushed and not in use, against the limits of the kernel"""
+    total = setup.collections or setup.size(300, 100_000)
+    with setup.container(16_384) as container:
+        client = MilvusClient(container.uri)
+        add_many(client, total, flush=True)
+        yield from _restart(container, total, 600)
+        process = Path(f"/proc/{container.server.process.pid}")
+        yield at_most("memory maps", len((process / "maps").read_text().splitlines()), 65_530 / 2, "maps")
+        yield at_most("open files", len(list((process / "fd").iterdir())), 1_024 / 2, "files")
+        yield at_most("memory per collection", container.used() / total / 1024, setup.size(256, 64), "KiB")
         yield memory(container)
 
 
@@ -68,8 +111,7 @@ def restart_beside_fresh_rows(setup: Setup) -> Iterator[Finding]:
     # Nothing is flushed by itself: the log has all rows.
     with setup.container(setup.size(512, 4_096)) as container:
         client = MilvusClient(container.uri)
-        for number in range(total):
-            _add(client, number)
+        add_many(client, total)
         clients.create(client, "large", dim)
         clients.fill(client, "large", rows, dim, 1_000)
         client.close()
@@ -94,14 +136,21 @@ def _restart(container: Container, total: int, timeout: float) -> Iterator[Findi
         except MilvusException:
             return False
 
-    left = list(range(total))
+    def unanswered(numbers: range) -> int:
+        left = list(numbers)
 
-    def all_answer() -> bool:
-        while left and answers(left[-1]):
-            left.pop()
-        return not left or container.was_killed
+        def all_answer() -> bool:
+            while left and answers(left[-1]):
+                left.pop()
+            return not left or container.was_killed
 
-    wait("all collections answer", all_answer, timeout)
+        wait("the collections answer", all_answer, timeout)
+        return len(left)
+
+    # Asking all of them would measure the client.
+    unanswered(range(total - 1, -1, -max(1, total // 100)))
     took = time.monotonic() - began
-    yield Finding(f"restart with {total:,} collections", f"{took:.1f} s, {len(left):,} do not answer", "", not left)
+    yield at_most(f"restart with {total:,} collections, until a sample answers", took, 5 * max(1, total / 10_000), "s")
+    left = unanswered(range(0, total, max(1, total // 2_000)))
+    yield Finding("collections of a larger sample that do not answer", f"{left:,}", "0", not left)
     yield Finding("peak after the restart", f"{container.peak / MIB:,.0f} MiB")

@@ -8,6 +8,8 @@ from __future__ import annotations
 import socket
 import struct
 
+from pymilvus.grpc_gen import milvus_pb2
+
 HEADERS, SETTINGS, WINDOW_UPDATE, DATA = 0x1, 0x4, 0x8, 0x0
 END_STREAM, END_HEADERS = 0x1, 0x4
 WINDOW_MAX = (1 << 31) - 1
@@ -43,3 +45,13 @@ def ask(address: tuple[str, int], method: str, request: bytes) -> socket.socket:
         + _frame(DATA, END_STREAM, 1, b"\0" + struct.pack(">I", len(request)) + request)
     )
     return connection
+
+
+def queries(port: int, collection: str, rows: int, connections: int) -> list[socket.socket]:
+    """Connections that have each asked for the field `t` of this many rows."""
+    limit = [{"key": "limit", "value": str(rows)}]
+    request = milvus_pb2.QueryRequest(
+        collection_name=collection, expr="id >= 0", output_fields=["t"], query_params=limit
+    )
+    method = "/milvus.proto.milvus.MilvusService/Query"
+    return [ask(("127.0.0.1", port), method, request.SerializeToString()) for _ in range(connections)]
