@@ -9,8 +9,8 @@ use holdfast_wal_model::model::QuorumLog;
 use holdfast_wal_model::rules::Rules;
 use holdfast_wal_model::scope::Scope;
 
-/// Much more than an exploration takes on an idle machine.
-const LIMIT: Duration = Duration::from_secs(900);
+/// Much more than an exploration takes, even with a low priority on a busy machine.
+const LIMIT: Duration = Duration::from_secs(1_500);
 const THREADS: usize = 2;
 
 /// Explores `scope` completely. The number of states is fixed here: if a rule cut off a part of the
