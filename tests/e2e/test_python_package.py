@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -72,6 +73,34 @@ input()
     # It has released its data: another one can start.
     with holdfast.Server(tmp_path / "data"):
         pass
+
+
+def test_clients_and_commands_connect_through_a_unix_socket(holdfast):
+    # The path of a socket has at most 107 bytes, and those of pytest are long.
+    with tempfile.TemporaryDirectory(prefix="a b%20") as folder:
+        socket = Path(folder) / "grpc@localhost"
+        with holdfast.Server(folder, unix_socket=True) as server:
+            assert server.uri.startswith("unix:")
+            client = MilvusClient(server.uri)
+            client.create_collection("books", dimension=2, consistency_level="Strong")
+            client.insert("books", [{"id": 1, "vector": [0.5, 1.0]}])
+            client.close()
+            backup = [find_binary(), "backup", "create", "first", "--server", f"unix:{socket}"]
+            subprocess.run(backup, check=True, env=holdfast.binary.environment())
+            server._process.kill()
+        assert socket.is_socket(), "a server that is killed leaves it"
+        with holdfast.Server(folder, unix_socket=True) as server:
+            assert MilvusClient(server.uri).query("books", ids=[1], output_fields=["id"]) == [{"id": 1}]
+        assert not socket.exists()
+
+
+def test_a_second_server_of_a_folder_is_refused_and_changes_nothing(holdfast, tmp_path):
+    with holdfast.Server(tmp_path / "data") as first:
+        logged = first.log_path.read_text()
+        with pytest.raises(holdfast.ServerError, match="in use by another server"):
+            holdfast.Server(tmp_path / "data").start()
+        assert logged and first.log_path.read_text().startswith(logged)
+        assert MilvusClient(first.uri).list_collections() == []
 
 
 def test_a_client_of_a_local_file_gets_a_server(holdfast, tmp_path, monkeypatch):

@@ -185,6 +185,9 @@ pub(crate) struct Flags {
     /// Address of the public gRPC API.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
     pub(crate) grpc_address: Option<SocketAddr>,
+    /// A Unix socket that serves the public API instead of that address.
+    #[arg(long, value_name = "PATH", conflicts_with = "grpc_address")]
+    pub(crate) grpc_socket: Option<PathBuf>,
     /// Address for health, readiness, metrics, status and version.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
     pub(crate) http_address: Option<SocketAddr>,

@@ -41,6 +41,8 @@ pub(crate) struct Config {
     pub(crate) data_dir: PathBuf,
     /// Address of the public gRPC API.
     pub(crate) grpc_address: SocketAddr,
+    /// A Unix socket that serves the public API instead of `grpc_address`. Empty: none.
+    pub(crate) grpc_socket: PathBuf,
     /// Address for health, readiness, metrics, status and version.
     pub(crate) http_address: SocketAddr,
     /// Memory that data and queries may use. 0: half of the memory of the machine or its container.
@@ -119,6 +121,7 @@ impl Default for Config {
         Self {
             data_dir: PathBuf::from("holdfast-data"),
             grpc_address: local(19_530),
+            grpc_socket: PathBuf::new(),
             http_address: local(9_091),
             memory_budget: Size(0),
             cpu_threads: 0,
@@ -147,8 +150,17 @@ impl Config {
         toml::to_string(self).context("cannot convert the configuration to TOML")
     }
 
+    /// The path of `grpc_socket`, if it is set.
+    pub(crate) fn socket(&self) -> Option<&Path> {
+        (!self.grpc_socket.as_os_str().is_empty()).then_some(&self.grpc_socket)
+    }
+
     fn validate(&self) -> anyhow::Result<()> {
         check_channels(self.channels)?;
+        anyhow::ensure!(
+            self.socket().is_none() || !self.tls.is_on(),
+            "grpc_socket: a Unix socket is served without TLS: remove grpc_socket or tls.cert_file"
+        );
         let auth = self.auth.validate();
         auth.map_err(anyhow::Error::msg).context("auth")?;
         let tls = self.tls.validate();
@@ -251,6 +263,7 @@ impl figment::Provider for FlagSource<'_> {
             config: _,
             data_dir,
             grpc_address,
+            grpc_socket,
             http_address,
             port: _,
             memory_budget,
@@ -259,8 +272,10 @@ impl figment::Provider for FlagSource<'_> {
         } = self.0;
         let mut given = Dict::new();
         let mut log = Dict::new();
-        if let Some(dir) = data_dir {
-            given.insert("data_dir".into(), figment::value::Value::serialize(dir)?);
+        for (key, path) in [("data_dir", data_dir), ("grpc_socket", grpc_socket)] {
+            if let Some(path) = path {
+                given.insert(key.into(), figment::value::Value::serialize(path)?);
+            }
         }
         for (key, address) in [
             ("grpc_address", grpc_address),
@@ -319,6 +334,10 @@ mod tests {
         check("[store]\nkind = \"s3\"", "store: s3: bucket");
         check("[store.s3]\nsecret_key = \"x\"", "secret_key");
         check("[tls]\ncert_file = \"x\"", "tls: key_file");
+        check(
+            "grpc_socket = \"s\"\n[tls]\ncert_file = \"x\"\nkey_file = \"y\"",
+            "a Unix socket is served without TLS",
+        );
         check("[trace]\nendpoint = \"collector\"", "trace: endpoint");
         check("[trace]\nsample = 2.0", "trace: sample");
         check("grpc_address = \"here\"", "grpc_address");

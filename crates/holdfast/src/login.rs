@@ -7,15 +7,15 @@ use holdfast_access::{Gate, Options};
 use holdfast_meta::MetaStore;
 use holdfast_runtime::SystemClock;
 
-/// Reads users and roles. If clients must log in and this process serves them, at `public`, it gives
+/// Reads users and roles. If clients must log in and this process serves them, it gives
 /// `root` its first password. A generated one is printed to standard output, and never again.
 pub(crate) async fn open(
     store: Arc<dyn MetaStore>,
     options: &Options,
-    public: Option<SocketAddr>,
+    serves_clients: bool,
 ) -> anyhow::Result<Arc<Gate>> {
     let gate = Gate::open(store, options, Arc::new(SystemClock::new())).await?;
-    if public.is_some() {
+    if serves_clients {
         let generated = gate.prepare_root(options).await.context("auth")?;
         if let Some(password) = generated {
             let line = format!(
@@ -29,18 +29,19 @@ pub(crate) async fn open(
             )?;
         }
     }
-    if let Some(address) = public.and_then(|address| open_to_all(options, address)) {
-        tracing::warn!(
-            %address,
-            "everybody who reaches this address can read, change and drop everything: set auth.enabled = true"
-        );
-    }
     Ok(gate)
 }
 
-/// The address of the public API if other machines reach it and nobody has to log in.
+/// The address of the public API if other machines reach it and nobody has to log in. Logs a
+/// warning then.
 pub(crate) fn open_to_all(options: &Options, public: SocketAddr) -> Option<SocketAddr> {
     let is_open = !options.enabled && !public.ip().is_loopback();
+    if is_open {
+        tracing::warn!(
+            address = %public,
+            "everybody who reaches this address can read, change and drop everything: set auth.enabled = true"
+        );
+    }
     is_open.then_some(public)
 }
 

@@ -196,7 +196,7 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
         let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
         let cluster = cluster_id(&*meta).await.context("etcd")?;
         let serves = public.as_ref().map(TcpListener::local_addr).transpose()?;
-        let gate = login::open(Arc::clone(&meta), &config.auth, serves).await?;
+        let gate = login::open(Arc::clone(&meta), &config.auth, serves.is_some()).await?;
         endpoints.set_gate(&gate, &audit.log());
         // Before this process does anything that other processes notice.
         let replaces = match &rpc {

@@ -2,6 +2,7 @@
 //! directory, and objects are in a local directory or a bucket.
 
 pub(crate) mod metadata;
+mod public_address;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -14,6 +15,7 @@ use holdfast_tls::{Listener, PeerOptions};
 use holdfast_wal::{LocalWal, Wal};
 use tokio::net::TcpListener;
 
+use self::public_address::PublicAddress;
 use crate::{
     audit::Audit,
     backups::Locations,
@@ -43,9 +45,9 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     let transport = Transport::open(&config.tls, &PeerOptions::default())?;
     let audit = Audit::open(&config.audit, "standalone")?;
     let data = DataDir::lock(&config.data_dir)?;
-    let grpc = bind(config.grpc_address, "grpc_address").await?;
+    let (grpc_address, grpc) = PublicAddress::listen(&config, transport.public.clone()).await?;
     let http = bind(config.http_address, "http_address").await?;
-    let (grpc_address, http_address) = (grpc.local_addr()?, http.local_addr()?);
+    let http_address = http.local_addr()?;
     let endpoints = Endpoints::install("standalone", &config.auth).context("metrics")?;
     process_metrics::create_counters(None);
     let shutdown = Shutdown::new();
@@ -60,7 +62,7 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     let opening = open(
         &config,
         &data,
-        grpc_address,
+        grpc_address.port(),
         &endpoints,
         audit.log(),
         &shutdown,
@@ -68,7 +70,6 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     let (roles, _log_memory) = opening
         .await
         .with_context(|| format!("data directory {}", config.data_dir.display()))?;
-    let grpc = Listener::new(grpc, transport.public.clone());
     let (health, serving) = serving::serve(&roles.proxy, grpc, &shutdown)?;
     health
         .set_service_status("", tonic_health::ServingStatus::Serving)
@@ -118,7 +119,7 @@ pub(crate) async fn run_metrics_upkeep(endpoints: Endpoints, shutdown: Shutdown)
 async fn open(
     config: &Config,
     data: &DataDir,
-    public: SocketAddr,
+    port: Option<SocketAddr>,
     endpoints: &Endpoints,
     audit: AuditLog,
     shutdown: &Shutdown,
@@ -128,7 +129,7 @@ async fn open(
     let store = Arc::new(store.context("store")?);
     let mirrored = metadata::open(config, data, &store).await?;
     let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
-    let gate = login::open(Arc::clone(&meta), &config.auth, Some(public)).await?;
+    let gate = login::open(Arc::clone(&meta), &config.auth, true).await?;
     endpoints.set_gate(&gate, &audit);
     let (wal_options, log_memory) =
         limit_log_memory(&config.wal, config.channels, &resources.budget);
@@ -138,7 +139,7 @@ async fn open(
     let settings = Settings {
         owner: "standalone",
         channels: config.channels,
-        open_to_all: login::open_to_all(&config.auth, public),
+        open_to_all: port.and_then(|port| login::open_to_all(&config.auth, port)),
         proxy: &config.proxy,
         models: &config.models,
         coordinator: &config.coordinator,

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
+    net::{TcpStream, UnixStream},
 };
 use tokio_rustls::TlsStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
@@ -28,6 +28,7 @@ pub struct Connection {
 #[derive(Debug)]
 enum Bytes {
     Plain(TcpStream),
+    Unix(UnixStream),
     // On the heap, because its state is large.
     Tls(Box<TlsStream<TcpStream>>),
 }
@@ -37,6 +38,17 @@ impl Connection {
         Self {
             addresses: stream.connect_info(),
             bytes: Bytes::Plain(stream),
+            opening: None,
+        }
+    }
+
+    pub(crate) fn unix(stream: UnixStream) -> Self {
+        Self {
+            addresses: TcpConnectInfo {
+                local_addr: None,
+                remote_addr: None,
+            },
+            bytes: Bytes::Unix(stream),
             opening: None,
         }
     }
@@ -64,7 +76,8 @@ impl Connection {
         matches!(self.bytes, Bytes::Tls(_))
     }
 
-    /// The address of the other side, if it was still connected when the connection was opened.
+    /// The IP address of the other side, if it has one and was still connected when the connection was
+    /// opened.
     #[must_use]
     pub fn remote_addr(&self) -> Option<SocketAddr> {
         self.addresses.remote_addr
@@ -89,6 +102,7 @@ impl AsyncRead for Connection {
         let before = buffer.filled().len();
         let read = match &mut self.bytes {
             Bytes::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Bytes::Unix(stream) => Pin::new(stream).poll_read(cx, buffer),
             Bytes::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
         };
         if let Some(opening) = &mut self.opening {
@@ -111,6 +125,7 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         match &mut self.bytes {
             Bytes::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Bytes::Unix(stream) => Pin::new(stream).poll_write(cx, bytes),
             Bytes::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
         }
     }
@@ -122,6 +137,7 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         match &mut self.bytes {
             Bytes::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
+            Bytes::Unix(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
             Bytes::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
         }
     }
@@ -129,6 +145,7 @@ impl AsyncWrite for Connection {
     fn is_write_vectored(&self) -> bool {
         match &self.bytes {
             Bytes::Plain(stream) => stream.is_write_vectored(),
+            Bytes::Unix(stream) => stream.is_write_vectored(),
             Bytes::Tls(stream) => stream.is_write_vectored(),
         }
     }
@@ -136,6 +153,7 @@ impl AsyncWrite for Connection {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.bytes {
             Bytes::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            Bytes::Unix(stream) => Pin::new(stream).poll_flush(cx),
             Bytes::Tls(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
@@ -143,6 +161,7 @@ impl AsyncWrite for Connection {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.bytes {
             Bytes::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+            Bytes::Unix(stream) => Pin::new(stream).poll_shutdown(cx),
             Bytes::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }

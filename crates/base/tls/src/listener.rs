@@ -1,4 +1,4 @@
-//! A port that accepts connections, with or without TLS.
+//! A port that accepts connections, with or without TLS, or a Unix socket.
 //!
 //! Handshakes run beside each other, so that a slow client holds up nobody. Their number and
 //! duration are limited. While the limit is reached, further clients wait in the queue of the
@@ -8,7 +8,6 @@ mod plain_text;
 
 use std::{
     fmt, io,
-    net::SocketAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -19,7 +18,7 @@ use futures::{FutureExt, Stream};
 use metrics::counter;
 use rustls::ServerConfig;
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpStream, UnixListener},
     task::JoinSet,
     time::{Sleep, sleep, timeout},
 };
@@ -131,38 +130,44 @@ impl TlsPort {
 
 /// A port that accepts connections. As a stream it never ends.
 pub struct Listener {
-    tcp: TcpListener,
-    acceptor: Acceptor,
+    socket: Socket,
     handshakes: JoinSet<Option<Connection>>,
     pause: Option<Pin<Box<Sleep>>>,
+}
+
+#[derive(Debug)]
+enum Socket {
+    Tcp(TcpListener, Acceptor),
+    Unix(UnixListener),
 }
 
 impl fmt::Debug for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Listener")
-            .field("tcp", &self.tcp)
+            .field("socket", &self.socket)
             .finish_non_exhaustive()
     }
 }
 
 impl Listener {
-    /// Accepts the connections of a socket.
+    /// Accepts the connections of a port.
     #[must_use]
     pub fn new(tcp: TcpListener, acceptor: Acceptor) -> Self {
+        Self::of(Socket::Tcp(tcp, acceptor))
+    }
+
+    /// Accepts the connections of a Unix socket, without TLS.
+    #[must_use]
+    pub fn unix(socket: UnixListener) -> Self {
+        Self::of(Socket::Unix(socket))
+    }
+
+    fn of(socket: Socket) -> Self {
         Self {
-            tcp,
-            acceptor,
+            socket,
             handshakes: JoinSet::new(),
             pause: None,
         }
-    }
-
-    /// The address that it listens on.
-    ///
-    /// # Errors
-    /// That of the system.
-    pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.tcp.local_addr()
     }
 
     /// The next connection. Cancel safe.
@@ -184,20 +189,32 @@ impl Listener {
                 ready!(pause.poll_unpin(cx));
                 self.pause = None;
             }
-            let stream = match ready!(self.tcp.poll_accept(cx)) {
-                Ok((stream, _)) => stream,
-                Err(error) => {
-                    self.note_refusal(&error);
-                    continue;
-                }
-            };
-            // Fails only for a connection that has ended, which its first use shows too.
-            drop(stream.set_nodelay(true));
-            match &self.acceptor.0 {
-                None => return Poll::Ready(Connection::plain(stream).of_client()),
-                Some(port) => drop(self.handshakes.spawn(Arc::clone(port).accept(stream))),
+            match ready!(self.poll_socket(cx)) {
+                Ok(Some(connection)) => return Poll::Ready(connection.of_client()),
+                Ok(None) => {}
+                Err(error) => self.note_refusal(&error),
             }
         }
+    }
+
+    /// The next connection of the socket. `None` if it needs a handshake, which is begun.
+    fn poll_socket(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Connection>>> {
+        let connection = match &self.socket {
+            Socket::Unix(socket) => Some(Connection::unix(ready!(socket.poll_accept(cx))?.0)),
+            Socket::Tcp(tcp, acceptor) => {
+                let (stream, _) = ready!(tcp.poll_accept(cx))?;
+                // Fails only for a connection that has ended, which its first use shows too.
+                drop(stream.set_nodelay(true));
+                match &acceptor.0 {
+                    None => Some(Connection::plain(stream)),
+                    Some(port) => {
+                        self.handshakes.spawn(Arc::clone(port).accept(stream));
+                        None
+                    }
+                }
+            }
+        };
+        Poll::Ready(Ok(connection))
     }
 
     /// Connections that ended before they were accepted are nothing special. After anything else,

@@ -44,9 +44,8 @@ fn options(dir: &Path) -> Options {
 
 async fn listen(acceptor: Acceptor) -> (Listener, String) {
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let listener = Listener::new(tcp, acceptor);
-    let address = listener.local_addr().unwrap().to_string();
-    (listener, address)
+    let address = tcp.local_addr().unwrap().to_string();
+    (Listener::new(tcp, acceptor), address)
 }
 
 async fn peer_port(dir: &Path, mode: PeerMode) -> (Listener, String) {

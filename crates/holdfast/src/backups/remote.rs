@@ -139,7 +139,7 @@ async fn connect(flags: &RemoteFlags) -> anyhow::Result<Channel> {
         Some(_) => "https",
         None => "http",
     };
-    let url = match server.contains("://") {
+    let url = match server.contains("://") || server.starts_with("unix:") {
         true => server.clone(),
         false => format!("{scheme}://{server}"),
     };

@@ -9,7 +9,8 @@ use holdfast_types::backup::{BackupName, BackupScope};
 /// Selects the server that carries a command out.
 #[derive(Debug, Args)]
 pub(crate) struct RemoteFlags {
-    /// Address of the public gRPC API of a standalone server, or of any proxy of a cluster.
+    /// Address of the public gRPC API of a standalone server, or of any proxy of a cluster. A Unix
+    /// socket is named as unix:PATH.
     #[arg(
         long,
         value_name = "HOST:PORT",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import subprocess
 import sys
@@ -9,6 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from types import TracebackType
 from typing import IO
+from urllib.parse import quote
 
 from holdfast.binary import environment, path_of_binary
 
@@ -18,13 +20,16 @@ SMALL_FILES = {"HOLDFAST_WAL__SEGMENT_BYTES": "1MiB"}
 # Any one of these marks a data directory of Holdfast, which can start without the others.
 OWN_NAMES = {"meta.redb", "wal", "objects"}
 
+# Without an @ in its name, pymilvus cannot connect to a socket of the server.
+SOCKET_NAME = "grpc@localhost"
+
 
 class ServerError(RuntimeError):
     """The server did not start, or has ended."""
 
 
 class Server:
-    """A standalone server on a free port of this machine.
+    """A standalone server on a free port of this machine, or on a Unix socket.
 
     It is ready when ``start`` or the ``with`` statement returns. It ends with ``stop``, at the end of the
     ``with`` block, or with this program, however that ends.
@@ -34,20 +39,25 @@ class Server:
         self,
         path: str | os.PathLike[str],
         settings: Mapping[str, str] | None = None,
+        *,
+        unix_socket: bool = False,
     ) -> None:
         """Choose the folder for the data, and settings by their names in the environment.
 
-        ``settings`` has items such as ``{"HOLDFAST_MEMORY_BUDGET": "2GiB"}``.
+        ``settings`` has items such as ``{"HOLDFAST_MEMORY_BUDGET": "2GiB"}``. With ``unix_socket``, clients connect
+        through a socket in the folder, which other users of the machine cannot do.
         """
         self.path = Path(path).absolute()
         self._settings = dict(settings or {})
+        self._socket = self.path / SOCKET_NAME if unix_socket else None
         self._process: subprocess.Popen[str] | None = None
         self._addresses: dict[str, str] = {}
 
     @property
     def uri(self) -> str:
         """The address for clients, such as ``http://127.0.0.1:41235``."""
-        return "http://" + self._address("grpc")
+        address = self._address("grpc")
+        return "unix:" + quote(os.fsencode(self._socket), safe="/@") if self._socket else "http://" + address
 
     @property
     def http_uri(self) -> str:
@@ -70,10 +80,11 @@ class Server:
             "standalone",
             "--stop-at-eof",
             f"--data-dir={self.path}",
-            "--grpc-address=127.0.0.1:0",
+            f"--grpc-socket={self._socket}" if self._socket else "--grpc-address=127.0.0.1:0",
             "--http-address=127.0.0.1:0",
         ]
-        with self.log_path.open("w", encoding="utf-8") as log:
+        with self.log_path.open("a", encoding="utf-8") as log:
+            self._claim(log)
             self._process = subprocess.Popen(
                 command,
                 env={**SMALL_FILES, **environment(), **self._settings},
@@ -119,12 +130,20 @@ class Server:
             raise ServerError("the server is not running")
         return self._addresses[which]
 
+    def _claim(self, log: IO[str]) -> None:
+        """Empty the log, unless a running server writes to it. The server inherits the lock, and holds it to its end."""
+        try:
+            fcntl.flock(log, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise ServerError(f"{self.path} is in use by another server; stop that one, or connect to it") from None
+        log.truncate(0)
+
     def _refuse_data_of_others(self) -> None:
         """Milvus-lite stores its data under the same paths, and has a ``LOCK`` file too."""
         if self.path.exists() and not self.path.is_dir():
             raise ServerError(f"{self.path} is a file; Holdfast stores its data in a folder")
         found = {entry.name for entry in self.path.iterdir()} if self.path.exists() else set()
-        if found - {self.log_path.name, "LOCK"} and not found & OWN_NAMES:
+        if found - {self.log_path.name, "LOCK", SOCKET_NAME} and not found & OWN_NAMES:
             raise ServerError(f"{self.path} has files of another program; choose an empty folder")
 
     def _last_words(self) -> str:
