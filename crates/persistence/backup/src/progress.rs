@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use holdfast_storage::transfer::Pace;
+use holdfast_storage::transfer::Throttle;
 use holdfast_types::backup::BackupProgress;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -86,8 +86,8 @@ impl Progress {
     }
 }
 
-impl Pace for Progress {
-    fn part(&self, bytes: u64) -> BoxFuture<'_, ()> {
+impl Throttle for Progress {
+    fn acquire(&self, bytes: u64) -> BoxFuture<'_, ()> {
         async move {
             if let Some(begins) = self.reserve(bytes) {
                 tokio::time::sleep_until(begins).await;
@@ -108,13 +108,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_speed_is_limited_for_all_copies_together() {
         let progress = Progress::new(Some(100));
-        let parts = (0..10).map(|_| progress.part(50));
+        let parts = (0..10).map(|_| progress.acquire(50));
         join_all(parts).await;
         // The last part begins after nine others.
         assert_eq!(progress.now().elapsed, Duration::from_millis(4_500));
         assert_eq!(progress.now().bytes_copied, 500);
         let unlimited = Progress::new(None);
-        join_all((0..10).map(|_| unlimited.part(1 << 40))).await;
+        join_all((0..10).map(|_| unlimited.acquire(1 << 40))).await;
         assert_eq!(unlimited.now().elapsed, Duration::ZERO);
     }
 }

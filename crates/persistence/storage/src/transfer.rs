@@ -18,9 +18,9 @@ use crate::{
 const PART_BYTES: u64 = 8 << 20;
 
 /// Called before each part is read. It may wait, which limits the speed.
-pub trait Pace: Send + Sync {
+pub trait Throttle: Send + Sync {
     /// Waits until a part of this many bytes may be read.
-    fn part(&self, bytes: u64) -> BoxFuture<'_, ()>;
+    fn acquire(&self, bytes: u64) -> BoxFuture<'_, ()>;
 }
 
 /// An object of any store.
@@ -73,13 +73,13 @@ impl Store {
         &self,
         object: &ObjectInfo,
         to: Place<'_>,
-        pace: &dyn Pace,
+        throttle: &dyn Throttle,
     ) -> Result<(), StorageError> {
         let from = Place {
             objects: self.objects(),
             location: &location(&object.path),
         };
-        copy(from, to, object.into(), pace).await
+        copy(from, to, object.into(), throttle).await
     }
 
     /// Copies an object of another store to this one. Its name here must never have been used. It
@@ -91,13 +91,13 @@ impl Store {
         &self,
         from: Place<'_>,
         object: &ObjectInfo,
-        pace: &dyn Pace,
+        throttle: &dyn Throttle,
     ) -> Result<(), StorageError> {
         let to = Place {
             objects: self.objects(),
             location: &location(&object.path),
         };
-        copy(from, to, object.into(), pace).await?;
+        copy(from, to, object.into(), throttle).await?;
         self.sync_above(&object.path).await
     }
 
@@ -112,7 +112,7 @@ impl Store {
         &self,
         from: &ObjectInfo,
         to: &ObjectInfo,
-        pace: &dyn Pace,
+        throttle: &dyn Throttle,
     ) -> Result<bool, StorageError> {
         let source = location(&from.path);
         match self.objects().copy(&source, &location(&to.path)).await {
@@ -122,7 +122,7 @@ impl Store {
             }
             Err(error) => {
                 tracing::debug!(object = %from.path, %error, "the store does not copy by itself");
-                self.copy_from(self.place(&source), to, pace).await?;
+                self.copy_from(self.place(&source), to, throttle).await?;
                 Ok(true)
             }
         }
@@ -144,9 +144,9 @@ impl Store {
 pub async fn verify(
     object: Place<'_>,
     content: Content,
-    pace: &dyn Pace,
+    throttle: &dyn Throttle,
 ) -> Result<(), StorageError> {
-    let mut reading = Reading::begin(object, content, pace).await?;
+    let mut reading = Reading::begin(object, content, throttle).await?;
     while reading.next().await?.is_some() {}
     reading.finish()
 }
@@ -155,10 +155,10 @@ async fn copy(
     from: Place<'_>,
     to: Place<'_>,
     content: Content,
-    pace: &dyn Pace,
+    throttle: &dyn Throttle,
 ) -> Result<(), StorageError> {
     let putting = |e| StorageError::of_store("put", to.location, e);
-    let mut reading = Reading::begin(from, content, pace).await?;
+    let mut reading = Reading::begin(from, content, throttle).await?;
     if content.size <= PART_BYTES {
         let bytes = reading.next().await?.unwrap_or_default();
         reading.finish()?;
@@ -199,7 +199,7 @@ async fn send(
 struct Reading<'p> {
     object: Place<'p>,
     content: Content,
-    pace: &'p dyn Pace,
+    throttle: &'p dyn Throttle,
     /// Where the next part begins.
     at: u64,
     hasher: blake3::Hasher,
@@ -209,7 +209,7 @@ impl<'p> Reading<'p> {
     async fn begin(
         object: Place<'p>,
         content: Content,
-        pace: &'p dyn Pace,
+        throttle: &'p dyn Throttle,
     ) -> Result<Self, StorageError> {
         let found = object.objects.head(object.location).await;
         let found = found.map_err(|e| StorageError::of_store("head", object.location, e))?;
@@ -220,7 +220,7 @@ impl<'p> Reading<'p> {
         Ok(Self {
             object,
             content,
-            pace,
+            throttle,
             at: 0,
             hasher: blake3::Hasher::new(),
         })
@@ -231,7 +231,7 @@ impl<'p> Reading<'p> {
         if self.at == end {
             return Ok(None);
         }
-        self.pace.part(end - self.at).await;
+        self.throttle.acquire(end - self.at).await;
         let Place { objects, location } = self.object;
         let part = objects.get_range(location, self.at..end).await;
         let part = part.map_err(|e| StorageError::of_store("get", location, e))?;
@@ -272,8 +272,8 @@ mod tests {
 
     struct Unlimited;
 
-    impl Pace for Unlimited {
-        fn part(&self, _: u64) -> BoxFuture<'_, ()> {
+    impl Throttle for Unlimited {
+        fn acquire(&self, _: u64) -> BoxFuture<'_, ()> {
             std::future::ready(()).boxed()
         }
     }

@@ -40,18 +40,9 @@ const UNAUTHENTICATED: &str = "unauthenticated";
 /// Outcome of a call that its caller may not make.
 const PERMISSION_DENIED: &str = "permission_denied";
 
-/// The address that a request comes from, if its connection is not a plain one. Whoever accepts the
-/// connection puts it into the request's extensions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Peer(pub SocketAddr);
-
-impl Peer {
-    /// The address that a request comes from, if that is known.
-    pub(crate) fn of(extensions: &Extensions) -> Option<SocketAddr> {
-        let set = extensions.get::<Self>().map(|Self(address)| *address);
-        let plain = || extensions.get::<TcpConnectInfo>()?.remote_addr();
-        set.or_else(plain)
-    }
+/// The address that a request comes from, if that is known.
+pub(crate) fn client_address(extensions: &Extensions) -> Option<SocketAddr> {
+    extensions.get::<TcpConnectInfo>()?.remote_addr()
 }
 
 /// The entrance of the public API.
@@ -70,7 +61,7 @@ impl Entrance {
         authorization: Option<&str>,
         extensions: &Extensions,
     ) -> Result<Principal, Status> {
-        let peer = Peer::of(extensions);
+        let peer = client_address(extensions);
         let signed_in = self
             .gate
             .sign_in(authorization, peer.map(|peer| peer.ip()))

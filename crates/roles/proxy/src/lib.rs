@@ -46,7 +46,6 @@ mod service;
 mod session;
 mod write;
 
-pub use access::Peer;
 pub use grpc::{BUILT, UNBUILT};
 pub use metered::Metered;
 pub use options::Options;

@@ -11,7 +11,7 @@ use holdfast_proto::{
 use holdfast_types::{Failure, Pk, Timestamp};
 use tonic::Request;
 
-use crate::{Proxy, access::Peer};
+use crate::{Proxy, access::client_address};
 
 /// The Milvus version that clients see. They choose features by it.
 ///
@@ -60,7 +60,7 @@ impl Caller {
             .unwrap_or_default();
         let caller = Self {
             principal,
-            peer: Peer::of(request.extensions()),
+            peer: client_address(request.extensions()),
             database: database.to_owned(),
         };
         (caller, request.into_inner())

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::target::Peer;
+use super::target::HolderState;
 use crate::copies::{CopyHolder, StorageId};
 
 /// The avoided disks. They still get heartbeats. A disk that was unavailable may be used again as
@@ -23,7 +23,7 @@ struct AvoidedDisk {
 
 impl AvoidedDisks {
     /// Avoids a disk whose state is that of `peer`.
-    pub(super) fn add(&mut self, holder: &CopyHolder, peer: &Peer, until: Duration) {
+    pub(super) fn add(&mut self, holder: &CopyHolder, peer: &HolderState, until: Duration) {
         let one = AvoidedDisk {
             holder: holder.clone(),
             until,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use holdfast_types::Lsn;
 
-use super::{machine::Writer, target::Peer};
+use super::{machine::Writer, target::HolderState};
 
 /// Bytes that even a slow connection and disk transfer in a millisecond: about 32 MB per second.
 const SLOW_BYTES_PER_MS: usize = 32 << 10;
@@ -39,7 +39,7 @@ impl Writer {
         let more = self.time_for_next(held);
         let is_slow = self.waited_for_slowest > self.options.stall_timeout / 2 + more;
         let absence = self.options.resend_after + more;
-        let is_left = |peer: &Peer| {
+        let is_left = |peer: &HolderState| {
             let is_silent = now.saturating_sub(peer.last_heard) > absence;
             !peer.excluded && peer.durable <= held && (is_slow || is_silent)
         };

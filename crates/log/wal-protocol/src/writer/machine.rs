@@ -12,7 +12,7 @@ use super::{
     AppendOutcome, AppendRejected, AppendRequest, WriterAction, WriterEvent, WriterOptions,
     avoided::AvoidedDisks,
     roll::Roll,
-    target::{Peer, Target},
+    target::{HolderState, Target},
 };
 use crate::{
     copies::StorageId,
@@ -405,7 +405,7 @@ impl Writer {
         segment: LogSegment,
         node: &Arc<str>,
         storage: StorageId,
-    ) -> Option<&mut Peer> {
+    ) -> Option<&mut HolderState> {
         let target = self.targets_mut().find(|t| t.segment == segment)?;
         let at = target
             .copies

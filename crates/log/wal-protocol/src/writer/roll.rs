@@ -7,7 +7,7 @@ use holdfast_types::Lsn;
 use super::{
     WriterAction,
     machine::Writer,
-    target::{Peer, Target},
+    target::{HolderState, Target},
 };
 use crate::{
     copies::StorageId,
@@ -102,7 +102,7 @@ impl Roll {
 
 impl Writer {
     /// Whether a holder cannot keep up, or does not respond.
-    pub(super) fn is_slow(&self, peer: &Peer, now: Duration) -> bool {
+    pub(super) fn is_slow(&self, peer: &HolderState, now: Duration) -> bool {
         let patience = self.options.stall_timeout + self.time_for_next(peer.durable);
         let silent = now.saturating_sub(peer.last_heard) > patience;
         let stuck = (!peer.opened || peer.durable < self.last)
@@ -152,14 +152,14 @@ impl Writer {
         let patience = self.options.stall_timeout;
         // A holder that was left out or was full gets nothing more of this segment. Only the next
         // one can include it.
-        let is_back = |peer: &Peer| {
+        let is_back = |peer: &HolderState| {
             (peer.left_behind || peer.full)
                 && now.saturating_sub(peer.last_heard) <= patience
                 && (peer.has_returned
                     || now.saturating_sub(peer.progress) > patience * AVOID_FACTOR)
         };
         let back = self.current.peers.iter().any(is_back);
-        let is_left = |peer: &Peer| self.is_slow(peer, now) && !is_back(peer);
+        let is_left = |peer: &HolderState| self.is_slow(peer, now) && !is_back(peer);
         let slow: Vec<usize> = (0..self.current.peers.len())
             .filter(|&i| is_left(&self.current.peers[i]))
             .collect();

@@ -7,7 +7,7 @@ use holdfast_types::Lsn;
 use super::{
     WriterAction,
     machine::Writer,
-    target::{Peer, Target},
+    target::{HolderState, Target},
 };
 use crate::{
     copies::CopyHolder,
@@ -40,7 +40,7 @@ impl Writer {
         &self,
         target: &Target,
         index: usize,
-        peer: &mut Peer,
+        peer: &mut HolderState,
         last: Lsn,
         now: Duration,
         actions: &mut Vec<WriterAction>,
@@ -102,7 +102,7 @@ impl Writer {
         &self,
         target: &Target,
         holder: &CopyHolder,
-        peer: &Peer,
+        peer: &HolderState,
         opening: bool,
         entries: Vec<Entry>,
     ) -> WriterAction {

@@ -15,14 +15,14 @@ pub(super) struct Target {
     pub(super) segment: LogSegment,
     pub(super) first: Lsn,
     pub(super) copies: Copies,
-    pub(super) peers: Vec<Peer>,
+    pub(super) peers: Vec<HolderState>,
     pub(super) since: Duration,
     pub(super) bytes: u64,
 }
 
 /// The state of one holder, as the writer sees it.
 #[derive(Clone, Debug)]
-pub(super) struct Peer {
+pub(super) struct HolderState {
     /// It has answered for this segment.
     pub(super) opened: bool,
     /// It has everything up to here on disk.
@@ -58,7 +58,7 @@ pub(super) struct Peer {
     pub(super) confirmed: u64,
 }
 
-impl Peer {
+impl HolderState {
     /// It answered. Returns whether it was left out because it had been silent for longer than
     /// `absence`.
     pub(super) fn on_reply(&mut self, now: Duration, absence: Duration) -> bool {
@@ -100,7 +100,7 @@ impl Peer {
 impl Target {
     pub(super) fn new(segment: LogSegment, first: Lsn, copies: Copies, now: Duration) -> Self {
         let before = Lsn(first.0 - 1);
-        let peer = Peer {
+        let peer = HolderState {
             opened: false,
             durable: before,
             sent: before,
@@ -143,7 +143,7 @@ impl Target {
     /// The last entry that enough holders have on disk, if it is `from` or later. Also `None` until
     /// enough holders have opened the segment.
     pub(super) fn committed(&self, from: Lsn) -> Option<Lsn> {
-        let holds = |peer: &Peer, end: Lsn| peer.opened && !peer.lost && peer.durable >= end;
+        let holds = |peer: &HolderState, end: Lsn| peer.opened && !peer.lost && peer.durable >= end;
         let ends = self.peers.iter().map(|p| p.durable);
         let held = ends.filter(|end| *end >= from).filter(|&end| {
             self.suffice((0..self.peers.len()).filter(|&i| holds(&self.peers[i], end)))
@@ -153,13 +153,13 @@ impl Target {
 
     /// Whether enough holders have confirmed the epoch in this heartbeat or a later one.
     pub(super) fn confirmed(&self, nonce: u64) -> bool {
-        let confirms = |peer: &Peer| !peer.lost && peer.confirmed >= nonce;
+        let confirms = |peer: &HolderState| !peer.lost && peer.confirmed >= nonce;
         self.copies
             .suffice((0..self.peers.len()).filter(|&i| confirms(&self.peers[i])))
     }
 
     /// Whether enough holders can continue.
-    pub(super) fn can_commit(&self, slow: impl Fn(&Peer) -> bool) -> bool {
+    pub(super) fn can_commit(&self, slow: impl Fn(&HolderState) -> bool) -> bool {
         self.copies.suffice(
             (0..self.peers.len()).filter(|&i| !self.peers[i].excluded && !slow(&self.peers[i])),
         )

@@ -13,7 +13,7 @@ use super::{
     AppendOutcome, AppendRejected, WriterAction,
     machine::Writer,
     roll::Roll,
-    target::{Peer, Target},
+    target::{HolderState, Target},
 };
 use crate::meta::segment_number;
 
@@ -22,11 +22,11 @@ impl Writer {
     /// how long this has been so.
     pub(super) fn tick_free_space(&mut self, now: Duration, actions: &mut Vec<WriterAction>) {
         let current = &self.current;
-        let suffice = |usable: &dyn Fn(&Peer) -> bool| {
+        let suffice = |usable: &dyn Fn(&HolderState) -> bool| {
             let which = (0..current.peers.len()).filter(|&i| usable(&current.peers[i]));
             current.copies.suffice(which)
         };
-        let works = |peer: &Peer| !self.is_slow(peer, now);
+        let works = |peer: &HolderState| !self.is_slow(peer, now);
         let lacks_space = !suffice(&works) && suffice(&|peer| peer.full || works(peer));
         if !lacks_space {
             self.full_since = None;
