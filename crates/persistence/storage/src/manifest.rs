@@ -153,6 +153,13 @@ impl Manifest {
 }
 
 impl SegmentEntry {
+    /// Number of rows that were not deleted at `deletes_lsn`. Without any, only reads of the past
+    /// see the segment.
+    #[must_use]
+    pub fn live_rows(&self) -> u64 {
+        self.rows.saturating_sub(self.deleted_rows)
+    }
+
     /// The objects of the segment: its files, then its indexes.
     pub fn objects(&self) -> impl Iterator<Item = &ObjectInfo> {
         let files = self.files.iter().map(|f| &f.object);

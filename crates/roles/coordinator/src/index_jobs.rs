@@ -10,7 +10,7 @@ use holdfast_types::{FileRole, Timestamp};
 /// Whether the segment needs an index file. It does not if a search compares all rows anyway, or if
 /// the segment is older than the field and has no vectors of it.
 fn needs_file(index: SegmentIndex<'_>, segment: &SegmentEntry, rows_min: u64) -> bool {
-    if is_dead(segment) {
+    if segment.live_rows() == 0 {
         return false;
     }
     let SegmentIndex::Defined(index) = index else {
@@ -32,11 +32,6 @@ fn needs_file(index: SegmentIndex<'_>, segment: &SegmentEntry, rows_min: u64) ->
         segment.files.iter().any(|f| f.role == role)
     };
     segment.rows >= rows_min && (!is_vector || has_vectors())
-}
-
-/// Whether only reads of the past see any of its rows.
-fn is_dead(segment: &SegmentEntry) -> bool {
-    segment.deleted_rows == segment.rows
 }
 
 fn has_index(index: SegmentIndex<'_>, segment: &SegmentEntry) -> bool {
@@ -86,7 +81,7 @@ pub(crate) fn progress(
     let counted = manifests
         .iter()
         .flat_map(|m| &m.segments)
-        .filter(|s| !is_dead(s) && until.is_none_or(|until| s.min_ts <= until));
+        .filter(|s| s.live_rows() > 0 && until.is_none_or(|until| s.min_ts <= until));
     let index = SegmentIndex::Defined(index);
     for segment in counted {
         progress.total_rows += segment.rows;

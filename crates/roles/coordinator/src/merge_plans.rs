@@ -117,7 +117,7 @@ pub(crate) fn plan(
                 }
             };
         // Merged with live rows, these would be indexed. They wait until they can be dropped.
-        if entry.deleted_rows == entry.rows && entry.rows >= DEAD_ROWS_MIN as u64 {
+        if entry.live_rows() == 0 && entry.rows >= DEAD_ROWS_MIN as u64 {
             jobs.extend(must_rewrite.then(|| job(vec![entry.id])));
             continue;
         }
@@ -128,7 +128,7 @@ pub(crate) fn plan(
                 entry,
                 sparse_bytes: sparse_bytes(entry, fields),
                 live_bytes,
-                live_rows: entry.rows.saturating_sub(entry.deleted_rows),
+                live_rows: entry.live_rows(),
                 must_rewrite,
             });
         }
@@ -229,7 +229,7 @@ fn sparse_bytes(entry: &SegmentEntry, fields: &Fields) -> Vec<u64> {
 }
 
 fn live_bytes(entry: &SegmentEntry) -> u64 {
-    let live = u128::from(entry.rows.saturating_sub(entry.deleted_rows));
+    let live = u128::from(entry.live_rows());
     let bytes = u128::from(entry.bytes) * live / u128::from(entry.rows.max(1));
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }

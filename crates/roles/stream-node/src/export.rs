@@ -156,7 +156,7 @@ impl Flusher {
     ) -> Result<Option<SegmentEntry>, Failure> {
         let rows_differ = entry.max_ts > at || entry.min_ts <= truncated;
         if !rows_differ && !deletes.may_change(entry, at) {
-            return Ok((entry.deleted_rows < entry.rows).then(|| entry.clone()));
+            return Ok((entry.live_rows() > 0).then(|| entry.clone()));
         }
         let (keys, stored) = (
             self.segment_file(entry, FileRole::Keys).await?,
@@ -174,7 +174,7 @@ impl Flusher {
             })
             .await??;
         if is_same {
-            return Ok((entry.deleted_rows < entry.rows).then(|| entry.clone()));
+            return Ok((entry.live_rows() > 0).then(|| entry.clone()));
         }
         let columns = self.segment_file(entry, FileRole::Columns).await?;
         let later = Arc::clone(&deletes.all);
