@@ -3,9 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use holdfast_index::{
-    Cancel, DistanceRange, GraphBuilder, HnswLayout, HnswParams, QueryVector, ScalarIndexKind,
-};
+use holdfast_index::{Cancel, DistanceRange, HnswLayout, HnswParams, QueryVector, ScalarIndexKind};
 use holdfast_segment::{
     GrowingSegment, IndexBuild, IndexFile, KeySet, QuerySpec, SealedSegment, SearchParams,
     SearchSpec, SegmentFile, build_index,
@@ -78,7 +76,7 @@ fn valid(key: DataType) -> Valid {
                         &sealed,
                         field,
                         &build,
-                        GraphBuilder::default(),
+                        &holdfast_segment::GraphOptions::default(),
                         &Cancel::new(),
                     )
                 })

@@ -8,11 +8,13 @@
 //! | [`service`] | the calls of the coordinator |
 //! | `merges`    | merging segments             |
 //! | `memory`    | the memory that jobs need    |
+//! | `progress`  | how far a long build is      |
 //! | `options`   | the settings                 |
 
 mod memory;
 mod merges;
 mod options;
+mod progress;
 mod service;
 
 pub use options::Options;

@@ -14,7 +14,7 @@ use holdfast_types::{Failure, Lsn, PartitionId, SegmentId, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
 use crate::{
-    memory,
+    memory, progress,
     service::{Components, OBSOLETE, WorkerService, no_longer_listed, obsolete_or},
 };
 
@@ -278,29 +278,26 @@ impl WorkerService {
         let files = merged.files.clone();
         let (sources, new_rows) = (merged.sources.to_vec(), Arc::clone(&merged.new_rows));
         let (index_id, field) = (index.id, index.field);
-        let builder = self.options.graph_builder;
+        let options = self.graph_options();
+        let (graph_builder, done) = (options.builder.name(), options.progress.clone());
         let cancel = CancelOnDrop::new();
         let flag = cancel.flag();
-        let (bytes, _memory) = self
-            .parts
-            .pool
-            .run_parallel(move || {
-                // Reads every byte of the files.
-                let segment = SealedSegment::open(id, partition, schema, files, Vec::new())?;
-                let sources: Vec<_> = sources
-                    .iter()
-                    .zip(&*new_rows)
-                    .map(|(segment, new_rows)| MergeSource { segment, new_rows })
-                    .collect();
-                let built = holdfast_segment::build_merged_index(
-                    &segment, index_id, field, &build, builder, &sources, &flag,
-                )?;
-                let mut sources = sources.iter();
-                sources.try_for_each(|source| holdfast_scan::check_intact(source.segment))?;
-                Ok::<_, Failure>((built, memory))
-            })
-            .await??;
-        let graph_builder = builder.name();
+        let building = self.parts.pool.run_parallel(move || {
+            // Reads every byte of the files.
+            let segment = SealedSegment::open(id, partition, schema, files, Vec::new())?;
+            let sources: Vec<_> = sources
+                .iter()
+                .zip(&*new_rows)
+                .map(|(segment, new_rows)| MergeSource { segment, new_rows })
+                .collect();
+            let built = holdfast_segment::build_merged_index(
+                &segment, index_id, field, &build, &options, &sources, &flag,
+            )?;
+            let mut sources = sources.iter();
+            sources.try_for_each(|source| holdfast_scan::check_intact(source.segment))?;
+            Ok::<_, Failure>((built, memory))
+        });
+        let (bytes, _memory) = progress::logging(building, &done, id, merged.stats.rows).await??;
         tracing::info!(shard = %merged.shard, segment = %id, index = %index_id, rows = merged.stats.rows, bytes = bytes.len(), graph_builder, "index of a merged segment built");
         self.store_index(merged.shard, id, SegmentIndex::Defined(index), bytes)
             .await

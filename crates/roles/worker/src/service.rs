@@ -11,12 +11,12 @@ use holdfast_node_api::{
 };
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
-use holdfast_segment::IndexBuild;
+use holdfast_segment::{GraphOptions, IndexBuild};
 use holdfast_storage::{IndexEntry, Manifest, Manifests, NextManifest, Store, paths};
 use holdfast_types::{Code, CollectionId, Epoch, Failure, IndexId, SegmentId, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
-use crate::{Options, memory};
+use crate::{Options, memory, progress};
 
 /// How long a job waits for memory before it is put off.
 const MEMORY_WAIT: Duration = Duration::from_secs(10);
@@ -62,6 +62,14 @@ impl WorkerService {
 
     pub(crate) fn now(&self) -> Timestamp {
         Timestamp::from_unix_ms(self.parts.clock.unix_ms())
+    }
+
+    /// Options for one build.
+    pub(crate) fn graph_options(&self) -> GraphOptions {
+        GraphOptions {
+            builder: self.options.graph_builder,
+            ..GraphOptions::default()
+        }
     }
 
     async fn next_id(&self) -> Result<u64, Failure> {
@@ -154,16 +162,17 @@ impl WorkerService {
             holdfast_scan::open_segment(store, pool, &entry, &meta, Default::default()).await?;
         let (field, rows) = (definition.field(), entry.rows);
         let graph_builder = matches!(build, IndexBuild::Hnsw { .. }).then(|| builder.name());
+        let options = self.graph_options();
+        let done = options.progress.clone();
         let cancel = CancelOnDrop::new();
         let flag = cancel.flag();
         // The job holds the memory, because it may outlive this call for a moment.
-        let (bytes, _memory) = pool
-            .run_parallel(move || {
-                let built = holdfast_segment::build_index(&segment, field, &build, builder, &flag)?;
-                holdfast_scan::check_intact(&segment)?;
-                Ok::<_, Failure>((built, memory))
-            })
-            .await??;
+        let building = pool.run_parallel(move || {
+            let built = holdfast_segment::build_index(&segment, field, &build, &options, &flag)?;
+            holdfast_scan::check_intact(&segment)?;
+            Ok::<_, Failure>((built, memory))
+        });
+        let (bytes, _memory) = progress::logging(building, &done, job.segment, rows).await??;
         let size = bytes.len();
         let index = self
             .store_index(job.shard, job.segment, definition, bytes)

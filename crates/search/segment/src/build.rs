@@ -6,8 +6,8 @@ use arrow_array::{Array, ArrayRef, BooleanArray, Float64Array, StringArray};
 use bytes::Bytes;
 use holdfast_expr::PathStep;
 use holdfast_index::{
-    BuildError, Cancel, GraphBuilder, HnswBuild, HnswLayout, MergedIndex, ScalarIndexKind,
-    SparseValues, VectorData, build_scalar, build_sparse, lay_out_fast,
+    BuildError, BuildProgress, Cancel, GraphBuilder, HnswBuild, HnswLayout, MergedIndex,
+    ScalarIndexKind, SparseValues, VectorData, build_scalar, build_sparse, lay_out_fast,
 };
 use holdfast_text::inverted::TextIndexBuilder;
 use holdfast_types::{CollectionSchema, DataType, FieldId, IndexId};
@@ -25,8 +25,17 @@ const DOCUMENTS_PER_POLL: usize = 1_024;
 /// Texts divided into terms between two checks of the cancel flag.
 const TEXTS_PER_POLL: usize = 64;
 
+/// How a graph is built. Other kinds of index ignore this.
+#[derive(Clone, Debug, Default)]
+pub struct GraphOptions {
+    /// The code that builds it.
+    pub builder: GraphBuilder,
+    /// Counts the rows that are in the graph.
+    pub progress: BuildProgress,
+}
+
 /// Builds an index over a field of a segment, deleted rows included. This uses a lot of CPU time. HNSW
-/// uses the current rayon pool, and `builder`.
+/// uses the current rayon pool.
 ///
 /// # Errors
 /// [`BuildError::Unsupported`] if the index does not support the field's type;
@@ -35,10 +44,10 @@ pub fn build_index(
     segment: &SealedSegment,
     field: FieldId,
     build: &IndexBuild,
-    builder: GraphBuilder,
+    options: &GraphOptions,
     cancel: &Cancel,
 ) -> Result<Bytes, BuildError> {
-    build_from(segment, field, build, (builder, &[]), cancel)
+    build_from(segment, field, build, (options, &[]), cancel)
 }
 
 /// A segment that was merged into another one.
@@ -60,7 +69,7 @@ pub fn build_merged_index(
     index: IndexId,
     field: FieldId,
     build: &IndexBuild,
-    builder: GraphBuilder,
+    options: &GraphOptions,
     sources: &[MergeSource<'_>],
     cancel: &Cancel,
 ) -> Result<Bytes, BuildError> {
@@ -71,14 +80,14 @@ pub fn build_merged_index(
         })
     });
     let graphs: Vec<_> = graphs.collect();
-    build_from(segment, field, build, (builder, &graphs), cancel)
+    build_from(segment, field, build, (options, &graphs), cancel)
 }
 
 fn build_from(
     segment: &SealedSegment,
     field: FieldId,
     build: &IndexBuild,
-    (builder, merged): (GraphBuilder, &[MergedIndex<'_>]),
+    (options, merged): (&GraphOptions, &[MergedIndex<'_>]),
     cancel: &Cancel,
 ) -> Result<Bytes, BuildError> {
     let schema = segment.schema();
@@ -94,7 +103,8 @@ fn build_from(
             let column = segment.vectors(field).map_err(|e| column_error(&e))?;
             let data = column.data().map_err(|e| column_error(&e))?;
             let graph = HnswBuild {
-                builder,
+                builder: options.builder,
+                progress: options.progress.clone(),
                 merged,
                 ..HnswBuild::new(*metric, *params)
             };

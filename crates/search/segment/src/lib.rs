@@ -60,7 +60,7 @@ mod text_tests;
 mod vectors;
 mod write;
 
-pub use build::{MergeSource, build_index, build_merged_index};
+pub use build::{GraphOptions, MergeSource, build_index, build_merged_index};
 pub use error::{DamagedSegment, SegmentError};
 pub use explain::{Explanation, Method, SearchWork};
 pub use filter::eval;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_index::{Cancel, GraphBuilder, QueryVector, SparseScoring, TermStatistics};
+use holdfast_index::{Cancel, QueryVector, SparseScoring, TermStatistics};
 use holdfast_types::{
     CollectionSchema, DataType, IndexId, Lsn, Metric, Pk, PkList, Timestamp, time::visible,
 };
@@ -223,7 +223,7 @@ fn indexed(segment: &Arc<SealedSegment>) -> Arc<SealedSegment> {
         segment,
         field,
         &build,
-        GraphBuilder::default(),
+        &crate::GraphOptions::default(),
         &Cancel::new(),
     )
     .unwrap();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray};
-use holdfast_index::{Cancel, GraphBuilder};
+use holdfast_index::Cancel;
 use holdfast_text::{Analyzer, matching::TextQuery};
 use holdfast_types::{
     CollectionSchema, DataType, FieldId, FieldSchema, IndexId, Lsn, Timestamp, columns,
@@ -122,7 +122,7 @@ fn with_text_index(segment: &SealedSegment) -> SealedSegment {
             segment,
             BODY,
             &build,
-            GraphBuilder::default(),
+            &crate::GraphOptions::default(),
             &Cancel::new(),
         )
         .unwrap(),

@@ -1,7 +1,6 @@
 //! Finds all versions of a row by its key.
 
-use std::collections::HashMap;
-
+use ahash::{HashMap, HashMapExt};
 use holdfast_types::{DataType, Pk, PkList};
 
 use crate::SegmentError;
@@ -20,6 +19,7 @@ pub(super) struct KeyMap {
     text_bytes: usize,
 }
 
+/// Clients choose the keys, so the hash is a keyed one. That of the standard library is slower.
 #[derive(Debug)]
 enum Newest {
     Int(HashMap<i64, u32>),

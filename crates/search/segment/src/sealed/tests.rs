@@ -5,9 +5,7 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use bytes::Bytes;
 use holdfast_expr::FieldAccess;
-use holdfast_index::{
-    Cancel, DistanceRange, GraphBuilder, HnswLayout, HnswParams, ScalarIndexKind,
-};
+use holdfast_index::{Cancel, DistanceRange, HnswLayout, HnswParams, ScalarIndexKind};
 use holdfast_types::{
     CollectionSchema, DataType, FieldSchema, FileRole, IndexId, Lsn, Metric, PartitionId, Pk,
     PkList, RowIdx, SegmentId, Timestamp, Value,

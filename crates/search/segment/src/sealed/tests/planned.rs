@@ -7,7 +7,7 @@ fn index(segment: &SealedSegment, id: i64, field: FieldId, build: IndexBuild) ->
         segment,
         field,
         &build,
-        GraphBuilder::default(),
+        &crate::GraphOptions::default(),
         &Cancel::new(),
     )
     .unwrap();
