@@ -109,10 +109,9 @@ pub(crate) async fn prepare(
     let (given, vectors) =
         embedding::add_vectors(proxy, &meta.schema, given, Extent::Rows, new.effort).await?;
     let owned_meta = Arc::clone(meta);
-    let parts = proxy
-        .pool
-        .run(move || router.parts(&owned_meta, given.into_batch(&owned_meta.schema)?))
-        .await??;
+    let bytes = given.batch_bytes(&meta.schema);
+    let work = move || router.parts(&owned_meta, given.into_batch(&owned_meta.schema)?);
+    let parts = proxy.pool.run_sized(bytes, work).await??;
     Ok(Ready {
         parts: match new.effort {
             Effort::Whole => parts,
@@ -146,7 +145,7 @@ pub(crate) fn generates_keys(meta: &CollectionMeta, data: &[FieldData]) -> Resul
     Ok(!brings_keys)
 }
 
-/// Converts the columns of a request, on the CPU pool.
+/// Converts the columns of a request, on the CPU pool unless they are small.
 pub(crate) async fn read_columns(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
@@ -154,10 +153,9 @@ pub(crate) async fn read_columns(
     rows: u32,
 ) -> Result<RequestColumns, Failure> {
     let schema = Arc::clone(&meta.schema);
-    proxy
-        .pool
-        .run(move || RequestColumns::read(&data, &schema, rows))
-        .await?
+    let bytes = RequestColumns::read_bytes(&data, &schema, rows);
+    let work = move || RequestColumns::read(&data, &schema, rows);
+    proxy.pool.run_sized(bytes, work).await?
 }
 
 /// The answer for rows that were stored.

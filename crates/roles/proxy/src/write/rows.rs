@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
 use holdfast_proto::{field_data, milvus::schema::FieldData};
 use holdfast_types::{
-    CollectionSchema, Failure, FieldId, FieldSchema, PkList, Value, columns,
+    CollectionSchema, Failure, FieldId, FieldSchema, FunctionKind, PkList, Value, columns,
     limits::MAX_MESSAGE_BYTES, schema::DYNAMIC_FIELD,
 };
+use prost::Message;
 
 use crate::write::functions;
 
@@ -82,6 +83,21 @@ impl RequestColumns {
             given.add(field.id, column)?;
         }
         Ok(given)
+    }
+
+    /// An upper estimate of the bytes that [`Self::read`] writes.
+    pub(crate) fn read_bytes(data: &[FieldData], schema: &CollectionSchema, rows: u32) -> u64 {
+        let given: usize = data.iter().map(Message::encoded_len).sum();
+        (given as u64).saturating_add(absent_rows_bytes(schema, rows as usize))
+    }
+
+    /// An upper estimate of the bytes that making and encoding whole rows writes. With a function
+    /// that analyzes texts, bytes say nothing about the time, and there is no limit.
+    pub(crate) fn batch_bytes(&self, schema: &CollectionSchema) -> u64 {
+        match schema.functions_of(FunctionKind::Bm25).next() {
+            Some(_) => u64::MAX,
+            None => (self.bytes as u64).saturating_add(absent_rows_bytes(schema, self.rows)),
+        }
     }
 
     /// Adds a column with as many rows.
@@ -209,6 +225,12 @@ fn absent_bytes(field: &FieldSchema) -> usize {
         Some(Value::Str(text)) => FIXED + text.len(),
         _ => vector.unwrap_or(FIXED),
     }
+}
+
+/// Approximate size of rows that leave out all fields.
+fn absent_rows_bytes(schema: &CollectionSchema, rows: usize) -> u64 {
+    let row: usize = schema.fields.iter().map(absent_bytes).sum();
+    (row as u64).saturating_mul(rows as u64)
 }
 
 fn too_many(rows: usize) -> Failure {

@@ -82,6 +82,7 @@ pub(crate) async fn upsert(
         return partial::upsert(proxy, &meta, partial).await;
     }
     check_stays_visible(proxy, &meta, &router, &keys).await?;
+    let bytes = given.batch_bytes(&meta.schema);
     let replacement = Replacement {
         given,
         keys,
@@ -90,7 +91,7 @@ pub(crate) async fn upsert(
     };
     let owned_meta = Arc::clone(&meta);
     let work = move || replacement.parts(&owned_meta);
-    let (parts, keys) = proxy.pool.run(work).await??;
+    let (parts, keys) = proxy.pool.run_sized(bytes, work).await??;
     let ts = send(proxy, &meta, parts, None).await?;
     let count = i64::from(rows);
     Ok(milvus::MutationResult {
