@@ -24,7 +24,7 @@ use crate::{error::BuildError, hnsw::write::BuiltGraph, search::Cancel};
 pub(super) const PREFETCH_AHEAD: usize = 6;
 /// How much nearer a neighbour must be to another one, by squared distance, to need no link. With more than 1, rows have
 /// more links, as in Vamana (DiskANN). Inner products can't be compared like this.
-pub(super) const DIVERSITY: f32 = 1.1;
+pub(super) const DIVERSITY: f32 = 1.05;
 /// A batch has at most this part of the rows that are in the graph.
 const BATCH_SHARE: usize = 32;
 /// Maximum rows of a batch. Their links are kept until all have been found.
@@ -100,6 +100,7 @@ pub(super) fn build_graph<D: RowDistances>(
         progress.add(end - graph.inserted);
         graph.inserted = end;
     }
+    graph.prune(cancel)?;
     Ok(graph.finish())
 }
 
@@ -305,6 +306,36 @@ impl<'a, D: RowDistances> Graph<'a, D> {
             .collect::<Result<_, _>>()?;
         for ((list, _), chosen) in full.iter().zip(&chosen) {
             self.levels[level].set(*list, chosen);
+        }
+        Ok(())
+    }
+
+    /// Removes the base links that others make unnecessary, down to M per row. They help to find the
+    /// links of new rows, but in the finished graph they take a quarter of its links, and searches are
+    /// no faster at equal recall. By inner products, too many links look unnecessary.
+    fn prune(&mut self, cancel: &Cancel) -> Result<(), BuildError> {
+        if self.distances.by_inner_product() {
+            return Ok(());
+        }
+        let (distances, rows, min) = (self.distances, self.rows(), self.params.m);
+        for start in (0..rows).step_by(BATCH_MAX) {
+            let base = &self.levels[0];
+            let choose = |chooser: &mut Chooser, row: usize| {
+                cancel.check()?;
+                chooser.candidates.clear();
+                chooser.candidates.extend(base.iter(row));
+                let chosen =
+                    chooser.choose_diverse(distances, min, base.width(), base.diverse(row));
+                Ok::<_, BuildError>((row, chosen))
+            };
+            let pruned: Vec<(usize, Chosen)> = (start..(start + BATCH_MAX).min(rows))
+                .into_par_iter()
+                .filter(|&row| base.links(row).len() > min)
+                .map_init(Chooser::default, choose)
+                .collect::<Result<_, _>>()?;
+            for (row, links) in pruned {
+                self.levels[0].set(row, &links);
+            }
         }
         Ok(())
     }

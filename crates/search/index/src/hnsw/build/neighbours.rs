@@ -48,13 +48,7 @@ pub(super) struct Chooser {
 }
 
 impl Chooser {
-    /// At most `max` of the candidates, nearest first.
-    ///
-    /// A candidate is passed over if it is nearer to a chosen one than to the row: it can be reached through that one. So
-    /// links lead in different directions, and far ones remain. If fewer than `min` are left, the nearest of those that
-    /// were passed over are added.
-    ///
-    /// The first `known` candidates are the diverse ones of an earlier choice, and are not compared with each other again.
+    /// All candidates, nearest first, if there are at most `max`. Otherwise as [`Self::choose_diverse`].
     pub(super) fn choose<D: RowDistances>(
         &mut self,
         distances: &D,
@@ -69,6 +63,23 @@ impl Chooser {
                 diverse: 0,
             };
         }
+        self.choose_diverse(distances, min, max, known)
+    }
+
+    /// At most `max` of the candidates, nearest first.
+    ///
+    /// A candidate is passed over if it is nearer to a chosen one than to the row: it can be reached through that one. So
+    /// links lead in different directions, and far ones remain. If fewer than `min` are left, the nearest of those that
+    /// were passed over are added.
+    ///
+    /// The first `known` candidates are the diverse ones of an earlier choice, and are not compared with each other again.
+    pub(super) fn choose_diverse<D: RowDistances>(
+        &mut self,
+        distances: &D,
+        min: usize,
+        max: usize,
+        known: usize,
+    ) -> Chosen {
         for candidate in &mut self.candidates[..known] {
             candidate.row |= KNOWN;
         }
