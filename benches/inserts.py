@@ -206,7 +206,7 @@ def report(engines: list[Engine], loads: list[Load]) -> str:
     names = [engine.name for engine in engines]
     out = [f"| {engines[0].kind} | {' | '.join(names)} | ratio |", "|---|" + "---:|" * (len(names) + 1)]
     for load in loads:
-        title = f"{load.rows} rows a request, {load.clients} clients"
+        title = f"{load.rows} rows per request, {load.clients} clients"
         rates = [statistics.median(engine.rows_per_second[load]) for engine in engines]
         cells = " | ".join(f"{rate:,.0f}" for rate in rates)
         out.append(f"| {title}: rows/s | {cells} | {rates[-1] / rates[0]:.2f} |")

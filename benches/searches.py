@@ -38,6 +38,9 @@ CASES: dict[str, tuple[str, int, list[str]]] = {
     "rows not flushed": ("growing", 1, []),
 }
 
+#: Seconds that pymilvus needs for a search beyond those for the simplest call.
+PAUSE = 0.0003
+
 
 def fill(engine: Engine, name: str, base: np.ndarray) -> float:
     """Makes a loaded collection. Returns the processor seconds from the last insert on."""
@@ -69,6 +72,16 @@ def measure(engine: Engine, queries: np.ndarray, truth: np.ndarray, **search: An
     return used / len(queries) * 1e3, len(queries) / took, right / truth.size
 
 
+def floor(engine: Engine, queries: np.ndarray) -> float:
+    """Milliseconds of processor time for a call that does nothing, after a pause as between two searches."""
+    client = MilvusClient(engine.uri)
+    before = processor_seconds(engine.processes["all"])
+    for _ in queries:
+        client.get_server_version()
+        time.sleep(PAUSE)
+    return (processor_seconds(engine.processes["all"]) - before) / len(queries) * 1e3
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--bin", type=named, action="append", required=True, metavar="NAME=PATH")
@@ -94,6 +107,9 @@ def main() -> None:
             for binary, figures in rounds.items():
                 cpu, rate, recall = map(statistics.median, zip(*figures, strict=True))
                 print(f"| {case} | {binary} | {cpu:.3f} | {rate:,.0f} | {recall:.3f} |", flush=True)
+        for engine in engines:
+            cpu = statistics.median(floor(engine, queries) for _ in range(options.rounds))
+            print(f"| no search: GetVersion | {engine.name} | {cpu:.3f} | | |")
 
 
 if __name__ == "__main__":

@@ -63,9 +63,8 @@ def main() -> int:
     parser.add_argument("--collections", type=int, help="how many, for the cases with many of them")
     parser.add_argument("--list", action="store_true", help="list the cases")
     parser.add_argument("--scratch", type=Path, help="where the servers keep their data (default: a temporary folder)")
-    parser.add_argument(
-        "--wrapper", default="", help="a command that starts the server in a real container, like `systemd-run --scope`"
-    )
+    parser.add_argument("--cgroup", action="store_true", help="run each server in a control group (needs root)")
+    parser.add_argument("--wrapper", default="", help="a command that starts the server, like `env LD_PRELOAD=FILE`")
     options = parser.parse_args()
     if options.list:
         for name, function in CASES.items():
@@ -83,10 +82,10 @@ def main() -> int:
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f} before")
     with tempfile.TemporaryDirectory(prefix="holdfast-limits-", dir=options.scratch) as folder:
         wrapper = tuple(shlex.split(options.wrapper))
-        broken = sum(
-            run(name, Setup(Path(folder) / name, options.short, wrapper, options.collections), options.memory)
-            for name in options.cases or list(CASES)
-        )
+        broken = 0
+        for name in options.cases or list(CASES):
+            setup = Setup(Path(folder) / name, options.short, wrapper, options.collections, options.cgroup)
+            broken += run(name, setup, options.memory)
     print(f"\n{broken} limits broken" if broken else "\nall limits kept")
     return min(broken, 1)
 

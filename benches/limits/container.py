@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import signal
@@ -14,7 +15,8 @@ from pathlib import Path
 PROJECT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(PROJECT / "tests" / "e2e")]
 
-from server import Server  # noqa: E402 - found by the line above
+from control_group import memory_limited  # noqa: E402 - found by the line above
+from server import Server  # noqa: E402
 
 MIB = 1 << 20
 #: Seconds between two looks at the server's memory.
@@ -25,14 +27,16 @@ class Container:
     """A Holdfast server with a memory budget, in a container of a fixed size.
 
     What counts is anonymous memory: the kernel cannot take that back. If there is more of it than the container has,
-    the server is killed, as the kernel would do. With `wrapper` the limit can be a real one: for example
-    `systemd-run --scope -p MemoryMax=1G`.
+    the server is killed, as the kernel would do. With `cgroup`, the kernel enforces the limit too, and counts the page
+    cache. `wrapper` is a command that starts the server.
     """
 
     def __init__(
-        self, folder: Path, memory: int, budget: int | None = None, wrapper: Sequence[str] = (), **settings: str
+        self, folder: Path, memory: int, budget: int | None, wrapper: Sequence[str], cgroup: bool, **settings: str
     ):
         self.memory = memory
+        self._cgroup = cgroup
+        self._resources = contextlib.ExitStack()
         self.budget = budget or memory // 2
         env = {f"HOLDFAST_{name.upper()}": value for name, value in settings.items()}
         self.server = Server(
@@ -49,15 +53,16 @@ class Container:
         return self.server.uri
 
     def __enter__(self) -> Container:
-        self.start()
+        with contextlib.ExitStack() as stack:
+            if self._cgroup:
+                self.server.wrapper[:0] = stack.enter_context(memory_limited(self.memory))
+            stack.callback(self.crash)
+            self.start()
+            self._resources = stack.pop_all()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._ended.set()
-        if self._watcher:
-            self._watcher.join()
-        if self.server.running():
-            self.server.kill9()
+        self._resources.close()
 
     def start(self, timeout: float = 600) -> None:
         """Starts the server, or starts it again."""
@@ -67,17 +72,21 @@ class Container:
         self.server.start(timeout=timeout)
 
     def crash(self) -> None:
-        """Kills the server, to start it again."""
+        """Kills the server."""
         self._ended.set()
         if self._watcher:
             self._watcher.join()
-        self.server.kill9()
+        if self.server.running():
+            self.server.kill9()
 
     def _watch(self) -> None:
         while not self._ended.wait(PERIOD):
             process = self.server.process
             used = anonymous(process.pid) if process else 0
             self.peak = max(self.peak, used)
+            if process and process.poll() == -signal.SIGKILL:
+                self.was_killed = True
+                return
             if used > self.memory:
                 self.was_killed = True
                 os.kill(process.pid, signal.SIGKILL)

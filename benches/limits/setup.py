@@ -38,6 +38,8 @@ class Setup:
     wrapper: tuple[str, ...] = ()
     #: How many collections the cases with many of them have, if not their own number.
     collections: int | None = None
+    #: Whether servers run in control groups.
+    cgroup: bool = False
     _number: int = 0
 
     def size(self, short: int, full: int) -> int:
@@ -50,7 +52,7 @@ class Setup:
         folder = self.folder / str(self._number)
         folder.mkdir(parents=True)
         budget = budget_mib * MIB if budget_mib else None
-        return Container(folder, memory_mib * MIB, budget, self.wrapper, **settings)
+        return Container(folder, memory_mib * MIB, budget, self.wrapper, self.cgroup, **settings)
 
     def clear(self) -> None:
         """Deletes the data of all servers."""

@@ -14,6 +14,7 @@ import grpc
 import numpy as np
 import pytest
 from cluster import Cluster
+from control_group import memory_limited
 from pymilvus import DataType, MilvusClient, MilvusException
 from pymilvus.grpc_gen import common_pb2, milvus_pb2, schema_pb2
 from server import run_holdfast, wait_until
@@ -175,35 +176,18 @@ def test_a_full_disk_of_a_log_node_is_a_warning_and_a_metric(small_disk, tmp_pat
 
 
 @pytest.fixture
-def memory_group():
-    """A control group with a limit of 1 GiB below that of this process, like systemd creates for `MemoryMax=`."""
-    if os.geteuid() != 0:
-        pytest.skip("creating a control group needs root")
-    own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
-    path, top, limit = (
-        (own["memory"], Path("/sys/fs/cgroup/memory"), "memory.limit_in_bytes")
-        if "memory" in own
-        else (own.get("", "/"), Path("/sys/fs/cgroup"), "memory.max")
-    )
-    group = top / path.lstrip("/") / f"holdfast-test-{os.getpid()}"
-    try:
-        group.mkdir()
-    except OSError as refused:
-        pytest.skip(f"this machine can't create a control group: {refused}")
-    try:
+def in_memory_group():
+    """The words that run a command in a control group with a limit of 1 GiB."""
+    with contextlib.ExitStack() as stack:
         try:
-            (group / limit).write_text(str(1 << 30))
+            wrapper = stack.enter_context(memory_limited(1 << 30))
         except OSError as refused:
-            pytest.skip(f"this machine can't limit the memory of a control group: {refused}")
-        yield group
-    finally:
-        wait_until("the group is empty", lambda: not (group / "cgroup.procs").read_text())
-        group.rmdir()
+            pytest.skip(f"this user can't create a control group with a memory limit here: {refused}")
+        yield wrapper
 
 
-def test_the_memory_limit_of_the_control_group_is_respected(memory_group, start_server):
-    join = ("sh", "-c", f'echo $$ > {memory_group}/cgroup.procs && exec "$@"', "sh")
-    server = start_server(wrapper=join)
+def test_the_memory_limit_of_the_control_group_is_respected(in_memory_group, start_server):
+    server = start_server(wrapper=in_memory_group)
     budget = re.search(r"^holdfast_runtime_memory_budget_bytes (\d+)$", server.get("/metrics")[1], re.MULTILINE)
     assert int(budget.group(1)) == 512 << 20
     server.stop()
