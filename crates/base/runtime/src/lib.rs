@@ -5,6 +5,7 @@
 //! | [`clock`]         | time as an input: [`Clock`], [`SystemClock`], [`ManualClock`]        |
 //! | [`hlc`]           | the hybrid logical clock, which makes timestamps and never goes back |
 //! | [`cpu_pool`]      | the threads that compute, apart from the async threads               |
+//! | [`blocking`]      | long computations on an async thread                                 |
 //! | [`memory`]        | one budget for all memory that grows with data, with back-pressure   |
 //! | [`shutdown`]      | one signal to stop, and the tasks that must end before the process   |
 //! | [`secret`]        | texts of settings that must never be shown                            |
@@ -12,6 +13,7 @@
 //! | [`traces`]        | the export of spans to a collector                                   |
 //! | [`trace_context`] | which trace a call belongs to, in its headers                        |
 
+pub mod blocking;
 pub mod clock;
 pub mod cpu_pool;
 pub mod hlc;

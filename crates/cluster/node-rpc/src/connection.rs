@@ -18,6 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_runtime::blocking::run_in_place;
 use holdfast_tls::Connector;
 use http_body::{Frame, SizeHint};
 use hyper::{
@@ -32,7 +33,7 @@ use tokio::{
 use tonic::{Status, body::Body};
 
 use crate::{
-    failure,
+    failure, large_calls,
     limits::{
         CONNECTION_WINDOW, FRAME_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW,
     },
@@ -102,8 +103,13 @@ impl Connection {
         {
             return Err(ConnectionError(why.to_string()));
         }
-        match timeout(CONNECT_MAX, connect(&self.connector, &self.address)).await {
-            Ok(Ok(sender)) => {
+        // In a task of its own: while the caller's task computes, the time limit would run out although
+        // the node answers.
+        let (connector, address) = (self.connector.clone(), Arc::clone(&self.address));
+        let connecting =
+            tokio::spawn(async move { timeout(CONNECT_MAX, connect(&connector, &address)).await });
+        match connecting.await {
+            Ok(Ok(Ok(sender))) => {
                 state.sender = Some(sender.clone());
                 state.number += 1;
                 state.last_failure = None;
@@ -111,7 +117,8 @@ impl Connection {
             }
             failed => {
                 let why = match failed {
-                    Ok(Err(error)) => error.to_string(),
+                    Ok(Ok(Err(error))) => error.to_string(),
+                    Err(ended) => ended.to_string(),
                     _ => format!("no connection within {CONNECT_MAX:?}"),
                 };
                 state.last_failure = Some((Instant::now(), why.as_str().into()));
@@ -215,7 +222,12 @@ impl tower::Service<http::Request<Body>> for CallConnection {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let Self { connection, sent } = self.clone();
-        let request = request.map(|body| TrackedBody { body, sent });
+        let is_large = large_calls::is_marked(&request);
+        let request = request.map(|body| TrackedBody {
+            body,
+            sent,
+            is_large,
+        });
         Box::pin(async move { connection.send(request).await })
     }
 }
@@ -224,6 +236,7 @@ impl tower::Service<http::Request<Body>> for CallConnection {
 struct TrackedBody {
     body: Body,
     sent: Arc<AtomicBool>,
+    is_large: bool,
 }
 
 impl http_body::Body for TrackedBody {
@@ -234,7 +247,9 @@ impl http_body::Body for TrackedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        // The message is encoded when it is first asked for.
+        let is_long = std::mem::take(&mut self.is_large);
+        let frame = ready!(run_in_place(is_long, || Pin::new(&mut self.body).poll_frame(context)));
         self.sent.store(true, Ordering::Release);
         Poll::Ready(frame)
     }

@@ -9,7 +9,7 @@ use std::{
 
 use holdfast_meta::Catalog;
 use holdfast_node_api::{Coordinator, NodeClients, QueryNode, StreamNode, Worker};
-use holdfast_runtime::trace_context;
+use holdfast_runtime::{blocking::SHORT_MESSAGE_BYTES_MAX, trace_context};
 use holdfast_tls::Connector;
 use holdfast_types::{Code, Failure};
 use holdfast_wal_protocol::messages::ClusterId;
@@ -24,6 +24,7 @@ use crate::{
     coordinator::RemoteCoordinator,
     failure::from_status,
     handshake::{self, Handshake, PROTOCOL},
+    large_calls,
     limits::MESSAGE_BYTES_MAX,
     query_node::RemoteQueryNode,
     stream_node::RemoteStreamNode,
@@ -192,6 +193,9 @@ impl Peer {
         handshake.write_to(request.metadata_mut());
         trace_context::inject(request.metadata_mut().as_mut());
         handshake::write_revision(request.metadata_mut(), catalog_sync.revision());
+        if bytes > SHORT_MESSAGE_BYTES_MAX {
+            large_calls::mark(request.metadata_mut());
+        }
         let connection = match bytes > SMALL_BYTES_MAX {
             true => &self.large,
             false => &self.small,

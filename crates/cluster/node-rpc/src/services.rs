@@ -20,6 +20,7 @@ use crate::{
     codec::WireMessage,
     failure::to_status,
     handshake::{self, Handshake},
+    large_calls::LargeCalls,
     limits::{
         CALLS_MAX, CONNECTION_WINDOW, FRAME_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
         MESSAGE_BYTES_MAX, STREAM_WINDOW,
@@ -78,7 +79,7 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
                 let server = $server::new(GrpcService { service, gate })
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)
                     .max_encoding_message_size(MESSAGE_BYTES_MAX);
-                routes.add_service(server);
+                routes.add_service(LargeCalls(server));
             }
         };
     }

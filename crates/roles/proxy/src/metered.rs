@@ -16,11 +16,16 @@ mod request;
 
 use std::{
     convert::Infallible,
+    future::poll_fn,
+    pin::pin,
     task::{Context, Poll},
 };
 
 use futures::future::BoxFuture;
-use holdfast_runtime::MemoryKind;
+use holdfast_runtime::{
+    MemoryKind,
+    blocking::{SHORT_MESSAGE_BYTES_MAX, run_in_place},
+};
 use holdfast_types::Failure;
 use http::header::AUTHORIZATION;
 use tonic::{body::Body, codegen::Service, server::NamedService};
@@ -149,9 +154,12 @@ where
             (BufferedBody::empty(), None)
         }
     };
-    let request = http::Request::from_parts(parts, Body::new(body));
-    let answer = refusal::make_final(inner.call(request).await?);
-    Ok(reply::send(answer))
+    let mut is_large = body.message_bytes() > SHORT_MESSAGE_BYTES_MAX;
+    let mut call = pin!(inner.call(http::Request::from_parts(parts, Body::new(body))));
+    // The whole message is there, so the first poll decodes it.
+    let answer =
+        poll_fn(|cx| run_in_place(std::mem::take(&mut is_large), || call.as_mut().poll(cx)));
+    Ok(reply::send(refusal::make_final(answer.await?)))
 }
 
 #[cfg(test)]

@@ -8,9 +8,13 @@ use holdfast_expr::{
     MAX_MINIMUM_MATCH, MatchMode, Operand, PathStep, Predicate,
 };
 use holdfast_proto::internal::node::{self as pb, filter_node::Node, text_match::Mode};
+use holdfast_runtime::blocking::run_in_place;
 use holdfast_types::{DataType, Failure, FieldId, Value};
 
 use super::{Malformed, WireMessage, present, size, unknown};
+
+/// Converting a filter with more terms takes more than a millisecond.
+const SHORT_TERMS_MAX: usize = 10_000;
 
 impl WireMessage for Predicate {
     type Wire = pb::Filter;
@@ -39,8 +43,19 @@ impl WireMessage for Predicate {
 /// Encodes a filter without consuming it, because it may be shared.
 pub(super) fn to_wire(predicate: &Predicate) -> pb::Filter {
     let mut nodes = Vec::new();
-    condition_to_wire(predicate, &mut nodes);
+    let is_long = terms(predicate) > SHORT_TERMS_MAX;
+    run_in_place(is_long, || condition_to_wire(predicate, &mut nodes));
     pb::Filter { nodes }
+}
+
+/// Number of conditions and listed values.
+fn terms(predicate: &Predicate) -> usize {
+    match predicate {
+        Predicate::And(children) | Predicate::Or(children) => children.iter().map(terms).sum(),
+        Predicate::Not(child) => terms(child),
+        Predicate::In { values, .. } => values.len(),
+        _ => 1,
+    }
 }
 
 fn push(nodes: &mut Vec<pb::FilterNode>, node: Node) {

@@ -62,7 +62,7 @@ impl RequestReader {
             // The service refuses it.
             return Ok((body, memory));
         };
-        let len = body.message().map(<[u8]>::len).sum::<usize>();
+        let len = body.message_bytes();
         if len > announced {
             let why = "the request has more than one message, or bytes after it";
             return Err(ReadError::Malformed(Status::invalid_argument(why)));
@@ -219,6 +219,11 @@ impl BufferedBody {
             *byte = head.next()?;
         }
         Some((is_packed, u32::from_be_bytes(len) as usize))
+    }
+
+    /// Size of what comes after the head.
+    pub(super) fn message_bytes(&self) -> usize {
+        self.message().map(<[u8]>::len).sum()
     }
 
     /// What comes after the head.
