@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import argparse
 import importlib
-import logging
 import os
 import shlex
 import signal
@@ -75,8 +74,6 @@ def main() -> int:
         parser.error(f"no such case: {', '.join(sorted(unknown))}; --list shows all")
     if options.bin:
         os.environ["HOLDFAST_BIN"] = str(options.bin.resolve())
-    # Refusals are part of the cases, and the client would log each with a traceback.
-    logging.getLogger("pymilvus").setLevel(logging.CRITICAL + 1)
     # So that the servers end with this program when it is terminated.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f} before")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import multiprocessing
 import os
 import sys
@@ -12,6 +13,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
+import grpc
 import numpy as np
 from pymilvus import DataType, MilvusClient, MilvusException
 
@@ -24,6 +26,11 @@ SMALL = "small"
 DIM = 32
 #: Seconds between two requests of a probe.
 PAUSE = 0.005
+#: What pymilvus raises for a request that is refused or times out.
+FAILURES = (MilvusException, grpc.RpcError)
+
+# Refusals are part of the cases, and the client would log each with a traceback.
+logging.getLogger("pymilvus").setLevel(logging.CRITICAL + 1)
 
 
 def create(client: MilvusClient, name: str, dim: int, index: str | None = "FLAT", **options: Any) -> None:
@@ -94,7 +101,7 @@ def _probe(uri: str, kind: str, ready: Any, ended: Any, answers: Any) -> None:
     while not ended.is_set():
         began = time.monotonic()
         # A request that is refused or times out counts with the time it took.
-        with contextlib.suppress(MilvusException):
+        with contextlib.suppress(*FAILURES):
             call()
         taken.append((began, time.monotonic() - began))
         time.sleep(PAUSE)
@@ -107,16 +114,17 @@ def _insert_forever(uri: str, name: str, dim: int, number: int, batch: int, ende
     client = MilvusClient(uri)
     rows = rows_of(number * 1_000_000_000, batch, dim)
     while not ended.is_set():
-        with contextlib.suppress(MilvusException):
+        with contextlib.suppress(*FAILURES):
             client.insert(name, rows, timeout=60)
         for row in rows:
             row["id"] += batch
 
 
-def _query_forever(uri: str, name: str, text: str, timeout: float, ended: Any) -> None:
+def _query_forever(uri: str, name: str, terms: int, timeout: float, ended: Any) -> None:
     client = MilvusClient(uri)
+    text = " or ".join(f't like "%z{i}%"' for i in range(terms))
     while not ended.is_set():
-        with contextlib.suppress(MilvusException):
+        with contextlib.suppress(*FAILURES):
             client.query(name, filter=text, output_fields=["id"], limit=10, timeout=timeout)
 
 
@@ -129,6 +137,8 @@ def processes(*calls: tuple[Any, ...]) -> Iterator[None]:
         process.start()
     try:
         yield
+        if not all(process.is_alive() for process in running):
+            raise RuntimeError("a client ended early, so the server had less load than the case says")
     finally:
         ended.set()
         for process in running:
@@ -142,9 +152,9 @@ def inserting(uri: str, name: str, dim: int, clients: int, batch: int) -> Abstra
     return processes(*((_insert_forever, uri, name, dim, 1 + n, batch) for n in range(clients)))
 
 
-def querying(uri: str, name: str, text: str, clients: int, timeout: float) -> AbstractContextManager[None]:
-    """Clients that send the same query again and again, and give up after `timeout` seconds."""
-    return processes(*((_query_forever, uri, name, text, timeout) for _ in range(clients)))
+def querying(uri: str, name: str, terms: int, clients: int, timeout: float) -> AbstractContextManager[None]:
+    """Clients that send a filter of this many `like` terms again and again, and give up after `timeout` seconds."""
+    return processes(*((_query_forever, uri, name, terms, timeout) for _ in range(clients)))
 
 
 class Probes:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import clients
 import unread
-from pymilvus import MilvusClient, MilvusException
+from pymilvus import MilvusClient
 from setup import Finding, Setup, case, memory
 from tenants import add_many
 
@@ -16,7 +16,6 @@ from tenants import add_many
 @case
 def everything_at_once(setup: Setup) -> Iterator[Finding]:
     """Imports, upserts, index builds, merges, slow filters, large and unread answers and many collections for ten minutes"""
-    slow = " or ".join(f't like "%z{i}%"' for i in range(5_000))
     with setup.container(2_048) as container, contextlib.ExitStack() as stack:
         client = MilvusClient(container.uri)
         clients.create(client, "large", 256, "HNSW")
@@ -30,7 +29,7 @@ def everything_at_once(setup: Setup) -> Iterator[Finding]:
         for connection in unread.queries(container.server.grpc_port, "texts", 200, connections=20):
             stack.callback(connection.close)
         stack.enter_context(clients.inserting(container.uri, "large", 256, clients=2, batch=2_000))
-        stack.enter_context(clients.querying(container.uri, "texts", slow, clients=2, timeout=1))
+        stack.enter_context(clients.querying(container.uri, "texts", 5_000, clients=2, timeout=1))
         began, calls, failures = time.monotonic(), 0, []
         while time.monotonic() - began < setup.size(30, 600) and container.server.running():
             calls += 1
@@ -43,8 +42,8 @@ def everything_at_once(setup: Setup) -> Iterator[Finding]:
                 clients.fill(client, "replaced", 2_000, 128)
                 client.compact("large")
                 client.drop_collection(name)
-            except MilvusException as failure:
-                failures.append(failure.message)
+            except clients.FAILURES as failure:
+                failures.append(str(failure))
         span = (began, time.monotonic())
     yield Finding("rounds of create, insert, query, flush, compact, drop", f"{calls}, {len(failures)} failed")
     for message in sorted(set(failures))[:5]:

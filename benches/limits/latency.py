@@ -6,8 +6,11 @@ import time
 from collections.abc import Callable, Iterator
 
 import clients
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
 from container import Container
-from pymilvus import MilvusClient
+from pymilvus import BulkInsertState, MilvusClient, connections, utility
 from setup import Finding, Setup, at_most, case, memory, wait
 
 #: A small request may take this many times as long as on a quiet server.
@@ -18,8 +21,8 @@ LEAST_SECONDS = 0.004
 Work = Callable[[MilvusClient, Container], None]
 
 
-def beside(setup: Setup, prepare: Work, work: Work, **settings: str) -> Iterator[Finding]:
-    """Measures small inserts and searches on a quiet server and while `work` runs."""
+def beside(setup: Setup, prepare: Work, work: Work, is_background: bool = True, **settings: str) -> Iterator[Finding]:
+    """Measures small inserts and searches on a quiet server and while `work` runs. The limit is for background work."""
     with setup.container(4_096, None, **settings) as container:
         client = MilvusClient(container.uri)
         prepare(client, container)
@@ -35,7 +38,8 @@ def beside(setup: Setup, prepare: Work, work: Work, **settings: str) -> Iterator
             slowest = probes.quantile(kind, busy, 1.0)
             ratio = after / max(before, LEAST_SECONDS)
             value = f"{after * 1e3:.1f} ms, {ratio:.1f} times the quiet {before * 1e3:.1f} ms; at most {slowest * 1e3:.0f} ms"
-            yield Finding(f"p99 of a small {kind}", value, f"{RATIO_MAX:.0f} times", ratio <= RATIO_MAX)
+            limit = f"{RATIO_MAX:.0f} times" if is_background else ""
+            yield Finding(f"p99 of a small {kind}", value, limit, ratio <= RATIO_MAX or not is_background)
         yield memory(container)
 
 
@@ -76,8 +80,35 @@ def merge(setup: Setup) -> Iterator[Finding]:
 
 
 @case
-def imports(setup: Setup) -> Iterator[Finding]:
-    """Small requests while other clients insert large batches"""
+def bulk_import(setup: Setup) -> Iterator[Finding]:
+    """Small requests while a Parquet file is imported"""
+    rows, dim, folder = setup.size(20_000, 300_000), 768, setup.folder / "imports"
+    folder.mkdir(parents=True)
+    vectors = pa.FixedSizeListArray.from_arrays(clients.vectors_of(0, rows, dim).ravel(), dim)
+    table = pa.table({"id": np.arange(rows), "v": vectors.cast(pa.list_(pa.float32()))})
+    pq.write_table(table, folder / "rows.parquet", use_dictionary=False, compression="none")
+
+    def prepare(client: MilvusClient, container: Container) -> None:
+        clients.create(client, "large", dim)
+        connections.connect("imports", uri=container.uri)
+
+    def work(_: MilvusClient, __: Container) -> None:
+        task = utility.do_bulk_insert("large", ["rows.parquet"], using="imports")
+
+        def is_done() -> bool:
+            state = utility.get_bulk_insert_state(task, using="imports")
+            if state.state == BulkInsertState.ImportFailed:
+                raise RuntimeError(state.failed_reason)
+            return state.state == BulkInsertState.ImportCompleted
+
+        wait("the import", is_done, 3_600)
+
+    yield from beside(setup, prepare, work, import__location=str(folder))
+
+
+@case
+def large_inserts(setup: Setup) -> Iterator[Finding]:
+    """Small requests while other clients insert batches of 15 MB, behind which small ones wait in the log"""
     dim = 768
 
     def prepare(client: MilvusClient, _: Container) -> None:
@@ -87,14 +118,13 @@ def imports(setup: Setup) -> Iterator[Finding]:
         with clients.inserting(container.uri, "large", dim, clients=2, batch=5_000):
             time.sleep(setup.size(8, 60))
 
-    yield from beside(setup, prepare, work)
+    yield from beside(setup, prepare, work, is_background=False)
 
 
 @case
 def slow_filters(setup: Setup) -> Iterator[Finding]:
     """Small requests while other clients send filters that take seconds, and give up after one"""
     rows, after = 20_000, []
-    text = " or ".join(f't like "%z{i}%"' for i in range(setup.size(2_000, 20_000)))
 
     def prepare(client: MilvusClient, _: Container) -> None:
         clients.create(client, "large", 8, text=64)
@@ -103,7 +133,7 @@ def slow_filters(setup: Setup) -> Iterator[Finding]:
             client.insert("large", [{**row, "t": f"a text without that letter {row['id']}"} for row in batch])
 
     def work(_: MilvusClient, container: Container) -> None:
-        with clients.querying(container.uri, "large", text, clients=4, timeout=1):
+        with clients.querying(container.uri, "large", setup.size(2_000, 20_000), clients=4, timeout=1):
             time.sleep(setup.size(8, 30))
         time.sleep(0.5)
         before = container.cpu_seconds()
