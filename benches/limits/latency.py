@@ -10,7 +10,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 from container import Container
-from pymilvus import BulkInsertState, MilvusClient, connections, utility
+from pymilvus import MilvusClient
+from pymilvus.bulk_writer import bulk_import, get_import_progress
 from setup import Finding, Setup, at_most, case, memory, wait
 
 #: A small request may take this many times as long as on a quiet server.
@@ -80,7 +81,7 @@ def merge(setup: Setup) -> Iterator[Finding]:
 
 
 @case
-def bulk_import(setup: Setup) -> Iterator[Finding]:
+def imports(setup: Setup) -> Iterator[Finding]:
     """Small requests while a Parquet file is imported"""
     rows, dim, folder = setup.size(20_000, 300_000), 768, setup.folder / "imports"
     folder.mkdir(parents=True)
@@ -88,18 +89,17 @@ def bulk_import(setup: Setup) -> Iterator[Finding]:
     table = pa.table({"id": np.arange(rows), "v": vectors.cast(pa.list_(pa.float32()))})
     pq.write_table(table, folder / "rows.parquet", use_dictionary=False, compression="none")
 
-    def prepare(client: MilvusClient, container: Container) -> None:
+    def prepare(client: MilvusClient, _: Container) -> None:
         clients.create(client, "large", dim)
-        connections.connect("imports", uri=container.uri)
 
-    def work(_: MilvusClient, __: Container) -> None:
-        task = utility.do_bulk_insert("large", ["rows.parquet"], using="imports")
+    def work(_: MilvusClient, container: Container) -> None:
+        job = bulk_import(container.uri, "large", files=[["rows.parquet"]]).json()["data"]["jobId"]
 
         def is_done() -> bool:
-            state = utility.get_bulk_insert_state(task, using="imports")
-            if state.state == BulkInsertState.ImportFailed:
-                raise RuntimeError(state.failed_reason)
-            return state.state == BulkInsertState.ImportCompleted
+            progress = get_import_progress(container.uri, job).json()["data"]
+            if progress["state"] == "Failed":
+                raise RuntimeError(progress["reason"])
+            return progress["state"] == "Completed"
 
         wait("the import", is_done, 3_600)
 

@@ -81,8 +81,10 @@ def many_collections(setup: Setup) -> Iterator[Finding]:
             value = f"{cost:.2f} ms, {cost / few[what]:.1f} times that of the first"
             yield Finding(f"processor time, {what}", value, "2 times", cost <= 2 * few[what])
         yield at_most("memory per collection", per_collection / 1024, 64, "KiB")
+        # Once a minute the server compacts the mirror of its definitions. The first time, that is work for all these.
+        time.sleep(setup.size(0, 80))
         before = container.cpu_seconds()
-        time.sleep(idle := setup.size(5, 20))
+        time.sleep(idle := setup.size(5, 60))
         yield at_most("busy when idle", (container.cpu_seconds() - before) / idle * 100, 2, "% of a core")
         yield memory(container)
         yield from _restart(container, total, setup.size(60, 600))

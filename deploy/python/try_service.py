@@ -8,6 +8,7 @@ Each step builds on the ones before it, and prints what it saw.
 from __future__ import annotations
 
 import contextlib
+import logging
 import re
 import sys
 import time
@@ -170,6 +171,8 @@ def fill(client: MilvusClient, collection: str, size: int) -> tuple[int, int]:
 
 def main() -> None:
     """Run all steps. After a failure, show the end of the service's log."""
+    # Refusals for memory are expected, and the client would log each with a traceback.
+    logging.getLogger("pymilvus").setLevel(logging.CRITICAL + 1)
     start = time.monotonic()
     with boot(Path(sys.argv[1]), [GRPC_PORT, HTTP_PORT]) as machine:
         trial = Trial(machine, Path(sys.argv[2]))
