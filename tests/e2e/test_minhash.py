@@ -5,6 +5,7 @@ import pytest
 from conftest import wait_for_indexes
 from expect import PARAMETER, refused
 from pymilvus import DataType
+from server import wait_until
 
 VALUES, BANDS = 32, 8
 
@@ -35,9 +36,17 @@ def test_rows_that_share_a_band_are_found_with_their_similarity(client, name, bi
         params |= {"mh_search_with_jaccard": True, "refine_k": limit, "explain": True}
         return client.search(name, [signatures[1].tobytes()], "id < 900", limit, search_params={"params": params})[0]
 
+    def search_by(method):
+        """A proxy of a cluster may read the version without the index for a moment longer."""
+
+        def hits_if_used():
+            hits = search()
+            return [work["method"] for work in hits[0]["entity"]["$explain"]] == [method] and hits
+
+        return wait_until(f"the search uses {method}", hits_if_used)
+
     for method in ("exact scan", "inverted lists"):
-        hits = search()
-        assert [work["method"] for work in hits[0]["entity"]["$explain"]] == [method]
+        hits = search_by(method)
         assert {hit["id"]: hit["distance"] for hit in hits} == expected
         assert [hit["distance"] for hit in search(5)] == sorted(expected.values(), reverse=True)[:5]
         assert {hit["id"] for hit in search(radius=0.45)} == {i for i, score in expected.items() if score > 0.45}
