@@ -181,6 +181,8 @@ CASES = [
     ("n + 1 > 3 and n * 2 < 20", lambda r: has(r.n) and r.n + 1 > 3 and r.n * 2 < 20),
     (" or ".join(f"id == {i}" for i in range(0, 600, 2)), lambda r: r.id % 2 == 0),
     (" and ".join(f"id != {i}" for i in range(0, 600, 2)), lambda r: r.id % 2 == 1),
+    (" or ".join(f"n == {i}" for i in range(9)) + " or n == 9.5", lambda r: r.n in range(9)),
+    (" and ".join(f"n != {i}" for i in range(9)), lambda r: has(r.n) and r.n not in range(9)),
     ("(" * 50 + "n == 4" + ")" * 50, lambda r: r.n == 4),
     # arrays
     ("tags[0] == 2", lambda r: r.tags[:1] == [2]),

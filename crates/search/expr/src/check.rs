@@ -4,6 +4,7 @@
     reason = "boxes keep the recursive stack frames small; see `Checker::typed_operation`"
 )]
 
+mod chain;
 mod compare;
 mod constant;
 mod literal;

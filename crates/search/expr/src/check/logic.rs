@@ -3,7 +3,8 @@
 //! Every simplification preserves three-valued logic:
 //! `false and unknown` is false, `true or unknown` is true.
 
-use crate::predicate::Predicate;
+use super::chain;
+use crate::predicate::{CompareOp, Predicate};
 
 pub(super) fn and(parts: Vec<Predicate>) -> Predicate {
     let mut flat = Vec::with_capacity(parts.len());
@@ -15,6 +16,7 @@ pub(super) fn and(parts: Vec<Predicate>) -> Predicate {
             other => flat.push(other),
         }
     }
+    let mut flat = chain::to_lists(flat, CompareOp::Ne);
     match flat.len() {
         0 => Predicate::Const(true),
         1 => flat.remove(0),
@@ -32,6 +34,7 @@ pub(super) fn or(parts: Vec<Predicate>) -> Predicate {
             other => flat.push(other),
         }
     }
+    let mut flat = chain::to_lists(flat, CompareOp::Eq);
     match flat.len() {
         0 => Predicate::Const(false),
         1 => flat.remove(0),

@@ -283,6 +283,40 @@ fn constants_fold() {
 }
 
 #[test]
+fn long_chains_of_comparisons_become_lists() {
+    let chain = |term: &str, terms: usize, word: &str| {
+        let terms: Vec<String> = (1..=terms).map(|n| format!("{term} {n}")).collect();
+        terms.join(word)
+    };
+    let list = "[1, 2, 3, 4, 5, 6, 7, 8]";
+    let (any, none) = (chain("i64 ==", 8, " or "), chain("i64 !=", 8, " and "));
+    let of_json = chain("json['a'] ==", 8, " or ");
+    check(&[
+        (&any, &format!("i64 in {list}")),
+        (&none, &format!("not (i64 in {list})")),
+        (&format!("not ({none})"), &format!("i64 in {list}")),
+        (
+            &format!("b or {any} or i32 == 1 or i64 == 1.5 or i64 == 1"),
+            &format!("b or i64 in {list} or i32 == 1 or i64 == 1.5"),
+        ),
+        (
+            &format!("{of_json} or json['a'] == [1] or json['a'] == 'x' or {any}"),
+            &format!(
+                "json[\"a\"] in [1, 2, 3, 4, 5, 6, 7, 8, \"x\"] or json[\"a\"] == [1] or i64 in {list}"
+            ),
+        ),
+    ]);
+    for kept in [
+        chain("i64 ==", 7, " or "),
+        chain("i64 ==", 8, " and "),
+        chain("i64 !=", 8, " or "),
+        chain("i64 >", 8, " or "),
+    ] {
+        check(&[(&kept, &kept)]);
+    }
+}
+
+#[test]
 fn templates_are_taken_by_value() {
     check(&[
         ("i64 == {n}", "i64 == 5"),

@@ -83,7 +83,7 @@ fn the_deepest_accepted_nesting_is_usable() {
 fn chains_of_any_length_are_one_level() {
     on_a_small_stack(|| {
         for (word, n) in [(" or ", 100_000), (" and ", 100_000)] {
-            let text = vec!["i64 == 1"; n].join(word);
+            let text = vec!["i64 > 1"; n].join(word);
             match parsed(&text) {
                 Predicate::Or(parts) | Predicate::And(parts) => assert_eq!(parts.len(), n),
                 other => panic!("{}", other.to_string().len()),
