@@ -9,6 +9,7 @@
 //! | `isolation`   | searches that see only one tenant                                  |
 //! | `output`      | output fields: from names to columns, and from columns to the wire |
 //! | `plan`        | the parameters of a search                                         |
+//! | `plan_cache`  | the plans and filters of recent searches                           |
 //! | `unsupported` | refuses parameters that would otherwise be ignored                 |
 //! | `search`      | one search                                                         |
 //! | `nearest`     | the nearest rows for the queries of a search                       |
@@ -42,6 +43,7 @@ pub(crate) mod model;
 pub(crate) mod nearest;
 pub(crate) mod output;
 pub(crate) mod plan;
+pub(crate) mod plan_cache;
 pub(crate) mod protect;
 pub(crate) mod query;
 pub(crate) mod rank;

@@ -19,7 +19,7 @@ use crate::{
     audit::AuditLog,
     metered::{Metered, RequestReader},
     options::Options,
-    read::protect::ProtectedTimestamps,
+    read::{plan_cache::PlanCache, protect::ProtectedTimestamps},
 };
 
 /// What a proxy is built on.
@@ -68,6 +68,7 @@ pub struct Proxy {
     pub(crate) files: Files,
     /// Timestamps that iterators read at, page by page.
     pub(crate) protected: Arc<ProtectedTimestamps>,
+    pub(crate) plans: Arc<PlanCache>,
     next_client: Arc<AtomicI64>,
     /// Identifies this process in the writes that it sends. Chosen at random.
     writer: u64,
@@ -110,6 +111,7 @@ impl Proxy {
             models,
             files,
             protected: Arc::default(),
+            plans: Arc::default(),
             next_client: Arc::new(AtomicI64::new(first)),
             writer: uuid::Uuid::new_v4().as_u64_pair().0,
             next_write: Arc::new(AtomicU64::new(0)),

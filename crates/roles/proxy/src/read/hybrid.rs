@@ -1,5 +1,8 @@
 //! Several searches, ranked together.
 
+use std::sync::Arc;
+
+use holdfast_meta::CollectionMeta;
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::{
     kv::Params,
@@ -40,7 +43,7 @@ pub(crate) async fn hybrid_search(
         return Err(unsupported("function_chains"));
     }
     let params = Params::new("rank_params", &request.rank_params)?.flatten("params")?;
-    let mut searches = parse(&meta, request.requests)?;
+    let mut searches = parse(proxy, &meta, request.requests)?;
     let rerank = match request.function_score {
         Some(functions) => reranker(&functions, &meta.schema, searches.len())?,
         None => Rerank::Scores {
@@ -111,7 +114,8 @@ impl Hybrid {
 }
 
 fn parse(
-    meta: &holdfast_meta::CollectionMeta,
+    proxy: &Proxy,
+    meta: &Arc<CollectionMeta>,
     requests: Vec<milvus::SearchRequest>,
 ) -> Result<Vec<Search>, Failure> {
     if requests.is_empty() || requests.len() > MAX_HYBRID_REQUESTS {
@@ -122,8 +126,8 @@ fn parse(
     }
     let mut searches = Vec::with_capacity(requests.len());
     for (i, request) in requests.into_iter().enumerate() {
-        let mut search =
-            search::parse(meta, request).map_err(|f| f.within(format_args!("requests[{i}]")))?;
+        let mut search = search::parse(&proxy.plans, meta, request)
+            .map_err(|f| f.within(format_args!("requests[{i}]")))?;
         if search.plan.group_by.is_some() {
             return Err(unsupported(&format!(
                 "requests[{i}].group_by_field: grouping in a hybrid search"

@@ -28,6 +28,7 @@ use crate::{
         nearest::Compared,
         output::Output,
         plan::{self, SearchPlan, unsupported},
+        plan_cache::{PlanCache, Planned},
         protect::protect,
         rerank::{Functions, Rerank},
         results::{Results, answer, collect},
@@ -105,7 +106,7 @@ pub(crate) async fn search(
         travel_timestamp: request.travel_timestamp,
         is_iterator: false,
     };
-    let mut search = parse(&meta, request)?;
+    let mut search = parse(&proxy.plans, &meta, request)?;
     let requested = ConsistencyRequest {
         is_iterator: search.plan.is_iterator,
         ..requested
@@ -125,23 +126,21 @@ pub(crate) async fn search(
 
 /// Parses a search, or one search of a hybrid search.
 pub(crate) fn parse(
-    meta: &CollectionMeta,
-    request: milvus::SearchRequest,
+    plans: &PlanCache,
+    meta: &Arc<CollectionMeta>,
+    mut request: milvus::SearchRequest,
 ) -> Result<Search, Failure> {
     check_namespace(request.namespace.as_deref())?;
     if request.search_aggregation.is_some() {
         return Err(unsupported("search_aggregation"));
     }
     let Functions { rerank, boosts } = functions(meta, &request)?;
-    let params = Params::new("search_params", &request.search_params)?.flatten("params")?;
-    let plan = SearchPlan::of(meta, &params)?;
+    let Planned { plan, filter } = plans.get_or_plan(meta, &mut request, |r| plan(meta, r))?;
     if (rerank.is_some() || boosts.is_some()) && (plan.is_iterator || plan.group_by.is_some()) {
         return Err(unsupported(
             "ranking by functions together with an iterator or a group_by_field",
         ));
     }
-    let filter = filter::parse(&request.dsl, request.expr_template_values, &meta.schema)?;
-    isolation::check(meta, filter.as_deref())?;
     let input = match request.search_input {
         Some(SearchInput::PlaceholderGroup(bytes)) => {
             let (function, field) = (meta.schema.function_of(plan.field.id), &plan.field);
@@ -193,6 +192,19 @@ pub(crate) fn parse(
         )));
     }
     Ok(search)
+}
+
+/// Checks the parameters and the filter of a search. Takes the values of templates from the request.
+pub(super) fn plan(
+    meta: &CollectionMeta,
+    request: &mut milvus::SearchRequest,
+) -> Result<Planned, Failure> {
+    let params = Params::new("search_params", &request.search_params)?.flatten("params")?;
+    let plan = SearchPlan::of(meta, &params)?;
+    let templates = std::mem::take(&mut request.expr_template_values);
+    let filter = filter::parse(&request.dsl, templates, &meta.schema)?;
+    isolation::check(meta, filter.as_deref())?;
+    Ok(Planned { plan, filter })
 }
 
 /// The functions that rank the hits of a search.

@@ -1,0 +1,201 @@
+//! The plans and filters of recent searches. Applications send the same parameters again and again,
+//! with other vectors.
+
+use std::{
+    hash::{BuildHasher, Hash, Hasher, RandomState},
+    sync::{Arc, Weak},
+};
+
+use holdfast_expr::Predicate;
+use holdfast_meta::CollectionMeta;
+use holdfast_proto::milvus::{common::KeyValuePair, milvus::SearchRequest};
+use holdfast_types::Failure;
+use parking_lot::Mutex;
+
+use crate::read::plan::SearchPlan;
+
+/// Number of plans. Each search has one slot, chosen by a hash, and replaces what is there.
+const SLOTS: usize = 64;
+/// Searches whose filter and parameters are longer are not kept. Parsed, a filter takes up to about
+/// 50 times the size of its text, so all slots take at most 13 MB.
+const TEXT_BYTES_MAX: usize = 4 << 10;
+
+/// What follows from the collection, the parameters and the filter of a search.
+#[derive(Clone, Debug)]
+pub(crate) struct Planned {
+    pub(crate) plan: SearchPlan,
+    pub(crate) filter: Option<Arc<Predicate>>,
+}
+
+struct Entry {
+    /// Every change of a collection makes a new one. This keeps its address from being used again.
+    meta: Weak<CollectionMeta>,
+    params: Vec<KeyValuePair>,
+    filter: String,
+    planned: Planned,
+}
+
+/// The plans of recent searches.
+pub(crate) struct PlanCache {
+    slots: [Mutex<Option<Arc<Entry>>>; SLOTS],
+    hasher: RandomState,
+}
+
+impl Default for PlanCache {
+    fn default() -> Self {
+        Self {
+            slots: std::array::from_fn(|_| Mutex::new(None)),
+            hasher: RandomState::new(),
+        }
+    }
+}
+
+impl PlanCache {
+    /// The plan of an earlier search with the same parameters and filter in this version of the
+    /// collection, or else that of `plan`, which may take the values of templates from the request.
+    pub(crate) fn get_or_plan(
+        &self,
+        meta: &Arc<CollectionMeta>,
+        request: &mut SearchRequest,
+        plan: impl FnOnce(&mut SearchRequest) -> Result<Planned, Failure>,
+    ) -> Result<Planned, Failure> {
+        let Some(slot) = self.slot(meta, request) else {
+            return plan(request);
+        };
+        let entry = slot.lock().clone();
+        if let Some(entry) = entry
+            && entry.meta.as_ptr() == Arc::as_ptr(meta)
+            && entry.filter == request.dsl
+            && entry.params == request.search_params
+        {
+            return Ok(entry.planned.clone());
+        }
+        let planned = plan(request)?;
+        // These have state of their own: a token, and the place for what the segments did.
+        if !planned.plan.is_iterator && planned.plan.explain.is_none() {
+            *slot.lock() = Some(Arc::new(Entry {
+                meta: Arc::downgrade(meta),
+                params: request.search_params.clone(),
+                filter: request.dsl.clone(),
+                planned: planned.clone(),
+            }));
+        }
+        Ok(planned)
+    }
+
+    /// `None` for a search that is not kept.
+    fn slot(
+        &self,
+        meta: &CollectionMeta,
+        request: &SearchRequest,
+    ) -> Option<&Mutex<Option<Arc<Entry>>>> {
+        let params = &request.search_params;
+        let sizes = params
+            .iter()
+            .map(|p| size_of_val(p) + p.key.len() + p.value.len());
+        let bytes = request.dsl.len() + sizes.sum::<usize>();
+        if bytes > TEXT_BYTES_MAX || !request.expr_template_values.is_empty() {
+            return None;
+        }
+        let mut hasher = self.hasher.build_hasher();
+        (meta.id, &request.dsl).hash(&mut hasher);
+        params.iter().for_each(|p| p.value.hash(&mut hasher));
+        self.slots.get((hasher.finish() % SLOTS as u64) as usize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_proto::milvus::schema::{TemplateValue, template_value::Val};
+
+    use super::*;
+    use crate::{fakes, read::search};
+
+    fn request(filter: &str, params: &[(&str, &str)]) -> SearchRequest {
+        let pair = |&(key, value): &(&str, &str)| KeyValuePair {
+            key: key.to_owned(),
+            value: value.to_owned(),
+        };
+        SearchRequest {
+            dsl: filter.to_owned(),
+            search_params: params.iter().map(pair).collect(),
+            ..SearchRequest::default()
+        }
+    }
+
+    /// The plan of a request, and whether it was made anew.
+    fn planned(
+        cache: &PlanCache,
+        meta: &Arc<CollectionMeta>,
+        mut request: SearchRequest,
+    ) -> (Planned, bool) {
+        let mut is_new = false;
+        let planned = cache.get_or_plan(meta, &mut request, |request| {
+            is_new = true;
+            search::plan(meta, request)
+        });
+        (planned.unwrap(), is_new)
+    }
+
+    #[tokio::test]
+    async fn a_plan_holds_until_its_collection_changes() {
+        let (proxy, _) = fakes::proxy().await;
+        let (cache, meta) = (PlanCache::default(), fakes::collection(&proxy, "c").await);
+        let search = request("price > 1", &[("topk", "3")]);
+        assert!(planned(&cache, &meta, search.clone()).1);
+        assert!(!planned(&cache, &meta, search.clone()).1);
+        let change = |old: &CollectionMeta| {
+            let mut new = old.clone();
+            new.properties.insert("a".to_owned(), "b".to_owned());
+            Ok(new)
+        };
+        let changed = proxy.catalog.update_collection(meta.id, None, change).await;
+        assert!(planned(&cache, &changed.unwrap(), search).1);
+    }
+
+    #[tokio::test]
+    async fn searches_that_share_a_slot_get_their_own_plans() {
+        let (proxy, _) = fakes::proxy().await;
+        let (cache, meta) = (PlanCache::default(), fakes::collection(&proxy, "c").await);
+        for n in (1..=3 * SLOTS).chain(1..=3 * SLOTS) {
+            let (found, _) = planned(&cache, &meta, request("", &[("topk", &n.to_string())]));
+            assert_eq!((found.plan.limit, found.filter), (n, None));
+            let search = request(&format!("id > {n}"), &[("topk", "1")]);
+            let filter = planned(&cache, &meta, search).0.filter.unwrap();
+            assert_eq!(
+                filter.to_text(&meta.schema).to_string(),
+                format!("id > {n}")
+            );
+        }
+        // The same values under other names have the same hash.
+        for (params, expected) in [
+            ([("topk", "1"), ("offset", "2")], (1, 2)),
+            ([("offset", "1"), ("topk", "2")], (2, 1)),
+        ] {
+            let plan = planned(&cache, &meta, request("", &params)).0.plan;
+            assert_eq!((plan.limit, plan.offset), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn searches_with_state_templates_or_long_filters_are_planned_each_time() {
+        let (proxy, _) = fakes::proxy().await;
+        let (cache, meta) = (PlanCache::default(), fakes::collection(&proxy, "c").await);
+        let mut with_template = request("id > {n}", &[("topk", "1")]);
+        let val = Some(Val::Int64Val(1));
+        let templates = &mut with_template.expr_template_values;
+        templates.insert("n".to_owned(), TemplateValue { val });
+        for search in [
+            request("", &[("topk", "1"), ("iterator", "true")]),
+            request("", &[("topk", "1"), ("explain", "true")]),
+            request(
+                &format!("id > 1{}", " ".repeat(TEXT_BYTES_MAX)),
+                &[("topk", "1")],
+            ),
+            with_template,
+        ] {
+            assert!(planned(&cache, &meta, search.clone()).1);
+            assert!(planned(&cache, &meta, search).1);
+        }
+    }
+}
