@@ -58,7 +58,7 @@ pub fn field_data(input: &[u8]) {
         return;
     };
     let rows = usize::from(*rows);
-    if let Ok(column) = field_data::to_column(&data, field, rows) {
+    if let Ok(column) = field_data::to_column(data.clone(), field, rows) {
         assert_eq!(column.len(), rows);
         assert_eq!(
             *column.data_type(),
@@ -66,11 +66,11 @@ pub fn field_data(input: &[u8]) {
         );
         assert!(field.nullable || column.null_count() == 0);
         let sent = field_data::from_column(&column, field).expect("what was accepted can be sent");
-        let again = field_data::to_column(&sent, field, rows).expect("what was sent is accepted");
+        let again = field_data::to_column(sent, field, rows).expect("what was sent is accepted");
         assert_eq!(again.len(), column.len());
     }
     drop(field_data::dynamic_to_column(
-        &data,
+        data,
         &sample::every_type(),
         rows,
     ));

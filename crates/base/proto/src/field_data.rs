@@ -36,13 +36,13 @@ use presence::Presence;
 const MAX_COLUMN_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
 
 /// The column of `field` for `rows` rows, in the layout that [`holdfast_types::columns`] describes.
-/// Rows without a value get the field's default, or null.
+/// Rows without a value get the field's default, or null. Float vectors are moved, not copied.
 ///
 /// # Errors
 /// [`holdfast_types::Code::InvalidArgument`] with the field and the row: a type other than the
 /// field's, a different number of rows, values out of range, or missing values where they are
 /// required.
-pub fn to_column(data: &FieldData, field: &FieldSchema, rows: usize) -> Result<ArrayRef, Failure> {
+pub fn to_column(data: FieldData, field: &FieldSchema, rows: usize) -> Result<ArrayRef, Failure> {
     convert(data, field, rows, &HashSet::new())
 }
 
@@ -51,7 +51,7 @@ pub fn to_column(data: &FieldData, field: &FieldSchema, rows: usize) -> Result<A
 /// # Errors
 /// As [`to_column`], and if the schema has no dynamic field.
 pub fn dynamic_to_column(
-    data: &FieldData,
+    data: FieldData,
     schema: &CollectionSchema,
     rows: usize,
 ) -> Result<ArrayRef, Failure> {
@@ -90,13 +90,13 @@ pub fn absent_column(field: &FieldSchema, rows: usize) -> Result<ArrayRef, Failu
 }
 
 fn convert(
-    data: &FieldData,
+    data: FieldData,
     field: &FieldSchema,
     rows: usize,
     declared: &HashSet<&str>,
 ) -> Result<ArrayRef, Failure> {
-    check_type(data, field)?;
-    match (field.data_type.is_vector(), &data.field) {
+    check_type(&data, field)?;
+    match (field.data_type.is_vector(), data.field) {
         (false, Some(Field::Scalars(scalars))) => {
             let valid = valid_data(field, &data.valid_data, &scalars.valid_data)?;
             let presence = Presence::new(field, rows, valid)?;
@@ -104,13 +104,16 @@ fn convert(
         }
         (true, Some(Field::Vectors(vectors))) => {
             let valid = valid_data(field, &data.valid_data, &vectors.valid_data)?;
-            vector::to_column(Some(vectors), &Presence::new(field, rows, valid)?)
+            let presence = Presence::new(field, rows, valid)?;
+            vector::to_column(Some(vectors.dim), vectors.data, &presence)
         }
         (false, None) => {
             let presence = Presence::new(field, rows, &data.valid_data)?;
             scalar::to_column(None, &presence, declared)
         }
-        (true, None) => vector::to_column(None, &Presence::new(field, rows, &data.valid_data)?),
+        (true, None) => {
+            vector::to_column(None, None, &Presence::new(field, rows, &data.valid_data)?)
+        }
         (_, Some(_)) => Err(wrong_payload(field)),
     }
 }

@@ -117,7 +117,7 @@ fn with_default(data_type: DataType, value: Value) -> FieldSchema {
 
 #[track_caller]
 fn refused(data: &FieldData, field: &FieldSchema, rows: usize, expect: &str) {
-    let failure = to_column(data, field, rows).expect_err("the data is wrong");
+    let failure = to_column(data.clone(), field, rows).expect_err("the data is wrong");
     assert_eq!(failure.code, Code::InvalidArgument, "{failure}");
     assert!(failure.message.contains(expect), "{failure}");
     assert!(failure.message.contains('f'), "{failure}");
@@ -129,17 +129,19 @@ fn rows_without_a_value_may_be_missing_or_have_a_placeholder() {
     let expect: ArrayRef = Arc::new(Int64Array::from(vec![Some(1), None, Some(3)]));
     let valid = [true, false, true];
     for payload in [longs(&[1, 3]), longs(&[1, 99, 3])] {
-        let column = to_column(&scalars(DataType::Int64, payload, &valid), &field, 3);
+        let column = to_column(scalars(DataType::Int64, payload, &valid), &field, 3);
         assert_eq!(column.expect("valid").as_ref(), expect.as_ref());
     }
     let mut none = scalars(DataType::Int64, longs(&[]), &[false; 2]);
     assert_eq!(
-        to_column(&none, &field, 2).expect("all null").null_count(),
+        to_column(none.clone(), &field, 2)
+            .expect("all null")
+            .null_count(),
         2
     );
     none.field = None;
     assert_eq!(
-        to_column(&none, &field, 2)
+        to_column(none.clone(), &field, 2)
             .expect("no payload")
             .null_count(),
         2
@@ -154,9 +156,19 @@ fn presence_is_found_in_every_place_clients_put_it() {
         s.valid_data.clone_from(&valid);
     }
     let int = nullable(field(DataType::Int64));
-    assert_eq!(to_column(&inner, &int, 2).expect("inner").null_count(), 1);
+    assert_eq!(
+        to_column(inner.clone(), &int, 2)
+            .expect("inner")
+            .null_count(),
+        1
+    );
     inner.valid_data.clone_from(&valid);
-    assert_eq!(to_column(&inner, &int, 2).expect("both").null_count(), 1);
+    assert_eq!(
+        to_column(inner.clone(), &int, 2)
+            .expect("both")
+            .null_count(),
+        1
+    );
     inner.valid_data = vec![false, true];
     refused(&inner, &int, 2, "valid_data is given twice and differs");
 
@@ -166,7 +178,9 @@ fn presence_is_found_in_every_place_clients_put_it() {
     }
     let float = nullable(field(DataType::FloatVector));
     assert_eq!(
-        to_column(&vector, &float, 2).expect("inner").null_count(),
+        to_column(vector.clone(), &float, 2)
+            .expect("inner")
+            .null_count(),
         1
     );
 }
@@ -174,7 +188,11 @@ fn presence_is_found_in_every_place_clients_put_it() {
 #[test]
 fn rows_without_a_value_get_the_default() {
     let data = scalars(DataType::Int8, ints(&[5]), &[false, true]);
-    let column = to_column(&data, &with_default(DataType::Int8, Value::Int(-1)), 2);
+    let column = to_column(
+        data.clone(),
+        &with_default(DataType::Int8, Value::Int(-1)),
+        2,
+    );
     let expect = Int8Array::from(vec![-1, 5]);
     assert_eq!(column.expect("filled").as_primitive(), &expect);
 
@@ -195,7 +213,7 @@ fn rows_without_a_value_get_the_default() {
 #[test]
 fn an_empty_json_value_is_null_if_the_field_is_nullable() {
     let rows = scalars(DataType::Json, jsons(&["{}", "", "1"]), &[true, true, true]);
-    let column = to_column(&rows, &nullable(field(DataType::Json)), 3).expect("one is null");
+    let column = to_column(rows.clone(), &nullable(field(DataType::Json)), 3).expect("one is null");
     let expect = StringArray::from(vec![Some("{}"), None, Some("1")]);
     assert_eq!(column.as_string::<i32>(), &expect);
     refused(&rows, &field(DataType::Json), 3, "json is invalid");
@@ -292,7 +310,7 @@ fn numbers_of_rows_and_types_have_to_match() {
         3,
         "the num_rows (2)",
     );
-    assert!(to_column(&scalars(DataType::Int64, longs(&[1]), &[true]), &int, 1).is_ok());
+    assert!(to_column(scalars(DataType::Int64, longs(&[1]), &[true]), &int, 1).is_ok());
 }
 
 #[test]
@@ -399,7 +417,7 @@ fn arrays_are_checked_by_length_and_by_element() {
     {
         a.data.push(empty);
     }
-    let column = to_column(&data, &array_of(DataType::Int64), 2).expect("an empty array");
+    let column = to_column(data.clone(), &array_of(DataType::Int64), 2).expect("an empty array");
     assert_eq!(column.as_list::<i32>().value_length(0), 2);
     assert_eq!(column.as_list::<i32>().value_length(1), 0);
 }
@@ -500,7 +518,7 @@ fn f32_data_is_narrowed_for_16_bit_fields() {
         for named in [data_type, DataType::FloatVector] {
             let data = vectors(named, 4, floats(&x), &[]);
             let wire = from_column(
-                &to_column(&data, &field(data_type), 1).expect("in range"),
+                &to_column(data.clone(), &field(data_type), 1).expect("in range"),
                 &field(data_type),
             );
             let Some(Field::Vectors(v)) = wire.expect("same type").field else {
@@ -559,19 +577,19 @@ fn the_dynamic_field_holds_objects_whose_keys_are_free() {
         ..scalars(DataType::Json, jsons(&[text]), &[])
     };
     let good = r#"{"a": 1, "g": {"f": 2}}"#;
-    let column = dynamic_to_column(&data(good), &schema, 1).expect("free keys");
+    let column = dynamic_to_column(data(good), &schema, 1).expect("free keys");
     assert_eq!(column.as_string::<i32>().value(0), good);
     for (text, expect) in [
         ("[1]", "should only contain JSON objects"),
         (r#"{"$meta": 1}"#, "cannot set key $meta"),
         (r#"{"f": 1}"#, "can not include the static field name: f"),
     ] {
-        let failure = dynamic_to_column(&data(text), &schema, 1).expect_err(text);
+        let failure = dynamic_to_column(data(text), &schema, 1).expect_err(text);
         assert!(failure.message.contains(expect), "{failure}");
     }
     let closed = CollectionSchema {
         fields: vec![field(DataType::Int64)],
         ..schema
     };
-    assert!(dynamic_to_column(&data(good), &closed, 1).is_err());
+    assert!(dynamic_to_column(data(good), &closed, 1).is_err());
 }

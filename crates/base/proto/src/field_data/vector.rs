@@ -14,17 +14,15 @@ use bytes::Bytes;
 use holdfast_types::{DataType, Failure, columns::arrow_type};
 
 use super::{bad_row, check_size, presence::Presence, wrong_payload};
-use crate::{
-    elements,
-    milvus::schema::{VectorField, vector_field::Data},
-};
+use crate::{elements, milvus::schema::vector_field::Data};
 
+/// `given_dim` is the dimension that the request states.
 pub(super) fn to_column(
-    vectors: Option<&VectorField>,
+    given_dim: Option<i64>,
+    data: Option<Data>,
     presence: &Presence<'_>,
 ) -> Result<ArrayRef, Failure> {
     let field = presence.field;
-    let data = vectors.and_then(|v| v.data.as_ref());
     if field.data_type == DataType::SparseFloatVector {
         return match data {
             None => sparse(&[], presence),
@@ -37,7 +35,7 @@ pub(super) fn to_column(
         .filter(|dim| *dim > 0)
         .ok_or_else(|| Failure::internal(format!("field {} has no dimension", field.name)))?;
     // If no row has a value, the dimension may be missing too.
-    if let Some(given) = vectors.map(|v| v.dim)
+    if let Some(given) = given_dim
         && given != i64::from(dim)
         && !(given == 0 && presence.present() == 0)
     {
@@ -51,18 +49,18 @@ pub(super) fn to_column(
         dim: dim as usize,
     };
     match (field.data_type, data) {
-        (DataType::FloatVector, None) => dense.floats(&[]),
-        (DataType::FloatVector, Some(Data::FloatVector(a))) => dense.floats(&a.data),
+        (DataType::FloatVector, None) => dense.floats(Vec::new()),
+        (DataType::FloatVector, Some(Data::FloatVector(a))) => dense.floats(a.data),
         (DataType::Float16Vector, None) => dense.float16s(&[]),
-        (DataType::Float16Vector, Some(Data::Float16Vector(bytes))) => dense.float16s(bytes),
+        (DataType::Float16Vector, Some(Data::Float16Vector(bytes))) => dense.float16s(&bytes),
         (DataType::Float16Vector, Some(Data::FloatVector(a))) => dense.narrowed_float16s(&a.data),
         (DataType::BFloat16Vector, None) => dense.bfloat16s(&[]),
-        (DataType::BFloat16Vector, Some(Data::Bfloat16Vector(bytes))) => dense.bfloat16s(bytes),
+        (DataType::BFloat16Vector, Some(Data::Bfloat16Vector(bytes))) => dense.bfloat16s(&bytes),
         (DataType::BFloat16Vector, Some(Data::FloatVector(a))) => dense.narrowed_bfloat16s(&a.data),
         (DataType::Int8Vector, None) => dense.int8s(&[]),
-        (DataType::Int8Vector, Some(Data::Int8Vector(bytes))) => dense.int8s(bytes),
+        (DataType::Int8Vector, Some(Data::Int8Vector(bytes))) => dense.int8s(&bytes),
         (DataType::BinaryVector, None) => dense.bits(&[]),
-        (DataType::BinaryVector, Some(Data::BinaryVector(bytes))) => dense.bits(bytes),
+        (DataType::BinaryVector, Some(Data::BinaryVector(bytes))) => dense.bits(&bytes),
         _ => Err(wrong_payload(field)),
     }
 }
@@ -95,39 +93,39 @@ struct Dense<'a> {
 }
 
 impl Dense<'_> {
-    fn floats(&self, values: &[f32]) -> Result<ArrayRef, Failure> {
-        self.read(values, self.dim, elements::check_finite)?;
+    fn floats(&self, values: Vec<f32>) -> Result<ArrayRef, Failure> {
+        self.read(&values, self.dim, elements::check_finite)?;
         self.list::<Float32Type>(self.spread(values, self.dim)?)
     }
 
     fn float16s(&self, bytes: &[u8]) -> Result<ArrayRef, Failure> {
         let values = self.read(bytes, self.dim * 2, elements::f16s)?;
         self.check_whole(bytes, self.dim * 2)?;
-        self.list::<Float16Type>(self.spread(&values, self.dim)?)
+        self.list::<Float16Type>(self.spread(values, self.dim)?)
     }
 
     fn narrowed_float16s(&self, values: &[f32]) -> Result<ArrayRef, Failure> {
         let values = self.read(values, self.dim, elements::to_f16s)?;
-        self.list::<Float16Type>(self.spread(&values, self.dim)?)
+        self.list::<Float16Type>(self.spread(values, self.dim)?)
     }
 
     fn bfloat16s(&self, bytes: &[u8]) -> Result<ArrayRef, Failure> {
         self.read(bytes, self.dim * 2, elements::bf16s)?;
-        self.fixed(self.spread(bytes, self.dim * 2)?)
+        self.fixed(self.spread(bytes.to_vec(), self.dim * 2)?)
     }
 
     fn narrowed_bfloat16s(&self, values: &[f32]) -> Result<ArrayRef, Failure> {
         let values = self.read(values, self.dim, elements::to_bf16s)?;
         let bytes: Vec<u8> = values.iter().flat_map(|x| x.to_le_bytes()).collect();
-        self.fixed(self.spread(&bytes, self.dim * 2)?)
+        self.fixed(self.spread(bytes, self.dim * 2)?)
     }
 
     fn int8s(&self, bytes: &[u8]) -> Result<ArrayRef, Failure> {
-        self.list::<Int8Type>(self.spread(&elements::i8s(bytes), self.dim)?)
+        self.list::<Int8Type>(self.spread(elements::i8s(bytes), self.dim)?)
     }
 
     fn bits(&self, bytes: &[u8]) -> Result<ArrayRef, Failure> {
-        self.fixed(self.spread(bytes, self.dim / 8)?)
+        self.fixed(self.spread(bytes.to_vec(), self.dim / 8)?)
     }
 
     /// Reads the whole payload at once. Only if that fails, searches for the row to name.
@@ -168,12 +166,18 @@ impl Dense<'_> {
     }
 
     /// The vectors of all rows, with zeros for rows without one.
-    fn spread<T: Copy + Default>(&self, values: &[T], per_row: usize) -> Result<Vec<T>, Failure> {
+    fn spread<T: Copy + Default>(
+        &self,
+        mut values: Vec<T>,
+        per_row: usize,
+    ) -> Result<Vec<T>, Failure> {
         let Presence { field, rows, .. } = *self.presence;
-        self.check_whole(values, per_row)?;
+        self.check_whole(&values, per_row)?;
         let layout = self.presence.layout(values.len() / per_row)?;
         if self.presence.present() == rows {
-            return Ok(values.to_vec());
+            // A list that was decoded in parts has room to spare, which the column would keep.
+            values.shrink_to_fit();
+            return Ok(values);
         }
         check_size(field, rows, per_row * size_of::<T>())?;
         let mut column = vec![T::default(); rows * per_row];

@@ -154,7 +154,7 @@ pub(crate) async fn read_columns(
 ) -> Result<RequestColumns, Failure> {
     let schema = Arc::clone(&meta.schema);
     let bytes = RequestColumns::read_bytes(&data, &schema, rows);
-    let work = move || RequestColumns::read(&data, &schema, rows);
+    let work = move || RequestColumns::read(data, &schema, rows);
     proxy.pool.run_sized(bytes, work).await?
 }
 

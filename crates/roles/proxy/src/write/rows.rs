@@ -45,7 +45,7 @@ impl RequestColumns {
     /// Converts and checks the columns of a request. Rows without a value for a field get its
     /// default, or null.
     pub(crate) fn read(
-        data: &[FieldData],
+        data: Vec<FieldData>,
         schema: &CollectionSchema,
         rows: u32,
     ) -> Result<Self, Failure> {
@@ -62,7 +62,7 @@ impl RequestColumns {
             bytes: 0,
         };
         for data in data {
-            let field = field_of(data, schema)?;
+            let field = field_of(&data, schema)?;
             if let Some(function) = schema.function_of(field.id) {
                 return Err(Failure::invalid(format!(
                     "field {}: function {} computes it, so rows must not bring a value",
@@ -88,7 +88,7 @@ impl RequestColumns {
     /// An upper estimate of the bytes that [`Self::read`] writes.
     pub(crate) fn read_bytes(data: &[FieldData], schema: &CollectionSchema, rows: u32) -> u64 {
         let given: usize = data.iter().map(Message::encoded_len).sum();
-        (given as u64).saturating_add(absent_rows_bytes(schema, rows as usize))
+        (given as u64).saturating_add(absent_rows_bytes(&schema.fields, rows as usize))
     }
 
     /// An upper estimate of the bytes that making and encoding whole rows writes. With a function
@@ -96,7 +96,9 @@ impl RequestColumns {
     pub(crate) fn batch_bytes(&self, schema: &CollectionSchema) -> u64 {
         match schema.functions_of(FunctionKind::Bm25).next() {
             Some(_) => u64::MAX,
-            None => (self.bytes as u64).saturating_add(absent_rows_bytes(schema, self.rows)),
+            None => {
+                (self.bytes as u64).saturating_add(absent_rows_bytes(&schema.fields, self.rows))
+            }
         }
     }
 
@@ -144,13 +146,8 @@ impl RequestColumns {
             .iter()
             .filter(|f| !self.columns.contains_key(&f.id) && schema.bm25_of(f.id).is_none());
         let absent: Vec<&FieldSchema> = absent.collect();
-        let row_bytes: usize = absent.iter().map(|field| absent_bytes(field)).sum();
-        if self
-            .rows
-            .saturating_mul(row_bytes)
-            .saturating_add(self.bytes)
-            > ROWS_BYTES_MAX
-        {
+        let added = absent_rows_bytes(absent.iter().copied(), self.rows);
+        if added.saturating_add(self.bytes as u64) > ROWS_BYTES_MAX as u64 {
             return Err(too_many(self.rows));
         }
         for field in absent {
@@ -227,9 +224,9 @@ fn absent_bytes(field: &FieldSchema) -> usize {
     }
 }
 
-/// Approximate size of rows that leave out all fields.
-fn absent_rows_bytes(schema: &CollectionSchema, rows: usize) -> u64 {
-    let row: usize = schema.fields.iter().map(absent_bytes).sum();
+/// Approximate size of rows that leave out these fields.
+fn absent_rows_bytes<'a>(fields: impl IntoIterator<Item = &'a FieldSchema>, rows: usize) -> u64 {
+    let row: usize = fields.into_iter().map(absent_bytes).sum();
     (row as u64).saturating_mul(rows as u64)
 }
 

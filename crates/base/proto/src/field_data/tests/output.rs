@@ -19,7 +19,7 @@ fn results_have_placeholders_for_null_scalars_but_not_for_null_vectors() {
         &[false, true],
     );
     let float = nullable(field(DataType::FloatVector));
-    let column = to_column(&data, &float, 2).expect("valid");
+    let column = to_column(data.clone(), &float, 2).expect("valid");
     let expect = FieldData {
         field_id: 100,
         ..data
@@ -79,7 +79,7 @@ fn a_slice_of_a_column_is_shown_as_that_slice() {
         floats(&values),
         &[true, true, false, true],
     );
-    let column = to_column(&data, &float, 4).expect("valid");
+    let column = to_column(data.clone(), &float, 4).expect("valid");
     let list: &FixedSizeListArray = column.as_fixed_size_list();
     assert_eq!(list.len(), 4);
     let wire = from_column(&column.slice(1, 3), &float).expect("same type");
@@ -92,7 +92,7 @@ fn a_slice_of_a_column_is_shown_as_that_slice() {
     assert_eq!(wire.field, expect.field);
     assert_eq!(wire.valid_data, expect.valid_data);
     let bools = to_column(
-        &scalars(
+        scalars(
             DataType::Bool,
             Scalars::BoolData(BoolArray {
                 data: vec![true, false],

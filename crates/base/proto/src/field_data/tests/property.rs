@@ -226,10 +226,10 @@ proptest! {
         prop_assert_eq!(column.data_type(), &arrow_type(&field));
         let bytes = data.encode_to_vec();
         let data = FieldData::decode(bytes.as_slice()).expect("just encoded");
-        let aligned = to_column(&data, &field, column.len()).expect("our own message");
+        let aligned = to_column(data.clone(), &field, column.len()).expect("our own message");
         prop_assert_eq!(&aligned, &column);
         prop_assert_eq!(aligned.data_type(), column.data_type());
-        let compacted = to_column(&compact(data), &field, column.len()).expect("a client's message");
+        let compacted = to_column(compact(data), &field, column.len()).expect("a client's message");
         prop_assert_eq!(&compacted, &column);
     }
 
@@ -283,7 +283,7 @@ proptest! {
         };
         for base in [field(number), FieldSchema::dynamic(FieldId(9))] {
             for field in [base.clone(), nullable(base)] {
-                if let Ok(column) = to_column(&data, &field, rows) {
+                if let Ok(column) = to_column(data.clone(), &field, rows) {
                     prop_assert_eq!(column.len(), rows);
                     prop_assert_eq!(column.data_type(), &arrow_type(&field));
                     prop_assert!(from_column(&column, &field).is_ok());
@@ -296,7 +296,7 @@ proptest! {
     fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..120), rows in 0_usize..4) {
         if let Ok(data) = FieldData::decode(bytes.as_slice()) {
             for data_type in DataType::ALL {
-                drop(to_column(&data, &nullable(field(data_type)), rows));
+                drop(to_column(data.clone(), &nullable(field(data_type)), rows));
             }
         }
         if let Ok(message) = schema::decode(&bytes) {
