@@ -20,7 +20,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::{
     Digest, ObjectInfo, StorageError,
-    map::MappedFile,
+    map::{HUGE_PAGE, MappedFile},
     metrics::{self, FoundIn, Operation},
     store::{blocking, map_file, verified},
 };
@@ -196,9 +196,17 @@ impl Cache {
             .await
             .map_err(copying)?;
         let mut chunks = std::pin::pin!(verified(objects, info).await?);
-        while let Some(chunk) = chunks.try_next().await? {
-            out.write_all(&chunk).await.map_err(copying)?;
+        let mut page = Vec::with_capacity(info.size.min(HUGE_PAGE as u64) as usize);
+        while let Some(mut chunk) = chunks.try_next().await? {
+            while !chunk.is_empty() {
+                page.extend_from_slice(&chunk.split_to(chunk.len().min(HUGE_PAGE - page.len())));
+                if page.len() == HUGE_PAGE {
+                    out.write_all(&page).await.map_err(copying)?;
+                    page.clear();
+                }
+            }
         }
+        out.write_all(&page).await.map_err(copying)?;
         out.flush().await.map_err(copying)?;
         drop(out);
         let (size, name) = (info.size, info.path.to_string());

@@ -40,6 +40,9 @@ pub use self::copied::copied_file_bytes;
 
 /// Bytes read at a time before a file is mapped.
 const CHUNK: usize = 1 << 20;
+/// A search reads its files at random, and with small pages nearly every step misses the TLB. File
+/// systems that can do so cache a file in pages of this size, if it is read or written in such pieces.
+pub(crate) const HUGE_PAGE: usize = 2 << 20;
 
 /// The bytes of an immutable file.
 #[derive(Debug)]
@@ -81,7 +84,9 @@ impl MappedFile {
         if Copied::is_better(size, USED.load(SeqCst).saturating_sub(FREE.lock().len())) {
             return Ok(Self(Contents::Copied(Copied::read(file, size)?)));
         }
-        read_through(file, size)?;
+        if size < HUGE_PAGE as u64 || read_into_huge_pages(file).is_err() {
+            read_through(file, size)?;
+        }
         // SAFETY: a mapping is sound while nothing changes or truncates the file. Objects and
         // cached copies are immutable (see above), only this process uses the data directory, and
         // the length has just been checked. What remains is a failing disk, or a file that is
@@ -121,6 +126,24 @@ impl AsRef<[u8]> for MappedFile {
 
 fn unreadable(problem: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, problem)
+}
+
+/// Has the kernel read every byte, into huge pages where the file is not cached yet. Fails without
+/// saying where if a byte can't be read, and before Linux 5.14.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "there is no safe way to map a file")]
+fn read_into_huge_pages(file: &File) -> io::Result<()> {
+    // A mapping of its own: with this advice, a page that the kernel drops later would cost a read of
+    // megabytes.
+    // SAFETY: nothing is read through this mapping.
+    let pages = unsafe { Mmap::map(file) }?;
+    pages.advise(memmap2::Advice::HugePage)?;
+    pages.advise(memmap2::Advice::PopulateRead)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_into_huge_pages(_file: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Reads every byte, so that an unreadable one is an error here instead of a signal later.
@@ -389,6 +412,13 @@ mod tests {
         }
         file.set_len(0).unwrap();
         assert_eq!(MappedFile::open(&file, 0, "f").unwrap().as_ref(), b"");
+    }
+
+    #[test]
+    fn a_file_of_several_huge_pages_is_mapped_whole() {
+        let bytes: Vec<u8> = (0..2 * HUGE_PAGE + 5).map(|at| (at % 251) as u8).collect();
+        let mapped = MappedFile::open(&file(&bytes), bytes.len() as u64, "f").unwrap();
+        assert!(mapped.as_ref() == bytes);
     }
 
     #[test]

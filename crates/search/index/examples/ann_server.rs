@@ -49,11 +49,23 @@ fn memory_mib(line: &str) -> f64 {
     kib.expect("the line has a number") / 1024.0
 }
 
-/// Maps a file, as the server does with indexes and flushed vectors.
+/// Maps a file as a server does with indexes and flushed vectors after a reboot: it is not cached, and
+/// is read into huge pages.
 fn map(path: &Path) -> Bytes {
     let file = fs::File::open(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     // SAFETY: the benchmark does not change a file while an engine has it open.
-    Bytes::from_owner(unsafe { memmap2::Mmap::map(&file) }.expect("the file can be mapped"))
+    let pages = unsafe { memmap2::Mmap::map(&file) }.expect("the file can be mapped");
+    #[cfg(target_os = "linux")]
+    {
+        use std::os::fd::AsRawFd;
+        file.sync_all().expect("the file can be synced");
+        // SAFETY: the file is open, and the advice changes no contents.
+        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+        if let Err(error) = pages.advise(memmap2::Advice::HugePage) {
+            eprintln!("no huge pages for {}: {error}", path.display());
+        }
+    }
+    Bytes::from_owner(pages)
 }
 
 fn read_floats(path: &Path) -> Vec<f32> {

@@ -76,6 +76,22 @@ async fn an_object_is_fetched_once_and_found_by_the_next_process() {
 }
 
 #[tokio::test]
+async fn copies_of_any_number_of_huge_pages_are_whole() {
+    let world = world(u64::MAX);
+    let shard = ShardId {
+        collection: CollectionId(1),
+        index: 0,
+    };
+    for size in [HUGE_PAGE - 1, HUGE_PAGE, 2 * HUGE_PAGE + 1] {
+        let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
+        let id = SegmentId(size as i64);
+        let path = paths::segment_file(shard, id, Epoch(1), 0, FileRole::Columns);
+        let info = world.store.put(&path, bytes.clone().into()).await.unwrap();
+        assert!(world.store.map(&info).await.unwrap() == bytes, "{size}");
+    }
+}
+
+#[tokio::test]
 async fn a_copy_torn_by_a_crash_is_fetched_again() {
     let World {
         folder,
