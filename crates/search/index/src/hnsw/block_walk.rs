@@ -16,9 +16,6 @@ use crate::{
     search::{Cancel, Cancelled},
 };
 
-/// Words of the next block that are prefetched with each node that joins the frontier.
-const WORDS_PER_INSERT: usize = 32;
-
 /// A query for estimates.
 pub(super) struct EstimateQuery {
     pub(super) lookup: LookupQuery,
@@ -67,12 +64,10 @@ pub(super) fn walk_blocks<D: NodeDistance>(
             return Ok(None);
         }
         chosen = frontier.choose(&mut visited);
-        // It is fetched in parts, because the processor can wait for few cache lines at a time.
-        let ahead = chosen.map_or(&[][..], |next| {
+        if let Some(next) = chosen {
             distance.prefetch(next);
-            blocks.of(next)
-        });
-        let (first, mut second) = ahead.split_at(ahead.len() / 3);
+            prefetch(blocks.of(next));
+        }
         let own = distance.distance(node);
         if frontier.wants(node) {
             found.push(Candidate {
@@ -80,7 +75,6 @@ pub(super) fn walk_blocks<D: NodeDistance>(
                 node,
             });
         }
-        prefetch(first);
         for block in blocks.of(node).chunks_exact(blocks.stride) {
             let bounds = Bounds {
                 base: own * query.scale,
@@ -88,20 +82,17 @@ pub(super) fn walk_blocks<D: NodeDistance>(
             };
             let mut nearer = query.lookup.estimate(block, bounds, &mut estimates);
             query.estimates.update(|count| count + ROWS as u64);
-            prefetch(second.split_off(..second.len() / 2).unwrap_or_default());
             let nodes = &block[blocks.stride - ROWS..];
             // Two loops, so that no branch depends on whether a node has been visited.
             for i in ones(nearer) {
                 nearer ^= u32::from(visited.contains(nodes[i])) << i;
             }
             for i in ones(nearer) {
-                prefetch(second.split_off(..WORDS_PER_INSERT).unwrap_or_default());
                 let (distance, node) = (estimates[i], nodes[i]);
                 prefetch_line(&blocks.offsets[node as usize]);
                 frontier.insert(Candidate { distance, node }, &mut visited);
             }
         }
-        prefetch(second);
     }
     found.sort_unstable();
     Ok(Some(found))

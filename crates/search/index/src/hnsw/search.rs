@@ -14,7 +14,7 @@ use super::{
 use crate::{
     allow::AllowedRows,
     file::Section,
-    kernel::{Scan, prefetch},
+    kernel::{Scan, prefetch, prefetch_ends},
     rows::float_query,
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats, TopK},
     vectors::{QueryVector, VectorData},
@@ -340,6 +340,11 @@ impl Search<'_> {
         let found = &found[..found.len().min(self.rescored())];
         let order = self.index.order();
         let first = self.k.max(MARGIN_SAMPLE).min(found.len());
+        // The addresses of all rows are translated at the same time, which otherwise takes longer than
+        // reading them.
+        for c in found.iter().take(first + ROWS_AHEAD) {
+            prefetch_ends(self.data.row_bytes(order[c.node as usize] as usize));
+        }
         let mut hits = Vec::with_capacity(found.len());
         let mut compare = |i: usize| {
             if let Some(ahead) = found.get(i + ROWS_AHEAD) {

@@ -9,12 +9,12 @@ use crate::{
 };
 
 /// Number of neighbours whose data is prefetched ahead of the one that is being compared.
-const PREFETCH_AHEAD: usize = 6;
+const PREFETCH_AHEAD: usize = 10;
 
 /// Number of nodes that a scan compares between two checks of the cancel flag.
 const SCAN_CHUNK: usize = 512;
 /// The same as [`PREFETCH_AHEAD`], for scans, which know all nodes in advance.
-const SCAN_AHEAD: usize = 8;
+const SCAN_AHEAD: usize = 16;
 
 /// The distance from the query to a node.
 pub(super) trait NodeDistance {
