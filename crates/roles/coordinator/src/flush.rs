@@ -1,6 +1,7 @@
 //! Flush, and statistics of stored segments.
 
 use holdfast_node_api::coordinator::{CollectionName, FlushReport, Statistics, StoredSegment};
+use holdfast_storage::SegmentEntry;
 use holdfast_types::{Failure, PartitionId, Timestamp};
 
 use crate::{CoordinatorService, partitions::partition_not_found};
@@ -70,7 +71,7 @@ impl CoordinatorService {
             .iter()
             .flat_map(|m| &m.segments)
             .filter(|s| counts(s.partition))
-            .map(|s| s.rows.saturating_sub(s.deleted_rows));
+            .map(SegmentEntry::live_rows);
         Ok(Statistics {
             rows: fresh.chain(stored).sum(),
         })

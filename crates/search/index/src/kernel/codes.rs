@@ -272,6 +272,10 @@ mod tests {
                 .zip(&row)
                 .map(|(&a, &b)| i32::from(a) * i32::from(b))
                 .sum();
+            #[cfg_attr(
+                not(target_arch = "x86_64"),
+                expect(unused_mut, reason = "x86 has more")
+            )]
             let mut kernels = vec![DotKernel::detect(), DotKernel::Plain];
             #[cfg(target_arch = "x86_64")]
             {

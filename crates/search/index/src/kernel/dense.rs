@@ -157,6 +157,10 @@ impl<'q> CosineQuery<'q> {
 /// Distances between binary vectors, by the processor's popcount instruction if it has one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BitKernel {
+    #[cfg_attr(
+        not(target_arch = "x86_64"),
+        expect(dead_code, reason = "only x86 asks")
+    )]
     popcnt: bool,
 }
 

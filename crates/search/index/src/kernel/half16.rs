@@ -11,6 +11,10 @@ use half::{bf16, f16};
 pub(crate) trait HalfFloat: Copy {
     /// Whether the bits are the upper half of an f32, as for bfloat16. Otherwise the type is
     /// binary16.
+    #[cfg_attr(
+        not(target_arch = "x86_64"),
+        allow(dead_code, reason = "only x86 asks")
+    )]
     const UPPER_HALF: bool;
     /// The same value as f32.
     fn wide(self) -> f32;

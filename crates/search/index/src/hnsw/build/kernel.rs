@@ -170,6 +170,10 @@ mod tests {
     #[test]
     fn every_kernel_of_this_processor_is_exact() {
         let mut rng = StdRng::seed_from_u64(14);
+        #[cfg_attr(
+            not(target_arch = "x86_64"),
+            expect(unused_mut, reason = "x86 has more")
+        )]
         let mut kernels = vec![DotKernel::detect(), DotKernel::Simsimd];
         #[cfg(target_arch = "x86_64")]
         if is_x86_feature_detected!("avx2") {
