@@ -439,3 +439,12 @@ def test_a_huge_flat_expression_is_answered_or_refused_but_never_fatal(shared_cl
     else:
         assert 1 in {r["id"] for r in rows}
     assert shared_client.query(filled, filter="id == 1", output_fields=["id"]) == [{"id": 1}]
+
+
+def test_a_delete_by_a_long_chain_of_keys_counts_rows_and_not_keys(shared_client, filled):
+    absent = range(10**9, 10**9 + 10)
+    for chain in (
+        " or ".join(f"id == {key}" for key in absent),
+        "not (" + " and ".join(f"id != {key}" for key in absent) + ")",
+    ):
+        assert shared_client.delete(filled, filter=chain)["delete_count"] == 0

@@ -1,7 +1,9 @@
-//! Rewrites chains of comparisons as lists: `a == 1 or a == 2 or …` as `a in [1, 2, …]`, and
-//! `a != 1 and a != 2 and …` as `a not in [1, 2, …]`.
+//! Rewrites chains of comparisons as lists: `a == 1 or a == 2 or …` as `a == 1 or a in [2, …]`, and
+//! `a != 1 and a != 2 and …` as `a != 1 and a not in [2, …]`.
 //!
-//! Each term of a chain takes a pass over the rows, and a list takes one.
+//! Each term of a chain takes a pass over the rows, and a list takes one. The first term stays, so that
+//! a chain is never taken for a list that the client wrote: a delete by a list of keys counts the keys,
+//! and one by any other filter counts the rows.
 
 use std::collections::HashMap;
 
@@ -12,8 +14,8 @@ use crate::predicate::{CompareOp, FieldAccess, InList, Operand, Predicate};
 /// Fewer comparisons are faster than a list, because each is a vectorised loop.
 const TERMS_MIN: usize = 8;
 
-/// Replaces the comparisons by `op` of each column that has many by one list, in the place of the
-/// first. `op` is `Eq` for the parts of an `or`, and `Ne` for those of an `and`.
+/// Replaces the comparisons by `op` of each column that has many by the first and a list of the
+/// others. `op` is `Eq` for the parts of an `or`, and `Ne` for those of an `and`.
 pub(super) fn to_lists(parts: Vec<Predicate>, op: CompareOp) -> Vec<Predicate> {
     if parts.len() < TERMS_MIN {
         return parts;
@@ -28,8 +30,9 @@ pub(super) fn to_lists(parts: Vec<Predicate>, op: CompareOp) -> Vec<Predicate> {
     let chains: Vec<Vec<usize>> = chains.collect();
     let mut parts: Vec<Option<Predicate>> = parts.into_iter().map(Some).collect();
     for chain in chains {
-        let terms: Vec<Predicate> = chain.iter().filter_map(|&at| parts[at].take()).collect();
-        parts[chain[0]] = list(&terms, op);
+        let others = &chain[1..];
+        let terms: Vec<Predicate> = others.iter().filter_map(|&at| parts[at].take()).collect();
+        parts[others[0]] = list(&terms, op);
     }
     parts.into_iter().flatten().collect()
 }

@@ -288,21 +288,24 @@ fn long_chains_of_comparisons_become_lists() {
         let terms: Vec<String> = (1..=terms).map(|n| format!("{term} {n}")).collect();
         terms.join(word)
     };
-    let list = "[1, 2, 3, 4, 5, 6, 7, 8]";
+    let list = "[2, 3, 4, 5, 6, 7, 8]";
     let (any, none) = (chain("i64 ==", 8, " or "), chain("i64 !=", 8, " and "));
     let of_json = chain("json['a'] ==", 8, " or ");
     check(&[
-        (&any, &format!("i64 in {list}")),
-        (&none, &format!("not (i64 in {list})")),
-        (&format!("not ({none})"), &format!("i64 in {list}")),
+        (&any, &format!("i64 == 1 or i64 in {list}")),
+        (&none, &format!("i64 != 1 and not (i64 in {list})")),
         (
-            &format!("b or {any} or i32 == 1 or i64 == 1.5 or i64 == 1"),
-            &format!("b or i64 in {list} or i32 == 1 or i64 == 1.5"),
+            &format!("not ({none})"),
+            &format!("not (i64 != 1 and not (i64 in {list}))"),
+        ),
+        (
+            &format!("b or {any} or i32 == 1 or i64 == 1.5 or i64 == 2"),
+            &format!("b or i64 == 1 or i64 in {list} or i32 == 1 or i64 == 1.5"),
         ),
         (
             &format!("{of_json} or json['a'] == [1] or json['a'] == 'x' or {any}"),
             &format!(
-                "json[\"a\"] in [1, 2, 3, 4, 5, 6, 7, 8, \"x\"] or json[\"a\"] == [1] or i64 in {list}"
+                "json[\"a\"] == 1 or json[\"a\"] in [2, 3, 4, 5, 6, 7, 8, \"x\"] or json[\"a\"] == [1] or i64 == 1 or i64 in {list}"
             ),
         ),
     ]);
