@@ -58,12 +58,14 @@ use std::{
 
 use anyhow::Context;
 use clap::Parser;
+use holdfast_runtime::{escape, telemetry};
 
 /// The version, followed by `+` and the commit if that is known.
 const VERSION: &str = env!("BUILD_VERSION");
 
 fn main() -> ExitCode {
     allocator::configure();
+    telemetry::escape_panics();
     match run(cli::Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -71,10 +73,12 @@ fn main() -> ExitCode {
                 true => restart(error),
                 false => error,
             };
+            // Further lines are indented, so that none can pass for a log line.
+            let error = escape::lines(&format!("{error:#}"), "\n  ");
             // Ignored: if standard error is closed, there is nowhere else to report to.
             drop(std::io::Write::write_all(
                 &mut std::io::stderr(),
-                format!("holdfast: {error:#}\n").as_bytes(),
+                format!("holdfast: {error}\n").as_bytes(),
             ));
             ExitCode::FAILURE
         }
@@ -195,8 +199,10 @@ fn runtime(threads: Option<usize>) -> anyhow::Result<tokio::runtime::Runtime> {
         .context("cannot start the async runtime")
 }
 
-/// Writes to standard output. A reader that has closed the pipe is not an error.
+/// Writes to standard output, without characters that control a terminal. A reader that has closed
+/// the pipe is not an error.
 fn print(text: &str) -> anyhow::Result<()> {
+    let text = escape::lines(text, "\n");
     match std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(error).context("standard output")

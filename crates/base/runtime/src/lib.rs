@@ -10,12 +10,14 @@
 //! | [`shutdown`]      | one signal to stop, and the tasks that must end before the process   |
 //! | [`secret`]        | texts of settings that must never be shown                            |
 //! | [`telemetry`]     | logs on standard error, as text or JSON                              |
+//! | [`escape`]        | text from outside, in a log line or on a terminal                    |
 //! | [`traces`]        | the export of spans to a collector                                   |
 //! | [`trace_context`] | which trace a call belongs to, in its headers                        |
 
 pub mod blocking;
 pub mod clock;
 pub mod cpu_pool;
+pub mod escape;
 pub mod hlc;
 pub mod memory;
 pub mod secret;

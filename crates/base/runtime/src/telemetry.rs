@@ -1,17 +1,25 @@
-//! Logs on standard error, as text for people or JSON for machines.
+//! Logs on standard error, as text for people or JSON for machines. An event is one line, whatever
+//! its fields contain.
 
-use std::io::{self, IsTerminal};
+use std::{
+    backtrace::{Backtrace, BacktraceStatus},
+    io::{self, IsTerminal, Write},
+};
 
 use tracing_subscriber::{
     EnvFilter, Layer, Registry,
+    field::RecordFields,
     filter::Targets,
-    fmt,
+    fmt::{
+        self, FormatFields,
+        format::{DefaultFields, Writer},
+    },
     layer::SubscriberExt,
     util::{SubscriberInitExt, TryInitError},
 };
 
 use crate::{
-    trace_context,
+    escape, trace_context,
     traces::{Export, ExportError, Traces},
 };
 
@@ -145,14 +153,57 @@ fn log_layer(format: LogFormat) -> Box<dyn Layer<Registry> + Send + Sync> {
         LogFormat::Text => fmt::layer()
             // Colours are for people at a terminal, not for files.
             .with_ansi(io::stderr().is_terminal())
+            .fmt_fields(EscapedFields)
             .with_writer(io::stderr)
             .boxed(),
         LogFormat::Json => fmt::layer()
             .json()
             .flatten_event(true)
-            .with_writer(io::stderr)
+            .with_writer(|| EscapedJson)
             .boxed(),
     }
+}
+
+/// Formats the fields of events and spans, the message among them, on one line.
+struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        out.write_str(&escape::one_line(&text))
+    }
+}
+
+/// Standard error for lines of JSON, each of which arrives in one write. JSON itself allows
+/// characters in strings at which some readers end a line.
+struct EscapedJson;
+
+impl Write for EscapedJson {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let escaped = escape::lines(&String::from_utf8_lossy(line), "\n");
+        io::stderr().write_all(escaped.as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
+/// Reports each panic on one line of standard error, because its message may quote outside text.
+pub fn escape_panics() {
+    std::panic::set_hook(Box::new(|panic| {
+        let thread = std::thread::current();
+        let name = thread.name().unwrap_or("<unnamed>");
+        let mut report = format!("thread '{name}' {}\n", escape::one_line(&panic.to_string()));
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            report += &backtrace.to_string();
+        }
+        // If standard error is closed, there is nowhere else to report to.
+        drop(io::stderr().write_all(report.as_bytes()));
+    }));
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use holdfast_runtime::escape::one_line;
+
 /// A table: a heading, and rows with the same number of cells.
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
@@ -15,7 +17,8 @@ impl Table {
     }
 
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        self.rows.push(cells.into_iter().collect());
+        let cells = cells.into_iter().map(|cell| one_line(&cell).into_owned());
+        self.rows.push(cells.collect());
     }
 
     /// Appends the table to `text`. Each column is as wide as its widest cell, and an empty cell

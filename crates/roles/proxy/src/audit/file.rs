@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use holdfast_runtime::Clock;
+use holdfast_runtime::{Clock, escape};
 use holdfast_types::Timestamp;
 use metrics::counter;
 use parking_lot::Mutex;
@@ -178,7 +178,7 @@ impl AuditFile {
             "subject": shortened(subject),
             "result": result,
         });
-        format!("{line}\n")
+        format!("{}\n", escape::one_line(&line.to_string()))
     }
 }
 
