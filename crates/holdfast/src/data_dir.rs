@@ -1,12 +1,21 @@
 //! The data directory of a process, and the lock that gives it to one process at a time.
+//!
+//! A new data directory is closed to other users, and so is everything that its process creates,
+//! there or elsewhere. The mode of the lock file remembers that, so a directory that has been open
+//! stays open for the programs that read it.
 
 use std::{
-    fs::{File, OpenOptions, TryLockError},
+    fs::{File, OpenOptions, Permissions, TryLockError},
     io,
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
 use anyhow::Context;
+use rustix::{fs::Mode, process::umask};
+
+/// The permissions of users who are neither the owner nor in the group.
+const OTHERS: u32 = 0o007;
 
 /// A data directory that this process holds until it ends.
 #[derive(Debug)]
@@ -14,6 +23,8 @@ pub(crate) struct DataDir {
     root: PathBuf,
     /// The operating system releases the lock when the process ends, however it ends.
     _lock: File,
+    /// The umask with which the process was started.
+    umask: Mode,
 }
 
 impl DataDir {
@@ -33,16 +44,22 @@ impl DataDir {
     pub(crate) fn lock(root: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(root)
             .with_context(|| format!("cannot create the data directory {}", root.display()))?;
+        // A volume may belong to somebody else. Its files are closed nevertheless.
+        if let Err(error) = close_if_empty(root) {
+            tracing::debug!(%error, "the data directory itself stays open to other users");
+        }
         let path = root.join("LOCK");
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)
             .write(true)
+            .mode(0o666 & !OTHERS)
             .open(&path)
             .with_context(|| format!("cannot open {}", path.display()))?;
         match lock.try_lock() {
             Ok(()) => Ok(Self {
                 root: root.to_owned(),
+                umask: close_new_files(&lock).with_context(|| path.display().to_string())?,
                 _lock: lock,
             }),
             Err(TryLockError::WouldBlock) => anyhow::bail!(
@@ -53,6 +70,12 @@ impl DataDir {
                 Err(error).with_context(|| format!("cannot lock {}", path.display()))
             }
         }
+    }
+
+    /// Gives a socket the permissions that the umask of the process allows, because it is there for
+    /// other programs.
+    pub(crate) fn share_socket(&self, socket: &Path) -> io::Result<()> {
+        std::fs::set_permissions(socket, Permissions::from_mode(0o777 & !self.umask.bits()))
     }
 
     /// Says what is wrong if there is data without metadata. The metadata file is created before
@@ -114,6 +137,34 @@ impl DataDir {
     pub(crate) fn objects(&self) -> PathBuf {
         self.root.join("objects")
     }
+}
+
+/// Takes the permissions of other users from a directory that has nothing in it yet.
+fn close_if_empty(directory: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        if entry?.file_name() != "lost+found" {
+            return Ok(());
+        }
+    }
+    let mode = std::fs::metadata(directory)?.permissions().mode();
+    // A directory with the sticky bit, such as that for temporary files, is meant for everybody.
+    if mode & Mode::SVTX.bits() != 0 {
+        return Ok(());
+    }
+    std::fs::set_permissions(directory, Permissions::from_mode(mode & !OTHERS))
+}
+
+/// If the lock file is closed to other users, closes all files that this process creates too.
+/// Returns the umask before.
+fn close_new_files(lock: &File) -> io::Result<Mode> {
+    let is_closed = lock.metadata()?.permissions().mode() & OTHERS == 0;
+    // The umask can be read only by setting it.
+    let before = umask(Mode::RWXO);
+    umask(match is_closed {
+        true => before | Mode::RWXO,
+        false => before,
+    });
+    Ok(before)
 }
 
 #[cfg(test)]

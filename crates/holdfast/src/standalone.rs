@@ -46,6 +46,9 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     let audit = Audit::open(&config.audit, "standalone")?;
     let data = DataDir::lock(&config.data_dir)?;
     let (grpc_address, grpc) = PublicAddress::listen(&config, transport.public.clone()).await?;
+    if let Some(socket) = config.socket() {
+        data.share_socket(socket).context("grpc_socket")?;
+    }
     let http = bind(config.http_address, "http_address").await?;
     let http_address = http.local_addr()?;
     let endpoints = Endpoints::install("standalone", &config.auth).context("metrics")?;

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
+import stat
 import subprocess
 import sys
 from collections.abc import Mapping
@@ -75,6 +77,10 @@ class Server:
             raise ServerError("the server was started already")
         self._refuse_data_of_others()
         self.path.mkdir(parents=True, exist_ok=True)
+        if not any(self.path.iterdir()):
+            # The server would close an empty folder to other users, but it finds its log there.
+            with contextlib.suppress(PermissionError):
+                self.path.chmod(self.path.stat().st_mode & ~stat.S_IRWXO)
         command = [
             str(path_of_binary()),
             "standalone",
