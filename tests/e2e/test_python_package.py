@@ -140,3 +140,16 @@ def test_the_password_that_the_server_makes_for_root_is_shown(holdfast, tmp_path
         shown = capsys.readouterr().err
         password = shown.split("with the password ")[1].split(".")[0]
         assert MilvusClient(server.uri, token=f"root:{password}").list_collections() == []
+
+
+def test_a_new_folder_is_closed_to_other_users(holdfast, tmp_path):
+    with holdfast.Server(tmp_path / "books") as server:
+        assert server.path.stat().st_mode & 0o007 == 0
+
+
+@pytest.mark.parametrize("folder", [".", "deploy/python"])
+def test_pip_is_told_how_the_package_is_built(folder, tmp_path):
+    pip = (sys.executable, "-m", "pip", "wheel", "--no-build-isolation", "--no-index", "--wheel-dir", tmp_path)
+    done = subprocess.run([*pip, PROJECT / folder], capture_output=True, text=True, check=False)
+    assert done.returncode != 0
+    assert "scripts/package wheel" in done.stderr and "Traceback" not in done.stderr
