@@ -282,7 +282,24 @@ fn files_that_can_not_be_used_are_named_and_not_quoted() {
         },
         "is encrypted",
     );
+    check(
+        |_, o| fs::write(&o.cert_file, VERSION_1).unwrap(),
+        "server.pem: the certificate is X.509 version 1",
+    );
 }
+
+/// What `openssl x509 -req` of OpenSSL 3.0 issues without extensions.
+const VERSION_1: &str = "\
+-----BEGIN CERTIFICATE-----
+MIIBIzCBywIUa5dV7KlKRaD7RQ/ytENv7tdyf6AwCgYIKoZIzj0EAwIwFDESMBAG
+A1UEAwwJbG9jYWxob3N0MCAXDTI2MTIyNjA0MTgzN1oYDzIxMjYxMjAyMDQxODM3
+WjAUMRIwEAYDVQQDDAlsb2NhbGhvc3QwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNC
+AAQAlts8jAYWQLJryQnPJQVsyFGqfFTQj4rfHRziWk/SEBbKvxvH9/I4T9vyjql8
+gXtemmbSb0DgImX4KRW7K6ZuMAoGCCqGSM49BAMCA0cAMEQCIGJJ93tE4vbWPu7z
+Eytqevk63hya0tDYpaNfcqQNxyKkAiB0LaNOg9gWWjp1GOjq/n18DAJNMzU9Jcji
+3jq3FsrbWg==
+-----END CERTIFICATE-----
+";
 
 #[test]
 fn a_certificate_for_other_hosts_is_reported() {

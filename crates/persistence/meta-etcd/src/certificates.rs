@@ -108,6 +108,10 @@ fn chain(error: &dyn std::error::Error) -> String {
         text += &format!(": {error}");
         cause = error.source();
     }
+    // tonic does not give the error of rustls a type.
+    if text.contains("UnsupportedCertVersion") {
+        text += ": the certificate in cert_file must be X.509 version 3; issue it with extensions";
+    }
     text
 }
 

@@ -12,6 +12,7 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::CertifiedKey,
 };
+use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 use super::{CertificateError, provider, validity::Validity};
 
@@ -53,6 +54,7 @@ impl Files {
         let about_key = |problem: &str| CertificateError::new("key_file", &self.key, problem);
         let chain = certificates(&contents.cert).map_err(about_cert)?;
         let validity = Validity::of(&chain[0]).map_err(about_cert)?;
+        check_version(&chain[0]).map_err(about_cert)?;
         // The parser's errors quote the file, so they are not shown.
         let key = PrivateKeyDer::from_pem_slice(&contents.key).map_err(|_| {
             about_key(match contains(&contents.key, b"ENCRYPTED") {
@@ -61,10 +63,11 @@ impl Files {
             })
         })?;
         let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
-            about_key(match error {
-                rustls::Error::InconsistentKeys(_) => "does not belong to the certificate in cert_file",
-                _ => "the private key is of an unknown kind or damaged; RSA, ECDSA (P-256, P-384) and Ed25519 work",
-            })
+            match error {
+                rustls::Error::InconsistentKeys(_) => about_key("does not belong to the certificate in cert_file"),
+                rustls::Error::InvalidCertificate(why) => about_cert(format!("the certificate can't be used: {why}")),
+                _ => about_key("the private key is of an unknown kind or damaged; RSA, ECDSA (P-256, P-384) and Ed25519 work"),
+            }
         })?;
         let authorities = match (&self.authorities, &contents.authorities) {
             (Some((key, file)), Some(pem)) => Some(authorities(key, file, pem)?),
@@ -108,6 +111,18 @@ fn authorities(
             .map_err(|error| refused(format!("is not the certificate of an authority: {error}")))?;
     }
     Ok(Arc::new(roots))
+}
+
+/// Refuses a certificate from before version 3 of X.509, which can name no hosts.
+fn check_version(certificate: &CertificateDer<'_>) -> Result<(), String> {
+    match X509Certificate::from_der(certificate) {
+        Ok((_, parsed)) if parsed.version() != X509Version::V3 => Err(format!(
+            "the certificate is X.509 version {}, and version 3 is needed: issue it with a subjectAltName, \
+             for example with openssl x509 -req -extfile",
+            parsed.version().0.saturating_add(1)
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// All certificates of a file, at least one.
