@@ -199,3 +199,28 @@ def run_cluster(
         for node in running.nodes:
             servers.remove(node)
         running.stop()
+
+
+class SharedFolder:
+    """A folder in which all processes of a cluster keep their objects, in place of an S3 server."""
+
+    def __init__(self, path: Path):
+        self.path = path
+
+    def env(self) -> dict[str, str]:
+        """The settings of a process that uses it."""
+        return {"HOLDFAST_STORE__KIND": "local", "HOLDFAST_STORE__PATH": str(self.path)}
+
+    def start(self) -> None:
+        """It needs no process."""
+
+    def stop(self) -> None:
+        """It needs no process."""
+
+
+def share_folder(cluster: Cluster) -> None:
+    """Prepares a cluster as the archives of releases have it: nodes `n1`, `n2`, … and their objects in a folder."""
+    cluster.s3 = SharedFolder(cluster.folder / "objects")
+    for number, node in enumerate(cluster.nodes, 1):
+        node.name, node.zone, node.data_dir = f"n{number}", f"z{number}", cluster.folder / f"n{number}"
+        node.env = {k: v for k, v in node.env.items() if "S3" not in k} | cluster.s3.env()

@@ -1,10 +1,4 @@
-"""The data in the archives of `tests/released/`. All values follow from the number of a row.
-
-`python tests/e2e/stored_data.py URI` stores it on a server. To add an archive for a release, store it on a new server,
-kill that server with `kill -9`, and pack its data directory; `tests/released/README.md` has the commands.
-"""
-
-import sys
+"""The data in the archives of `tests/released/`. All values follow from the number of a row."""
 
 import numpy as np
 from pymilvus import DataType, MilvusClient
@@ -85,7 +79,3 @@ def store(uri: str) -> None:
     other.create_partition("quick", "p2")
     other.insert("quick", [{"id": "in2", "vector": [0.0, 0.0, 1.0, 0.0]}], partition_name="p2")
     other.close()
-
-
-if __name__ == "__main__":
-    store(sys.argv[1])

@@ -1,6 +1,7 @@
 """What a released version has stored opens with this one, whole and unchanged, and so does a backup of it.
 
-Each archive in `tests/released/` is what was left when a server with the data of `stored_data.py` was killed.
+Each archive in `tests/released/` is what was left when a server with the data of `stored_data.py` and
+`stored_texts.py` was killed, or a backup of that server.
 """
 
 import tarfile
@@ -9,7 +10,8 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from cluster import ALL_ROLES, run_cluster
+import stored_texts
+from cluster import ALL_ROLES, run_cluster, share_folder
 from exact import assert_hits, best, recall, scores, sparse_scores
 from pymilvus import MilvusClient
 from server import PROJECT, Server, run_holdfast
@@ -18,7 +20,9 @@ from stored_data import ALIVE, BITS, ROWS, UPSERTED, VECTORS, row, store
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(240)]
 
 RELEASED = PROJECT / "tests" / "released"
-VERSIONS = ("56486f7",)
+VERSIONS = ("56486f7", "383e80d7")
+#: The first release had no backups, texts or users.
+LATER_VERSIONS = VERSIONS[1:]
 
 
 def unpack(name: str, folder: Path) -> Path:
@@ -26,23 +30,6 @@ def unpack(name: str, folder: Path) -> Path:
     with tarfile.open(RELEASED / f"{name}.tar.xz") as archive:
         archive.extractall(folder, filter="data")
     return folder
-
-
-class SharedFolder:
-    """A folder in which all processes of a cluster keep their objects, in place of an S3 server."""
-
-    def __init__(self, path: Path):
-        self.path = path
-
-    def env(self) -> dict[str, str]:
-        """The settings of a process that uses it."""
-        return {"HOLDFAST_STORE__KIND": "local", "HOLDFAST_STORE__PATH": str(self.path)}
-
-    def start(self) -> None:
-        """It needs no process."""
-
-    def stop(self) -> None:
-        """It needs no process."""
 
 
 @contextmanager
@@ -68,14 +55,7 @@ def standalone(folder: Path, version: str | None, servers: list[Server]):
 def cluster(folder: Path, version: str, servers: list[Server]):
     """The cluster that a released version has stored: three processes with all roles, and their etcd."""
     unpack(f"cluster-{version}", folder)
-
-    def prepare(cluster):
-        cluster.s3 = SharedFolder(folder / "objects")
-        for number, node in enumerate(cluster.nodes, 1):
-            node.name, node.zone, node.data_dir = f"n{number}", f"z{number}", folder / f"n{number}"
-            node.env = {k: v for k, v in node.env.items() if "S3" not in k} | cluster.s3.env()
-
-    with run_cluster(folder, ALL_ROLES, servers, prepare) as running:
+    with run_cluster(folder, ALL_ROLES, servers, share_folder) as running:
 
         def restart():
             for node in running.nodes:
@@ -89,12 +69,27 @@ def cluster(folder: Path, version: str, servers: list[Server]):
 def restored(folder: Path, version: str | None, servers: list[Server]):
     """A new server made from a backup of such a server, which was running."""
     with standalone(folder / "before", version, servers) as (server, _):
-        backup = ("backup", "create", "all", "--to", str(folder / "backups"), "--server", server.grpc_address)
-        done = run_holdfast(*backup, timeout=120)
+        create = ("backup", "create", "all", "--to", str(folder / "backups"), "--server", server.grpc_address)
+        done = run_holdfast(*create, timeout=120)
         assert done.returncode == 0, done.stderr
         # This is after the backup, so it must not come back.
         with closing(MilvusClient(server.uri)) as client:
             client.delete("stored", filter="id >= 0")
+    with bootstrapped(folder, servers) as opened:
+        yield opened
+
+
+@contextmanager
+def backup(folder: Path, version: str, servers: list[Server]):
+    """A new server made from the backup that a released version has written."""
+    unpack(f"backup-{version}", folder / "backups")
+    with bootstrapped(folder, servers) as opened:
+        yield opened
+
+
+@contextmanager
+def bootstrapped(folder: Path, servers: list[Server]):
+    """A new server made from the backup `backups/all` in a folder."""
     data = folder / "restored"
     done = run_holdfast("bootstrap", "--from", str(folder / "backups" / "all"), "--data-dir", str(data), timeout=120)
     assert done.returncode == 0, done.stderr
@@ -111,14 +106,15 @@ def restored(folder: Path, version: str | None, servers: list[Server]):
 CASES = {"this version": (standalone, None), "restored this version": (restored, None)}
 KINDS = (standalone, cluster, restored)
 CASES |= {f"{kind.__name__} {version}": (kind, version) for version in VERSIONS for kind in KINDS}
+CASES |= {f"backup {version}": (backup, version) for version in LATER_VERSIONS}
 
 
 @pytest.fixture(scope="module", params=CASES)
 def stored(request, tmp_path_factory, _servers):
-    """A server with the stored data, and a function that restarts it."""
+    """A server with the stored data, a function that restarts it, and its case."""
     kind, version = CASES[request.param]
     with kind(tmp_path_factory.mktemp("stored"), version, _servers) as opened:
-        yield opened
+        yield *opened, kind, version
 
 
 @pytest.fixture
@@ -186,8 +182,36 @@ def test_definitions_are_complete(stored, client):
         assert [r["id"] for r in found] == ["in2"]
 
 
+def test_texts_indexes_and_users_answer_as_they_did(stored, client):
+    *_, kind, version = stored
+    if version not in LATER_VERSIONS:
+        assert not client.has_collection("texts")
+        return
+    alive, text = stored_texts.ALIVE, stored_texts.text
+
+    def found(filter):
+        return sorted(r["id"] for r in client.query("texts", filter=filter, output_fields=["id"]))
+
+    assert found("text_match(body, 'lot5')") == [i for i in alive if i % 37 == 5]
+    assert found("phrase_match(body, 'mill lot1')") == [i for i in alive if " mill lot1 " in text(i)]
+    # The analyzer of this field ends a word at a combining mark, in its index and in fresh rows alike.
+    for word in ("nchen", "Mu\u0308nchen"):
+        assert found(f"text_match(body, '{word}')") == [i for i in alive if i % 5 == 3]
+    assert found("text_match(body, 'नमस्ते')") == [i for i in alive if i % 5 == 4]
+    assert found('j["k"] == 7') == [i for i in alive if i % 19 == 7]
+    assert found("added is not null") == list(range(stored_texts.FLUSHED, stored_texts.ROWS))
+    hits = client.search("texts", ["lot11"], anns_field="terms", limit=100)[0]
+    assert sorted(hit["id"] for hit in hits) == [i for i in alive if i % 37 == 11]
+    hits = client.search("texts", stored_texts.VECTORS[200:220].tolist(), anns_field="v", limit=1)
+    assert [one[0]["id"] for one in hits] == list(range(200, 220))
+    if kind in (standalone, cluster):
+        assert client.describe_user(stored_texts.USER)["roles"] == (stored_texts.ROLE,)
+        (granted,) = client.describe_role(stored_texts.ROLE)["privileges"]
+        assert (granted["privilege"], granted["object_name"]) == ("CollectionReadOnly", "texts")
+
+
 def test_new_writes_join_the_old_ones(stored):
-    server, restart = stored
+    server, restart, *_ = stored
     new = ROWS + 1
     with closing(MilvusClient(server.uri)) as client:
         client.insert("stored", [row(0) | {"id": new}])
