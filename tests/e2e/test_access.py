@@ -302,6 +302,38 @@ def test_the_status_names_only_collections_that_the_user_may_see(closed_server, 
     root.drop_collection("hidden_from_watchers")
 
 
+def test_nodes_and_sizes_are_shown_to_those_who_may_see_the_status(closed_server, root, new_user):
+    _, user, role = new_user()
+
+    def nodes() -> dict[str, dict]:
+        login = [("authorization", base64.b64encode(f"{user}:users-password".encode()).decode())]
+        with grpc.insecure_channel(closed_server.grpc_address) as channel:
+            asked = milvus_pb2.GetMetricsRequest(request='{"metric_type": "system_info"}')
+            answer = milvus_pb2_grpc.MilvusServiceStub(channel).GetMetrics(asked, metadata=login)
+        return {node["infos"]["type"]: node["infos"] for node in json.loads(answer.response)["nodes_info"]}
+
+    outline = nodes()
+    assert set(outline) == {"proxy", "rootcoord", "datacoord", "querycoord"}
+    assert {value for node in outline.values() for value in node["hardware_infos"].values()} == {None}
+    assert outline["rootcoord"]["system_info"]["deploy_mode"] == "STANDALONE"
+    root.grant_privilege_v2(role, "DescribeResourceGroup", "*", db_name="*")
+    assert nodes()["querynode"]["hardware_infos"]["memory"] > 0
+
+
+def test_a_grant_on_an_alias_is_refused_unless_it_is_true(root, books, new_user):
+    user, _, role = new_user()
+    root.create_alias(books, "shelf")
+    with refused(PARAMETER, "shelf is an alias.*grant it on books"):
+        root.grant_privilege_v2(role, "Query", "shelf", db_name="default")
+    with refused(PARAMETER, "shelf is an alias"):
+        root.grant_privilege(role, "Collection", "Query", "shelf")
+    assert root.describe_role(role)["privileges"] == []
+    for name in (books, "shelf"):
+        root.grant_privilege_v2(role, "Query", name, db_name="default")
+    assert len(user.query("shelf", filter="id >= 0")) == 3
+    root.drop_alias("shelf")
+
+
 def test_api_keys(closed_server, log_in, new_user, books):
     _, user, _ = new_user(("Search", books))
     login = f"{user}:users-password"
@@ -384,6 +416,17 @@ def test_a_cluster_asks_for_a_login_on_every_proxy(closed_cluster, tmp_path):
     shown = run_holdfast("ctl", "--etcd", cluster.etcd.endpoint, "status", timeout=60)
     assert shown.returncode == 0, shown.stderr
     assert "does not answer" not in shown.stdout and "everybody" not in shown.stdout
+    ctl = ("ctl", "--etcd", cluster.etcd.endpoint)
+    for command, says in (
+        (("move", "0", "server-2"), "server-2 owns channel 0"),
+        (("rebalance",), "channel"),
+        (("drain", "server-2", "--wait"), "server-2 has no work left"),
+        (("drain", "server-2", "--cancel"), "gets new work again"),
+        (("wal", "status"), "log-1"),
+        (("wal", "inspect", "0"), "log-1"),
+    ):
+        done = run_holdfast(*ctl, *command, timeout=120)
+        assert done.returncode == 0 and says in done.stdout, done
     cluster.etcd.stop()
     status = ("ctl", "--etcd", cluster.etcd.endpoint, "--http-address", f"127.0.0.1:{first.http_port}")
     refusal = run_holdfast(*status, "status", timeout=60)

@@ -1,10 +1,12 @@
 """The audit log: who did what, with what result, and nothing that is secret."""
 
 import json
+import urllib.error
+import urllib.request
 
 import grpc
 import pytest
-from pymilvus import MilvusClient
+from pymilvus import MilvusClient, MilvusException
 from server import run_holdfast
 
 pytestmark = pytest.mark.process
@@ -43,6 +45,31 @@ def test_definitions_and_access_changes_are_recorded_with_user_and_result(start_
     assert recorded["CreateCredential", "root"]["subject"] == "app"
     assert recorded["DropCollection", "app"]["result"] != "ok"
     assert not {"Insert", "Search", "Query"} & {line["call"] for line in lines}
+
+
+def test_a_failed_login_names_its_user_if_there_is_one(start_server, tmp_path):
+    file = tmp_path / "audit.log"
+    settings = {
+        "HOLDFAST_AUTH__ENABLED": "true",
+        "HOLDFAST_AUTH__ROOT_PASSWORD": ROOT,
+        "HOLDFAST_AUDIT__FILE": str(file),
+    }
+    server = start_server(env=settings)
+    # The second has the password where the name belongs.
+    for token in (f"root:{APP}", f"{ROOT}:root"):
+        with pytest.raises(MilvusException):
+            MilvusClient(server.uri, token=token)
+        request = urllib.request.Request(server.http + "/version", headers={"Authorization": f"Bearer {token}"})
+        with pytest.raises(urllib.error.HTTPError, match="401"):
+            urllib.request.urlopen(request)
+    server.stop()
+
+    lines = [json.loads(line) for line in file.read_text().splitlines()]
+    failed = {(line["call"], line["user"], line["subject"]) for line in lines if line["result"] == "unauthenticated"}
+    assert failed == {(call, "", subject) for call in ("Connect", "Login") for subject in ("root", "")}
+    log = server.log.read_text()
+    assert 'a login was refused user="root" from=127.0.0.1' in log
+    assert ROOT not in log and APP not in log
 
 
 def test_a_file_that_can_not_be_written_keeps_the_server_from_starting(tmp_path):

@@ -280,7 +280,8 @@ pub(crate) struct ClusterFlags {
     /// Addresses of etcd, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub(crate) etcd: Option<Vec<String>>,
-    /// The http_address of any process of the cluster; `status` asks it when etcd does not answer.
+    /// The http_address of a standalone server, or of any process of the cluster; `status` asks it
+    /// when etcd does not answer.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
     pub(crate) http_address: Option<SocketAddr>,
     /// File with `user:password` or an API key. `status` needs it when etcd does not answer and the

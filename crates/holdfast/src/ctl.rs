@@ -9,9 +9,11 @@ mod wal;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context;
+use holdfast_access::operator;
 use holdfast_meta::MetaStore;
 use holdfast_meta_etcd::EtcdStore;
 use holdfast_quorum_wal::TcpConnect;
+use holdfast_runtime::{Clock, SystemClock};
 use holdfast_tls::Certificates;
 
 use self::status::Cluster;
@@ -29,6 +31,15 @@ const ETCD_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Access {
     store: Arc<dyn MetaStore>,
     processes: Processes,
+}
+
+impl Access {
+    /// A client that may read the status of processes. Its token ends after a minute, so a command
+    /// that waits gets a client for each round.
+    async fn status_client(&self) -> anyhow::Result<HttpClient> {
+        let token = operator::token(&*self.store, SystemClock::new().unix_ms()).await?;
+        Ok(self.processes.status.clone().authorized_by(token))
+    }
 }
 
 /// How commands reach its processes.
@@ -95,6 +106,7 @@ async fn status(
         ..processes
     };
     match Cluster::read_without_etcd(process, &processes, &etcd_error).await {
+        Ok(cluster) if cluster.is_standalone() => Ok((cluster.status(), Ok(()))),
         Ok(cluster) => Ok((cluster.status(), Err(etcd_error))),
         Err(process_error) => Err(etcd_error.context(format!(
             "etcd does not answer, and neither does a process that could list the others: {process_error:#}; set --http-address to the http_address of a running process"

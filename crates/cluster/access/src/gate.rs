@@ -3,6 +3,7 @@
 //! To verify a password takes tens of milliseconds. So the last right one of each user is
 //! remembered, as a keyed hash, until the user changes; every further call costs microseconds.
 
+mod refusals;
 mod senders;
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
@@ -17,6 +18,7 @@ use crate::{
     Access, Account, Options, Place, Privilege, credentials::Credentials, model::ROOT, operator,
     password,
 };
+use refusals::RefusalLog;
 use senders::Senders;
 
 /// Passwords that are verified at the same time, each with 19 MiB of memory.
@@ -109,6 +111,7 @@ pub struct Gate {
     /// By name of the user. It has no entries of users who never existed.
     verified: Mutex<HashMap<String, Verified>>,
     senders: Senders,
+    refusals: RefusalLog,
     verifying: Arc<Semaphore>,
 }
 
@@ -142,6 +145,7 @@ impl Gate {
             key: rand::random(),
             verified: Mutex::default(),
             senders: Senders::default(),
+            refusals: RefusalLog::default(),
             verifying: Arc::new(Semaphore::new(VERIFIED_AT_ONCE)),
         }))
     }
@@ -220,6 +224,27 @@ impl Gate {
             }
         }
         .map(Principal::Account)
+        .inspect_err(|why| {
+            let user = self.claimed_user(authorization);
+            self.refusals
+                .note(*why, &user, address, self.clock.monotonic());
+        })
+    }
+
+    /// The user as whom an `authorization` tries to log in. Empty if there is no such user, because
+    /// an unknown name may be a password that was typed in the wrong place.
+    #[must_use]
+    pub fn claimed_user(&self, authorization: Option<&str>) -> String {
+        let directory = self.access.directory();
+        let account = match authorization.and_then(Credentials::parse) {
+            None => None,
+            Some(Credentials::Password { user, .. }) => directory.account(&user),
+            Some(Credentials::Key(key)) => {
+                let hash = blake3::hash(key.reveal().as_bytes());
+                directory.key(hash.as_bytes()).map(|(account, _)| account)
+            }
+        };
+        account.map_or_else(String::new, |account| account.user.name.clone())
     }
 
     /// Whether this `authorization` was made by [`operator::token`] a moment ago. It may read the

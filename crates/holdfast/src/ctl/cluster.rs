@@ -76,7 +76,8 @@ impl RemainingWork {
         };
         let serves = member.has(MemberRole::QueryNode);
         members.retain(|m| &*m.node == node || serves && m.has(MemberRole::QueryNode));
-        let mut statuses = process_status::fetch_all(&members, &access.processes.status).await?;
+        let client = access.status_client().await?;
+        let mut statuses = process_status::fetch_all(&members, &client).await?;
         let own = statuses.remove(node).expect("every member was asked");
         let own = own.map_err(anyhow::Error::msg);
         let own = own.with_context(|| format!("{node} does not answer"))?;

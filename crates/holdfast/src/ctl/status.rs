@@ -1,7 +1,8 @@
 //! `holdfast ctl status`: the nodes, their work, and current problems.
 //!
 //! etcd lists the members of the cluster, and each process reports its own work. While etcd is
-//! unavailable, one process that is asked names the others.
+//! unavailable, one process that is asked names the others. A standalone server has no etcd, and
+//! names itself.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,10 +11,9 @@ use std::{
 };
 
 use anyhow::ensure;
-use holdfast_access::operator;
 use holdfast_members::{CoordinatorWatch, Member, Members, OperatorOverrides};
 use holdfast_quorum_wal::registry::Damaged;
-use holdfast_runtime::{Clock, SystemClock};
+use holdfast_runtime::escape::one_line;
 use holdfast_types::ChannelId;
 use serde_json::{Value, json};
 
@@ -53,12 +53,11 @@ struct EtcdUnavailable {
 impl Cluster {
     /// Reads etcd, and asks all processes.
     pub(super) async fn read(access: &Access) -> anyhow::Result<Self> {
-        let Access { store, processes } = access;
+        let store = &access.store;
         let active = CoordinatorWatch::read(&**store).await?;
         let members = Members::read(&**store).await?;
         let overrides = OperatorOverrides::read(&**store).await?;
-        let token = operator::token(&**store, SystemClock::new().unix_ms()).await?;
-        let client = processes.status.clone().authorized_by(token);
+        let client = access.status_client().await?;
         let statuses = process_status::fetch_all(&members, &client).await?;
         let survey = wal::read_survey(access).await?;
         let etcd = EtcdState {
@@ -86,19 +85,29 @@ impl Cluster {
             process_status::fetch_report(&client, &process.to_string())
         });
         let report = asked.await??;
-        let members: Arc<[Member]> = report.members.into_iter().map(Member::from).collect();
+        let mut members: Vec<Member> = report.members.into_iter().map(Member::from).collect();
+        if let [alone] = &mut members[..]
+            && is_standalone(alone)
+        {
+            alone.http_address = process.to_string().into();
+        }
         ensure!(
             !members.is_empty(),
             "{process} knows no members of a cluster"
         );
         Ok(Self {
             statuses: process_status::fetch_all(&members, &processes.status).await?,
-            members,
+            members: members.into(),
             etcd: Err(EtcdUnavailable {
                 problem: format!("{problem:#}"),
                 reported_by: report.node,
             }),
         })
+    }
+
+    /// Whether this is a standalone server.
+    pub(super) fn is_standalone(&self) -> bool {
+        self.members.iter().any(is_standalone)
     }
 
     /// Reports of the processes that answered.
@@ -123,6 +132,7 @@ impl Cluster {
         let nothing = EtcdState::default();
         let (etcd, unavailable) = match &self.etcd {
             Ok(etcd) => (etcd, None),
+            Err(_) if self.is_standalone() => (&nothing, None),
             Err(unavailable) => (&nothing, Some(unavailable)),
         };
         if let Some(EtcdUnavailable { reported_by, .. }) = unavailable {
@@ -149,7 +159,7 @@ impl Cluster {
             "open_to_all": open_to_all,
             "etcd_problem": unavailable.map(|unavailable| &unavailable.problem),
         });
-        if unavailable.is_none() {
+        if self.etcd.is_ok() {
             text.push('\n');
             json["logs"] = print_logs(&etcd.under_replicated, &mut text).into();
             json["damaged_logs"] = wal::print_damaged(&etcd.damaged, &mut text).into();
@@ -170,7 +180,10 @@ impl Cluster {
         for member in &*self.members {
             let node = &member.node;
             let is_active = coordinator.as_ref() == Some(node);
-            let roles: Vec<&str> = member.roles.iter().map(|role| role_name(*role)).collect();
+            let roles: Vec<&str> = match is_standalone(member) {
+                true => vec!["standalone"],
+                false => member.roles.iter().map(|role| role_name(*role)).collect(),
+            };
             let is_drained = overrides.drained.contains(node);
             let status = &self.statuses[node];
             let (mut state, problem) = match status {
@@ -201,6 +214,7 @@ impl Cluster {
                 "http_address": &*member.http_address, "weight": member.weight, "problem": problem,
             }));
             let address = match &*member.public_address {
+                "" if is_standalone(member) => member.http_address.to_string(),
                 "" => member.address.to_string(),
                 public => format!("{}, clients {public}", member.address),
             };
@@ -339,13 +353,13 @@ impl Cluster {
         }
         let mut problems = Vec::new();
         for (problem, nodes) in of {
-            let (name, why) = (&problem.name, &problem.problem);
+            let (name, why) = (&problem.name, one_line(&problem.problem));
             let who = Vec::from_iter(nodes.iter().copied()).join(", ");
             text.push_str(&format!(
                 "collection {name} can't be served by {who}: {why}\n"
             ));
             problems
-                .push(json!({ "name": name, "id": problem.id, "problem": why, "nodes": nodes }));
+                .push(json!({ "name": name, "id": problem.id, "problem": problem.problem, "nodes": nodes }));
         }
         problems
     }
@@ -377,6 +391,11 @@ impl Cluster {
         }
         without
     }
+}
+
+/// Only a standalone server has no address for other processes.
+fn is_standalone(member: &Member) -> bool {
+    member.address.is_empty()
 }
 
 fn print_logs(under_replicated: &BTreeMap<ChannelId, Vec<u64>>, text: &mut String) -> Vec<Value> {

@@ -107,7 +107,7 @@ impl Guard {
         match gate.sign_in(Some(authorization), address).await {
             Ok(user) => Ok(Visitor::User(user)),
             Err(refused) => {
-                audit.record(&failed_login(peer));
+                audit.record(&failed_login(gate.claimed_user(Some(authorization)), peer));
                 Err(unauthorized(&refused.to_string()))
             }
         }
@@ -147,7 +147,7 @@ pub(super) async fn admit(
 }
 
 /// A login that failed, as the public API records it.
-fn failed_login(peer: Option<SocketAddr>) -> Event {
+fn failed_login(claimed_user: String, peer: Option<SocketAddr>) -> Event {
     Event {
         call: "Login",
         class: Class::Access,
@@ -155,7 +155,7 @@ fn failed_login(peer: Option<SocketAddr>) -> Event {
         peer,
         database: String::new(),
         collection: String::new(),
-        subject: String::new(),
+        subject: claimed_user,
         result: "unauthenticated",
     }
 }

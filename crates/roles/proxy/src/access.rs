@@ -69,7 +69,11 @@ impl Entrance {
         signed_in.map_err(|refused| {
             metrics::refused(call, UNAUTHENTICATED);
             // Recorded like a change of access, because somebody tried to get in.
-            let pending = Pending::of(&self.audit, call, Class::Access, "", peer, Names::default);
+            let names = || Names {
+                subject: self.gate.claimed_user(authorization),
+                ..Names::default()
+            };
+            let pending = Pending::of(&self.audit, call, Class::Access, "", peer, names);
             if let Some(pending) = pending {
                 pending.done(UNAUTHENTICATED);
             }

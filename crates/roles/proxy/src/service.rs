@@ -12,6 +12,7 @@ use holdfast_node_api::{Coordinator, QueryNode, StreamNode};
 use holdfast_proto::milvus::milvus::milvus_service_server::MilvusServiceServer;
 use holdfast_row_files::Files;
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget};
+use holdfast_types::Timestamp;
 use tonic::codec::CompressionEncoding;
 
 use crate::{
@@ -69,6 +70,8 @@ pub struct Proxy {
     /// Timestamps that iterators read at, page by page.
     pub(crate) protected: Arc<ProtectedTimestamps>,
     pub(crate) plans: Arc<PlanCache>,
+    /// When this process was started.
+    pub(crate) started: Timestamp,
     next_client: Arc<AtomicI64>,
     /// Identifies this process in the writes that it sends. Chosen at random.
     writer: u64,
@@ -98,6 +101,7 @@ impl Proxy {
         } = parts;
         let first = i64::try_from(clock.unix_ms()).unwrap_or(1) << 18;
         Self {
+            started: Timestamp::from_unix_ms(clock.unix_ms()),
             node,
             options,
             catalog,

@@ -67,7 +67,10 @@ async fn apply(
     caller.principal().name().clone_into(&mut grant.grantor);
     let access = proxy.entrance.gate.access();
     match OperatePrivilegeType::try_from(operation) {
-        Ok(OperatePrivilegeType::Grant) => access.grant(role, &grant).await?,
+        Ok(OperatePrivilegeType::Grant) => {
+            refuse_alias(proxy, role, &grant)?;
+            access.grant(role, &grant).await?;
+        }
         Ok(OperatePrivilegeType::Revoke) => access.revoke(role, &grant).await?,
         Err(_) => {
             return Err(Failure::invalid(format!(
@@ -76,6 +79,29 @@ async fn apply(
         }
     }
     Ok(status::ok())
+}
+
+/// Refuses a grant on an alias, which would allow nothing. It is harmless, and accepted, if the role
+/// has the same grant on the collection.
+fn refuse_alias(proxy: &Proxy, role: &str, grant: &Grant) -> Result<(), Failure> {
+    let (snapshot, alias) = (proxy.snapshot(), &grant.object_name);
+    let collection = match snapshot.resolve(&grant.database, alias) {
+        Ok(found) if found.name != *alias && grant.object_type != ObjectType::User => &found.name,
+        _ => return Ok(()),
+    };
+    let meant = Grant {
+        object_name: collection.clone(),
+        ..grant.clone()
+    };
+    let directory = proxy.entrance.gate.access().directory();
+    let mut granted = directory.role(role).into_iter().flat_map(|r| &r.grants);
+    match granted.any(|has| has.is_same(&meant)) {
+        true => Ok(()),
+        false => Err(Failure::invalid(format!(
+            "{alias} is an alias, and privileges are granted on collections: grant it on {collection}, \
+             which also holds for calls through its aliases"
+        ))),
+    }
 }
 
 fn privilege(grantor: Option<&GrantorEntity>) -> &str {

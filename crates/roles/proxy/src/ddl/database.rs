@@ -6,7 +6,7 @@ use holdfast_proto::{
     milvus::{common::Status, milvus},
     status,
 };
-use holdfast_types::Failure;
+use holdfast_types::{Failure, Timestamp};
 
 use super::change::change;
 use crate::{Proxy, session::Caller};
@@ -52,7 +52,7 @@ pub(crate) async fn list(
     for database in known.filter(|database| caller.sees_database(&database.name)) {
         answer.db_names.push(database.name.clone());
         answer.db_ids.push(database.id.0);
-        answer.created_timestamp.push(database.created.0);
+        answer.created_timestamp.push(unix_ns(database.created));
     }
     Ok(answer)
 }
@@ -86,7 +86,7 @@ pub(crate) async fn describe(
         status: Some(status::ok()),
         db_name: database.name.clone(),
         db_id: database.id.0,
-        created_timestamp: database.created.0,
+        created_timestamp: unix_ns(database.created),
         properties: kv::to_wire(
             database
                 .properties
@@ -94,4 +94,9 @@ pub(crate) async fn describe(
                 .map(|(k, v)| (k.as_str(), v.as_str())),
         ),
     })
+}
+
+/// Clients read the creation time of a database as nanoseconds, unlike that of a collection.
+fn unix_ns(created: Timestamp) -> u64 {
+    created.unix_ms().saturating_mul(1_000_000)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_access::{Place, Privilege};
 use holdfast_node_api::query_node::node_names;
 use holdfast_proto::{
     milvus::{
@@ -26,10 +27,11 @@ const SYSTEM_INFO: &str = "system_info";
 /// number that no process has.
 const COORDINATORS: [&str; 3] = ["rootcoord", "datacoord", "querycoord"];
 
-/// The components of the server as a graph, in JSON.
+/// The components of the server as a graph, in JSON. Tools ask for it when they connect, so every
+/// user gets an answer, but nodes and sizes need the privilege that `/status` needs.
 pub(crate) async fn metrics(
     proxy: &Proxy,
-    _caller: &Caller,
+    caller: &Caller,
     request: milvus::GetMetricsRequest,
 ) -> Result<milvus::GetMetricsResponse, Failure> {
     let asked: Value = serde_json::from_str(&request.request)
@@ -51,13 +53,29 @@ pub(crate) async fn metrics(
             ));
         }
     }
-    let me = GraphNode::new("proxy", proxy.node());
+    let principal = caller.principal();
+    let detail = match principal.allows(Privilege::DescribeResourceGroup, Place::Cluster) {
+        true => Detail::Full,
+        false => Detail::Outline,
+    };
+    let me = match detail {
+        Detail::Full => GraphNode::new("proxy", proxy.node()),
+        Detail::Outline => GraphNode::new("proxy", ""),
+    };
     let component_name = me.name.clone();
     Ok(milvus::GetMetricsResponse {
         status: Some(status::ok()),
-        response: json!({ "nodes_info": graph(proxy, me).await }).to_string(),
+        response: json!({ "nodes_info": graph(proxy, me, detail).await }).to_string(),
         component_name,
     })
+}
+
+/// How much of the server a caller is shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Full,
+    /// One proxy and the coordinators, without names, sizes and errors.
+    Outline,
 }
 
 /// A role of a process, which is a node of the graph.
@@ -85,15 +103,21 @@ impl GraphNode {
     }
 
     /// Keys and their nesting are those of Milvus. What this process does not know is null.
-    fn node(&self, proxy: &Proxy, edges: &[Value], error: &str) -> Value {
+    fn node(&self, proxy: &Proxy, detail: Detail, edges: &[Value], error: &str) -> Value {
         let is_here = self.id == node_number(proxy.node());
-        let known = |number: u64| is_here.then_some(number);
+        let known = |number: u64| (is_here && detail == Detail::Full).then_some(number);
+        // Tools take the uptime from a coordinator. Which process that is can change at any time, so
+        // they get that of this one.
+        let started = match is_here || self.id == NODE {
+            true => proxy.started.to_utc(),
+            false => String::new(),
+        };
         json!({
             "identifier": self.id,
             "connected": edges,
             "infos": {
                 "has_error": !error.is_empty(),
-                "error_reason": error,
+                "error_reason": if detail == Detail::Full { error } else { "" },
                 "name": self.name,
                 "hardware_infos": {
                     "ip": null,
@@ -111,8 +135,8 @@ impl GraphNode {
                     "build_time": "",
                     "used_go_version": "",
                 },
-                "created_time": "",
-                "updated_time": "",
+                "created_time": started,
+                "updated_time": started,
                 "type": self.role,
                 "id": self.id,
                 "system_configurations": {},
@@ -121,13 +145,15 @@ impl GraphNode {
     }
 }
 
-async fn graph(proxy: &Proxy, me: GraphNode) -> Vec<Value> {
-    let served = node_names(&*proxy.queries);
+async fn graph(proxy: &Proxy, me: GraphNode, detail: Detail) -> Vec<Value> {
+    let (served, owners) = match detail {
+        Detail::Full => (node_names(&*proxy.queries), owners(proxy)),
+        Detail::Outline => Default::default(),
+    };
     let served: Vec<_> = served
         .iter()
         .map(|n| GraphNode::new("querynode", n))
         .collect();
-    let owners = owners(proxy);
     let owners: Vec<_> = owners
         .iter()
         .map(|n| GraphNode::new("streamingnode", n))
@@ -137,16 +163,18 @@ async fn graph(proxy: &Proxy, me: GraphNode) -> Vec<Value> {
 
     let edges = |parts: &[GraphNode], kind| parts.iter().map(|p| p.edge(kind)).collect::<Vec<_>>();
     let leaves = served.iter().chain(&owners);
-    let mut nodes: Vec<_> = leaves.map(|part| part.node(proxy, &[], "")).collect();
+    let mut nodes: Vec<_> = leaves
+        .map(|part| part.node(proxy, detail, &[], ""))
+        .collect();
     nodes.extend(coordinators.iter().map(|part| {
         let managed = match part.role {
             "querycoord" => edges(&served, "manage"),
             "datacoord" => edges(&owners, "manage"),
             _ => Vec::new(),
         };
-        part.node(proxy, &managed, &problem)
+        part.node(proxy, detail, &managed, &problem)
     }));
-    nodes.push(me.node(proxy, &edges(&coordinators, "forward"), ""));
+    nodes.push(me.node(proxy, detail, &edges(&coordinators, "forward"), ""));
     nodes
 }
 

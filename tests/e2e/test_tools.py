@@ -1,0 +1,41 @@
+"""What tools show of a standalone server: the times that Attu computes, and `holdfast ctl status`."""
+
+import json
+import time
+from datetime import datetime
+
+import grpc
+import pytest
+from pymilvus.grpc_gen import milvus_pb2, milvus_pb2_grpc
+from server import free_port, run_holdfast
+
+pytestmark = pytest.mark.process
+
+
+def test_times_are_in_the_units_that_tools_expect(start_server):
+    before = time.time() - 1
+    server = start_server()
+    with grpc.insecure_channel(server.grpc_address) as channel:
+        stub = milvus_pb2_grpc.MilvusServiceStub(channel)
+        stub.CreateDatabase(milvus_pb2.CreateDatabaseRequest(db_name="shop"))
+        listed = stub.ListDatabases(milvus_pb2.ListDatabasesRequest())
+        described = stub.DescribeDatabase(milvus_pb2.DescribeDatabaseRequest(db_name="shop"))
+        graph = stub.GetMetrics(milvus_pb2.GetMetricsRequest(request='{"metric_type": "system_info"}'))
+    created = [*listed.created_timestamp, described.created_timestamp]
+    started = [
+        datetime.fromisoformat(node["infos"]["created_time"]) for node in json.loads(graph.response)["nodes_info"]
+    ]
+    for seconds in [ns / 1e9 for ns in created] + [moment.timestamp() for moment in started]:
+        assert before < seconds < time.time() + 1
+
+
+def test_status_shows_a_standalone_server(server, client, new_name):
+    name = new_name()
+    client.create_collection(name, dimension=2)
+    nowhere, address = f"http://127.0.0.1:{free_port()}", f"127.0.0.1:{server.http_port}"
+    done = run_holdfast("ctl", "--etcd", nowhere, "--http-address", address, "--json", "status", timeout=60)
+    assert done.returncode == 0, done.stderr
+    status = json.loads(done.stdout)
+    assert [(node["roles"], node["state"]) for node in status["nodes"]] == [(["standalone"], "ok")]
+    assert name in [collection["name"] for collection in status["collections"]]
+    client.drop_collection(name)
