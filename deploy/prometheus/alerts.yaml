@@ -100,6 +100,14 @@ groups:
           summary: etcd does not answer. Definitions can't change, and no process can take over from a failed one.
           runbook: docs/runbook.md#etcd-fails
 
+      - alert: HoldfastEtcdNotCompacted
+        expr: max(holdfast_meta_etcd_compaction_denied) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: etcd lets only root compact its history, and does not do it itself. It will run full.
+          runbook: docs/runbook.md#etcd-is-not-compacted
+
       - alert: HoldfastEtcdFull
         expr: max(holdfast_meta_etcd_full_members) > 0 or max(holdfast_meta_etcd_database_bytes / holdfast_meta_etcd_quota_bytes) > 0.8
         for: 5m

@@ -122,6 +122,8 @@ class S3Proxy:
         self.refuses_bulk_deletes = False
         #: Refuses to delete anything, as for credentials that may only write.
         self.refuses_deletes = False
+        #: Answers requests with these methods with 503.
+        self.unavailable_for: tuple[str, ...] = ()
         #: Interrupts each answer with more bytes of an object than this.
         self.interrupts_after: int | None = None
         #: For each interrupted answer, the first byte that was requested.
@@ -146,6 +148,9 @@ class S3Proxy:
 
             def forward(self):
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                if self.command in proxy.unavailable_for:
+                    text = b"<Error><Code>ServiceUnavailable</Code><Message>Down.</Message></Error>"
+                    return self.answer(503, [], b"" if self.command == "HEAD" else text)
                 if proxy.refuses_bulk_deletes and self.command == "POST" and re.search(r"\?delete", self.path):
                     refusal = (
                         b"<Error><Code>NotImplemented</Code><Message>POST ?delete is not implemented.</Message></Error>"

@@ -106,7 +106,7 @@ pub(crate) fn create_counters(node: Option<&ServerConfig>) {
             }
         }
     }
-    for operation in ["put", "get", "fetch", "delete"] {
+    for operation in ["put", "get", "fetch", "delete", "head"] {
         for code in [Code::Unavailable, Code::DeadlineExceeded] {
             counter!("holdfast_storage_operations_total", "operation" => operation, "result" => code.name())
                 .increment(0);

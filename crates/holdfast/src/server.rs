@@ -192,7 +192,7 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
     let opening = async {
         let etcd = Arc::clone(&etcd);
         wait_for_metadata(&*etcd, &config, &data, &endpoints).await?;
-        let mirrored = MirroredStore::new(Arc::clone(&etcd) as Arc<dyn MetaStore>);
+        let mirrored = MirroredStore::in_cluster(Arc::clone(&etcd) as Arc<dyn MetaStore>);
         let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
         let cluster = cluster_id(&*meta).await.context("etcd")?;
         let serves = public.as_ref().map(TcpListener::local_addr).transpose()?;

@@ -1,5 +1,8 @@
 //! Keeps the catalogs of two nodes in step when one calls the other: whoever learns about a
 //! collection from a call finds it in its own catalog.
+//!
+//! Reads and writes of rows wait only for changes of their own collection. If etcd fails when some
+//! processes have seen a change and others have not, all other collections are served as before.
 
 use std::{
     sync::{
@@ -10,7 +13,7 @@ use std::{
 };
 
 use holdfast_meta::Catalog;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, CollectionId, Failure};
 use tokio::time::timeout;
 
 /// Maximum time that a call waits for the catalog. Normally the catalog is a few milliseconds
@@ -37,9 +40,13 @@ impl CatalogSync {
         &self.catalog
     }
 
-    /// The revision that the other side must have.
-    pub(crate) fn revision(&self) -> u64 {
-        self.catalog.last_change_revision()
+    /// The revision that the other side must have for a call that depends only on this collection,
+    /// or for any call.
+    pub(crate) fn revision(&self, only: Option<CollectionId>) -> u64 {
+        match only {
+            Some(collection) => self.catalog.last_change_revision_of(collection),
+            None => self.catalog.last_change_revision(),
+        }
     }
 
     /// Waits until the catalog contains all changes up to this revision, which must come from

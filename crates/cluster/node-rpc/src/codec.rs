@@ -44,6 +44,11 @@ pub(crate) trait WireMessage: Sized {
     /// # Errors
     /// No node of this version sends such a message.
     fn from_wire(wire: Self::Wire) -> Result<Self, Malformed>;
+
+    /// The collection of a read or a write of rows. Such a call depends on no other definition.
+    fn only_collection(&self) -> Option<CollectionId> {
+        None
+    }
 }
 
 /// A message that no node of this protocol version sends.

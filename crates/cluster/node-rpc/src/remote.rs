@@ -178,6 +178,7 @@ impl Peer {
         A: WireMessage,
         F: Future<Output = Result<Response<A::Wire>, Status>>,
     {
+        let only = question.only_collection();
         let message = question.into_wire()?;
         let bytes = message.encoded_len();
         if bytes > MESSAGE_BYTES_MAX {
@@ -192,7 +193,7 @@ impl Peer {
         let mut request = Request::new(message);
         handshake.write_to(request.metadata_mut());
         trace_context::inject(request.metadata_mut().as_mut());
-        handshake::write_revision(request.metadata_mut(), catalog_sync.revision());
+        handshake::write_revision(request.metadata_mut(), catalog_sync.revision(only));
         if bytes > SHORT_MESSAGE_BYTES_MAX {
             large_calls::mark(request.metadata_mut());
         }

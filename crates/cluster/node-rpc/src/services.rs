@@ -58,7 +58,7 @@ pub fn server() -> Server {
 /// The services as routes of a tonic server: `server().add_routes(routes(...))`.
 ///
 /// A call is refused if the caller belongs to another cluster or uses another protocol version. It
-/// waits until `catalog` is as new as the caller's.
+/// waits until `catalog` is as new as the caller's, as far as the call depends on it.
 #[must_use]
 pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> Routes {
     let Services {
@@ -115,9 +115,14 @@ impl Gate {
         F: Future<Output = Result<A, Failure>>,
     {
         let (metadata, _, message) = request.into_parts();
-        let answer = self.work(&metadata, message, work).await;
+        let mut only = None;
+        let answer = self.work(&metadata, message, |question: Q| {
+            only = question.only_collection();
+            work(question)
+        });
+        let answer = answer.await;
         let mut metadata = MetadataMap::new();
-        handshake::write_revision(&mut metadata, self.catalog_sync.revision());
+        handshake::write_revision(&mut metadata, self.catalog_sync.revision(only));
         match answer {
             Ok(message) => Ok(Response::from_parts(metadata, message, Default::default())),
             Err(failure) => Err(to_status(failure, metadata)),

@@ -1,6 +1,6 @@
 //! Routes calls to the active coordinator, and answers them in the process that may become it.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures::{FutureExt, future::BoxFuture};
@@ -18,8 +18,15 @@ use holdfast_types::{
     backup::{BackupJob, BackupJobRequest, BackupTask},
 };
 use parking_lot::RwLock;
+use tokio::time::{Instant, timeout};
 
 use crate::retry::{Retries, RetryTimeout};
+
+/// A coordinator that is there and fails a call again after this time lacks something that it needs.
+/// No take-over helps then, and the client should learn the cause before it gives up.
+const REFUSED_FOR_MAX: Duration = Duration::from_secs(2);
+/// Time for a coordinator to show that it is there.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 /// Whether a call may be sent again when the outcome of the first try is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,12 +99,24 @@ impl CoordinatorRouter {
         Ok(self.clients.coordinator(&member.address))
     }
 
+    /// Whether the active coordinator answers.
+    async fn is_there(&self) -> bool {
+        let Ok(coordinator) = self.active_coordinator() else {
+            return false;
+        };
+        let answer = timeout(ANSWER_MAX, coordinator.timestamp()).await;
+        matches!(answer, Ok(Ok(_)))
+    }
+
     async fn ask<T>(&self, repeat: Repeat, call: &Call<'_, T>) -> Result<T, Failure> {
         let mut retries = Retries::new(self.retry_timeout);
         let (mut members, mut active) = (self.members.clone(), self.active.clone());
+        // The coordinator that failed the last try although it was there, and when its first try began.
+        let mut refusing = None;
         loop {
             members.mark_seen();
             active.mark_seen();
+            let (asked, began) = (self.active.now(), Instant::now());
             let answer = match self.active_coordinator() {
                 Ok(coordinator) => call(coordinator).await,
                 Err(none) => Err(none),
@@ -113,6 +132,18 @@ impl CoordinatorRouter {
             };
             if !is_transient {
                 return Err(retries.final_failure(failure));
+            }
+            let is_refused = failure.code == Code::Unavailable
+                && self.active.now() == asked
+                && self.is_there().await;
+            match &refusing {
+                _ if !is_refused => refusing = None,
+                Some((same, since)) if *same == asked => {
+                    if Instant::now().duration_since(*since) >= REFUSED_FOR_MAX {
+                        return Err(retries.final_failure(failure));
+                    }
+                }
+                _ => refusing = Some((asked, began)),
             }
             let change = async {
                 tokio::select! {

@@ -151,6 +151,7 @@ impl Process<'_> {
         let now = Timestamp::from_unix_ms(clock.unix_ms());
         let catalog = Catalog::open(Arc::clone(&meta), now).await?;
         check_channel_count(&*meta, &catalog, config.channels).await?;
+        drop(shutdown.spawn(keep_ids_in_reserve(Arc::clone(&catalog), shutdown.clone())));
         let members = Members::follow(Arc::clone(&meta), shutdown).await?;
         let owners = Owners::follow(Arc::clone(&meta), shutdown).await?;
         let active = CoordinatorWatch::follow(Arc::clone(&meta), shutdown).await?;
@@ -437,6 +438,14 @@ impl Process<'_> {
         };
         let wal = QuorumWal::open(options, components).await?;
         Ok((Arc::new(wal), log_memory))
+    }
+}
+
+/// Keeps ids at hand for writes while etcd is down, until shutdown.
+async fn keep_ids_in_reserve(catalog: Arc<Catalog>, shutdown: Shutdown) {
+    tokio::select! {
+        () = shutdown.triggered() => {}
+        never = catalog.keep_ids_in_reserve() => match never {},
     }
 }
 

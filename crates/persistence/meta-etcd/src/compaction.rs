@@ -9,11 +9,14 @@
 //! the newest. When the mark is old enough, the history before it is compacted, and a new mark is
 //! written. This works across restarts. If another process or etcd itself compacts as well, there
 //! is nothing left to do.
+//!
+//! Current releases of etcd let only users with the role `root` compact. For any other user etcd has to
+//! do it by itself, and it is reported if it does not.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use etcd_client::{Client, StatusResponse};
+use etcd_client::{Client, GetOptions, StatusResponse};
 use holdfast_meta::{MetaError, MetaStore, Txn};
 use tokio::time::{sleep, timeout};
 
@@ -35,6 +38,20 @@ const NEARLY_FULL: u64 = 80;
 pub(crate) const FULL_HELP: &str = "etcd's database is full, and etcd refuses all writes: compact \
      its history (`etcdctl compact`), defragment each member (`etcdctl defrag`), or raise \
      --quota-backend-bytes; then run `etcdctl alarm disarm`";
+
+/// What an operator can do if etcd does not let this user compact.
+const DENIED_HELP: &str = "etcd lets only users with the role root compact its history, which \
+     therefore grows until etcd is full: start etcd with --auto-compaction-retention=1h and set \
+     etcd.compaction_retention = \"0s\", or give the user of etcd.username the role root";
+
+/// What came of a look at the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Compaction {
+    /// Nothing is older than the retention.
+    UpToDate,
+    /// Old history is there, and this user may not compact it.
+    Denied,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Mark {
@@ -148,11 +165,22 @@ impl EtcdStore {
         };
         let mut own = None;
         let mut reported = Vec::new();
+        // Another process reports it once this one has stopped.
+        let denied = metrics::CompactionDenied::new();
         loop {
-            if !retention.is_zero()
-                && let Err(error) = self.compact_history(&mut own, unix_ms(), retention).await
-            {
-                tracing::warn!(error = %error, "etcd's history could not be compacted; it is tried again");
+            let compaction = match retention.is_zero() {
+                true => Ok(Compaction::UpToDate),
+                false => self.compact_history(&mut own, unix_ms(), retention).await,
+            };
+            match compaction {
+                Ok(Compaction::UpToDate) => denied.set(false),
+                Ok(Compaction::Denied) => {
+                    denied.set(true);
+                    tracing::error!("{DENIED_HELP}");
+                }
+                Err(error) => {
+                    tracing::warn!(error = %error, "etcd's history could not be compacted; it is tried again");
+                }
             }
             let sizes = database_sizes(&self.shared().members).await;
             metrics::database_size(
@@ -177,16 +205,21 @@ impl EtcdStore {
         own: &mut Option<Mark>,
         now_ms: u64,
         retention: Duration,
-    ) -> Result<(), MetaError> {
+    ) -> Result<Compaction, MetaError> {
         let read = self.range(MARK_KEY).await?;
         let stored = read.items.iter().find(|item| item.key == MARK_KEY);
         let mark = stored.and_then(|stored| Mark::decode(&stored.value));
         // The newer of the two marks.
         let mark = mark.into_iter().chain(*own).max_by_key(|mark| mark.at_ms);
         match step(mark, read.revision, now_ms, retention) {
-            Step::Wait => return Ok(()),
+            Step::Wait => return Ok(Compaction::UpToDate),
             Step::WriteMark => {}
-            Step::Compact(revision) => self.compact(revision).await?,
+            Step::Compact(revision) => {
+                // The mark stays, so the next look tries the same again.
+                if self.compact(revision).await? == Compaction::Denied {
+                    return Ok(Compaction::Denied);
+                }
+            }
         }
         let next = Mark {
             revision: read.revision,
@@ -195,10 +228,11 @@ impl EtcdStore {
         *own = Some(next);
         // If another process has written a mark meanwhile, that one stays.
         let txn = Txn::new().expect_unchanged(MARK_KEY, stored);
-        self.txn(txn.put(MARK_KEY, next.encode())).await.map(drop)
+        let written = self.txn(txn.put(MARK_KEY, next.encode())).await;
+        written.map(|_| Compaction::UpToDate)
     }
 
-    async fn compact(&self, revision: u64) -> Result<(), MetaError> {
+    async fn compact(&self, revision: u64) -> Result<Compaction, MetaError> {
         let members = &self.shared().members;
         let at = i64::try_from(revision).unwrap_or(i64::MAX);
         let ask = |client: Arc<Client>| async move { client.kv_client().compact(at, None).await };
@@ -213,9 +247,32 @@ impl EtcdStore {
                     "another process has already compacted etcd's history"
                 );
             }
+            Err(Fault::Denied(_)) if self.has_history_before(at).await? => {
+                return Ok(Compaction::Denied);
+            }
+            Err(Fault::Denied(_)) => tracing::debug!(revision, "etcd compacts its history itself"),
             Err(fault) => return Err(fault.into_meta(members.name())),
         }
-        Ok(())
+        Ok(Compaction::UpToDate)
+    }
+
+    /// Whether a compaction at this revision would remove anything.
+    async fn has_history_before(&self, revision: i64) -> Result<bool, MetaError> {
+        // Revision 0 means the newest one.
+        if revision <= 1 {
+            return Ok(false);
+        }
+        let members = &self.shared().members;
+        let key = members.options().prefix.as_str();
+        let ask = |client: Arc<Client>| async move {
+            let then = GetOptions::new().with_revision(revision - 1);
+            client.kv_client().get(key, Some(then)).await
+        };
+        match members.call("get", Repeatable::Always, ask).await {
+            Ok(_) => Ok(true),
+            Err(Fault::Compacted) => Ok(false),
+            Err(fault) => Err(fault.into_meta(members.name())),
+        }
     }
 
     /// Logs a warning if the member that answers is full or nearly full.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metrics::{counter, gauge, histogram};
+use metrics::{Gauge, counter, gauge, histogram};
 
 /// An operation has ended. `result` is `ok` or the name of a [`Code`](holdfast_types::Code).
 pub(crate) fn operation(operation: &'static str, result: &'static str, took: Duration) {
@@ -24,6 +24,25 @@ pub(crate) fn watch_opened() {
 /// Whether the etcd that answers is outdated, and therefore refused.
 pub(crate) fn outdated(outdated: bool) {
     gauge!("holdfast_meta_etcd_outdated").set(f64::from(u8::from(outdated)));
+}
+
+/// Whether old history stays because this user may not compact it. Says no once it is dropped.
+pub(crate) struct CompactionDenied(Gauge);
+
+impl CompactionDenied {
+    pub(crate) fn new() -> Self {
+        Self(gauge!("holdfast_meta_etcd_compaction_denied"))
+    }
+
+    pub(crate) fn set(&self, is_denied: bool) {
+        self.0.set(f64::from(u8::from(is_denied)));
+    }
+}
+
+impl Drop for CompactionDenied {
+    fn drop(&mut self) {
+        self.set(false);
+    }
 }
 
 /// Size and quota of the largest database of a member, and the number of members that refuse writes

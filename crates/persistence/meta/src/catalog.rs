@@ -16,6 +16,7 @@
 //! | `aliases`     | DDL of aliases                                             |
 //! | `groups`      | DDL of resource groups                                     |
 //! | `ids`         | allocates ids in blocks                                    |
+//! | `outages`     | calls that wait for each other fail together               |
 //! | [`protected`] | old timestamps at which iterators still read               |
 //! | [`restored`]  | collections that come from a backup, and their undoing     |
 //! | [`imports`]   | bulk imports, and how far they are                         |
@@ -28,14 +29,15 @@ mod follow;
 mod groups;
 pub(crate) mod ids;
 pub mod imports;
+mod outages;
 pub mod protected;
 pub mod restored;
 pub mod snapshot;
 
 use std::{fmt::Display, sync::Arc};
 
-use holdfast_types::{Code, CollectionId, Failure, Timestamp};
-use tokio::sync::Mutex;
+use holdfast_types::{Code, Coded, CollectionId, Failure, Timestamp};
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{
     CatalogSnapshot, CollectionMeta, DatabaseMeta, MetaError, MetaStore, Txn, TxnOutcome,
@@ -44,7 +46,8 @@ use crate::{
     keys,
 };
 use follow::{Follower, NewestSnapshot};
-use ids::IdBlock;
+use ids::Ids;
+use outages::Outages;
 
 /// Maximum attempts of a DDL call. It starts over when the keys that it read have changed. Calls
 /// through one catalog run one after the other, so only other processes can interfere.
@@ -56,7 +59,9 @@ pub struct Catalog {
     newest: Arc<NewestSnapshot>,
     /// Held during DDL, so that calls of this process do not fail each other's compares.
     ddl: Mutex<()>,
-    ids: Mutex<IdBlock>,
+    /// Failures of the requests that DDL makes.
+    outages: Outages,
+    ids: Ids,
     /// Ends when the catalog is dropped.
     _follower: Follower,
 }
@@ -78,7 +83,8 @@ impl Catalog {
             store,
             newest,
             ddl: Mutex::new(()),
-            ids: Mutex::new(IdBlock::empty()),
+            outages: Outages::default(),
+            ids: Ids::default(),
             _follower: follower,
         }))
     }
@@ -94,6 +100,28 @@ impl Catalog {
     pub async fn at_rest<T>(&self, f: impl FnOnce() -> T) -> (Arc<CatalogSnapshot>, T) {
         let _ddl = self.ddl.lock().await;
         (self.snapshot(), f())
+    }
+
+    /// Takes a lock that is held while definitions are changed.
+    ///
+    /// # Errors
+    /// `Unavailable`: meanwhile another call found that definitions can't be changed.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn take_turn<'l>(&self, lock: &'l Mutex<()>) -> Result<MutexGuard<'l, ()>, Failure> {
+        self.outages.lock(lock).await
+    }
+
+    /// Returns once the store vouches for what the snapshot shows of a collection. For a call that
+    /// finds its change there already: the call that made it may not have been acknowledged.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn confirm(&self, id: CollectionId) -> Result<(), Failure> {
+        let _ddl = self.take_turn(&self.ddl).await?;
+        self.read::<CollectionMeta>(&keys::collection(id)).await?;
+        Ok(())
     }
 
     /// Waits for a snapshot that is newer than this revision, and returns it.
@@ -116,6 +144,13 @@ impl Catalog {
         self.newest.last_change_revision()
     }
 
+    /// Like [`Self::last_change_revision`], but changes of other collections do not count.
+    #[must_use]
+    pub fn last_change_revision_of(&self, id: CollectionId) -> u64 {
+        let known = self.snapshot().revision_of(id);
+        known.unwrap_or_else(|| self.last_change_revision())
+    }
+
     /// Waits until [`Self::snapshot`] contains every change up to this revision.
     ///
     /// # Errors
@@ -136,7 +171,8 @@ impl Catalog {
     /// # Errors
     /// The store is unreachable.
     pub async fn latest(&self, id: CollectionId) -> Result<Option<Arc<CollectionMeta>>, Failure> {
-        let Some(found) = self.store.get(&keys::collection(id)).await? else {
+        // Listed, as a follower does: `get` may wait until changes of this process are mirrored.
+        let Some(found) = self.store.range(&keys::collection(id)).await?.items.pop() else {
             return Ok(None);
         };
         self.newest.wait_for(found.mod_revision).await?;
@@ -145,7 +181,8 @@ impl Catalog {
 
     /// Reads a value, and the version to compare with when it is changed.
     async fn read<T: Stored>(&self, key: &str) -> Result<Option<(T, Versioned)>, MetaError> {
-        match self.store.get(key).await? {
+        let found = self.store.get(key).await;
+        match found.inspect_err(|error| self.outages.note(&error.to_failure()))? {
             Some(found) => Ok(Some((codec::decode(key, &found.value)?, found))),
             None => Ok(None),
         }
@@ -180,7 +217,8 @@ impl Catalog {
                 .any(|key| key.starts_with(keys::CATALOG)),
             "{txn:?} changes nothing that is followed"
         );
-        match self.store.txn(txn).await? {
+        let outcome = self.store.txn(txn).await;
+        match outcome.inspect_err(|error| self.outages.note(&error.to_failure()))? {
             TxnOutcome::Failed => Ok(false),
             TxnOutcome::Done { revision } => {
                 self.newest.wait_for(revision).await?;

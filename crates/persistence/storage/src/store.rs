@@ -30,6 +30,7 @@ use crate::{
 
 mod directories;
 mod named;
+mod outage;
 mod owner;
 
 /// Maximum size of an object in bytes: what every object store accepts in one put.
@@ -408,12 +409,6 @@ impl Store {
             "{name} has objects of collections"
         );
         Arc::new(PrefixStore::new(Arc::clone(&self.objects), name))
-    }
-
-    /// Whether the store answers at the moment, even if it has no such object.
-    pub async fn answers(&self) -> bool {
-        let head = self.objects.head(&Location::from("no-such-object")).await;
-        matches!(head, Ok(_) | Err(object_store::Error::NotFound { .. }))
     }
 
     /// Deletes an object. Succeeds if there is none. Only garbage collection calls this.

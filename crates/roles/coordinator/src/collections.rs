@@ -221,6 +221,9 @@ impl CoordinatorService {
 
     pub(crate) async fn remove_all_rows(&self, name: &CollectionName) -> Result<(), Failure> {
         let id = self.resolve(name)?.id;
+        // The rows are gone with the first step, and the later ones need both stores.
+        self.parts.catalog.confirm(id).await?;
+        self.parts.store.check_answers().await?;
         let truncated = self.parts.streams.truncate(id.into()).await?;
         self.hlc.observe(truncated);
         let changed = self.parts.catalog.update_collection(id, None, |old| {
@@ -228,7 +231,13 @@ impl CoordinatorService {
             new.truncated = old.truncated.max(truncated);
             Ok(new)
         });
-        changed.await.map_err(|e| with_client_name(e, name))?;
+        changed.await.map_err(|failure| match failure.code {
+            Code::Unavailable => Failure::new(
+                Code::OutcomeUnknown,
+                format!("the rows are removed, but the catalog does not say so: {failure}"),
+            ),
+            _ => with_client_name(failure, name),
+        })?;
         self.announce_segments(id);
         Ok(())
     }

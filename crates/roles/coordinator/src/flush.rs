@@ -1,15 +1,21 @@
 //! Flush, and statistics of stored segments.
 
+use std::time::Duration;
+
 use holdfast_node_api::coordinator::{CollectionName, FlushReport, Statistics, StoredSegment};
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{Failure, PartitionId, Timestamp};
 
 use crate::{CoordinatorService, partitions::partition_not_found};
 
+/// How long a client waits for an object store that is down, if rows in memory have to be written to it.
+pub(crate) const STORE_WAIT: Duration = Duration::from_secs(5);
+
 impl CoordinatorService {
     pub(crate) async fn flush_now(&self, name: &CollectionName) -> Result<FlushReport, Failure> {
         let meta = self.resolve(name)?;
-        let flushed = self.parts.streams.flush(meta.id.into()).await?;
+        let flushing = self.parts.streams.flush(meta.id.into());
+        let flushed = self.parts.store.unless_down(STORE_WAIT, flushing).await?;
         // The maximum timestamp means that nothing was ever written.
         if flushed.ts != Timestamp::MAX {
             self.hlc.observe(flushed.ts);

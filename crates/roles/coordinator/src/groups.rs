@@ -18,7 +18,7 @@ use crate::{CoordinatorService, collections::with_client_name};
 impl CoordinatorService {
     pub(crate) async fn change_resource_groups(&self, change: GroupChange) -> Result<(), Failure> {
         // Prevents a load into a group while it is being dropped.
-        let _loads = self.load_lock.lock().await;
+        let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         if let GroupChange::Drop(name) = &change {
             let snapshot = self.parts.catalog.snapshot();
             let mut loaded = snapshot.collections().filter(|meta| {
@@ -70,7 +70,7 @@ impl CoordinatorService {
         transfer: &Transfer,
     ) -> Result<(), Failure> {
         let meta = self.resolve(name)?;
-        let _loads = self.load_lock.lock().await;
+        let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let snapshot = self.parts.catalog.snapshot();
         snapshot.resource_groups().get(&transfer.from)?;
         snapshot.resource_groups().get(&transfer.to)?;

@@ -21,7 +21,7 @@ impl CoordinatorService {
         let meta = self.resolve(&create.name)?;
         // Refused and repeated calls use up no id.
         if with_index(&meta, &create, IndexId(0), Timestamp::ZERO)?.is_none() {
-            return Ok(());
+            return self.parts.catalog.confirm(meta.id).await;
         }
         let id = IndexId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();

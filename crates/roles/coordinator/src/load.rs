@@ -27,7 +27,7 @@ impl CoordinatorService {
         if !load.partitions.is_empty() {
             refuse_with_partition_key(&meta, "load partitions")?;
         }
-        let _loads = self.load_lock.lock().await;
+        let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let snapshot = self.parts.catalog.snapshot();
         let database = snapshot.database_by_id(meta.database);
         let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
@@ -48,7 +48,7 @@ impl CoordinatorService {
 
     pub(crate) async fn release_collection(&self, name: &CollectionName) -> Result<(), Failure> {
         let meta = self.resolve(name)?;
-        let _loads = self.load_lock.lock().await;
+        let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
             let mut new = old.clone();
             new.load = None;
@@ -67,7 +67,7 @@ impl CoordinatorService {
     ) -> Result<(), Failure> {
         let meta = self.resolve(name)?;
         refuse_with_partition_key(&meta, "release partitions")?;
-        let _loads = self.load_lock.lock().await;
+        let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
             let released = ids_of(old, partitions)?;
             let mut new = old.clone();

@@ -19,7 +19,7 @@ impl CoordinatorService {
         let meta = self.resolve(name)?;
         refuse_with_partition_key(&meta, "create partition")?;
         if meta.partition(partition).is_some() {
-            return Ok(());
+            return self.parts.catalog.confirm(meta.id).await;
         }
         let id = PartitionId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();
@@ -64,7 +64,7 @@ impl CoordinatorService {
             return Err(Failure::invalid("default partition cannot be deleted"));
         }
         let Some(found) = meta.partition(partition) else {
-            return Ok(());
+            return self.parts.catalog.confirm(meta.id).await;
         };
         let (collection, id) = (meta.id, found.id);
         let changed = self

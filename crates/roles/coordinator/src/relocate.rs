@@ -29,7 +29,7 @@ impl CoordinatorService {
         what: &Relocation,
     ) -> Result<(), Failure> {
         let id = self.resolve(name)?.id;
-        let loads = self.load_lock.lock().await;
+        let loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let meta = self.resolve(name)?;
         let load = meta
             .load

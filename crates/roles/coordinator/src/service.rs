@@ -1,6 +1,6 @@
 //! The coordinator's components, its loops, and the calls of a proxy.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use holdfast_backup::{OpenLocation, OwnBackups};
@@ -26,6 +26,9 @@ use crate::{
     backups::BackupJobs, compactions::Compactions, failures::Failures, options::Options,
     worklist::Worklist,
 };
+
+/// How long the reading of a manifest waits for an object store that is down.
+const MANIFEST_WAIT: Duration = Duration::from_secs(1);
 
 /// The components that a coordinator needs.
 #[derive(Clone)]
@@ -160,7 +163,8 @@ impl CoordinatorService {
     }
 
     pub(crate) async fn manifest(&self, shard: ShardId) -> Result<Option<Arc<Manifest>>, Failure> {
-        let current = self.parts.manifests.current(shard).await;
+        let reading = Box::pin(self.parts.manifests.current(shard));
+        let current = self.parts.store.unless_down(MANIFEST_WAIT, reading).await;
         current.map_err(Failure::from)
     }
 

@@ -23,6 +23,7 @@
 //! | [`imports`] | bulk imports                                                                   |
 //! | [`info`]    | flush, compaction, statistics, segments, components of the server              |
 //! | [`backups`] | calls of operators about backups                                               |
+//! | [`model_waits`] | limits the memory of calls that wait for a model server                    |
 //! | [`metrics`] | metrics                                                                        |
 
 mod access;
@@ -37,6 +38,7 @@ mod imports;
 mod info;
 mod metered;
 mod metrics;
+mod model_waits;
 mod options;
 mod read;
 mod refusal;

@@ -19,6 +19,7 @@ use crate::{
     access::Entrance,
     audit::AuditLog,
     metered::{Metered, RequestReader},
+    model_waits::ModelWaits,
     options::Options,
     read::{plan_cache::PlanCache, protect::ProtectedTimestamps},
 };
@@ -66,6 +67,7 @@ pub struct Proxy {
     pub(crate) budget: Arc<MemoryBudget>,
     pub(crate) entrance: Entrance,
     pub(crate) models: Arc<ModelServers>,
+    pub(crate) model_waits: Arc<ModelWaits>,
     pub(crate) files: Files,
     /// Timestamps that iterators read at, page by page.
     pub(crate) protected: Arc<ProtectedTimestamps>,
@@ -114,6 +116,7 @@ impl Proxy {
             entrance: Entrance { gate, audit },
             models,
             files,
+            model_waits: Arc::default(),
             protected: Arc::default(),
             plans: Arc::default(),
             next_client: Arc::new(AtomicI64::new(first)),

@@ -12,8 +12,10 @@
 //! | `sequencing`  | the critical section: timestamps and positions in the log |
 //! | `applying`    | durable records to the shards, in log order               |
 //! | `read_points` | the points at which reads see everything they must        |
+//! | `covering`    | keeps later owners above the timestamp of an exact read   |
 
 mod applying;
+mod covering;
 mod preparing;
 mod read_points;
 mod sequencing;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use holdfast_meta::Catalog;
+use holdfast_meta::{Catalog, MetaStore, keys};
 use holdfast_runtime::{Clock, Hlc};
 use holdfast_storage::Store;
 use holdfast_types::{Code, Failure, SegmentId};
@@ -43,6 +43,7 @@ impl Node {
             }),
             store_probe: Arc::new(StoreProbe {
                 store: Arc::clone(&components.store),
+                meta: Arc::clone(&components.meta),
                 clock: Arc::clone(&components.clock),
                 answered: Mutex::default(),
                 is_probing: AtomicBool::new(false),
@@ -52,11 +53,12 @@ impl Node {
     }
 }
 
-/// Tells whether the object store can be read. Flushed rows are read from there after they have
-/// left memory. While the store does not answer, query-nodes may not have opened them yet, so they
-/// stay.
+/// Tells whether the object store and the pointers to its manifests can be read. Flushed rows are
+/// read from there after they have left memory. While either does not answer, query-nodes may not
+/// have opened them yet, so they stay.
 pub(crate) struct StoreProbe {
     store: Arc<Store>,
+    meta: Arc<dyn MetaStore>,
     clock: Arc<dyn Clock>,
     /// When the store last answered.
     answered: Mutex<Option<Duration>>,
@@ -80,8 +82,14 @@ impl StoreProbe {
         if !self.is_probing.swap(true, Ordering::Relaxed) {
             let store_probe = Arc::clone(self);
             drop(tokio::spawn(async move {
-                let asked = tokio::time::timeout(Self::WAIT_MAX, store_probe.store.answers());
-                if asked.await == Ok(true) {
+                let both = async {
+                    // Any key will do.
+                    let pointers = store_probe.meta.get(keys::NEXT_ID);
+                    let (objects, pointers) =
+                        tokio::join!(store_probe.store.check_answers(), pointers);
+                    objects.is_ok() && pointers.is_ok()
+                };
+                if tokio::time::timeout(Self::WAIT_MAX, both).await == Ok(true) {
                     *store_probe.answered.lock() = Some(store_probe.clock.monotonic());
                 }
                 store_probe.is_probing.store(false, Ordering::Relaxed);

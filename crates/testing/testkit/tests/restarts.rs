@@ -18,7 +18,7 @@ use holdfast_types::Timestamp;
 /// clock below that timestamp and gave it to a new row, the same read would show more than before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_exact_read_is_repeatable_after_a_restart_with_an_older_clock() {
-    for shards in [1, 2] {
+    for (shards, is_metadata_down) in [(1, false), (2, false), (2, true)] {
         let mut rig = Rig::new(Settings {
             shards,
             channels: shards,
@@ -31,7 +31,9 @@ async fn an_exact_read_is_repeatable_after_a_restart_with_an_older_clock() {
         let expected = map(&rows_of(0..4, 1));
         // The clock of the next start is behind this timestamp.
         let ahead = Timestamp::from_unix_ms(SystemClock::new().unix_ms() + 4_000);
+        rig.meta.set_unavailable(is_metadata_down);
         assert_eq!(rig.exactly(ahead).await, expected);
+        rig.meta.set_unavailable(false);
         rig.crash().await;
         for row in rows_of(10..14, 2) {
             let timestamp = rig.put(&[row], 1, false).await.unwrap();

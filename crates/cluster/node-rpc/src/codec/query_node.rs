@@ -45,6 +45,10 @@ impl WireMessage for (CollectionId, Vec<ManifestVersion>) {
         let at_least = at_least.into_iter().map(ManifestVersion).collect();
         Ok((CollectionId(collection), at_least))
     }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        Some(self.0)
+    }
 }
 
 impl WireMessage for Vec<ManifestVersion> {

@@ -52,6 +52,10 @@ impl WireMessage for NodeSearch {
             spec: Arc::new(spec),
         })
     }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        Some(self.view.collection)
+    }
 }
 
 impl WireMessage for NodeQuery {
@@ -86,6 +90,10 @@ impl WireMessage for NodeQuery {
             spec: Arc::new(spec),
             bytes_max,
         })
+    }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        Some(self.view.collection)
     }
 }
 
@@ -136,6 +144,10 @@ impl WireMessage for NodeTerms {
                 ttl_before: ttl_before.map(Timestamp),
             }),
         })
+    }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        Some(self.view.collection)
     }
 }
 
@@ -188,6 +200,10 @@ impl WireMessage for NodeFetch {
             rows: required("rows", rows)?,
             fields: fields.into_iter().map(FieldId).collect(),
         })
+    }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        Some(self.view.collection)
     }
 }
 

@@ -44,6 +44,10 @@ impl WireMessage for WriteRequest {
             parts: list("parts", parts)?,
         })
     }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        Some(self.collection)
+    }
 }
 
 impl WireMessage for WritePart {
@@ -143,6 +147,10 @@ impl WireMessage for (Shards, Guarantee) {
             Wire::Exactly(ts) => Guarantee::Exactly(Timestamp(ts)),
         };
         Ok((required("shards", shards)?, guarantee))
+    }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        Some(self.0.collection)
     }
 }
 

@@ -9,6 +9,7 @@ use holdfast_meta::{
 };
 use holdfast_node_api::{
     Worker,
+    read::Guarantee,
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
 };
 use holdfast_types::{ChannelId, CollectionId, Failure, IndexId, SegmentId, ShardId};
@@ -170,4 +171,40 @@ async fn calls_wait_only_once_for_a_catalog_that_does_not_advance() {
         .await
         .unwrap();
     catalog_sync.wait_for(revision).await.unwrap();
+}
+
+/// As when etcd fails after one process has seen a change, and before the other has.
+#[tokio::test]
+async fn rows_are_read_and_written_although_a_change_of_another_collection_never_arrives() {
+    let (early, late, open) = early_and_late_catalogs().await;
+    open.send_replace(true);
+    let collection = create(&early, "old").await;
+    let arrived = late.wait_for_revision(early.last_change_revision());
+    in_time(arrived).await.unwrap();
+    open.send_replace(false);
+    let unknown = create(&early, "new").await;
+    let echo: Arc<Echo> = Arc::default();
+    let services = Services {
+        stream_node: Some(echo.clone()),
+        query_node: Some(echo),
+        ..Services::default()
+    };
+    let process = Process::start(services, late);
+    let remote = RemoteNodes::new(CLUSTER, "proxy-0", early);
+    let streams = remote.stream_node(&process.address());
+    let queries = remote.query_node(&process.address());
+    let (mut write, mut search) = (samples::write(), samples::search());
+    (write.collection, search.view.collection) = (collection, collection);
+    in_time(streams.write(write.clone())).await.unwrap();
+    let point = streams.read_point(collection.into(), Guarantee::Strong);
+    in_time(point).await.unwrap();
+    in_time(queries.versions(collection, &[])).await.unwrap();
+    in_time(queries.search(search)).await.unwrap();
+
+    write.collection = unknown;
+    let mut waiting = streams.write(write);
+    let too_early = tokio::time::timeout(Duration::from_millis(100), &mut waiting).await;
+    assert!(too_early.is_err(), "{too_early:?}");
+    open.send_replace(true);
+    in_time(waiting).await.unwrap();
 }

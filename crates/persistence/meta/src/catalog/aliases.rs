@@ -26,7 +26,7 @@ impl Catalog {
         collection: &str,
     ) -> Result<(), Failure> {
         check_name(NameOf::Alias, alias)?;
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             let (db, _) = self.read_database(database).await?;
             let (target, name) = self.alias_target(&db, collection).await?;
@@ -78,7 +78,7 @@ impl Catalog {
         collection: &str,
     ) -> Result<(), Failure> {
         check_name(NameOf::Alias, alias)?;
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             let (db, _) = self.read_database(database).await?;
             let (target, name) = self.alias_target(&db, collection).await?;
@@ -119,7 +119,7 @@ impl Catalog {
     /// `DatabaseNotFound`; `AliasNotFound` when it is the name of a collection; any error of the
     /// store.
     pub async fn drop_alias(&self, database: &str, alias: &str) -> Result<(), Failure> {
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             let (db, _) = self.read_database(database).await?;
             let Some((entry, alias_version)) = self.read_name(&db, alias).await? else {

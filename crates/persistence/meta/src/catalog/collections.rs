@@ -49,7 +49,7 @@ impl Catalog {
         for partition in &new.partitions {
             check_name(NameOf::Partition, partition)?;
         }
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             match self.look_up(database, &new.name).await? {
                 Lookup::Changed => {}
@@ -156,7 +156,7 @@ impl Catalog {
         f: impl Fn(&CollectionMeta) -> Result<CollectionMeta, Failure> + Send + Sync,
     ) -> Result<Arc<CollectionMeta>, Failure> {
         let key = keys::collection(id);
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             let found = self.read::<CollectionMeta>(&key).await?;
             let Some((old, version)) =
@@ -202,7 +202,7 @@ impl Catalog {
                 "collection name or database name should be different",
             ));
         }
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             let found = match self.look_up(database, name).await? {
                 Lookup::Changed => continue,
@@ -268,7 +268,7 @@ impl Catalog {
         name: &str,
         now: Timestamp,
     ) -> Result<Option<Arc<CollectionMeta>>, Failure> {
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             let found = match self.look_up(database, name).await? {
                 Lookup::Changed => continue,
@@ -309,7 +309,7 @@ impl Catalog {
     /// `Internal` when the first phase was skipped; any error of the store.
     pub async fn finish_drop_collection(&self, id: CollectionId) -> Result<(), Failure> {
         let key = keys::collection(id);
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             let Some((meta, version)) = self.read::<CollectionMeta>(&key).await? else {
                 return Ok(());

@@ -36,7 +36,7 @@ impl Catalog {
         now: Timestamp,
     ) -> Result<Arc<DatabaseMeta>, Failure> {
         check_name(NameOf::Database, name)?;
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         let key = keys::database(name);
         if self.read::<DatabaseMeta>(&key).await?.is_none() {
             let database = DatabaseMeta {
@@ -62,7 +62,7 @@ impl Catalog {
         name: &str,
         f: impl Fn(&[(String, String)]) -> Result<Vec<(String, String)>, Failure> + Send + Sync,
     ) -> Result<Arc<DatabaseMeta>, Failure> {
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         let key = keys::database(name);
         for _ in 0..ATTEMPTS_MAX {
             let (mut database, version) = self.read_database(name).await?;
@@ -84,7 +84,7 @@ impl Catalog {
         if name == DEFAULT_DATABASE {
             return Err(Failure::invalid("can not drop default database"));
         }
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         let key = keys::database(name);
         for _ in 0..ATTEMPTS_MAX {
             let Some((database, version)) = self.read::<DatabaseMeta>(&key).await? else {

@@ -170,10 +170,9 @@ async fn watch_until_compacted(
 async fn list_again(store: &dyn MetaStore) -> Result<Listed, MetaError> {
     loop {
         match list(store).await {
-            Err(MetaError::Unreachable { what, problem }) => {
+            Err(error @ (MetaError::Unreachable { .. } | MetaError::NotMirrored { .. })) => {
                 tracing::warn!(
-                    what,
-                    problem,
+                    %error,
                     "the catalog can't be listed; it is tried again, and the last known \
                      definitions stay in use"
                 );

@@ -14,7 +14,7 @@ impl Catalog {
         &self,
         f: impl Fn(&ResourceGroups) -> Result<ResourceGroups, Failure> + Send + Sync,
     ) -> Result<(), Failure> {
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         let key = keys::RESOURCE_GROUPS;
         for _ in 0..ATTEMPTS_MAX {
             let (old, version) = match self.read::<ResourceGroups>(key).await? {

@@ -130,7 +130,7 @@ impl Catalog {
         now: Timestamp,
     ) -> Result<PublishedCollection, Failure> {
         check_name(NameOf::Collection, &restored.meta.name)?;
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             if let Some(published) = self.try_publish(restored, now).await? {
                 return Ok(published);
@@ -214,7 +214,7 @@ impl Catalog {
         restored_name: &str,
         now: Timestamp,
     ) -> Result<UndoneRestore, Failure> {
-        let _ddl = self.ddl.lock().await;
+        let _ddl = self.take_turn(&self.ddl).await?;
         for _ in 0..ATTEMPTS_MAX {
             let (database, _) = self.read_database(database).await?;
             let entry = self.read_name(&database, name).await?;

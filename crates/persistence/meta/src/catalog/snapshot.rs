@@ -23,6 +23,8 @@ pub struct CatalogSnapshot {
     databases: Arc<BTreeMap<String, Arc<DatabaseMeta>>>,
     groups: Arc<ResourceGroups>,
     collections: Buckets<CollectionId, Arc<CollectionMeta>>,
+    /// The revision at which each collection was last changed.
+    revisions: Buckets<CollectionId, u64>,
     /// Names and aliases of active collections.
     names: HashMap<DatabaseId, Arc<Buckets<String, Named>>>,
     /// The collections that are being dropped.
@@ -42,6 +44,11 @@ impl CatalogSnapshot {
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// Revision of the last change of a collection, even while it is being dropped.
+    pub(super) fn revision_of(&self, id: CollectionId) -> Option<u64> {
+        self.revisions.get(&id).copied()
     }
 
     /// All resource groups.
@@ -193,12 +200,13 @@ impl CatalogSnapshot {
             databases: Arc::default(),
             groups: Arc::default(),
             collections: Buckets::new(),
+            revisions: Buckets::new(),
             names: HashMap::new(),
             dropping: Arc::default(),
             shards: BTreeMap::new(),
         };
-        let entries = range.items.iter().map(|v| (&*v.key, Some(&v.value)));
-        snapshot.apply(entries)?;
+        let items = range.items.iter();
+        snapshot.apply(items.map(|v| (&*v.key, Some(&v.value), v.mod_revision)))?;
         Ok(snapshot)
     }
 
@@ -206,16 +214,17 @@ impl CatalogSnapshot {
     pub(super) fn with_changes(&self, changes: &Changes) -> Result<Self, MetaError> {
         let mut next = self.clone();
         next.revision = changes.revision;
-        next.apply(changes.events.iter().map(|e| (&*e.key, e.value.as_ref())))?;
+        let events = changes.events.iter();
+        next.apply(events.map(|e| (&*e.key, e.value.as_ref(), changes.revision)))?;
         Ok(next)
     }
 
     fn apply<'a>(
         &mut self,
-        entries: impl Iterator<Item = (&'a str, Option<&'a bytes::Bytes>)>,
+        entries: impl Iterator<Item = (&'a str, Option<&'a bytes::Bytes>, u64)>,
     ) -> Result<(), MetaError> {
         let mut added = Vec::new();
-        for (key, value) in entries {
+        for (key, value, revision) in entries {
             if let Some(name) = key.strip_prefix(keys::DATABASES) {
                 let databases = Arc::make_mut(&mut self.databases);
                 match value {
@@ -238,6 +247,7 @@ impl CatalogSnapshot {
                     if meta.id != id {
                         return Err(MetaError::damaged(key, format!("holds id {}", meta.id)));
                     }
+                    self.revisions.insert(id, revision);
                     added.push(Arc::new(meta));
                 }
             } else {
@@ -257,6 +267,7 @@ impl CatalogSnapshot {
             return;
         };
         self.collections.remove(&id);
+        self.revisions.remove(&id);
         if old.state == CollectionState::Dropping {
             Arc::make_mut(&mut self.dropping).remove(&id);
             return;

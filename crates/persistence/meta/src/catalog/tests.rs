@@ -2,6 +2,7 @@
 
 mod following;
 mod model;
+mod outages;
 mod restored;
 
 use std::collections::BTreeMap;

@@ -60,6 +60,12 @@ pub enum MetaError {
         /// The error of the last server that was asked.
         problem: String,
     },
+    /// The object store fails, which must have a copy of every definition. Nothing was written.
+    #[error("definitions can't be changed while the object store fails: {problem}")]
+    NotMirrored {
+        /// The error of the object store.
+        problem: String,
+    },
     /// The servers of the store refuse access: the credentials are wrong, or the user lacks a
     /// permission.
     #[error("{what}: access to metadata is denied: {problem}")]
@@ -103,6 +109,7 @@ impl Coded for MetaError {
             Self::InUse { .. }
             | Self::Io { .. }
             | Self::Unreachable { .. }
+            | Self::NotMirrored { .. }
             | Self::Denied { .. }
             | Self::Closed(_) => Code::Unavailable,
             Self::OutcomeUnknown { .. } => Code::OutcomeUnknown,

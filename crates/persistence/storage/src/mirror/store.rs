@@ -1,9 +1,15 @@
 //! The metadata store that writes the mirror before it acknowledges a change.
 //!
-//! The order is: the transaction, the object, the answer. A change that was made and is not mirrored
-//! yet stays in the outbox. Whoever reads or follows definitions through this store waits until the
-//! outbox is empty, so within a process nobody acts on a definition that could still be lost.
-//! Several changes that wait at the same time share one object.
+//! The order is: a check that the object store answers, the transaction, the object, the answer. So
+//! a change that is asked for while the object store is down is refused, and leaves nothing behind.
+//! A change that was made and is not mirrored yet stays in the outbox. Several changes that wait at
+//! the same time share one object.
+//!
+//! Every change begins with `get`, which waits until the outbox is empty: a repeated call that finds
+//! its change made is not acknowledged before that is mirrored. If no other process uses the
+//! metadata, `range` and `watch` wait too, so nobody acts on a definition that could still be lost.
+//! In a cluster they must not. Other processes see the change at once, and a process that held it
+//! back could answer none of their calls.
 
 use std::{
     convert::Infallible,
@@ -22,8 +28,10 @@ use tokio::{sync, time::sleep};
 use super::{KeyChange, Kind, LOG_NODES, Mirror, Name, Position, is_mirrored};
 use crate::StorageError;
 
-/// Time between attempts to write what a follower waits for.
+/// Time between attempts to write what is left in the outbox.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
+/// A call that waits longer than this for the outbox checks whether the object store is down.
+const PATIENCE: Duration = Duration::from_secs(1);
 /// Time between two looks at the number of objects.
 const UPKEEP_EVERY: Duration = Duration::from_secs(60);
 /// So many objects with changes are replaced by a complete copy.
@@ -72,14 +80,13 @@ pub enum MirrorError {
 }
 
 impl MirrorError {
-    /// The error of a read that would have shown a change that is not mirrored.
-    fn of_read(self) -> MetaError {
+    /// The error of a call that has changed nothing.
+    fn of_refusal(self) -> MetaError {
         match self {
             Self::Meta(error) => error,
             Self::Superseded { .. } => MetaError::Closed(self.to_string()),
-            Self::Storage(source) => MetaError::Unreachable {
-                what: "object store".to_owned(),
-                problem: format!("definitions can't be written to it: {}", chain(&source)),
+            Self::Storage(source) => MetaError::NotMirrored {
+                problem: chain(&source),
             },
         }
     }
@@ -89,8 +96,8 @@ impl MirrorError {
         match self {
             Self::Superseded { .. } => MetaError::Closed(self.to_string()),
             other => MetaError::OutcomeUnknown {
-                what: "object store".to_owned(),
-                problem: format!("definitions can't be written to it: {}", chain(&other)),
+                what: "copy of the definitions".to_owned(),
+                problem: chain(&other),
             },
         }
     }
@@ -109,6 +116,8 @@ pub struct MirroredStore(Arc<Shared>);
 
 struct Shared {
     inner: Arc<dyn MetaStore>,
+    /// Whether other processes follow `inner` too.
+    is_in_cluster: bool,
     sink: OnceLock<Sink>,
     outbox: Mutex<Outbox>,
     /// Held by whoever writes an object. Has the checksum of the last complete copy.
@@ -158,11 +167,27 @@ impl Drop for Undecided<'_> {
 }
 
 impl MirroredStore {
-    /// A store over `inner`, without a mirror yet.
+    /// A store over `inner`, which no other process uses, without a mirror yet.
     #[must_use]
     pub fn new(inner: Arc<dyn MetaStore>) -> Self {
+        Self::over(inner, false)
+    }
+
+    /// A store over `inner`, which other processes follow too, without a mirror yet.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    #[must_use]
+    pub fn in_cluster(inner: Arc<dyn MetaStore>) -> Self {
+        let store = Self::over(inner, true);
+        drop(tokio::spawn(keep_settled(Arc::downgrade(&store.0))));
+        store
+    }
+
+    fn over(inner: Arc<dyn MetaStore>, is_in_cluster: bool) -> Self {
         Self(Arc::new(Shared {
             inner,
+            is_in_cluster,
             sink: OnceLock::new(),
             outbox: Mutex::default(),
             writing: sync::Mutex::default(),
@@ -181,7 +206,7 @@ impl MirroredStore {
     }
 
     /// Demands a complete copy, so that the mirror has everything whoever wrote it. Until that has
-    /// succeeded, no definition is read or changed through this store.
+    /// succeeded, no definition is changed through this store.
     pub fn demand_copy(&self) {
         self.0.outbox.lock().copies_owed += 1;
     }
@@ -232,6 +257,19 @@ impl MirroredStore {
 }
 
 impl Shared {
+    /// Like [`Self::settle`], for a client's call: it does not wait for an object store that is down.
+    async fn settle_for_call(&self) -> Result<(), MirrorError> {
+        match self.sink.get() {
+            Some(sink) => sink.mirror.store.unless_down(PATIENCE, self.settle()).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Whether followers of this prefix wait until changes are mirrored.
+    fn holds_back(&self, prefix: &str) -> bool {
+        !self.is_in_cluster && is_mirrored(prefix)
+    }
+
     /// Writes what is in the outbox, or waits until somebody else has.
     async fn settle(&self) -> Result<(), MirrorError> {
         let Some(sink) = self.sink.get() else {
@@ -312,13 +350,30 @@ impl Shared {
     async fn wait_until_settled(&self) {
         drop(self.changing.write().await);
         while let Err(error) = self.settle().await {
-            tracing::warn!(
-                error = chain(&error),
-                "a change of definitions waits for the object store"
-            );
+            log_waiting(&error);
             sleep(RETRY_EVERY).await;
         }
     }
+}
+
+/// Writes what failed and cancelled calls have left in the outbox, until the store is dropped.
+async fn keep_settled(store: Weak<Shared>) {
+    loop {
+        sleep(RETRY_EVERY).await;
+        let Some(store) = store.upgrade() else {
+            return;
+        };
+        if let Err(error) = store.settle().await {
+            log_waiting(&error);
+        }
+    }
+}
+
+fn log_waiting(error: &MirrorError) {
+    tracing::warn!(
+        error = chain(error),
+        "a change of definitions waits for the object store"
+    );
 }
 
 /// The keys that a transaction changes and the mirror has. Ids are left out: who makes metadata
@@ -339,14 +394,16 @@ fn mirrored_changes(txn: &Txn) -> Vec<KeyChange> {
 impl MetaStore for MirroredStore {
     async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
         if is_mirrored(key) && key != NEXT_ID {
-            self.0.settle().await.map_err(MirrorError::of_read)?;
+            let settled = self.0.settle_for_call().await;
+            settled.map_err(MirrorError::of_refusal)?;
         }
         self.0.inner.get(key).await
     }
 
     async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
-        if is_mirrored(prefix) {
-            self.0.settle().await.map_err(MirrorError::of_read)?;
+        if self.0.holds_back(prefix) {
+            let settled = self.0.settle_for_call().await;
+            settled.map_err(MirrorError::of_refusal)?;
         }
         self.0.inner.range(prefix).await
     }
@@ -355,6 +412,10 @@ impl MetaStore for MirroredStore {
         let mut changes = mirrored_changes(&txn);
         if changes.is_empty() {
             return self.0.inner.txn(txn).await;
+        }
+        if let Some(sink) = self.0.sink.get() {
+            let answers = sink.mirror.store.check_answers().await;
+            answers.map_err(|error| MirrorError::from(error).of_refusal())?;
         }
         let changing = self.0.changing.read().await;
         let undecided = Undecided(Some(&self.0.outbox));
@@ -372,13 +433,14 @@ impl MetaStore for MirroredStore {
         self.0.outbox.lock().changes.append(&mut changes);
         undecided.resolve();
         drop(changing);
-        self.0.settle().await.map_err(MirrorError::of_change)?;
+        let settled = self.0.settle_for_call().await;
+        settled.map_err(MirrorError::of_change)?;
         Ok(TxnOutcome::Done { revision })
     }
 
     async fn watch(&self, prefix: &str, after_revision: u64) -> Result<WatchStream, MetaError> {
         let changes = self.0.inner.watch(prefix, after_revision).await?;
-        if !is_mirrored(prefix) {
+        if !self.0.holds_back(prefix) {
             return Ok(changes);
         }
         // The stream must end when the store is dropped, so it does not keep it.

@@ -13,7 +13,7 @@ use holdfast_storage::{Manifest, decode_manifest, gc::Pin};
 use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::BackupScope};
 
 use super::trial::is_trial;
-use crate::CoordinatorService;
+use crate::{CoordinatorService, flush::STORE_WAIT};
 
 /// Collections that are exported at the same time.
 const EXPORTS: usize = 4;
@@ -44,7 +44,8 @@ impl CoordinatorService {
         let mut tries = 0;
         loop {
             tries += 1;
-            match self.try_state(scopes).await {
+            let exporting = Box::pin(self.try_state(scopes));
+            match self.parts.store.unless_down(STORE_WAIT, exporting).await {
                 Err(failure)
                     if tries < TRIES_MAX
                         && matches!(

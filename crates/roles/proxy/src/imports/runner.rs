@@ -6,14 +6,19 @@ use futures::{FutureExt, StreamExt};
 use holdfast_meta::{Import, ImportState, StoredImport};
 use holdfast_proto::status;
 use holdfast_runtime::Shutdown;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, FunctionKind};
 use tokio::task::JoinSet;
 
-use super::{job::Job, rows::is_temporary};
+use super::{
+    job::Job,
+    rows::{collection, is_temporary},
+};
 use crate::Proxy;
 
 /// Imports that are carried out at the same time. The others wait.
 const RUNNING_MAX: usize = 4;
+/// Of these, imports that need a model server. While it is down, others go on.
+const WITH_MODEL_MAX: usize = RUNNING_MAX - 1;
 /// How often to look for imports that can be forgotten.
 const LOOK_PERIOD: Duration = Duration::from_secs(60);
 /// An import that fails for the moment goes on after pauses that grow up to this one.
@@ -66,6 +71,13 @@ struct Runner {
 }
 
 impl Runner {
+    fn needs_model(&self, import: &Import) -> bool {
+        collection(&self.proxy, import).is_ok_and(|meta| {
+            let embeddings = meta.schema.functions_of(FunctionKind::TextEmbedding);
+            embeddings.count() > 0
+        })
+    }
+
     /// Starts what can be started, forgets what ended long ago, and waits for a change.
     async fn look(&mut self) -> Result<(), Failure> {
         let catalog = &self.proxy.catalog;
@@ -79,6 +91,9 @@ impl Runner {
             true => 1,
             false => RUNNING_MAX,
         };
+        let all = imports.iter().map(|found| &found.import);
+        let running = all.filter(|import| self.numbers.contains(&import.id));
+        let mut with_model = running.filter(|import| self.needs_model(import)).count();
         for stored in imports {
             let import = &stored.import;
             if let Some(ended_ms) = import.ended_ms {
@@ -87,7 +102,11 @@ impl Runner {
                     catalog.forget_import(&stored).await?;
                     too_many = too_many.saturating_sub(1);
                 }
-            } else if self.running.len() < running_max && self.numbers.insert(import.id) {
+            } else if self.running.len() < running_max
+                && (with_model < WITH_MODEL_MAX || !self.needs_model(import))
+                && self.numbers.insert(import.id)
+            {
+                with_model += usize::from(self.needs_model(import));
                 let done = carry_out(self.proxy.clone(), import.id, self.shutdown.clone());
                 self.running.spawn(done);
             }

@@ -78,6 +78,11 @@ impl Chain {
         &self.fields
     }
 
+    /// Whether a step waits for a model server.
+    pub(crate) fn asks_model(&self) -> bool {
+        self.steps.iter().any(|step| !step.computes())
+    }
+
     /// Checks what depends on the number of queries and on the settings.
     pub(crate) fn check(&self, servers: &ModelServers, queries: usize) -> Result<(), Failure> {
         let mut steps = self.steps.iter();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_proto::{kv::Params, milvus::schema};
+use holdfast_runtime::MemoryKind;
 use holdfast_runtime::Reservation;
 use holdfast_segment::{Hit, RowRef};
 use holdfast_types::{CollectionSchema, DataType, Failure, FieldId, FieldSchema, Metric};
@@ -179,6 +180,8 @@ impl Rerank {
                 let scored = proxy.pool.run(move || with_scores(queries)).await?;
                 let (with_values, _memory) =
                     with_cells(proxy, view, scored, chain.fields()).await?;
+                let admit = || proxy.model_waits.admit(&proxy.budget, MemoryKind::Query);
+                let _waiting = chain.asks_model().then(admit).transpose()?;
                 chain.run(&proxy.pool, &proxy.models, with_values).await
             }
         }
@@ -236,6 +239,7 @@ async fn by_model(
         });
         queries.collect::<Vec<_>>()
     };
+    let _waiting = proxy.model_waits.admit(&proxy.budget, MemoryKind::Query)?;
     let mut scored = Vec::new();
     for (query, (hits, texts)) in proxy.pool.run(divided).await?.into_iter().enumerate() {
         scored.push((hits, ranker.scores(&proxy.models, query, &texts).await?));

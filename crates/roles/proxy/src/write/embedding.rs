@@ -153,6 +153,12 @@ async fn vectors(
     texts: Vec<String>,
     purpose: Purpose,
 ) -> Result<Vec<Vec<f32>>, Failure> {
+    let kind = match purpose {
+        Purpose::Store => MemoryKind::Incoming,
+        Purpose::Search => MemoryKind::Query,
+    };
+    let waiting = proxy.model_waits.admit(&proxy.budget, kind);
+    let _waiting = waiting.map_err(|failure| within(function, failure))?;
     let vectors = proxy.models.embed(&proxy.pool, model, texts, purpose);
     vectors.await.map_err(|failure| within(function, failure))
 }

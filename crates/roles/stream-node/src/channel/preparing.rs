@@ -211,7 +211,7 @@ impl Channel {
     }
 
     /// Appends a record without rows and keys.
-    async fn append_alone(
+    pub(super) async fn append_alone(
         self: &Arc<Self>,
         record: Record,
         encoded: EncodedRecord,

@@ -5,6 +5,8 @@
 //! [watermark](crate::watermark), so a read at or below those misses nothing. For any other read
 //! the log is asked first whether this node is still its writer.
 
+use std::sync::Arc;
+
 use holdfast_node_api::read::Guarantee;
 use holdfast_types::{Code, Coded, Failure, Timestamp};
 use holdfast_wal::AppendError;
@@ -15,7 +17,10 @@ impl Channel {
     /// Returns a point that satisfies `guarantee`. For an exact guarantee the timestamp of the
     /// point is that of the guarantee or higher, and no record will get such a timestamp or a lower
     /// one any more, not even after a restart.
-    pub(crate) async fn read_point(&self, guarantee: Guarantee) -> Result<Applied, Failure> {
+    pub(crate) async fn read_point(
+        self: &Arc<Self>,
+        guarantee: Guarantee,
+    ) -> Result<Applied, Failure> {
         let wanted = match guarantee {
             Guarantee::Strong => {
                 self.confirm_ownership().await?;
@@ -39,7 +44,7 @@ impl Channel {
         }
         match guarantee {
             // A later owner starts above the covered timestamp, so none of its records is missing.
-            Guarantee::Exactly(_) => self.watermark.cover(wanted).await?,
+            Guarantee::Exactly(_) => self.cover(wanted).await?,
             Guarantee::AtLeast(_) | Guarantee::Strong => self.confirm_ownership().await?,
         }
         self.close_timestamp(wanted).await?;

@@ -211,7 +211,14 @@ impl StreamNode for StreamNodeService {
         for owned in self.channels_of(&meta, &shards)? {
             ts = ts.max(owned.channel.truncate(collection).await?.ts);
         }
-        self.flush(shards).await?;
+        let flushed = self.flush(shards).await;
+        flushed.map_err(|failure| match failure.code {
+            Code::Unavailable => Failure::new(
+                Code::OutcomeUnknown,
+                format!("the rows are removed, but their files are not: {failure}"),
+            ),
+            _ => failure,
+        })?;
         Ok(ts)
     }
 
