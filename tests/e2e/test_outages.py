@@ -182,12 +182,12 @@ def check_outage(down: str, outage, deployments) -> None:
 
 
 def test_without_etcd(world):
-    """It comes first, so that the first generated key and the first segment of some processes need ids meanwhile."""
-
     @contextmanager
     def outage():
         world.cluster.etcd.stop()
         try:
+            # More keys than a block of ids has without a reserve.
+            world.clients[1].insert("generated", rows(range(10_001), without="id"), **WAIT)
             yield
         finally:
             world.cluster.etcd.start()

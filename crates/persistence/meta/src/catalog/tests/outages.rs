@@ -81,8 +81,8 @@ async fn calls_that_wait_for_each_other_share_one_failure() {
 async fn ids_come_from_the_reserve_while_the_store_is_down() {
     const COUNT: u32 = 10_000_000;
     let (store, catalog) = over_store().await;
-    let keeper = Arc::clone(&catalog);
-    let keeping = tokio::spawn(async move { keeper.keep_ids_in_reserve().await });
+    let same = Arc::clone(&catalog);
+    let keeping = tokio::spawn(async move { same.keep_ids_in_reserve().await });
     let mut next = 0;
     for _ in 0..3 {
         // The clock is paused, so this ends when the reserve has been filled up.
