@@ -4,19 +4,24 @@
 //! |-------------|----------------------------------------------------------------------|
 //! | `directory` | a data directory for a standalone server, from an object store       |
 //! | `cluster`   | the metadata of a cluster, from its object store and its log-nodes   |
+//! | `disks`     | the disks of log-nodes that it counts on                             |
 //! | `logs`      | the metadata of its logs                                             |
 //! | `report`    | what the disk of a log-node has, on its way through etcd             |
+//! | `uploads`   | what the uploaded segments of a log have                             |
+//! | `summary`   | what each collection has afterwards                                  |
 
 mod cluster;
 mod directory;
+pub(crate) mod disks;
 mod logs;
 mod report;
+pub(crate) mod summary;
+mod uploads;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use futures::StreamExt;
-use holdfast_storage::mirror::rebuild::Rebuilt;
 use object_store::{ObjectStore, path::Path as Location};
 
 use crate::{
@@ -129,20 +134,6 @@ fn check_configured(from: &StoreConfig, configured: &StoreConfig) -> anyhow::Res
         name(configured)
     );
     Ok(())
-}
-
-/// Says which shards lack objects, and what that means.
-fn missing_objects(rebuilt: &Rebuilt) -> String {
-    let mut text = String::new();
-    for (shard, version) in &rebuilt.incomplete {
-        text += &format!(
-            "shard {shard}: manifest {version} lacks objects, the one before it is used\n"
-        );
-    }
-    for shard in &rebuilt.damaged {
-        text += &format!("shard {shard}: objects are missing, so its collection is refused\n");
-    }
-    text
 }
 
 #[cfg(test)]

@@ -14,11 +14,13 @@
 //! | `election`              | the election of the active coordinator                          |
 //! | `last_change`           | detects an etcd that went back in time, with a file on disk     |
 //! | `last_change_in_bucket` | the same, with an object in the bucket                          |
+//! | [`history`]             | the same, with the definitions and manifests in the store       |
 //! | [`report`]              | the status report of a process                                  |
 
 pub(crate) mod channel_count;
 pub(crate) mod config;
 mod election;
+pub(crate) mod history;
 mod last_change;
 pub(crate) mod last_change_in_bucket;
 mod local_first;
@@ -229,6 +231,7 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
         let process = Process {
             config: &config,
             data: &data,
+            endpoints: &endpoints,
             etcd,
             mirrored,
             cluster,

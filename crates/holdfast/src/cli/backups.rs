@@ -177,7 +177,8 @@ pub(crate) struct BootstrapFlags {
     )]
     pub(crate) etcd: Option<Vec<String>>,
     /// Confirm that whatever does not answer is gone for good: the old server, or the disks of
-    /// log-nodes. What only they had is given up.
+    /// log-nodes. What only they had is given up, and a collection that lacks objects goes back to
+    /// its newest whole state.
     #[arg(long)]
     pub(crate) assume_dead: bool,
 }

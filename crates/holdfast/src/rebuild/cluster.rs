@@ -6,7 +6,7 @@
 //! object store. So nothing has to be stopped first.
 
 use std::{
-    collections::BTreeMap,
+    collections::BTreeSet,
     path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
@@ -23,25 +23,28 @@ use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::{Clock, SystemClock};
 use holdfast_storage::{
     Mirror, Store,
+    manifests::found,
     mirror::{
-        Mirrored, Position,
-        rebuild::{Covered, Rebuilt, write},
+        Mirrored,
+        rebuild::{Completeness, Outcome, Rebuilt, write},
     },
 };
-use holdfast_types::{ChannelId, Timestamp};
-use holdfast_wal_protocol::{
-    StorageId,
-    meta::{NodeRegistration, NodeState},
-};
+use holdfast_types::Timestamp;
+use holdfast_wal_protocol::{meta::NodeState, place::CopyRule};
 
 use super::{
     DiskReport, check_configured,
-    logs::{LogKeys, Logs},
-    missing_objects, store_at,
+    disks::{Attendance, KnownDisks},
+    logs::{Logs, Uploaded},
+    store_at,
+    summary::{AS_COPIED, conclude, losses},
 };
 use crate::{
     server::{
-        channel_count::CHANNEL_COUNT, config::ServerConfig, last_change_in_bucket, log_store,
+        channel_count::CHANNEL_COUNT,
+        config::ServerConfig,
+        history::{self, Verdict},
+        last_change_in_bucket, log_store,
     },
     store::StoreKind,
 };
@@ -50,6 +53,9 @@ use crate::{
 const POLL_EVERY: Duration = Duration::from_millis(200);
 /// Log-nodes that can be missing are waited for this long after the last one has answered.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// A log-node that runs has restarted and answered within this time, even if it first has to finish
+/// its requests. Before that, it is not taken for dead.
+const RESTART_MAX: Duration = Duration::from_secs(45);
 
 /// Makes the metadata again. Returns what to tell the user.
 pub(super) async fn bootstrap(
@@ -62,7 +68,7 @@ pub(super) async fn bootstrap(
     let cache = Scratch::new()?;
     let store = place.connect(&config.store.path, cache.0.clone()).await;
     let store: Arc<Store> = Arc::new(store.context("store")?);
-    let mirror = Mirror::new(store);
+    let mirror = Mirror::new(Arc::clone(&store));
     let Some(mirrored) = mirror.read().await? else {
         bail!(
             "{from} has no copy of the definitions, which only later releases write: restore a backup into a new cluster"
@@ -70,19 +76,48 @@ pub(super) async fn bootstrap(
     };
     let etcd = EtcdStore::connect_to_replace(config.etcd.clone()).await;
     let etcd = etcd.context("etcd")?;
-    refuse_intact(&etcd, &mirrored).await?;
+    refuse_intact(&etcd, &store, &mirrored, assume_dead).await?;
     say("reading the objects");
     let rebuilt = mirror.rebuild().await?;
-    let mut rebuilt = rebuilt.context("the copy of the definitions has vanished")?;
+    let rebuilt = rebuilt.context("the copy of the definitions has vanished")?;
+    let note = mirror.read_disks(rebuilt.mirrored.era).await?;
+    let known = KnownDisks::new(&rebuilt.log_nodes, note.as_deref())?;
     begin(&etcd, &rebuilt).await?;
     if place.kind == StoreKind::S3 {
         last_change_in_bucket::forget(&*place.bucket()?).await?;
     }
-    let (disks, lost) = collect_disks(&etcd, config, &rebuilt, assume_dead).await?;
-    let made = log_keys(&etcd, config, &mut rebuilt, &disks, &lost).await?;
-    write(&etcd, made.keys).await.context("etcd")?;
+    let objects = log_store(config, cluster_id(&etcd).await?)?;
+    let uploaded = match &objects {
+        Some(objects) => objects.find_segments().await?,
+        None => Uploaded::new(),
+    };
+    let rule = config.quorum_wal.rule();
+    let (disks, attendance) = collect_disks(&etcd, &known, &uploaded, rule, assume_dead).await?;
+    let mut lost = attendance.obsolete.clone();
+    if !attendance.suffices {
+        lost.extend(attendance.missing.keys());
+    }
+    lost.retain(|storage| !known.is_given_up(*storage));
+    let recorded = rebuilt.keys.iter().find(|(key, _)| key == CHANNEL_COUNT);
+    let recorded = recorded.and_then(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok());
+    let logs = Logs {
+        disks: &disks,
+        lost: &lost,
+        disks_suffice: attendance.suffices,
+        objects: objects.as_ref(),
+        uploaded,
+        channels: recorded.unwrap_or(config.channels),
+        rule,
+        now: Timestamp::from_unix_ms(SystemClock::new().unix_ms()),
+    };
+    let made = logs.keys(&rebuilt).await?;
+    let outcome = rebuilt.open_shards(&made.remains, assume_dead).await?;
+    let keys = known.kept.into_iter().chain(made.keys);
+    let keys = keys.chain(outcome.keys.iter().cloned());
+    write(&etcd, keys).await.context("etcd")?;
     finish(&etcd).await?;
-    Ok(summary(&rebuilt, &disks, &lost, &made.lost))
+    let report = summary(&rebuilt, &outcome, disks.len(), &attendance);
+    conclude(report, &outcome)
 }
 
 fn say(text: &str) {
@@ -93,15 +128,24 @@ fn say(text: &str) {
     ));
 }
 
-/// Refuses an etcd that has everything.
-async fn refuse_intact(etcd: &EtcdStore, mirrored: &Mirrored) -> anyhow::Result<()> {
+/// Refuses an etcd that has everything. With `assume_dead`, one is replaced all the same if a
+/// collection waits for objects that are missing.
+async fn refuse_intact(
+    etcd: &EtcdStore,
+    store: &Arc<Store>,
+    mirrored: &Mirrored,
+    assume_dead: bool,
+) -> anyhow::Result<()> {
     let id = etcd.get(CLUSTER_ID).await.context("etcd")?;
     let is_ours = id.map(|id| id.value) == mirrored.keys.get(CLUSTER_ID).cloned();
     let is_marked = etcd.get(OUTDATED).await?.is_some() || etcd.get(REBUILD).await?.is_some();
-    let has_all = Position::of(etcd).await? >= mirrored.position;
     ensure!(
-        !is_ours || is_marked || !has_all,
-        "etcd has everything that the object store knows: there is nothing to make again"
+        !is_ours
+            || is_marked
+            || history::compare(etcd, store, true).await? != Verdict::Current
+            || assume_dead && found::any_lacks_objects(store, etcd).await?,
+        "etcd has the definitions and the manifests that the object store has: there is nothing to make again. Log-nodes compare it \
+         with their disks when they start; if one refuses it then, run this again"
     );
     Ok(())
 }
@@ -143,93 +187,67 @@ async fn delete(etcd: &EtcdStore, keys: impl Iterator<Item = String>) -> anyhow:
     Ok(())
 }
 
-/// Waits for the log-nodes. Returns what they have, and the disks that are given up.
+/// Waits for the log-nodes, until their disks suffice or the others are given up.
 async fn collect_disks(
     etcd: &EtcdStore,
-    config: &ServerConfig,
-    rebuilt: &Rebuilt,
+    known: &KnownDisks,
+    uploaded: &Uploaded,
+    rule: CopyRule,
     assume_dead: bool,
-) -> anyhow::Result<(Vec<DiskReport>, Vec<StorageId>)> {
-    let mut known: BTreeMap<StorageId, String> = BTreeMap::new();
-    for (key, value) in &rebuilt.log_nodes {
-        let node = NodeRegistration::decode(key, value)?;
-        known.insert(node.storage, node.node.to_string());
-    }
-    let rule = config.quorum_wal.rule();
-    let (mut said, mut changed) = (String::new(), Instant::now());
+) -> anyhow::Result<(Vec<DiskReport>, Attendance)> {
+    let (mut said, mut changed, mut has_advised) = (String::new(), Instant::now(), false);
     loop {
         let items = etcd.range(REBUILD).await.context("etcd")?.items;
         let mut disks = DiskReport::read(&items)?;
         // Disks that lack promises are no witnesses.
-        disks.retain(|disk| disk.node.state != NodeState::DataLoss);
-        for disk in &disks {
-            let segments = disk
-                .image
-                .logs
-                .values()
-                .flat_map(|log| log.segments.values());
-            for holder in segments.flat_map(|held| &held.copies.holders) {
-                let name = || holder.node.to_string();
-                known.entry(holder.storage).or_insert_with(name);
-            }
-        }
-        let missing: Vec<(StorageId, &String)> = known
-            .iter()
-            .filter(|(storage, _)| disks.iter().all(|disk| disk.storage() != **storage))
-            .map(|(storage, name)| (*storage, name))
-            .collect();
-        let names: Vec<&str> = missing.iter().map(|(_, name)| name.as_str()).collect();
-        let answered: Vec<&str> = disks.iter().map(|disk| &**disk.name()).collect();
+        disks.retain(|disk| {
+            disk.node.state != NodeState::DataLoss && !known.is_given_up(disk.storage())
+        });
+        let attendance = known.attendance(&disks, uploaded, rule);
         let now = format!(
             "log-nodes: {} answered; waiting for {}",
-            list(&answered),
-            list(&names)
+            list(disks.iter().map(DiskReport::name)),
+            list(attendance.awaited.iter())
         );
         if said != now {
             say(&now);
-            (said, changed) = (now, Instant::now());
+            (said, changed, has_advised) = (now, Instant::now(), false);
         }
-        let is_quiet = changed.elapsed() >= PATIENCE;
-        // Whatever was acknowledged is on a quorum of disks, so fewer can be missing.
-        let can_miss = missing.is_empty() || is_quiet && missing.len() < rule.quorum;
-        if disks.len() >= rule.quorum && can_miss {
-            return Ok((disks, Vec::new()));
+        let quiet = changed.elapsed();
+        let is_nobody_awaited = attendance.awaited.is_empty();
+        if attendance.suffices && (is_nobody_awaited || quiet >= PATIENCE) {
+            return Ok((disks, attendance));
         }
-        if !disks.is_empty() && is_quiet && assume_dead {
-            let lost = missing.iter().map(|(storage, _)| *storage).collect();
-            return Ok((disks, lost));
-        }
-        if is_quiet && !assume_dead && !said.is_empty() {
-            say("start them; if their disks are lost for good, run this again with --assume-dead");
-            changed = Instant::now() + Duration::from_secs(3_600);
+        let are_all_here = is_nobody_awaited && disks.len() >= rule.copies;
+        if are_all_here || quiet >= RESTART_MAX {
+            if assume_dead && !disks.is_empty() {
+                return Ok((disks, attendance));
+            }
+            if !std::mem::replace(&mut has_advised, true) {
+                say(&advice(&attendance, disks.len(), assume_dead));
+            }
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
 }
 
-async fn log_keys(
-    etcd: &EtcdStore,
-    config: &ServerConfig,
-    rebuilt: &mut Rebuilt,
-    disks: &[DiskReport],
-    lost: &[StorageId],
-) -> anyhow::Result<LogKeys> {
-    let cluster = cluster_id(etcd).await?;
-    let uploaded = match log_store(config, cluster)? {
-        Some(objects) => objects.find_segments().await?,
-        None => BTreeMap::new(),
+/// What to do about log-nodes that do not answer.
+fn advice(attendance: &Attendance, answered: usize, assume_dead: bool) -> String {
+    if assume_dead {
+        return "no log-node has answered: start them now, with empty disks where the old ones are lost"
+            .to_owned();
+    }
+    let missing = match (attendance.missing.is_empty(), answered) {
+        (true, 0) => "no log-node has answered".to_owned(),
+        (true, _) => "the disks that have answered may not be those that have the logs".to_owned(),
+        (false, _) => format!(
+            "the disks that {} had may hold acknowledged writes",
+            list(attendance.missing.values())
+        ),
     };
-    let recorded = rebuilt.keys.iter().find(|(key, _)| key == CHANNEL_COUNT);
-    let recorded = recorded.and_then(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok());
-    let logs = Logs {
-        disks,
-        lost,
-        uploaded,
-        channels: recorded.unwrap_or(config.channels),
-        rule: config.quorum_wal.rule(),
-        now: Timestamp::from_unix_ms(SystemClock::new().unix_ms()),
-    };
-    logs.keys(rebuilt)
+    format!(
+        "{missing}: start the log-nodes with their disks. Only if those are lost for good, run this again with --assume-dead"
+    )
 }
 
 /// Lets all processes go on.
@@ -240,47 +258,42 @@ async fn finish(etcd: &EtcdStore) -> anyhow::Result<()> {
     delete(etcd, std::iter::once(REBUILD.to_owned())).await
 }
 
-fn summary(
-    rebuilt: &Rebuilt,
-    disks: &[DiskReport],
-    lost: &[StorageId],
-    logs: &[(ChannelId, Covered)],
-) -> String {
+fn summary(rebuilt: &Rebuilt, outcome: &Outcome, disks: usize, attendance: &Attendance) -> String {
     let mut text = format!(
-        "made the metadata of {} collections again, with the logs on {} log-nodes\n",
-        rebuilt.collections,
-        disks.len()
+        "made the metadata of {} collections again, with the logs on {disks} log-nodes\n",
+        outcome.collections.len()
     );
-    text += &missing_objects(rebuilt);
-    if lost.is_empty() {
-        text += match rebuilt.damaged.is_empty() {
-            true => "nothing that was acknowledged is missing\n",
-            false => "nothing else that was acknowledged is missing\n",
+    if !attendance.suffices {
+        text += &match attendance.missing.len() {
+            0 => "the disks that had the logs are given up".to_owned(),
+            count => format!("{count} disks are given up"),
         };
+        text += ": what only they had is missing\n";
+    }
+    let losses = losses(rebuilt, outcome);
+    for line in &losses {
+        text += &format!("{line}\n");
+    }
+    if attendance.suffices && losses.is_empty() {
+        text += "nothing that was acknowledged is missing, provided that this object store is the cluster's own and not an older copy\n";
     } else {
-        text += &format!(
-            "{} disks are given up: what only they had is missing\n",
-            lost.len()
-        );
-        for (channel, covered) in logs {
-            text += &match covered.lsn.0 {
-                0 => {
-                    format!("channel {channel}: all rows are missing, because none were flushed\n")
-                }
-                _ => format!(
-                    "channel {channel}: rows written after {} are missing\n",
-                    covered.ts.to_utc()
-                ),
-            };
+        if outcome
+            .collections
+            .values()
+            .any(|has| *has == Completeness::Complete)
+        {
+            text += "the other collections are complete\n";
         }
+        text += AS_COPIED;
     }
     text + "the processes of the cluster go on; start those that are stopped\n"
 }
 
-fn list(names: &[&str]) -> String {
-    match names {
-        [] => "none".to_owned(),
-        names => names.join(", "),
+fn list<'n>(names: impl Iterator<Item = &'n Arc<str>>) -> String {
+    let names: BTreeSet<&str> = names.map(|name| &**name).collect();
+    match names.is_empty() {
+        true => "none".to_owned(),
+        false => Vec::from_iter(names).join(", "),
     }
 }
 

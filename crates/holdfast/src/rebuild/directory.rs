@@ -5,10 +5,13 @@ use std::{path::Path, sync::Arc};
 
 use anyhow::{Context, ensure};
 use futures::TryStreamExt;
-use holdfast_storage::{Mirror, Store, mirror::rebuild::Covered};
+use holdfast_storage::{Mirror, Store, mirror::rebuild::Outcome};
 use object_store::{ObjectStore, ObjectStoreExt, WriteMultipart, local::LocalFileSystem};
 
-use super::{check_configured, missing_objects};
+use super::{
+    check_configured,
+    summary::{AS_COPIED, conclude, losses},
+};
 use crate::{
     backups::{check_target, publish},
     config::Config,
@@ -34,10 +37,10 @@ pub(super) async fn bootstrap(
         );
     }
     let filled = fill(from, config, &unfinished, has_own_objects).await;
-    let text =
+    let (text, outcome) =
         filled.with_context(|| format!("{} is unfinished: delete it", unfinished.display()))?;
     publish(&unfinished, &new)?;
-    Ok(text)
+    conclude(text, &outcome)
 }
 
 async fn fill(
@@ -45,7 +48,7 @@ async fn fill(
     config: &Config,
     root: &Path,
     has_own_objects: bool,
-) -> anyhow::Result<String> {
+) -> anyhow::Result<(String, Outcome)> {
     let data = DataDir::lock(root)?;
     if has_own_objects {
         copy(from, &data.objects()).await?;
@@ -53,23 +56,18 @@ async fn fill(
     let store = config.store.connect(&data.objects(), data.cache()).await;
     let store: Arc<Store> = Arc::new(store.context("store")?);
     let rebuilt = Mirror::new(store).rebuild().await?;
-    let mut rebuilt =
-        rebuilt.context("the object store has no complete copy of the definitions")?;
-    metadata::write(config, &data, &mut rebuilt).await?;
-    let covered = rebuilt.covered.values().map(|Covered { ts, .. }| *ts).max();
-    let flushed = match covered {
-        Some(ts) => format!(
-            "with all rows that were flushed; the last one is of {}",
-            ts.to_utc()
-        ),
-        None => "and no rows, because none were flushed".to_owned(),
-    };
-    let (shown, missing) = (config.data_dir.display(), missing_objects(&rebuilt));
-    Ok(format!(
-        "{shown} has {} collections {flushed}\n{missing}what was only in the log of the old server is missing\n\
-         start it with: holdfast standalone --data-dir {shown}\n",
-        rebuilt.collections
-    ))
+    let rebuilt = rebuilt.context("the object store has no complete copy of the definitions")?;
+    let outcome = metadata::write(config, &data, &rebuilt, true).await?;
+    let shown = config.data_dir.display();
+    let mut text = format!(
+        "{shown} has {} collections; what was only in the log of the old server is missing\n",
+        outcome.collections.len()
+    );
+    for line in losses(&rebuilt, &outcome) {
+        text += &format!("{line}\n");
+    }
+    text += &format!("{AS_COPIED}start it with: holdfast standalone --data-dir {shown}\n");
+    Ok((text, outcome))
 }
 
 /// Copies all objects into a folder.
@@ -91,7 +89,11 @@ async fn copy(from: &StoreConfig, folder: &Path) -> anyhow::Result<()> {
             }
             writing.finish().await
         };
-        copying.await.with_context(|| format!("copying {name}"))?;
+        match copying.await {
+            // A server that still runs has deleted it.
+            Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+            Err(error) => return Err(error).with_context(|| format!("copying {name}")),
+        }
     }
     Ok(())
 }

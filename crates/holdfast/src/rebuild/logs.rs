@@ -1,10 +1,11 @@
 //! The metadata of a cluster's logs and channels, from what is left of the logs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
 use bytes::Bytes;
-use holdfast_storage::mirror::rebuild::{Covered, Rebuilt};
+use holdfast_log_store::LogStore;
+use holdfast_storage::mirror::rebuild::{LogRemains, Rebuilt};
 use holdfast_stream_node::LostChannel;
 use holdfast_types::{ChannelId, Epoch, LogSegment, Timestamp};
 use holdfast_wal_protocol::{
@@ -14,7 +15,10 @@ use holdfast_wal_protocol::{
     rebuild::{Continuation, Remains, UploadedSegment, before_first, keys},
 };
 
-use super::DiskReport;
+use super::{
+    DiskReport,
+    uploads::{self, Contents},
+};
 
 /// Epochs that are passed over: a disk that did not answer may know higher ones.
 const EPOCHS_SKIPPED: u64 = 1_024;
@@ -26,67 +30,120 @@ pub(super) type Uploaded = BTreeMap<ChannelId, BTreeMap<LogSegment, UploadedSegm
 pub(super) struct Logs<'l> {
     pub(super) disks: &'l [DiskReport],
     /// Disks that are given up.
-    pub(super) lost: &'l [StorageId],
+    pub(super) lost: &'l BTreeSet<StorageId>,
+    /// Whether the disks have everything that was acknowledged and is not in the object store.
+    pub(super) disks_suffice: bool,
+    pub(super) objects: Option<&'l LogStore>,
     pub(super) uploaded: Uploaded,
     pub(super) channels: u32,
     pub(super) rule: CopyRule,
     pub(super) now: Timestamp,
 }
 
-/// The keys, and the channels of whose logs nothing is left.
+/// The keys, and what is left of each log.
+#[derive(Default)]
 pub(super) struct LogKeys {
     pub(super) keys: Vec<(String, Bytes)>,
-    pub(super) lost: Vec<(ChannelId, Covered)>,
+    pub(super) remains: BTreeMap<ChannelId, LogRemains>,
 }
 
 impl Logs<'_> {
     /// Makes the metadata of all logs and channels.
-    pub(super) fn keys(mut self, rebuilt: &mut Rebuilt) -> anyhow::Result<LogKeys> {
-        let mut made = LogKeys {
-            keys: Vec::new(),
-            lost: Vec::new(),
-        };
+    pub(super) async fn keys(mut self, rebuilt: &Rebuilt) -> anyhow::Result<LogKeys> {
+        let mut made = LogKeys::default();
         for storage in self.lost {
             let key = lost_disk_key(*storage);
             let lost = LostDisk {
                 storage: *storage,
                 forfeit: true,
-                reason: "holdfast bootstrap --assume-dead".into(),
+                reason: "holdfast bootstrap".into(),
             };
             let value = lost.encode(&key);
             made.keys.push((key, value));
         }
         for id in (0..self.channels).map(ChannelId) {
-            let covered = rebuilt.covered.get(&id).copied().unwrap_or_default();
-            let disks = self.disks.iter();
-            let remains = Remains {
-                images: disks.filter_map(|disk| disk.image.logs.get(&id)).collect(),
-                uploaded: self.uploaded.remove(&id).unwrap_or_default(),
-            };
-            let has_any = remains
-                .images
-                .iter()
-                .any(|image| !image.segments.is_empty());
-            if !has_any && remains.uploaded.is_empty() {
-                made.lost.push((id, covered));
-            }
-            let epoch = Epoch(remains.epoch().max(rebuilt.epoch).0 + EPOCHS_SKIPPED);
-            let view = remains.view(&Continuation {
-                epoch,
-                covered: covered.lsn,
-                copies: self.copies(id).context("no log-node accepts writes")?,
-            });
-            made.keys.extend(keys(id, &view));
-            let channel = LostChannel {
-                id,
-                epoch,
-                before: before_first(&view),
-                now: self.now.max(covered.ts),
-            };
-            made.keys.extend(channel.keys()?);
-            made.keys.extend(rebuilt.keep_damaged(id, channel.before));
+            let uploaded = self.uploaded.remove(&id).unwrap_or_default();
+            self.add_log(id, uploaded, rebuilt, &mut made).await?;
         }
         Ok(made)
+    }
+
+    async fn add_log(
+        &self,
+        id: ChannelId,
+        uploaded: BTreeMap<LogSegment, UploadedSegment>,
+        rebuilt: &Rebuilt,
+        made: &mut LogKeys,
+    ) -> anyhow::Result<()> {
+        let covered = rebuilt.covered.get(&id).copied().unwrap_or_default();
+        let disks = self.disks.iter();
+        let mut remains = Remains {
+            images: disks.filter_map(|disk| disk.image.logs.get(&id)).collect(),
+            uploaded,
+        };
+        let stored = remains.uploaded.values().map(|segment| segment.last).max();
+        let next = Continuation {
+            epoch: Epoch(remains.epoch().max(rebuilt.epoch).0 + EPOCHS_SKIPPED),
+            // Also the positions of segments that are left out below must not be used again.
+            covered: covered.lsn.max(stored.unwrap_or_default()),
+            copies: self.copies(id).context("no log-node accepts writes")?,
+        };
+        let held = remains.images.iter().flat_map(|log| log.segments.values());
+        let on_disks = held.map(|held| held.certain).max();
+        let mut contents: BTreeMap<LogSegment, Contents> = BTreeMap::new();
+        if let Some(objects) = self.objects.filter(|_| !self.disks_suffice) {
+            for (number, segment) in &remains.uploaded {
+                let read = uploads::read(objects, id, segment, rebuilt).await?;
+                contents.extend(read.map(|read| (*number, read)));
+            }
+            let uploaded = &mut remains.uploaded;
+            uploaded.retain(|number, _| contents.contains_key(number));
+        }
+        let mut view = remains.view(&next);
+        // A copy of a bucket may lack a segment. What follows it would be applied to a state that
+        // never was, so the log ends there, unless nothing before it is needed.
+        while on_disks.is_none() {
+            let before = before_first(&view);
+            let count = remains.uploaded.len();
+            let is_cut_off = remains.uploaded.iter().any(|(number, segment)| {
+                segment.last <= before && contents.get(number).is_some_and(|read| read.is_needed)
+            });
+            if is_cut_off {
+                remains.uploaded.retain(|_, segment| segment.last <= before);
+            }
+            if remains.uploaded.len() == count {
+                break;
+            }
+            view = remains.view(&next);
+        }
+        let stored = remains.uploaded.values().map(|segment| segment.last).max();
+        let last = on_disks.max(stored);
+        let read = self.disks.iter().filter_map(|disk| disk.last_ts.get(&id));
+        let mut left = LogRemains {
+            before: before_first(&view),
+            last: last.unwrap_or_default(),
+            last_ts: read.max().copied().unwrap_or_default(),
+            // Disks that end before the manifests are old copies.
+            has_end: self.disks_suffice && last.is_none_or(|last| last >= covered.lsn),
+            undefined: BTreeMap::new(),
+        };
+        contents.retain(|number, _| view.segments.contains_key(number));
+        for read in contents.into_values() {
+            left.last_ts = left.last_ts.max(read.last_ts);
+            for (collection, ts) in read.undefined {
+                left.undefined.entry(collection).or_insert(ts);
+            }
+        }
+        made.keys.extend(keys(id, &view));
+        let channel = LostChannel {
+            id,
+            epoch: next.epoch,
+            before: left.before,
+            now: self.now.max(covered.ts),
+        };
+        made.keys.extend(channel.keys()?);
+        made.remains.insert(id, left);
+        Ok(())
     }
 
     /// Disks for a segment that nobody has written.

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use anyhow::Context;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_meta::{Versioned, keys::REBUILD};
-use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn};
+use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn, Timestamp};
 use holdfast_wal_protocol::{
     LogImage, NodeImage, SegmentImage, StorageId,
     meta::{NodeRegistration, SegmentDescriptor, SegmentState},
@@ -17,6 +17,8 @@ use holdfast_wal_protocol::{
 pub(crate) struct DiskReport {
     pub(crate) node: NodeRegistration,
     pub(crate) image: NodeImage,
+    /// The timestamp of the last record of each log, if it can be read.
+    pub(crate) last_ts: BTreeMap<ChannelId, Timestamp>,
 }
 
 fn folder(storage: &str) -> String {
@@ -33,6 +35,9 @@ impl DiskReport {
             let mut value = BytesMut::new();
             value.put_u64_le(image.promise.0);
             value.put_u64_le(image.trimmed.0);
+            if let Some(ts) = self.last_ts.get(log) {
+                value.put_u64_le(ts.0);
+            }
             keys.push((format!("{folder}log/{log}"), value.freeze()));
             for (segment, held) in &image.segments {
                 let key = format!("{folder}segment/{log}/{segment}");
@@ -49,6 +54,7 @@ impl DiskReport {
     /// All complete reports among these keys.
     pub(crate) fn read(items: &[Versioned]) -> anyhow::Result<Vec<Self>> {
         let mut disks: BTreeMap<&str, (Option<NodeRegistration>, NodeImage)> = BTreeMap::new();
+        let mut times: BTreeMap<&str, BTreeMap<ChannelId, Timestamp>> = BTreeMap::new();
         for Versioned { key, value, .. } in items {
             let Some(rest) = key.strip_prefix(REBUILD).and_then(|k| k.strip_prefix('/')) else {
                 continue;
@@ -59,10 +65,17 @@ impl DiskReport {
             match parts[1..] {
                 ["node"] => *node = Some(NodeRegistration::decode(key, value)?),
                 ["log", log] => {
-                    let image = image.logs.entry(ChannelId(log.parse()?)).or_default();
+                    let log = ChannelId(log.parse()?);
+                    let image = image.logs.entry(log).or_default();
                     let mut value = value.clone();
                     image.promise = Epoch(value.try_get_u64_le().with_context(damaged)?);
                     image.trimmed = LogSegment(value.try_get_u64_le().with_context(damaged)?);
+                    if let Ok(ts) = value.try_get_u64_le() {
+                        times
+                            .entry(parts[0])
+                            .or_default()
+                            .insert(log, Timestamp(ts));
+                    }
                 }
                 ["segment", log, segment] => {
                     let log: &mut LogImage = image.logs.entry(ChannelId(log.parse()?)).or_default();
@@ -72,9 +85,12 @@ impl DiskReport {
                 _ => anyhow::bail!("{}", damaged()),
             }
         }
-        let complete = disks.into_values().filter_map(|(node, image)| {
-            let node = node?;
-            Some(Self { node, image })
+        let complete = disks.into_iter().filter_map(|(disk, (node, image))| {
+            Some(Self {
+                node: node?,
+                image,
+                last_ts: times.remove(disk).unwrap_or_default(),
+            })
         });
         Ok(complete.collect())
     }
@@ -179,6 +195,7 @@ mod tests {
             image: NodeImage {
                 logs: BTreeMap::from([(ChannelId(1), log)]),
             },
+            last_ts: BTreeMap::from([(ChannelId(1), Timestamp(9))]),
         };
         let written = report.keys().into_iter().map(|(key, value)| Versioned {
             key,

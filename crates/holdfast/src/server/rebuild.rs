@@ -1,13 +1,15 @@
 //! What a process does while `holdfast bootstrap` makes the metadata of its cluster again: it waits,
 //! and a log-node says what its disk has.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use holdfast_journal::{ExpectedIdentity, Journal};
 use holdfast_meta::{MetaStore, keys::REBUILD};
 use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_storage::mirror::rebuild::write;
+use holdfast_types::{ChannelId, Timestamp};
+use holdfast_wal::record::Record;
 use holdfast_wal_protocol::{
     Zone,
     meta::{NodeRegistration, NodeState},
@@ -54,11 +56,15 @@ async fn read_disk(
     let shown = dir.display().to_string();
     let reading = tokio::task::spawn_blocking(move || {
         let (journal, _) = Journal::open_real(&dir, &expected, &options)?;
-        let read = (journal.identity(), journal.image());
+        let read = (
+            journal.identity(),
+            journal.image(),
+            last_timestamps(&journal),
+        );
         journal.close()?;
         Ok::<_, anyhow::Error>(read)
     });
-    let (identity, image) = reading.await?.with_context(|| format!("journal {shown}"))?;
+    let (identity, image, last_ts) = reading.await?.with_context(|| format!("journal {shown}"))?;
     let state = match identity.may_lack_promises {
         true => NodeState::DataLoss,
         false => NodeState::ReadWrite,
@@ -74,5 +80,22 @@ async fn read_disk(
         free_bytes: 0,
         total_bytes: 0,
     };
-    Ok(DiskReport { node, image })
+    Ok(DiskReport {
+        node,
+        image,
+        last_ts,
+    })
+}
+
+/// The timestamp of the last record of each log, as far as it can be read.
+fn last_timestamps(journal: &Journal) -> BTreeMap<ChannelId, Timestamp> {
+    let reader = journal.reader();
+    let last = journal.image().logs.into_iter().filter_map(|(log, image)| {
+        let segments = image.segments.into_iter();
+        let written = segments.filter(|(_, held)| held.certain >= held.first);
+        let (segment, held) = written.max_by_key(|(_, held)| held.certain)?;
+        let entry = reader.read(log, segment, held.certain, 1).ok()?.pop()?;
+        Some((log, Record::decode(entry.payload).ok()?.ts()))
+    });
+    last.collect()
 }

@@ -37,6 +37,7 @@ use super::{
     channel_count::check_channel_count,
     config::ServerConfig,
     election::ElectionParticipant,
+    history,
     last_change::report_rollback,
     last_change_in_bucket,
     local_first::{LocalFirst, LocalServices},
@@ -49,7 +50,9 @@ use crate::{
     VERSION,
     backups::Locations,
     data_dir::DataDir,
+    http::Endpoints,
     import_files::import_files,
+    rebuild::disks,
     serving::{self, Resources, model_servers},
     store::{Claimant, StoreKind},
 };
@@ -86,6 +89,7 @@ pub(super) struct Addresses {
 pub(super) struct Process<'p> {
     pub(super) config: &'p ServerConfig,
     pub(super) data: &'p DataDir,
+    pub(super) endpoints: &'p Endpoints,
     pub(super) etcd: Arc<EtcdStore>,
     /// The same etcd, for definitions.
     pub(super) mirrored: MirroredStore,
@@ -191,7 +195,9 @@ impl Process<'_> {
         ));
 
         let store = self.store().await?;
+        history::wait_until_current(&self.etcd, &store, &roles, self.endpoints).await;
         self.attach_mirror(&store).await?;
+        history::skip_ids(&*meta, &catalog).await?;
         let manifests = Arc::new(Manifests::new(Arc::clone(&meta), Arc::clone(&store)));
         let (wal, log_memory) = self.wal(&meta, incarnation, &budget).await?;
         let channels: Vec<ChannelId> = (0..config.channels).map(ChannelId).collect();
@@ -328,6 +334,9 @@ impl Process<'_> {
                         // change and its copy.
                         mirrored.demand_copy();
                         drop(term.spawn(maintain_mirror(mirrored.clone(), term.clone())));
+                        let mirror = Mirror::new(Arc::clone(&components.store));
+                        let noting = disks::keep_noted(Arc::clone(&etcd), mirror, term.clone());
+                        drop(term.spawn(noting));
                         let (keeping, clock) = (Arc::clone(&etcd), components.clock.clone());
                         drop(term.spawn(maintain_etcd(keeping, clock, term.clone())));
                         if let Some(bucket) = bucket.clone() {

@@ -1,7 +1,7 @@
 //! The metadata of a standalone server. If they were lost or went back in time, they are made again
 //! from the objects and the local logs.
 
-use std::{fs::File, path::Path, sync::Arc};
+use std::{collections::BTreeMap, fs::File, path::Path, sync::Arc};
 
 use anyhow::{Context, bail, ensure};
 use holdfast_meta::{MetaError, MetaStore, RedbStore};
@@ -11,16 +11,17 @@ use holdfast_storage::{
     Mirror, MirroredStore, Store,
     manifests::found,
     mirror::{
-        AttachError, MirrorError,
-        rebuild::{self, Covered, Rebuilt},
+        MirrorError, Position,
+        history::History,
+        rebuild::{self, Covered, LogRemains, Outcome, Rebuilt},
     },
 };
 use holdfast_stream_node::LostChannel;
-use holdfast_types::{ChannelId, Timestamp};
+use holdfast_types::{ChannelId, Epoch, Lsn, Timestamp};
 use holdfast_wal::LocalWal;
 use holdfast_wal_protocol::messages::ClusterId;
 
-use crate::{config::Config, data_dir::DataDir, store::Claimant};
+use crate::{config::Config, data_dir::DataDir, rebuild::summary::losses, store::Claimant};
 
 /// Opens the metadata, after making them again if that is necessary.
 pub(super) async fn open(
@@ -46,23 +47,31 @@ pub(super) async fn open(
         note_cluster(data, claimant.cluster);
     }
     let mirror = Mirror::new(Arc::clone(store));
-    let problem = match mirror.compare(&meta).await {
+    let problem = match mirror.compare_history(&meta).await? {
         // As left by an earlier release.
-        Ok((_, None)) => None,
-        Ok((_, Some(_))) => {
-            let went_back = found::catch_up(store, &meta).await?;
-            went_back.then(|| "manifests are newer than the metadata say".to_owned())
-        }
-        Err(AttachError::Outdated { found, mirrored }) => {
+        History::NotMirrored => None,
+        History::Lacks(mirrored) => {
             // `holdfast bootstrap` makes a second server over the same objects.
             ensure!(
-                !config.store.is_separate() || found.era == mirrored.era,
+                !config.store.is_separate() || Position::of(&meta).await?.era == mirrored.era,
                 "the metadata of this object store were made again since {} was written, so another server may use it: this one must not. If there is no other, delete that file, and the next start makes it again",
                 data.meta().display()
             );
-            Some(AttachError::Outdated { found, mirrored }.to_string())
+            Some(format!(
+                "the metadata are older than the objects, which have definitions of revision {} of era {}",
+                mirrored.revision, mirrored.era
+            ))
         }
-        Err(other) => return Err(other.into()),
+        // One process writes both, in order. So these metadata went on elsewhere, with other objects.
+        History::Unknown(put) if put.has_other_changes => {
+            Some("the metadata have another history than the objects".to_owned())
+        }
+        // An old copy has a lower revision, because nothing raises it before this comparison. What is
+        // left is a crash between a change and its object.
+        History::Unknown(_) | History::Contains => {
+            let went_back = found::catch_up(store, &meta).await?;
+            went_back.then(|| "manifests are newer than the metadata say".to_owned())
+        }
     };
     let Some(problem) = problem else {
         return Ok(MirroredStore::new(Arc::new(meta)));
@@ -154,46 +163,39 @@ async fn make_again(
     let rebuilt = rebuilt.with_context(|| {
         format!("{problem}, and the metadata can't be made again from the objects")
     })?;
-    let Some(mut rebuilt) = rebuilt else {
+    let Some(rebuilt) = rebuilt else {
         bail!(
             "{problem}, and the objects have no copy of the definitions, which only later releases write: restore the whole \
              data directory from one copy, or start with an empty one"
         );
     };
-    write(config, data, &mut rebuilt).await?;
-    let Rebuilt {
-        collections,
-        mirrored,
-        incomplete,
-        damaged,
-        ..
-    } = rebuilt;
-    for (shard, version) in incomplete {
-        tracing::warn!(%shard, %version, "the newest manifest lacks objects: the one before it is used");
+    let outcome = write(config, data, &rebuilt, false).await?;
+    for loss in losses(&rebuilt, &outcome) {
+        tracing::error!("{loss}");
     }
-    let missing = match damaged.is_empty() {
-        true => "nothing",
-        false => "nothing else",
-    };
     tracing::warn!(
-        collections,
-        revision = mirrored.revision,
-        "the metadata were made again: {missing} that was acknowledged is missing"
+        collections = outcome.collections.len(),
+        revision = rebuilt.mirrored.revision,
+        "the metadata were made again, with everything that the objects and the logs in the data directory have"
     );
     Ok(())
 }
 
-/// Writes the metadata into a new file, which then takes the place of the old one.
+/// Writes the metadata into a new file, which then takes the place of the old one. With `accepts_loss`,
+/// a collection that lacks objects goes back to its newest whole state.
 pub(crate) async fn write(
     config: &Config,
     data: &DataDir,
-    rebuilt: &mut Rebuilt,
-) -> anyhow::Result<()> {
+    rebuilt: &Rebuilt,
+    accepts_loss: bool,
+) -> anyhow::Result<Outcome> {
     let (path, file) = (data.meta(), data.meta().with_extension("redb.unfinished"));
     remove(&file)?;
     let meta = RedbStore::open(&file).await?;
     rebuild::write(&meta, rebuilt.keys.iter().cloned()).await?;
-    write_channels(config, data, rebuilt, &meta).await?;
+    let logs = write_channels(config, data, rebuilt, &meta).await?;
+    let outcome = rebuilt.open_shards(&logs, accepts_loss).await?;
+    rebuild::write(&meta, outcome.keys.iter().cloned()).await?;
     drop(meta);
     let outdated = path.with_extension("redb.outdated");
     let replacing = || format!("cannot replace {}", path.display());
@@ -204,21 +206,23 @@ pub(crate) async fn write(
     let folder = path.parent().context("the metadata file has no folder")?;
     File::open(folder)
         .and_then(|folder| folder.sync_all())
-        .with_context(replacing)
+        .with_context(replacing)?;
+    Ok(outcome)
 }
 
-/// Writes what is kept about the channels, according to their logs.
+/// Writes what is kept about the channels, according to their logs. Returns what is left of those.
 async fn write_channels(
     config: &Config,
     data: &DataDir,
-    rebuilt: &mut Rebuilt,
+    rebuilt: &Rebuilt,
     meta: &dyn MetaStore,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<BTreeMap<ChannelId, LogRemains>> {
     let (root, options) = (data.wal(), config.wal.clone());
     let opened = tokio::task::spawn_blocking(move || LocalWal::open(root, options));
     let wal = opened.await??;
     let now = Timestamp::from_unix_ms(SystemClock::new().unix_ms());
     let used = rebuilt.covered.keys().map(|channel| channel.0 + 1).max();
+    let mut logs = BTreeMap::new();
     for id in (0..config.channels.max(used.unwrap_or(0))).map(ChannelId) {
         let Covered { lsn, ts } = rebuilt.covered.get(&id).copied().unwrap_or_default();
         let remains = wal.remains(id, lsn).await?;
@@ -234,12 +238,20 @@ async fn write_channels(
             before: remains.before,
             now: now.max(ts),
         };
-        let pointers = rebuilt.keep_damaged(id, remains.before);
-        rebuild::write(meta, lost.keys()?.into_iter().chain(pointers)).await?;
+        rebuild::write(meta, lost.keys()?).await?;
+        // A log that nobody has opened is not the one that was written.
+        let is_there = remains.epoch > Epoch(0);
+        let left = LogRemains {
+            before: remains.before,
+            last: if is_there { remains.last } else { Lsn(0) },
+            has_end: is_there,
+            ..LogRemains::default()
+        };
+        logs.insert(id, left);
     }
     // Waits for the threads of the log.
     tokio::task::spawn_blocking(move || drop(wal)).await?;
-    Ok(())
+    Ok(logs)
 }
 
 fn remove(path: &Path) -> anyhow::Result<()> {

@@ -14,10 +14,14 @@
 //! | `names` | the names of the objects                                      |
 //! | `codec` | their bytes                                                   |
 //! | `read`  | puts all keys together again                                  |
+//! | [`history`] | whether a metadata store has what the mirror has          |
+//! | `disks` | the disks of log-nodes that the cluster counts on             |
 //! | [`rebuild`] | metadata from the mirror and the manifests                |
 //! | `store` | the metadata store that writes the mirror                     |
 
 mod codec;
+mod disks;
+pub mod history;
 mod names;
 mod read;
 pub mod rebuild;
@@ -134,8 +138,9 @@ impl Mirror {
         Ok(Some(Position { era, revision }))
     }
 
-    /// Compares a metadata store with the mirror. Returns where the store is, and the mirror as
-    /// [`Self::position`] does.
+    /// Compares the positions of a metadata store and of the mirror. Returns where the store is, and
+    /// the mirror as [`Self::position`] does. A store that passes may still lack changes: see
+    /// [`Self::compare_history`].
     ///
     /// # Errors
     /// [`AttachError::Outdated`] if the metadata store went back in time.

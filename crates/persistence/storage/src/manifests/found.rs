@@ -6,13 +6,15 @@
 //! in the store says which. But each was complete in itself, was based on the version before, and
 //! described the same log, so any of them is right if all its objects are there. Rows may be gone
 //! from the log up to the position that the true one covers, so the one that covers most is taken.
+//!
+//! In a copy of a store, or after damage, the newest manifests may lack objects. Then the search goes
+//! on to the newest state that has all its rows.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{MetaStore, ids_above, keys};
-use holdfast_types::{CollectionId, Epoch, ManifestVersion, ShardId};
+use holdfast_types::{CollectionId, Epoch, Lsn, ManifestVersion, ShardId};
 
 use crate::{
     Digest, Manifest, ObjectInfo, ObjectPath, StorageError, Store,
@@ -24,41 +26,58 @@ use crate::{
 
 /// Shards whose manifests are read at the same time.
 const READS: usize = 32;
+/// The folder of manifests.
+const MANIFESTS: &str = "man";
+
+/// The size of each object.
+type Sizes = HashMap<ObjectPath, u64>;
 
 /// What the names and manifests in an object store say about its shards.
 #[derive(Debug, Default)]
-pub struct FoundManifests {
-    /// The newest manifest of each shard, unless its collection was dropped.
-    pub newest: BTreeMap<ShardId, FoundManifest>,
+pub(crate) struct FoundManifests {
+    /// The shards that have a manifest, unless their collection was dropped.
+    pub(crate) shards: BTreeMap<ShardId, FoundShard>,
+    /// The collections with a proof that they were dropped.
+    pub(crate) dropped: BTreeSet<CollectionId>,
+    /// The shards with files that came from a backup. No log has their rows.
+    pub(crate) restored: BTreeSet<ShardId>,
     /// The highest epoch in the name of any object.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The highest id in the name of any object.
-    pub id: i64,
+    pub(crate) id: i64,
 }
 
-/// A manifest that was found.
+/// What is left of a shard.
 #[derive(Debug)]
-pub struct FoundManifest {
-    /// The manifest.
-    pub manifest: Manifest,
-    /// Key of the pointer to it.
-    pub key: String,
-    /// Value of that key.
-    pub pointer: Bytes,
-    /// A newer version that lacks objects, and was passed over.
-    pub incomplete: Option<ManifestVersion>,
-    /// The manifest of a newer version that lacks objects. If it was the shard's, and not left by a
-    /// crash, only the log can have what it covers beyond this one.
-    pub passed_over: Option<Box<FoundManifest>>,
-    /// Whether this one lacks objects too, because no version has all of them.
-    pub is_damaged: bool,
+pub(crate) struct FoundShard {
+    /// The pointer to its newest manifest.
+    pub(crate) newest: Pointer,
+    /// What is wrong with that manifest, or with an object that it names.
+    pub(crate) problem: Option<String>,
+    /// The last position that it covers; `None` if it can't be read.
+    pub(crate) covers_lsn: Option<Lsn>,
+    /// The newest manifest that has all its rows, without the indexes that are missing.
+    pub(crate) state: Option<Manifest>,
+    /// The first manifest, if no manifest has all its rows.
+    pub(crate) first: Option<FirstManifest>,
+    /// The newest version that lacks nothing; 0 if there is none.
+    whole: ManifestVersion,
+}
+
+/// The first manifest of a shard, which lacks rows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FirstManifest {
+    /// Whether a flush wrote it, so that the shard was empty before.
+    pub(crate) is_flush: bool,
+    /// Whether some of its objects are there.
+    pub(crate) has_objects: bool,
 }
 
 /// Finds the newest manifest of each shard.
 ///
 /// # Errors
-/// The store is unreachable, or no manifest of some shard can be read.
-pub async fn find(store: &Store) -> Result<FoundManifests, StorageError> {
+/// The store is unreachable.
+pub(crate) async fn find(store: &Store) -> Result<FoundManifests, StorageError> {
     find_some(store, None).await
 }
 
@@ -67,17 +86,20 @@ async fn find_some(
     store: &Store,
     shards: Option<&BTreeSet<ShardId>>,
 ) -> Result<FoundManifests, StorageError> {
-    let mut sizes: HashMap<ObjectPath, u64> = HashMap::new();
+    let mut sizes = Sizes::new();
     let mut versions: BTreeMap<ShardId, BTreeMap<ManifestVersion, Vec<ObjectPath>>> =
         BTreeMap::new();
-    let mut dropped: Vec<CollectionId> = Vec::new();
     let mut found = FoundManifests::default();
-    for folder in FOLDERS {
+    // Manifests first: their objects were written before them, so none seems to be missing because
+    // somebody commits meanwhile.
+    let others = FOLDERS.into_iter().filter(|folder| *folder != MANIFESTS);
+    let folders: Vec<&str> = std::iter::once(MANIFESTS).chain(others).collect();
+    for folder in folders {
         let mut listed = std::pin::pin!(store.list(folder));
         while let Some(object) = listed.try_next().await? {
             found.note(object.path.name());
             match object.path.name() {
-                ObjectName::Dropped { collection } => dropped.push(collection),
+                ObjectName::Dropped { collection } => drop(found.dropped.insert(collection)),
                 ObjectName::Manifest { shard, version, .. } => {
                     let of_shard = versions.entry(shard).or_default();
                     of_shard.entry(version).or_default().push(object.path);
@@ -87,67 +109,113 @@ async fn find_some(
         }
     }
     versions.retain(|shard, _| {
-        !dropped.contains(&shard.collection) && shards.is_none_or(|some| some.contains(shard))
+        !found.dropped.contains(&shard.collection) && shards.is_none_or(|some| some.contains(shard))
     });
     let sizes = &sizes;
     let reads = versions.into_iter().map(|(shard, versions)| async move {
-        let newest = newest(store, shard, &versions, sizes).await?;
-        Ok::<_, StorageError>((shard, newest))
+        let found = find_shard(store, &versions, sizes).await?;
+        Ok::<_, StorageError>(found.map(|found| (shard, found)))
     });
     let reads = stream::iter(reads).buffer_unordered(READS);
-    found.newest = reads.try_collect().await?;
+    let shards: Vec<Option<(ShardId, FoundShard)>> = reads.try_collect().await?;
+    found.shards = shards.into_iter().flatten().collect();
     Ok(found)
 }
 
-/// Finishes the commits that a crash interrupted between a manifest and its pointer. Returns whether
-/// the pointers went back in time instead: then some shard has a manifest that is newer by more than
-/// one version, and nothing is changed. Only right while nobody commits.
-///
-/// # Errors
-/// A store is unreachable, or a pointer is damaged.
-pub async fn catch_up(store: &Store, meta: &dyn MetaStore) -> Result<bool, LoadError> {
-    let mut pointers: BTreeMap<ShardId, ManifestVersion> = BTreeMap::new();
+/// The version that the pointer of each shard names.
+async fn pointers(meta: &dyn MetaStore) -> Result<BTreeMap<ShardId, ManifestVersion>, LoadError> {
+    let mut pointers = BTreeMap::new();
     for item in meta.range(keys::MANIFESTS).await?.items {
         let (shard, pointer) = super::parse(&item.key, &item.value)?;
         pointers.insert(shard, pointer.version);
     }
-    let current = |shard: &ShardId| pointers.get(shard).copied().unwrap_or(ManifestVersion(0));
-    let mut newer: BTreeSet<ShardId> = BTreeSet::new();
-    let mut listed = std::pin::pin!(store.list("man"));
+    Ok(pointers)
+}
+
+/// The shards of known collections that have a manifest without missing objects more than `lead`
+/// versions ahead of their pointer, each with the version of the pointer; and the highest id in the
+/// name of any object. Pointers are read after the objects, so others may commit meanwhile.
+async fn ahead(
+    store: &Store,
+    meta: &dyn MetaStore,
+    lead: u64,
+) -> Result<(Vec<(ShardId, ManifestVersion, FoundShard)>, i64), LoadError> {
+    let mut highest: BTreeMap<ShardId, ManifestVersion> = BTreeMap::new();
+    let mut listed = std::pin::pin!(store.list(MANIFESTS));
     while let Some(object) = listed.try_next().await? {
-        if let ObjectName::Manifest { shard, version, .. } = object.path.name()
-            && version > current(&shard)
-        {
-            newer.insert(shard);
+        if let ObjectName::Manifest { shard, version, .. } = object.path.name() {
+            let known = highest.entry(shard).or_insert(version);
+            *known = version.max(*known);
         }
     }
+    let current = pointers(meta).await?;
     let mut known: BTreeSet<ShardId> = BTreeSet::new();
-    for shard in newer {
-        let collection = meta.get(&keys::collection(shard.collection)).await?;
-        if collection.is_some() {
+    for (shard, version) in highest {
+        let pointer = current.get(&shard).map_or(0, |version| version.0);
+        let key = keys::collection(shard.collection);
+        if version.0 > pointer + lead && meta.get(&key).await?.is_some() {
             known.insert(shard);
         }
     }
     if known.is_empty() {
+        return Ok((Vec::new(), 0));
+    }
+    let found = find_some(store, Some(&known)).await?;
+    let current = pointers(meta).await?;
+    let ahead = found.shards.into_iter().filter_map(|(shard, found)| {
+        let pointer = current.get(&shard).copied().unwrap_or(ManifestVersion(0));
+        (found.whole.0 > pointer.0 + lead).then_some((shard, pointer, found))
+    });
+    Ok((ahead.collect(), found.id))
+}
+
+/// A shard whose pointer went back in time, if there is one. A commit writes the next manifest before
+/// it moves the pointer, so manifests are at most one version ahead otherwise.
+///
+/// # Errors
+/// A store is unreachable, or a pointer is damaged.
+pub async fn rolled_back(
+    store: &Store,
+    meta: &dyn MetaStore,
+) -> Result<Option<ShardId>, LoadError> {
+    let (ahead, _) = ahead(store, meta, 1).await?;
+    Ok(ahead.first().map(|(shard, ..)| *shard))
+}
+
+/// Whether the pointer of some shard names a manifest that lacks objects.
+///
+/// # Errors
+/// A store is unreachable, or a pointer is damaged.
+pub async fn any_lacks_objects(store: &Store, meta: &dyn MetaStore) -> Result<bool, LoadError> {
+    let current = pointers(meta).await?;
+    let found = find(store).await?;
+    Ok(found.shards.iter().any(|(shard, found)| {
+        found.problem.is_some() && current.get(shard) == Some(&found.newest.version)
+    }))
+}
+
+/// Finishes the commits that a crash interrupted between a manifest and its pointer. Returns whether
+/// the pointers [went back in time](rolled_back) instead: then nothing is changed. Only right while
+/// nobody commits.
+///
+/// # Errors
+/// A store is unreachable, or a pointer is damaged.
+pub async fn catch_up(store: &Store, meta: &dyn MetaStore) -> Result<bool, LoadError> {
+    let (ahead, id) = ahead(store, meta, 0).await?;
+    if ahead.is_empty() {
         return Ok(false);
     }
-    let mut found = find_some(store, Some(&known)).await?;
-    found
-        .newest
-        .retain(|shard, newest| !newest.is_damaged && newest.manifest.version > current(shard));
-    if found.newest.is_empty() {
-        return Ok(false);
-    }
-    let mut ahead = found.newest.iter();
-    if ahead.any(|(shard, newest)| newest.manifest.version > current(shard).next()) {
+    // A later version, even one that lacks objects, was based on a commit that the pointer has lost.
+    let mut leads = ahead.iter();
+    if leads.any(|(_, pointer, found)| found.newest.version > pointer.next()) {
         return Ok(true);
     }
     // A copy of the metadata from shortly before looks the same, and lacks the last ids.
     let ids = meta.get(keys::NEXT_ID).await?.map(|ids| ids.value);
-    let mut moved = vec![ids_above(ids.as_ref(), found.id)?];
-    for (shard, newest) in found.newest {
-        tracing::info!(%shard, version = %newest.manifest.version, "a commit was interrupted: finishing it");
-        moved.push((newest.key, newest.pointer));
+    let mut moved = vec![ids_above(ids.as_ref(), id)?];
+    for (shard, _, FoundShard { newest, .. }) in ahead {
+        tracing::info!(%shard, version = %newest.version, "a commit was interrupted: finishing it");
+        moved.push((keys::manifest(shard), codec::encode_pointer(&newest)));
     }
     write(meta, moved).await?;
     Ok(false)
@@ -164,139 +232,156 @@ impl FoundManifests {
             ObjectName::DeleteLog { epoch, .. } | ObjectName::Manifest { epoch, .. } => (epoch, 0),
             ObjectName::Dropped { collection } => (Epoch(0), collection.0),
         };
+        if let ObjectName::SegmentFile { shard, .. } = name
+            && epoch == Epoch(0)
+        {
+            self.restored.insert(shard);
+        }
         self.epoch = self.epoch.max(epoch);
         self.id = self.id.max(id).max(name.collection().0);
     }
 }
 
-async fn newest(
+/// One manifest of a shard, compared with the objects that there are.
+struct Candidate {
+    pointer: Pointer,
+    /// `None` if it can't be read.
+    manifest: Option<Manifest>,
+    problem: Option<String>,
+    has_rows: bool,
+}
+
+/// Reads the manifests of a shard, back to the newest one that lacks nothing. `None` if all were
+/// deleted since they were listed.
+async fn find_shard(
     store: &Store,
-    shard: ShardId,
     versions: &BTreeMap<ManifestVersion, Vec<ObjectPath>>,
-    sizes: &HashMap<ObjectPath, u64>,
-) -> Result<FoundManifest, StorageError> {
-    let mut problem = None;
-    let mut incomplete = None;
-    let mut damaged: Option<(Manifest, ObjectInfo, StorageError)> = None;
-    for (version, paths) in versions.iter().rev() {
-        let mut complete: Vec<(Manifest, ObjectInfo)> = Vec::new();
-        let mut lacking: Vec<(Manifest, ObjectInfo, StorageError)> = Vec::new();
+    sizes: &Sizes,
+) -> Result<Option<FoundShard>, StorageError> {
+    let mut found: Option<FoundShard> = None;
+    for paths in versions.values().rev() {
+        let mut candidates = Vec::new();
         for path in paths {
-            let (manifest, object) = match load(store, path).await {
-                Ok(loaded) => loaded,
-                Err(error @ StorageError::Unavailable { .. }) => return Err(error),
-                Err(error) => {
-                    problem.get_or_insert(error);
-                    continue;
-                }
-            };
-            match check_objects(&manifest, sizes) {
-                Ok(()) => complete.push((manifest, object)),
-                Err(error) => lacking.push((manifest, object, error)),
-            }
+            candidates.extend(load(store, path, sizes).await?);
         }
-        let best = complete.into_iter().max_by_key(|(manifest, _)| {
-            let Manifest {
-                covers_lsn,
-                truncated,
-                epoch,
-                created,
-                ..
-            } = manifest;
-            (*covers_lsn, *truncated, *epoch, *created)
+        let best = candidates.into_iter().max_by_key(|candidate| {
+            let manifest = candidate.manifest.as_ref();
+            let rank = manifest.map(|m| (m.covers_lsn, m.truncated, m.epoch, m.created));
+            (candidate.problem.is_none(), candidate.has_rows, rank)
         });
-        if let Some((manifest, object)) = best {
-            let passed_over = damaged.map(|(newer, at, _)| Box::new(FoundManifest::new(newer, at)));
-            return Ok(FoundManifest {
-                incomplete,
-                passed_over,
-                ..FoundManifest::new(manifest, object)
+        let Some(best) = best else { continue };
+        let shard = found.get_or_insert_with(|| FoundShard {
+            newest: best.pointer.clone(),
+            problem: best.problem.clone(),
+            covers_lsn: best.manifest.as_ref().map(|manifest| manifest.covers_lsn),
+            state: None,
+            first: None,
+            whole: ManifestVersion(0),
+        });
+        let Some(mut manifest) = best.manifest else {
+            continue;
+        };
+        let is_there = |object: &ObjectInfo| check_object(object, sizes).is_ok();
+        let covered = shard.state.as_ref().map(|state| state.covers_lsn);
+        if best.has_rows && covered < Some(manifest.covers_lsn) {
+            for segment in &mut manifest.segments {
+                segment.indexes.retain(|index| is_there(&index.object));
+            }
+            shard.state = Some(manifest);
+        } else if covered.is_none() && manifest.previous.is_none() {
+            shard.first = Some(FirstManifest {
+                is_flush: manifest.epoch > Epoch(0),
+                has_objects: manifest.paths().any(|path| sizes.contains_key(path)),
             });
         }
-        incomplete.get_or_insert(*version);
-        let most = lacking
-            .into_iter()
-            .max_by_key(|(manifest, ..)| manifest.covers_lsn);
-        damaged = damaged.or(most);
-    }
-    if let Some((manifest, object, error)) = damaged {
-        // Whoever reads the shard finds that out again, and refuses its collection. The others must
-        // not be lost with it.
-        tracing::error!(%shard, version = %manifest.version, %error, "no manifest of the shard has all its objects: its collection is damaged");
-        return Ok(FoundManifest {
-            is_damaged: true,
-            ..FoundManifest::new(manifest, object)
-        });
-    }
-    Err(problem.unwrap_or_else(|| {
-        StorageError::damaged(&format!("man/{shard}"), "no manifest of the shard is left")
-    }))
-}
-
-impl FoundManifest {
-    fn new(manifest: Manifest, object: ObjectInfo) -> Self {
-        let pointer = Pointer {
-            version: manifest.version,
-            epoch: manifest.epoch,
-            manifest: object,
-        };
-        Self {
-            key: keys::manifest(manifest.shard),
-            pointer: codec::encode_pointer(&pointer),
-            manifest,
-            incomplete: None,
-            passed_over: None,
-            is_damaged: false,
+        if best.problem.is_none() {
+            shard.whole = best.pointer.version;
+            break;
         }
     }
+    Ok(found)
 }
 
-/// Reads a manifest.
-async fn load(store: &Store, path: &ObjectPath) -> Result<(Manifest, ObjectInfo), StorageError> {
-    let bytes = store.get_named(path.as_str()).await?;
-    let damaged = |problem: String| StorageError::damaged(path, problem);
-    let manifest = codec::decode_manifest(&bytes).map_err(damaged)?;
-    let named = path.name();
-    if !matches!(named, ObjectName::Manifest { shard, version, epoch, .. }
-        if shard == manifest.shard && version == manifest.version && epoch == manifest.epoch)
-    {
-        return Err(damaged("it was written under another name".to_owned()));
-    }
+/// Reads a manifest. `None` if it was deleted since it was listed.
+async fn load(
+    store: &Store,
+    path: &ObjectPath,
+    sizes: &Sizes,
+) -> Result<Option<Candidate>, StorageError> {
+    let ObjectName::Manifest {
+        shard,
+        version,
+        epoch,
+        ..
+    } = path.name()
+    else {
+        return Ok(None);
+    };
+    let bytes = match store.get_named(path.as_str()).await {
+        Err(StorageError::NotFound { .. }) => return Ok(None),
+        read => read?,
+    };
     let object = ObjectInfo {
         path: path.clone(),
         size: bytes.len() as u64,
         blake3: Digest::of(&bytes),
     };
-    Ok((manifest, object))
+    let mut candidate = Candidate {
+        pointer: Pointer {
+            version,
+            epoch,
+            manifest: object,
+        },
+        manifest: None,
+        problem: None,
+        has_rows: false,
+    };
+    let checked = match codec::decode_manifest(&bytes) {
+        Ok(read) if (read.shard, read.version, read.epoch) == (shard, version, epoch) => {
+            let check = |object: &ObjectInfo| check_object(object, sizes);
+            let files = read.segments.iter().flat_map(|segment| &segment.files);
+            let deletes = read.delete_logs.iter().map(|log| &log.object);
+            let rows = files
+                .map(|file| &file.object)
+                .chain(deletes)
+                .try_for_each(check);
+            candidate.has_rows = rows.is_ok();
+            let all = rows.and_then(|()| read.objects().try_for_each(check));
+            candidate.manifest = Some(read);
+            all
+        }
+        Ok(_) => {
+            let problem = "it was written under another name".to_owned();
+            Err(StorageError::damaged(path, problem))
+        }
+        Err(problem) => Err(StorageError::damaged(path, problem)),
+    };
+    candidate.problem = checked.err().map(|error| error.to_string());
+    Ok(Some(candidate))
 }
 
-/// Checks that everything that a manifest names is there.
-fn check_objects(
-    manifest: &Manifest,
-    sizes: &HashMap<ObjectPath, u64>,
-) -> Result<(), StorageError> {
-    for object in manifest.objects() {
-        match sizes.get(&object.path) {
-            Some(size) if *size == object.size => {}
-            Some(size) => {
-                let problem = format!("it has {size} bytes, not {}", object.size);
-                return Err(StorageError::damaged(&object.path, problem));
-            }
-            None => {
-                let path = object.path.to_string();
-                return Err(StorageError::NotFound { path });
-            }
+/// Checks that an object is there, with its size.
+fn check_object(object: &ObjectInfo, sizes: &Sizes) -> Result<(), StorageError> {
+    match sizes.get(&object.path) {
+        Some(size) if *size == object.size => Ok(()),
+        Some(size) => {
+            let problem = format!("it has {size} bytes, not {}", object.size);
+            Err(StorageError::damaged(&object.path, problem))
+        }
+        None => {
+            let path = object.path.to_string();
+            Err(StorageError::NotFound { path })
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
+    use bytes::Bytes;
     use holdfast_meta::{MemoryStore, Txn};
-    use holdfast_types::{Lsn, Timestamp};
+    use holdfast_types::Timestamp;
 
     use super::*;
     use crate::{CommitError, Manifests, NextManifest, manifest::sample::SHARD, paths};
@@ -328,13 +413,13 @@ mod tests {
         }
         let pointer = meta.get(&keys::manifest(SHARD)).await.unwrap().unwrap();
         let found = find(manifests.store()).await.unwrap();
-        let newest = &found.newest[&SHARD];
-        assert_eq!(newest.pointer, pointer.value);
+        let shard = &found.shards[&SHARD];
+        assert_eq!(codec::encode_pointer(&shard.newest), pointer.value);
         assert!(!catch_up(manifests.store(), &*meta).await.unwrap());
-        assert_eq!((&newest.key, newest.incomplete), (&pointer.key, None));
+        assert_eq!(shard.problem, None);
         assert_eq!(found.id, SHARD.collection.0);
         manifests.delete_all(SHARD.collection).await.unwrap();
-        assert!(find(manifests.store()).await.unwrap().newest.is_empty());
+        assert!(find(manifests.store()).await.unwrap().shards.is_empty());
     }
 
     #[tokio::test]
@@ -353,6 +438,8 @@ mod tests {
         for (found, went_back) in [(0, true), (1, false)] {
             let old = Txn::new().put(keys::manifest(SHARD), pointers[found].clone());
             meta.txn(old).await.map(drop).unwrap();
+            let shard = rolled_back(manifests.store(), &*meta).await.unwrap();
+            assert_eq!(shard, went_back.then_some(SHARD));
             let answer = catch_up(manifests.store(), &*meta).await.unwrap();
             assert_eq!(answer, went_back);
         }
@@ -369,8 +456,9 @@ mod tests {
         let bytes = codec::encode_manifest(&manifest);
         manifests.store().put(&path, bytes).await.unwrap();
         let found = find(manifests.store()).await.unwrap();
-        let newest = &found.newest[&SHARD];
-        assert_eq!((&newest.manifest, newest.is_damaged), (&manifest, true));
+        let shard = &found.shards[&SHARD];
+        assert_eq!((&shard.newest.manifest.path, &shard.state), (&path, &None));
+        assert!(shard.problem.as_ref().unwrap().ends_with("is missing"));
     }
 
     /// A commit that lost a race or was interrupted leaves a manifest of the same version.
@@ -393,10 +481,10 @@ mod tests {
         };
         write(2, 5, 1, Vec::new()).await;
         let found = find(manifests.store()).await.unwrap();
-        assert_eq!(found.newest[&SHARD].manifest, *newest);
+        assert_eq!(found.shards[&SHARD].state.as_ref(), Some(&*newest));
         // Its segment was never written, or was collected since.
         write(2, 20, 2, vec![crate::manifest::sample::segment(5)]).await;
         let found = find(manifests.store()).await.unwrap();
-        assert_eq!(found.newest[&SHARD].manifest, *newest);
+        assert_eq!(found.shards[&SHARD].state.as_ref(), Some(&*newest));
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! catalog/<era>/<revision>.<nonce>   changes, the last of them at this revision
 //! catalog/<era>/<revision>.complete  everything at this revision
+//! catalog/<era>/disks.<revision>     the disks of log-nodes at this revision
 //! catalog/<era>/begun                from here on, changes of earlier eras are refused
 //! ```
 //!
@@ -70,6 +71,20 @@ pub(super) fn begun(era: u64) -> String {
     format!("{FOLDER}/{era:010}/begun")
 }
 
+/// The object with the disks of log-nodes.
+pub(super) fn disks(era: u64, revision: u64) -> String {
+    format!("{FOLDER}/{era:010}/disks.{revision:020}")
+}
+
+/// Whether this is the name of such an object.
+pub(super) fn is_disks(text: &str) -> bool {
+    let parsed = split(text).and_then(|(era, file)| {
+        let revision = file.strip_prefix("disks.")?.parse().ok()?;
+        Some(disks(era, revision))
+    });
+    parsed.is_some_and(|name| name == text)
+}
+
 /// The era of any object of the mirror.
 pub(super) fn era_of(text: &str) -> Option<u64> {
     split(text).map(|(era, _)| era)
@@ -112,6 +127,7 @@ mod tests {
         for other in [
             "catalog/2/17.complete",
             "catalog/0000000002/begun",
+            "catalog/0000000002/disks.00000000000000000017",
             "catalog/0000000002/00000000000000000017.complete#1",
             "data/0000000002/00000000000000000017.complete",
         ] {

@@ -2,12 +2,42 @@
 
 use std::collections::BTreeMap;
 
+use futures::{StreamExt, TryStreamExt, stream};
+
 use super::{
     Mirror, Mirrored, Position,
     codec::{self, KeyChange, Keys},
+    history::is_compared,
     names::{Kind, Name},
 };
 use crate::StorageError;
+
+/// Objects with changes that are read at the same time.
+const READS: usize = 16;
+
+/// What the objects of the newest era say.
+pub(super) struct LastChanges {
+    pub(super) position: Position,
+    /// The revision of the complete copy.
+    pub(super) copied: u64,
+    /// The last change of each key, also of those that were deleted after the copy.
+    pub(super) last: BTreeMap<String, KeyChange>,
+    /// The last put of a [compared](is_compared) key, even if the key was deleted since.
+    pub(super) last_put: Option<KeyChange>,
+}
+
+impl LastChanges {
+    fn apply(&mut self, change: KeyChange) {
+        let known = self.last_put.as_ref().map(|put| put.revision);
+        if change.value.is_some() && is_compared(&change.key) && known < Some(change.revision) {
+            self.last_put = Some(change.clone());
+        }
+        match self.last.get(&change.key) {
+            Some(known) if known.revision > change.revision => {}
+            _ => drop(self.last.insert(change.key.clone(), change)),
+        }
+    }
+}
 
 /// The last era with a complete copy. An attempt to make metadata again that was given up leaves an
 /// era without one.
@@ -22,6 +52,19 @@ impl Mirror {
     /// # Errors
     /// The object store is unreachable, or an object is damaged and no other has what is in it.
     pub async fn read(&self) -> Result<Option<Mirrored>, StorageError> {
+        let Some(LastChanges { position, last, .. }) = self.last_changes().await? else {
+            return Ok(None);
+        };
+        let keys = last
+            .into_values()
+            .filter_map(|change| Some((change.key, change.value?)));
+        Ok(Some(Mirrored {
+            position,
+            keys: keys.collect(),
+        }))
+    }
+
+    pub(super) async fn last_changes(&self) -> Result<Option<LastChanges>, StorageError> {
         let names = self.names().await?;
         let Some(era) = newest_era(&names) else {
             return Ok(None);
@@ -46,33 +89,32 @@ impl Mirror {
         refused.map_or(Ok(None), Err)
     }
 
-    async fn with_changes(&self, base: Keys, names: &[Name]) -> Result<Mirrored, StorageError> {
-        let mut position = base.position;
-        let mut last: BTreeMap<String, KeyChange> = BTreeMap::new();
-        let mut apply = |change: KeyChange| match last.get(&change.key) {
-            Some(known) if known.revision > change.revision => {}
-            _ => drop(last.insert(change.key.clone(), change)),
+    async fn with_changes(&self, base: Keys, names: &[Name]) -> Result<LastChanges, StorageError> {
+        let copied = base.position.revision;
+        let mut all = LastChanges {
+            position: base.position,
+            copied,
+            last: BTreeMap::new(),
+            last_put: None,
         };
-        base.keys.into_iter().for_each(&mut apply);
-        let later = names.iter().filter(|name| {
-            matches!(name.kind, Kind::Changes(_)) && name.revision > base.position.revision
-        });
-        for name in later {
-            let changes = self.load(name).await?;
-            position.revision = position.revision.max(changes.position.revision);
-            // The copy has everything up to its revision: also that a key was deleted.
-            let changes = changes.keys.into_iter();
-            changes
-                .filter(|change| change.revision > base.position.revision)
-                .for_each(&mut apply);
+        for change in base.keys {
+            all.apply(change);
         }
-        let keys = last
-            .into_values()
-            .filter_map(|change| Some((change.key, change.value?)));
-        Ok(Mirrored {
-            position,
-            keys: keys.collect(),
-        })
+        let later = names
+            .iter()
+            .filter(|name| matches!(name.kind, Kind::Changes(_)) && name.revision > copied);
+        let reads: Vec<_> = later.map(|name| self.load(name)).collect();
+        let mut reads = stream::iter(reads).buffered(READS);
+        while let Some(changes) = reads.try_next().await? {
+            all.position.revision = all.position.revision.max(changes.position.revision);
+            // The copy has everything up to its revision: also that a key was deleted.
+            for change in changes.keys {
+                if change.revision > copied {
+                    all.apply(change);
+                }
+            }
+        }
+        Ok(all)
     }
 
     async fn load(&self, name: &Name) -> Result<Keys, StorageError> {

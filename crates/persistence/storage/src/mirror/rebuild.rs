@@ -1,52 +1,55 @@
 //! Makes metadata again: definitions from the mirror, and pointers from the names of manifests.
 //!
-//! What is kept about the channels depends on the logs, so the caller adds that.
+//! What is kept about the channels depends on the logs, so the caller adds that. Once it knows what
+//! is left of them, [`Rebuilt::open_shards`] decides from which state each shard goes on.
 
-use std::{collections::BTreeMap, sync::Arc};
+mod outcome;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use holdfast_meta::{
-    Catalog, MemoryStore, MetaError, MetaStore, Txn, TxnOutcome, ids_above,
+    Catalog, CatalogSnapshot, CollectionMeta, MemoryStore, MetaError, MetaStore, Txn, TxnOutcome,
+    ids_above,
     keys::{self, ERA},
     store::{MAX_TXN_BYTES, MAX_TXN_OPERATIONS},
 };
-use holdfast_types::{ChannelId, Epoch, Lsn, ManifestVersion, ShardId, Timestamp};
+use holdfast_types::{ChannelId, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp};
 
 use super::{LOG_NODES, Mirror, Position};
 use crate::{
-    Manifest, StorageError,
-    manifests::found::{self, FoundManifest},
+    StorageError, Store, codec,
+    manifests::found::{self, FoundManifests},
 };
 
+pub use outcome::{Completeness, LogRemains, Outcome};
+
 /// Metadata that were made from the objects of a store.
-#[derive(Debug)]
 pub struct Rebuilt {
-    /// Keys and values, without what is kept about channels.
+    /// Keys and values, without what is kept about channels. Pointers name the newest manifests.
     pub keys: Vec<(String, Bytes)>,
-    /// The last known registrations of log-nodes.
+    /// The registrations of log-nodes in the last complete copy.
     pub log_nodes: Vec<(String, Bytes)>,
     /// The last change of definitions that was found.
     pub mirrored: Position,
-    /// The number of collections.
-    pub collections: usize,
     /// What the manifests of the shards on each channel cover.
     pub covered: BTreeMap<ChannelId, Covered>,
     /// The highest epoch in the name of any object. Later owners need higher ones.
     pub epoch: Epoch,
-    /// Shards with a newer manifest that lacks objects, and was passed over.
-    pub incomplete: Vec<(ShardId, ManifestVersion)>,
-    /// Shards whose manifest lacks objects. Their collections are refused by name.
-    pub damaged: Vec<ShardId>,
-    passed_over: Vec<PassedOver>,
-}
-
-/// A manifest that lacks objects, and was passed over for an older one.
-#[derive(Debug)]
-struct PassedOver {
-    channel: ChannelId,
-    /// What the older one covers.
-    covered: Lsn,
-    newer: Box<FoundManifest>,
+    /// Collections that have objects and no definition.
+    pub undefined: BTreeSet<CollectionId>,
+    /// Names of collections that have a definition, and a proof that they were dropped after it.
+    pub dropped: Vec<String>,
+    found: FoundManifests,
+    /// The definitions, and a catalog over them.
+    meta: Arc<dyn MetaStore>,
+    catalog: Arc<Catalog>,
+    store: Arc<Store>,
 }
 
 /// The highest position of a log that a manifest covers, and its timestamp.
@@ -59,27 +62,45 @@ pub struct Covered {
 }
 
 impl Rebuilt {
-    /// Decides about the manifests that were passed over, once it is known that the log of their
-    /// channel begins after `before`. If it lacks what only they cover, rows would be missing. The
-    /// pointers to such manifests are returned, and must replace those in [`Self::keys`].
-    pub fn keep_damaged(&mut self, channel: ChannelId, before: Lsn) -> Vec<(String, Bytes)> {
-        let mut pointers = Vec::new();
-        for passed in self.passed_over.iter().filter(|p| p.channel == channel) {
-            let Manifest {
-                shard,
-                version,
-                covers_lsn,
-                ..
-            } = passed.newer.manifest;
-            if passed.covered < before.min(covers_lsn) {
-                tracing::error!(%shard, %version, "the newest manifest lacks objects, and the log no longer has their rows: its collection is damaged");
-                self.incomplete.retain(|(other, _)| *other != shard);
-                self.damaged.push(shard);
-                pointers.push((passed.newer.key.clone(), passed.newer.pointer.clone()));
-            }
-        }
-        pointers
+    /// The databases and collections.
+    #[must_use]
+    pub fn catalog(&self) -> Arc<CatalogSnapshot> {
+        self.catalog.snapshot()
     }
+
+    /// The position up to which the objects have all rows of a shard.
+    #[must_use]
+    pub fn flushed(&self, shard: ShardId) -> Lsn {
+        let found = self.found.shards.get(&shard);
+        let state = found.and_then(|found| found.state.as_ref());
+        state.map_or(Lsn(0), |state| state.covers_lsn)
+    }
+}
+
+/// The name of a collection's database.
+fn database_of<'c>(catalog: &'c CatalogSnapshot, collection: &CollectionMeta) -> &'c str {
+    let database = catalog.database_by_id(collection.database);
+    database.map_or("", |database| database.name.as_str())
+}
+
+/// Drops the collections that were dropped after the definitions were copied: their objects are about
+/// to be deleted, and no manifest can be committed for them. Returns their names.
+async fn repeat_drops(catalog: &Catalog, found: &FoundManifests) -> Result<Vec<String>, Failure> {
+    let snapshot = catalog.snapshot();
+    let mut names = Vec::new();
+    for id in &found.dropped {
+        let Some(collection) = snapshot.collection(*id) else {
+            continue;
+        };
+        let (database, name) = (database_of(&snapshot, collection), &collection.name);
+        for alias in &collection.aliases {
+            catalog.drop_alias(database, alias).await?;
+        }
+        let dropping = catalog.begin_drop_collection(database, name, collection.updated);
+        dropping.await?;
+        names.push(format!("{database}.{name}"));
+    }
+    Ok(names)
 }
 
 /// Why metadata can't be made again.
@@ -91,6 +112,9 @@ pub enum RebuildError {
     /// A mirrored value is damaged.
     #[error(transparent)]
     Meta(#[from] MetaError),
+    /// The mirrored definitions can't be changed as the objects demand.
+    #[error(transparent)]
+    Catalog(#[from] Failure),
 }
 
 impl Mirror {
@@ -117,47 +141,44 @@ impl Mirror {
 
         // The catalog checks every value, and knows which shard is on which channel.
         let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
-        write(&*meta, all.iter().map(|(k, v)| (k.clone(), v.clone()))).await?;
-        let catalog = Catalog::open(meta, Timestamp::ZERO).await?.snapshot();
-        let mut rebuilt = Rebuilt {
-            keys: Vec::new(),
-            log_nodes,
-            mirrored: mirrored.position,
-            collections: catalog.collections().count(),
-            covered: BTreeMap::new(),
-            epoch: found.epoch,
-            incomplete: Vec::new(),
-            damaged: Vec::new(),
-            passed_over: Vec::new(),
-        };
-        for (shard, newest) in found.newest {
-            let known = catalog.collection_in_any_state(shard.collection);
+        write(&*meta, all).await?;
+        let catalog = Catalog::open(Arc::clone(&meta), Timestamp::ZERO).await?;
+        let dropped = repeat_drops(&catalog, &found).await?;
+        let all = meta.range("").await?.items.into_iter();
+        let mut all: BTreeMap<String, Bytes> = all.map(|item| (item.key, item.value)).collect();
+        let snapshot = catalog.snapshot();
+        let mut covered: BTreeMap<ChannelId, Covered> = BTreeMap::new();
+        let mut undefined = BTreeSet::new();
+        for (shard, found) in &found.shards {
+            let known = snapshot.collection_in_any_state(shard.collection);
             if known.is_none() && !all.contains_key(&keys::restoring(shard.collection)) {
-                // An earlier release, which writes no mirror, was used since.
-                tracing::error!(%shard, "the copy of the definitions lacks the collection of these objects: they are left as they are");
+                undefined.insert(shard.collection);
                 continue;
             }
             let index = usize::try_from(shard.index).unwrap_or(usize::MAX);
             if let Some(channel) = known.and_then(|known| known.shards.get(index)) {
-                let covered = rebuilt.covered.entry(*channel).or_default();
-                covered.lsn = covered.lsn.max(newest.manifest.covers_lsn);
-                covered.ts = covered.ts.max(newest.manifest.covers_ts);
-                if let Some(newer) = newest.passed_over {
-                    covered.lsn = covered.lsn.max(newer.manifest.covers_lsn);
-                    rebuilt.passed_over.push(PassedOver {
-                        channel: *channel,
-                        covered: newest.manifest.covers_lsn,
-                        newer,
-                    });
+                let covered = covered.entry(*channel).or_default();
+                covered.lsn = covered.lsn.max(found.covers_lsn.unwrap_or(Lsn(0)));
+                if let Some(state) = &found.state {
+                    covered.lsn = covered.lsn.max(state.covers_lsn);
+                    covered.ts = covered.ts.max(state.covers_ts);
                 }
             }
-            rebuilt.damaged.extend(newest.is_damaged.then_some(shard));
-            let incomplete = newest.incomplete.map(|version| (shard, version));
-            rebuilt.incomplete.extend(incomplete);
-            all.insert(newest.key, newest.pointer);
+            all.insert(keys::manifest(*shard), codec::encode_pointer(&found.newest));
         }
-        rebuilt.keys = all.into_iter().collect();
-        Ok(Some(rebuilt))
+        Ok(Some(Rebuilt {
+            keys: all.into_iter().collect(),
+            log_nodes,
+            mirrored: mirrored.position,
+            covered,
+            epoch: found.epoch,
+            undefined,
+            dropped,
+            found,
+            meta,
+            catalog,
+            store: Arc::clone(&self.store),
+        }))
     }
 }
 

@@ -8,7 +8,7 @@ use holdfast_meta::{
     Catalog, MemoryStore, Range, Txn, TxnOutcome, Versioned, WatchStream, contract,
     testing::new_collection,
 };
-use holdfast_types::{ChannelId, Code, Failure, Lsn, ShardId, Timestamp};
+use holdfast_types::{Code, Failure, Lsn, ShardId, Timestamp};
 use object_store::{
     ObjectStore,
     memory::InMemory,
@@ -19,10 +19,8 @@ use proptest::{prelude::*, test_runner::RngSeed};
 
 use super::*;
 use crate::{
-    CacheOptions, CommitError, DeleteLogEntry, Manifests, NextManifest,
-    manifest::sample,
+    CacheOptions, CommitError, Manifests, NextManifest,
     manifests::found,
-    paths,
     testing::{Fault, FaultyStore},
 };
 
@@ -298,43 +296,6 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..40)
 }
 
-/// The log tells whether the rows of such a manifest are elsewhere.
-#[tokio::test]
-async fn a_manifest_that_lacks_objects_is_passed_over_only_if_the_log_has_its_rows() {
-    let bucket = Bucket::new();
-    let process = Process::start(&bucket, Some(Arc::default()), None).await;
-    let (shard, manifests) = (process.shard, &process.manifests);
-    process.flush(5).await.unwrap();
-    let base = manifests.current(shard).await.unwrap().unwrap();
-    let lost = DeleteLogEntry {
-        object: sample::object(paths::delete_log(shard, Lsn(6), Lsn(9), base.epoch, 0)),
-        first_lsn: Lsn(6),
-        last_lsn: Lsn(9),
-        min_ts: NOW,
-        max_ts: NOW,
-        count: 1,
-    };
-    let next = NextManifest {
-        covers_lsn: Lsn(9),
-        delete_logs: vec![lost],
-        ..base.next(NOW)
-    };
-    let committed = manifests.commit(shard, Some(base.version), next).await;
-    committed.map(drop).unwrap();
-    let key = keys::manifest(shard);
-    let pointer = process.meta.get(&key).await.unwrap().unwrap().value;
-    for (before, expect) in [(5, vec![]), (6, vec![(key, pointer)])] {
-        let mut rebuilt = bucket.mirror().rebuild().await.unwrap().unwrap();
-        let kept = rebuilt.keep_damaged(ChannelId(0), Lsn(before));
-        assert_eq!(kept, expect);
-        let passed_over = rebuilt.incomplete.len();
-        assert_eq!(
-            (passed_over, rebuilt.damaged.len()),
-            (1 - kept.len(), kept.len())
-        );
-    }
-}
-
 /// What may be true after all that was acknowledged.
 struct Model {
     /// The values that each database may have; `None` if it may not exist.
@@ -420,10 +381,9 @@ impl Process {
 }
 
 async fn is_outdated(bucket: &Bucket, meta: &dyn MetaStore) -> bool {
-    match bucket.mirror().compare(meta).await {
-        Ok(_) => found::catch_up(&bucket.store, meta).await.unwrap(),
-        Err(AttachError::Outdated { .. }) => true,
-        Err(other) => panic!("{other}"),
+    match bucket.mirror().compare_history(meta).await.unwrap() {
+        history::History::Lacks { .. } => true,
+        _ => found::catch_up(&bucket.store, meta).await.unwrap(),
     }
 }
 

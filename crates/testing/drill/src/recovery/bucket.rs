@@ -19,10 +19,8 @@ use crate::{
 
 /// The copy of the bucket is behind by this time when the region is lost.
 const BEHIND: Duration = Duration::from_secs(3);
-/// How the command says since when rows of a channel are missing.
-const MISSING: (&str, &str) = ("rows written after ", " are missing");
-/// How it says that nothing of a channel is left.
-const ALL_MISSING: &str = "all rows are missing";
+/// How the command says up to when a collection has all rows.
+const COMPLETE: &str = ": complete up to ";
 
 /// Wipes etcd and the disks of all log-nodes.
 pub(super) async fn log_disks_lost(testbed: &mut Testbed) -> anyhow::Result<()> {
@@ -83,7 +81,7 @@ async fn lose(
     }
 
     let named = complete_until(&said);
-    if named.is_none() && !said.contains(ALL_MISSING) {
+    if named.is_none() {
         let text = format!("the command does not say since when rows are missing: {said}");
         testbed.fault_failures.push(text);
     }
@@ -110,15 +108,10 @@ async fn lose(
         .await
 }
 
-/// The moment until which no row is missing in any channel, according to the command. There is none
-/// if a channel has lost everything.
+/// The moment until which no row is missing in any collection, according to the command.
 fn complete_until(said: &str) -> Option<Instant> {
-    if said.contains(ALL_MISSING) {
-        return None;
-    }
-    let (start, end) = MISSING;
     let times = said.lines().filter_map(|line| {
-        let time = line.split_once(start)?.1.strip_suffix(end)?;
+        let time = line.split_once(COMPLETE)?.1.split(';').next()?;
         humantime::parse_rfc3339(time).ok()
     });
     let time = times.min()?.duration_since(UNIX_EPOCH).ok()?;

@@ -1,0 +1,301 @@
+//! From which state each shard goes on, and up to which moment each collection is complete.
+//!
+//! The moment is a lower bound, never a guess. A manifest vouches for its shard up to the timestamp
+//! that it covers. A log vouches for more only if it goes on from there without a hole.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_meta::{CollectionMeta, keys};
+use holdfast_types::{
+    ChannelId, CollectionId, Epoch, FieldId, Lsn, ManifestVersion, ShardId, Timestamp,
+};
+
+use super::{RebuildError, Rebuilt, database_of};
+use crate::{
+    Digest, Manifest, ObjectInfo, Previous,
+    codec::{self, Pointer},
+    manifests::found::FoundShard,
+    paths,
+};
+
+/// Field ids that are passed over in a collection that is not complete. Its files may have fields that
+/// were added after the definitions were copied, and no new field may inherit their values.
+const FIELD_IDS_SKIPPED: i64 = 100;
+
+/// What is left of the log of a channel.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogRemains {
+    /// The position before its first record.
+    pub before: Lsn,
+    /// Its last record. Between the two none is missing.
+    pub last: Lsn,
+    /// The timestamp of the last record that could be read; zero if there is none.
+    pub last_ts: Timestamp,
+    /// Whether it is proven that no later record was acknowledged.
+    pub has_end: bool,
+    /// The first write of each collection to a partition or a field that the definitions lack.
+    pub undefined: BTreeMap<CollectionId, Timestamp>,
+}
+
+/// What a collection has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Completeness {
+    /// Every write that was acknowledged.
+    Complete,
+    /// Every write that was acknowledged up to a moment.
+    UpTo {
+        /// The moment.
+        moment: Timestamp,
+        /// Whether the log has later records, which may be the collection's.
+        has_later: bool,
+        /// Why newer manifests are not used.
+        problem: Option<String>,
+    },
+    /// It can't be opened.
+    Damaged {
+        /// What is missing.
+        problem: String,
+        /// Whether it has an earlier state, from which it could go on if the loss were accepted.
+        has_earlier: bool,
+    },
+}
+
+/// The decisions about all shards.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// Keys and values that replace those in [`Rebuilt::keys`].
+    pub keys: Vec<(String, Bytes)>,
+    /// What each collection has, by `database.collection`.
+    pub collections: BTreeMap<String, Completeness>,
+}
+
+impl Completeness {
+    /// What a collection has that consists of both.
+    fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Complete, other) | (other, Self::Complete) => other,
+            (
+                Self::UpTo {
+                    moment,
+                    has_later,
+                    problem,
+                },
+                Self::UpTo {
+                    moment: other_moment,
+                    has_later: other_has_later,
+                    problem: other_problem,
+                },
+            ) => Self::UpTo {
+                moment: moment.min(other_moment),
+                has_later: has_later || other_has_later,
+                problem: problem.or(other_problem),
+            },
+            (Self::UpTo { .. }, damaged)
+            | (
+                Self::Damaged {
+                    has_earlier: true, ..
+                },
+                damaged @ Self::Damaged { .. },
+            )
+            | (damaged, _) => damaged,
+        }
+    }
+}
+
+/// A pointer to a manifest that does not exist. Without one, the shard would be served as empty.
+fn dangling_pointer(shard: ShardId) -> (String, Bytes) {
+    let (version, epoch) = (ManifestVersion(1), Epoch(0));
+    let manifest = ObjectInfo {
+        path: paths::manifest(shard, version, epoch, 0),
+        size: 0,
+        blake3: Digest::of(&[]),
+    };
+    let pointer = Pointer {
+        version,
+        epoch,
+        manifest,
+    };
+    (keys::manifest(shard), codec::encode_pointer(&pointer))
+}
+
+impl Rebuilt {
+    /// Decides from which state each shard goes on, given what is left of the logs. A shard whose
+    /// newest manifest lacks objects gets another one with its newest whole state, if the log has the
+    /// rest or `accepts_loss`. Otherwise it keeps the newest, and its collection is refused.
+    ///
+    /// # Errors
+    /// [`RebuildError`].
+    pub async fn open_shards(
+        &self,
+        logs: &BTreeMap<ChannelId, LogRemains>,
+        accepts_loss: bool,
+    ) -> Result<Outcome, RebuildError> {
+        let catalog = self.catalog();
+        let mut logs = logs.clone();
+        // Manifests know the timestamps of some records, too.
+        for collection in catalog.collections() {
+            for (shard, channel) in collection.shard_ids().zip(&collection.shards) {
+                let log = logs.entry(*channel).or_default();
+                let found = self.found.shards.get(&shard);
+                if let Some(state) = found.and_then(|found| found.state.as_ref())
+                    && state.covers_lsn <= log.last
+                    && !self.found.restored.contains(&shard)
+                {
+                    log.last_ts = log.last_ts.max(state.covers_ts);
+                }
+            }
+        }
+        let mut outcome = Outcome::default();
+        for collection in catalog.collections() {
+            let mut all = Completeness::Complete;
+            for (shard, channel) in collection.shard_ids().zip(&collection.shards) {
+                let of_shard =
+                    self.judge(collection, shard, (*channel, &logs[channel]), accepts_loss);
+                all = all.and(of_shard);
+            }
+            // A collection that is refused stays as it is, so that what is missing can be put back.
+            if !matches!(all, Completeness::Damaged { .. }) {
+                for shard in collection.shard_ids() {
+                    let found = self.found.shards.get(&shard);
+                    if let Some(found) = found.filter(|found| found.problem.is_some()) {
+                        outcome.keys.push(self.supersede(shard, found).await?);
+                    }
+                }
+            }
+            let restored = collection
+                .shard_ids()
+                .filter(|shard| self.lacks_restored(*shard));
+            outcome.keys.extend(restored.map(dangling_pointer));
+            if all != Completeness::Complete {
+                outcome.keys.extend(self.skip_field_ids(collection).await?);
+            }
+            let name = format!("{}.{}", database_of(&catalog, collection), collection.name);
+            outcome.collections.insert(name, all);
+        }
+        Ok(outcome)
+    }
+
+    /// Whether a shard has files from a backup, and no manifest.
+    fn lacks_restored(&self, shard: ShardId) -> bool {
+        self.found.restored.contains(&shard) && !self.found.shards.contains_key(&shard)
+    }
+
+    fn judge(
+        &self,
+        collection: &CollectionMeta,
+        shard: ShardId,
+        (channel, log): (ChannelId, &LogRemains),
+        accepts_loss: bool,
+    ) -> Completeness {
+        let found = self.found.shards.get(&shard);
+        let state = found.and_then(|found| found.state.as_ref());
+        let flushed = self.flushed(shard);
+        if self.lacks_restored(shard) {
+            return Completeness::Damaged {
+                problem: format!("the manifest of the restored shard {shard} is missing"),
+                has_earlier: false,
+            };
+        }
+        let mut lost = None;
+        if let Some(found) = found
+            && let Some(problem) = &found.problem
+        {
+            let newest = found.covers_lsn.unwrap_or(Lsn(u64::MAX));
+            let is_in_log = log.before <= flushed && (log.has_end || newest <= log.last);
+            let is_lossless = newest <= flushed || is_in_log;
+            // Before its first flush a shard was empty. But if a part of that flush is there, the
+            // rest was more likely lost than not copied yet, and can be put back.
+            let first = found.first.filter(|first| first.is_flush);
+            let has_earlier =
+                state.is_some() || first.is_some_and(|first| is_lossless || !first.has_objects);
+            if !has_earlier || !(is_lossless || accepts_loss) {
+                return Completeness::Damaged {
+                    problem: problem.clone(),
+                    has_earlier,
+                };
+            }
+            lost = (!is_lossless).then(|| problem.clone());
+        }
+        let is_connected = log.before <= flushed;
+        // A log is trimmed once no shard needs it. If neither a manifest nor a drop accounts for that,
+        // the objects are older than the log.
+        let covered = self
+            .covered
+            .get(&channel)
+            .map_or(Lsn(0), |covered| covered.lsn);
+        let is_trim_explained = log.before <= covered || !self.found.dropped.is_empty();
+        if log.has_end && lost.is_none() && (is_connected || is_trim_explained) {
+            return Completeness::Complete;
+        }
+        let mut moment = state.map_or(Timestamp::ZERO, |state| state.covers_ts);
+        if is_connected {
+            moment = moment.max(log.last_ts);
+        }
+        let segments = state.into_iter().flat_map(|state| &state.segments);
+        let undefined = segments.filter(|s| collection.partition_by_id(s.partition).is_none());
+        let in_log = log.undefined.get(&collection.id).copied();
+        if let Some(first) = undefined.map(|segment| segment.min_ts).chain(in_log).min() {
+            moment = moment.min(Timestamp::from_unix_ms(first.unix_ms().saturating_sub(1)));
+        }
+        Completeness::UpTo {
+            moment: moment.max(collection.created),
+            has_later: !is_connected && log.before < log.last,
+            problem: lost,
+        }
+    }
+
+    /// Writes the newest whole state of a shard as the version after its newest manifest, and returns
+    /// the pointer. So versions go on counting, and no later search finds a manifest that was given up.
+    async fn supersede(
+        &self,
+        shard: ShardId,
+        found: &FoundShard,
+    ) -> Result<(String, Bytes), RebuildError> {
+        let Pointer {
+            version,
+            epoch,
+            manifest: object,
+        } = found.newest.clone();
+        let mut manifest = found.state.clone().unwrap_or_else(|| Manifest {
+            shard,
+            version,
+            epoch,
+            covers_lsn: Lsn(0),
+            covers_ts: Timestamp::ZERO,
+            segments: Vec::new(),
+            delete_logs: Vec::new(),
+            truncated: None,
+            complete_from: Timestamp::ZERO,
+            created: Timestamp::ZERO,
+            previous: None,
+        });
+        (manifest.version, manifest.epoch) = (version.next(), epoch);
+        manifest.previous = Some(Previous { version, object });
+        let (nonce, _) = uuid::Uuid::new_v4().as_u64_pair();
+        let path = paths::manifest(shard, manifest.version, epoch, nonce);
+        let object = self.store.put(&path, codec::encode_manifest(&manifest));
+        let pointer = Pointer {
+            version: manifest.version,
+            epoch,
+            manifest: object.await?,
+        };
+        Ok((keys::manifest(shard), codec::encode_pointer(&pointer)))
+    }
+
+    /// The key and the value of a collection whose next field gets an id that was never used.
+    async fn skip_field_ids(
+        &self,
+        collection: &CollectionMeta,
+    ) -> Result<Option<(String, Bytes)>, RebuildError> {
+        let skipping = self.catalog.update_collection(collection.id, None, |old| {
+            Ok(CollectionMeta {
+                next_field_id: FieldId(old.next_field_id.0.saturating_add(FIELD_IDS_SKIPPED)),
+                ..old.clone()
+            })
+        });
+        skipping.await?;
+        let stored = self.meta.get(&keys::collection(collection.id)).await?;
+        Ok(stored.map(|stored| (stored.key, stored.value)))
+    }
+}
