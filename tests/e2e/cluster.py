@@ -56,6 +56,12 @@ class Etcd(Companion):
             found = json.load(answer).get("kvs", [])
         return base64.b64decode(found[0]["value"]) if found else b""
 
+    def put(self, key: str, value: str) -> None:
+        """Puts a key, which has no prefix."""
+        asked = {"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value.encode()).decode()}
+        request = urllib.request.Request(self.endpoint + "/v3/kv/put", json.dumps(asked).encode())
+        urllib.request.urlopen(request, timeout=5).close()
+
 
 class Node(Server):
     """One `holdfast server` process."""

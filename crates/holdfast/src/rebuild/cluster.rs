@@ -71,7 +71,7 @@ pub(super) async fn bootstrap(
     let mirror = Mirror::new(Arc::clone(&store));
     let Some(mirrored) = mirror.read().await? else {
         bail!(
-            "{from} has no copy of the definitions, which only later releases write: restore a backup into a new cluster"
+            "{from} has no copy of the definitions, which only later releases write: if it is a copy of a bucket, copy catalog/ too; otherwise restore a backup into a new cluster"
         );
     };
     let etcd = EtcdStore::connect_to_replace(config.etcd.clone()).await;

@@ -45,6 +45,12 @@ pub(crate) fn losses(rebuilt: &Rebuilt, outcome: &Outcome) -> Vec<String> {
         };
         lines.push(format!("collection {name}: {said}"));
     }
+    if let Some(revision) = rebuilt.undone_from {
+        lines.push(format!(
+            "changes of databases and collections from revision {revision} on are given up, because an object with an earlier one is \
+             missing in catalog/"
+        ));
+    }
     for name in &rebuilt.dropped {
         lines.push(format!(
             "collection {name}: it was dropped after the definitions were copied, and stays dropped"

@@ -65,6 +65,26 @@ impl Mirror {
     }
 
     pub(super) async fn last_changes(&self) -> Result<Option<LastChanges>, StorageError> {
+        let Some((base, changes)) = self.read_objects().await? else {
+            return Ok(None);
+        };
+        let mut all = LastChanges {
+            position: base.position,
+            copied: base.position.revision,
+            last: BTreeMap::new(),
+            last_put: None,
+        };
+        for change in base.keys.into_iter().chain(changes) {
+            all.position.revision = all.position.revision.max(change.revision);
+            all.apply(change);
+        }
+        Ok(Some(all))
+    }
+
+    /// The newest complete copy that can be read, and the changes after it.
+    pub(super) async fn read_objects(
+        &self,
+    ) -> Result<Option<(Keys, Vec<KeyChange>)>, StorageError> {
         let names = self.names().await?;
         let Some(era) = newest_era(&names) else {
             return Ok(None);
@@ -78,7 +98,10 @@ impl Mirror {
         let mut refused = None;
         for copy in complete {
             match self.load(copy).await {
-                Ok(base) => return self.with_changes(base, &names).await.map(Some),
+                Ok(base) => {
+                    let changes = self.changes_after(copy.revision, &names).await?;
+                    return Ok(Some((base, changes)));
+                }
                 Err(damaged @ StorageError::Damaged { .. }) => {
                     tracing::warn!(error = %damaged, "a copy of all definitions is damaged: the one before it is used, with the changes since");
                     refused.get_or_insert(damaged);
@@ -89,32 +112,26 @@ impl Mirror {
         refused.map_or(Ok(None), Err)
     }
 
-    async fn with_changes(&self, base: Keys, names: &[Name]) -> Result<LastChanges, StorageError> {
-        let copied = base.position.revision;
-        let mut all = LastChanges {
-            position: base.position,
-            copied,
-            last: BTreeMap::new(),
-            last_put: None,
-        };
-        for change in base.keys {
-            all.apply(change);
-        }
+    async fn changes_after(
+        &self,
+        copied: u64,
+        names: &[Name],
+    ) -> Result<Vec<KeyChange>, StorageError> {
         let later = names
             .iter()
             .filter(|name| matches!(name.kind, Kind::Changes(_)) && name.revision > copied);
         let reads: Vec<_> = later.map(|name| self.load(name)).collect();
-        let mut reads = stream::iter(reads).buffered(READS);
-        while let Some(changes) = reads.try_next().await? {
-            all.position.revision = all.position.revision.max(changes.position.revision);
-            // The copy has everything up to its revision: also that a key was deleted.
-            for change in changes.keys {
-                if change.revision > copied {
-                    all.apply(change);
-                }
+        let objects = stream::iter(reads).buffered(READS).try_collect().await;
+        let objects: Vec<Keys> = objects.map_err(|error| match error {
+            StorageError::Damaged { path, problem } => {
+                let remedy = "put it back from another copy, or delete it to give up the changes of definitions in it";
+                StorageError::damaged(&path, format!("{problem}; {remedy}"))
             }
-        }
-        Ok(all)
+            other => other,
+        })?;
+        // The copy has everything up to its revision: also that a key was deleted.
+        let changes = objects.into_iter().flat_map(|object| object.keys);
+        Ok(changes.filter(|change| change.revision > copied).collect())
     }
 
     async fn load(&self, name: &Name) -> Result<Keys, StorageError> {

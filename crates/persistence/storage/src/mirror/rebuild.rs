@@ -3,6 +3,7 @@
 //! What is kept about the channels depends on the logs, so the caller adds that. Once it knows what
 //! is left of them, [`Rebuilt::open_shards`] decides from which state each shard goes on.
 
+mod definitions;
 mod outcome;
 #[cfg(test)]
 mod tests;
@@ -14,8 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_meta::{
-    Catalog, CatalogSnapshot, CollectionMeta, MemoryStore, MetaError, MetaStore, Txn, TxnOutcome,
-    ids_above,
+    Catalog, CatalogSnapshot, CollectionMeta, MetaError, MetaStore, Txn, TxnOutcome, ids_above,
     keys::{self, ERA},
     store::{MAX_TXN_BYTES, MAX_TXN_OPERATIONS},
 };
@@ -27,6 +27,8 @@ use crate::{
     manifests::found::{self, FoundManifests},
 };
 
+use definitions::Definitions;
+
 pub use outcome::{Completeness, LogRemains, Outcome};
 
 /// Metadata that were made from the objects of a store.
@@ -37,6 +39,8 @@ pub struct Rebuilt {
     pub log_nodes: Vec<(String, Bytes)>,
     /// The last change of definitions that was found.
     pub mirrored: Position,
+    /// The revision from which changes of collections are left out, because an earlier one is missing.
+    pub undone_from: Option<u64>,
     /// What the manifests of the shards on each channel cover.
     pub covered: BTreeMap<ChannelId, Covered>,
     /// The highest epoch in the name of any object. Later owners need higher ones.
@@ -139,10 +143,11 @@ impl Mirror {
         all.insert(next_id, ids);
         all.insert(ERA.to_owned(), era.to_string().into());
 
-        // The catalog checks every value, and knows which shard is on which channel.
-        let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
-        write(&*meta, all).await?;
-        let catalog = Catalog::open(Arc::clone(&meta), Timestamp::ZERO).await?;
+        let Definitions {
+            meta,
+            catalog,
+            undone_from,
+        } = self.whole_definitions(all).await?;
         let dropped = repeat_drops(&catalog, &found).await?;
         let all = meta.range("").await?.items.into_iter();
         let mut all: BTreeMap<String, Bytes> = all.map(|item| (item.key, item.value)).collect();
@@ -170,6 +175,7 @@ impl Mirror {
             keys: all.into_iter().collect(),
             log_nodes,
             mirrored: mirrored.position,
+            undone_from,
             covered,
             epoch: found.epoch,
             undefined,

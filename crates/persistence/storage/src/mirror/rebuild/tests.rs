@@ -1,6 +1,6 @@
 //! What is said about a collection follows from its objects and from what is left of its log.
 
-use holdfast_meta::testing::new_collection;
+use holdfast_meta::{MemoryStore, testing::new_collection};
 use holdfast_types::ManifestVersion;
 
 use super::*;
