@@ -3,21 +3,26 @@
 //! | module      | responsibility                                                |
 //! |-------------|---------------------------------------------------------------|
 //! | `remote`    | sends a task to a server, and waits for its end               |
+//! | `local`     | lists and verifies backups without a server                   |
 //! | `shown`     | reports as text and JSON                                      |
 //! | `locations` | folders and buckets that a server may use for backups         |
 //! | `bootstrap` | makes a data directory from a backup, without a server        |
 
 mod bootstrap;
+mod local;
 mod locations;
 mod remote;
 mod shown;
 
+use anyhow::Context;
 use holdfast_types::backup::{BackupName, BackupScope, BackupTask, NewBackup, Restore};
 
-use crate::cli::{BackupCommand, RemoteFlags, RestoreCommand, Source, split_collection};
+use crate::cli::{
+    BackupCommand, LocalFlags, RemoteFlags, RestoreCommand, Source, split_collection,
+};
 
-pub(crate) use bootstrap::{bootstrap, check_target, publish};
-pub(crate) use locations::Locations;
+pub(crate) use bootstrap::{bootstrap, check_target, publish, warn_of_unknown_logins};
+pub(crate) use locations::{Locations, rules_of_place};
 
 /// Runs `holdfast backup`. Returns its output, and an error if damage was found.
 pub(crate) async fn backup(
@@ -25,23 +30,33 @@ pub(crate) async fn backup(
     command: BackupCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let at = |name: String, location: String| BackupName { location, name };
+    let local = match &command {
+        BackupCommand::List { local, .. }
+        | BackupCommand::Show { local, .. }
+        | BackupCommand::Verify { local, .. } => Some(local.clone()),
+        BackupCommand::Create { .. } | BackupCommand::Delete { .. } => None,
+    };
     let task = match command {
         BackupCommand::Create {
             name,
             to,
             collection,
             database,
+            no_users,
+            full,
             rate,
         } => BackupTask::Create(NewBackup {
             backup: at(name, to.unwrap_or_default()),
+            with_users: !no_users && collection.is_empty() && database.is_empty(),
+            is_full: full,
             scopes: collection.into_iter().chain(database).collect(),
             bytes_per_second: rate,
         }),
-        BackupCommand::List { place } => BackupTask::List {
+        BackupCommand::List { place, .. } => BackupTask::List {
             location: place.location(),
             name: None,
         },
-        BackupCommand::Show { name, place } => BackupTask::List {
+        BackupCommand::Show { name, place, .. } => BackupTask::List {
             location: place.location(),
             name: Some(name),
         },
@@ -49,6 +64,7 @@ pub(crate) async fn backup(
             name,
             place,
             restore,
+            ..
         } => {
             let backup = at(name, place.location());
             match restore {
@@ -58,7 +74,7 @@ pub(crate) async fn backup(
         }
         BackupCommand::Delete { name, place } => BackupTask::Delete(at(name, place.location())),
     };
-    run(flags, task).await
+    run(flags, local.as_ref(), task).await
 }
 
 /// Runs `holdfast restore`. Returns its output.
@@ -71,6 +87,7 @@ pub(crate) async fn restore(
         scope,
         to_database: None,
         to_collection: None,
+        with_users: false,
         bytes_per_second: rate,
     };
     let task = match command {
@@ -94,7 +111,10 @@ pub(crate) async fn restore(
             to_database: to,
             ..from(source, Some(database))
         }),
-        RestoreCommand::Cluster { source } => BackupTask::Restore(from(source, None)),
+        RestoreCommand::Cluster { source, no_users } => BackupTask::Restore(Restore {
+            with_users: !no_users,
+            ..from(source, None)
+        }),
         RestoreCommand::Undo { collection } => match collection {
             BackupScope::Collection {
                 database,
@@ -108,14 +128,39 @@ pub(crate) async fn restore(
             }
         },
     };
-    run(flags, task).await
+    run(flags, None, task).await
 }
 
+/// `local` is given for tasks that may do without a server.
 async fn run(
     flags: &RemoteFlags,
+    local: Option<&LocalFlags>,
     task: BackupTask,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
-    let (report, progress) = remote::run(flags, task.clone()).await?;
+    let (mut report, progress) = match local {
+        Some(local) if local.no_server => local::run(local, &task).await?,
+        _ => match (remote::run(flags, task.clone()).await, local) {
+            (Err(silent), Some(local)) if silent.is::<remote::NoServer>() => {
+                let server = &flags.server;
+                let instead = format!(
+                    "no server answers at {server}, so the place is read from this machine"
+                );
+                let (mut report, progress) = match local::can_run(&task) {
+                    Ok(()) => local::run(local, &task).await.context(instead.clone())?,
+                    Err(why) => return Err(silent.context(why)),
+                };
+                report.notes.push(instead);
+                (report, progress)
+            }
+            (done, _) => done?,
+        },
+    };
+    if matches!(&task, BackupTask::Restore(restore) if restore.with_users)
+        && report.source_logins.is_none()
+    {
+        let older = "the server is of an earlier release, which restores no users";
+        report.notes.push(older.to_owned());
+    }
     let complete = match report.damage.len() {
         0 => Ok(()),
         found => Err(anyhow::anyhow!("{found} problems were found")),

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::{VERSION, config::LogFormat};
 
 pub(crate) use backups::{
-    BackupCommand, BootstrapFlags, RemoteFlags, RestoreCommand, Source, parse_backup,
+    BackupCommand, BootstrapFlags, LocalFlags, RemoteFlags, RestoreCommand, Source, parse_backup,
     split_collection,
 };
 
@@ -47,7 +47,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: CtlCommand,
     },
-    /// Make and check backups of a running server.
+    /// Make, check and delete backups. `list`, `show` and `verify` also work without a server.
     Backup {
         #[command(flatten)]
         server: RemoteFlags,
@@ -116,6 +116,10 @@ pub(crate) struct StoreFlags {
     /// Configuration file (TOML) of a standalone server or of a cluster node.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+    /// Test this place of backups instead of the store: s3://bucket/prefix, or its name in the
+    /// settings.
+    #[arg(long, value_name = "URL|NAME")]
+    pub(crate) place: Option<String>,
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,

@@ -16,6 +16,12 @@ pub(crate) async fn open(
 ) -> anyhow::Result<Arc<Gate>> {
     let gate = Gate::open(store, options, Arc::new(SystemClock::new())).await?;
     if serves_clients {
+        if !options.enabled && gate.access().had_logins() {
+            tracing::warn!(
+                "clients had to log in for these data, here or at the server whose backup they are from, but this server asks for no \
+                 login: it is open to everybody who reaches it, until you set auth.enabled = true"
+            );
+        }
         let generated = gate.prepare_root(options).await.context("auth")?;
         if let Some(password) = generated {
             let line = format!(

@@ -45,6 +45,7 @@ pub(crate) async fn bootstrap(flags: BootstrapFlags) -> anyhow::Result<String> {
         config,
         etcd,
         assume_dead,
+        no_users,
     } = flags;
     let Some(data_dir) = data_dir else {
         let config = load_cluster(&ClusterFlags {
@@ -62,11 +63,14 @@ pub(crate) async fn bootstrap(flags: BootstrapFlags) -> anyhow::Result<String> {
         ..Flags::default()
     })?;
     match find_store(&from, &config.store).await? {
+        Some(_) if no_users => anyhow::bail!(
+            "--no-users: {from} is an object store, whose users always come back, and no backup"
+        ),
         Some(store) => directory::bootstrap(&store, &config, assume_dead).await,
         None => {
             let backup = parse_backup(&from);
             let backup = backup.map_err(|problem| anyhow::anyhow!("--from: {problem}"))?;
-            backups::bootstrap(&backup, config).await
+            backups::bootstrap(&backup, config, !no_users).await
         }
     }
 }

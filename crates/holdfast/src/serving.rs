@@ -210,6 +210,7 @@ impl Roles {
                 clock: Arc::clone(&clock),
                 channels,
                 locations: settings.locations,
+                access: Arc::clone(gate.access()),
                 release: VERSION.to_owned(),
             },
         )

@@ -133,6 +133,7 @@ async fn open(
     let mirrored = metadata::open(config, data, &store).await?;
     let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
     let gate = login::open(Arc::clone(&meta), &config.auth, true).await?;
+    crate::backups::warn_of_unknown_logins(config);
     endpoints.set_gate(&gate, &audit);
     let (wal_options, log_memory) =
         limit_log_memory(&config.wal, config.channels, &resources.budget);

@@ -12,12 +12,14 @@ use holdfast_storage::{CacheOptions, Store};
 use holdfast_storage_s3::{
     BucketError, Credentials,
     check::{self, ConditionalPuts, Need, ProbeResult, Report},
+    lifecycle,
 };
 use holdfast_wal_protocol::messages::ClusterId;
 use object_store::{ObjectStore, local::LocalFileSystem};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    backups::{Locations, rules_of_place},
     cli::StoreFlags,
     config::{self, Size},
 };
@@ -26,6 +28,21 @@ use claim::{StoreLocation, check_claim, identity};
 pub(crate) use claim::ClaimState;
 
 mod claim;
+
+/// The folders of a store whose objects are needed for longer than any rule can know.
+const FOLDERS: [&str; 8] = [
+    "data/",
+    "idx/",
+    "del/",
+    "man/",
+    "catalog/",
+    "own-backups/",
+    "cluster",
+    "store-",
+];
+/// What to do about a lifecycle rule that applies to them.
+const KEEP_OBJECTS: &str = "remove the rule, or limit it to other prefixes: an object is needed for as long as its rows exist, and \
+     Holdfast deletes the others itself";
 
 /// The object store: a local folder or a bucket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -86,6 +103,14 @@ impl Default for StoreConfig {
 }
 
 impl StoreConfig {
+    /// The `[store]` table of a configuration file for any kind of process, and of the environment.
+    pub(crate) fn load(file: Option<&Path>) -> anyhow::Result<Self> {
+        let nothing = figment::providers::Serialized::globals(figment::value::Dict::new());
+        let StoreSection { store } = config::merge(StoreSection::default(), file, nothing)?;
+        store.validate().context("configuration: store")?;
+        Ok(store)
+    }
+
     /// Validates the settings of the selected kind only, and the places of backups.
     pub(crate) fn validate(&self) -> anyhow::Result<()> {
         for (name, options) in &self.backup_places {
@@ -260,6 +285,14 @@ impl StoreConfig {
                 );
             }
         }
+        if let Ok(Some(rules)) = rules_of_store(&self.s3, &credentials(&self.s3)?).await {
+            tracing::warn!(
+                bucket = name,
+                rules,
+                remedy = KEEP_OBJECTS,
+                "the bucket will take away objects that are in use"
+            );
+        }
         let options = CacheOptions {
             folder,
             bytes_max: self.cache_bytes_max.0,
@@ -335,19 +368,48 @@ struct StoreSection {
     store: StoreConfig,
 }
 
-/// Tests the configured bucket. Returns the report, and whether the bucket has everything that is
-/// required.
+/// What the lifecycle rules of a bucket do to the objects of a store.
+async fn rules_of_store(
+    options: &holdfast_storage_s3::Options,
+    credentials: &Credentials,
+) -> lifecycle::Found {
+    lifecycle::read(options, credentials, &FOLDERS, "cluster").await
+}
+
+/// Tests the configured bucket, or a place of backups. Returns the report, and whether the bucket has
+/// everything that is required.
 pub(crate) async fn check(flags: &StoreFlags) -> anyhow::Result<(String, bool)> {
-    let nothing = figment::providers::Serialized::globals(figment::value::Dict::new());
-    let StoreSection { store } =
-        config::merge(StoreSection::default(), flags.config.as_deref(), nothing)?;
-    store.validate().context("configuration: store")?;
-    if store.kind != StoreKind::S3 {
-        bail!("store.kind is \"local\": there is no bucket to check");
+    let store = StoreConfig::load(flags.config.as_deref())?;
+    let (options, credentials) = match &flags.place {
+        Some(place) => {
+            let found = Locations::new(&store, Path::new("")).bucket_of(place)?;
+            found.context("--place: it is a folder, so there is no bucket to check")?
+        }
+        None if store.kind == StoreKind::S3 => (store.s3.clone(), credentials(&store.s3)?),
+        None => bail!(
+            "store.kind is \"local\": there is no bucket to check; --place names one for backups"
+        ),
+    };
+    options.validate().map_err(anyhow::Error::msg)?;
+    let mut report = check::run(&*holdfast_storage_s3::open(&options, &credentials)?).await;
+    let answers = report
+        .findings
+        .first()
+        .is_some_and(|put| put.problem.is_none());
+    if flags.place.is_some() {
+        report.excuse_deletes();
     }
-    let bucket = store.bucket()?;
-    let report = check::run(&*bucket).await;
-    let location = format!("{} at {}", store.s3.name(), store.s3.endpoint_name());
+    if answers && flags.place.is_some() {
+        report.add_lifecycle(
+            rules_of_place(&options, &credentials).await,
+            Need::Guard,
+            "no change needed if backups are to end then: each one is copied in full, so that it lasts as long as the rule says",
+        );
+    } else if answers {
+        let found = rules_of_store(&options, &credentials).await;
+        report.add_lifecycle(found, Need::Required, KEEP_OBJECTS);
+    }
+    let location = format!("{} at {}", options.name(), options.endpoint_name());
     Ok((
         shown(&report, &location, flags.json),
         report.is_sufficient(),

@@ -21,10 +21,14 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
         BackupTask::Create(NewBackup {
             backup,
             scopes,
+            with_users,
+            is_full,
             bytes_per_second,
         }) => Task::Create(pb::Create {
             backup: Some(name_to_wire(backup)),
             scopes: scopes.into_iter().map(scope_to_wire).collect(),
+            with_users,
+            is_full,
             bytes_per_second,
         }),
         BackupTask::List { location, name } => Task::List(pb::List { location, name }),
@@ -36,12 +40,14 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
             scope,
             to_database,
             to_collection,
+            with_users,
             bytes_per_second,
         }) => Task::Restore(pb::Restore {
             backup: Some(name_to_wire(backup)),
             scope: scope.map(scope_to_wire),
             to_database,
             to_collection,
+            with_users,
             bytes_per_second,
         }),
         BackupTask::Undo {
@@ -66,10 +72,14 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
         Task::Create(pb::Create {
             backup,
             scopes,
+            with_users,
+            is_full,
             bytes_per_second,
         }) => BackupTask::Create(NewBackup {
             backup: required(backup)?,
             scopes: scopes.into_iter().map(scope_from_wire).collect(),
+            with_users,
+            is_full,
             bytes_per_second: check_rate(bytes_per_second)?,
         }),
         Task::List(pb::List { location, name }) => BackupTask::List { location, name },
@@ -81,12 +91,14 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
             scope,
             to_database,
             to_collection,
+            with_users,
             bytes_per_second,
         }) => BackupTask::Restore(Restore {
             backup: required(backup)?,
             scope: scope.map(scope_from_wire),
             to_database,
             to_collection,
+            with_users,
             bytes_per_second: check_rate(bytes_per_second)?,
         }),
         Task::Undo(pb::CollectionName {
@@ -170,6 +182,8 @@ mod tests {
             BackupTask::Create(NewBackup {
                 backup: backup(),
                 scopes: vec![BackupScope::Database("shop".to_owned()), collection()],
+                with_users: true,
+                is_full: true,
                 bytes_per_second: Some(7),
             }),
             BackupTask::List {
@@ -184,6 +198,7 @@ mod tests {
                 scope: Some(collection()),
                 to_database: None,
                 to_collection: Some("old".to_owned()),
+                with_users: true,
                 bytes_per_second: None,
             }),
             BackupTask::Undo {

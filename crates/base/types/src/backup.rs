@@ -1,6 +1,6 @@
 //! What is asked and answered about backups and restores.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use crate::Timestamp;
 
@@ -49,6 +49,10 @@ pub struct NewBackup {
     pub backup: BackupName,
     /// What is in it; empty means everything.
     pub scopes: Vec<BackupScope>,
+    /// Whether users, roles, privilege groups and API keys are in it.
+    pub with_users: bool,
+    /// Whether all objects are copied, also those that the place has.
+    pub is_full: bool,
     /// Maximum bytes that are copied per second.
     pub bytes_per_second: Option<u64>,
 }
@@ -64,6 +68,8 @@ pub struct Restore {
     pub to_database: Option<String>,
     /// The name that the collection gets, instead of the one in the backup.
     pub to_collection: Option<String>,
+    /// Whether users, roles, privilege groups and API keys are restored.
+    pub with_users: bool,
     /// Maximum bytes that are copied per second.
     pub bytes_per_second: Option<u64>,
 }
@@ -161,6 +167,64 @@ pub struct BackupReport {
     pub damage: Vec<String>,
     /// What differs from what may be expected.
     pub notes: Vec<String>,
+    /// Of a restore: whether the server of the backup asked for logins.
+    pub source_logins: Option<Logins>,
+}
+
+/// Whether the server of a backup asked for logins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Logins {
+    /// The backup is of a release that did not record it.
+    #[default]
+    Unknown,
+    /// It never did.
+    Off,
+    /// It did, then or earlier.
+    On,
+}
+
+impl Logins {
+    /// What to tell whoever brings the backup to a server that asks for no login.
+    #[must_use]
+    pub fn warning_if_open(self) -> Option<&'static str> {
+        match self {
+            Self::Off => None,
+            Self::On => Some(
+                "the server of the backup asked for a login, and this one does not: it is open to everybody who reaches it, until you set auth.enabled = true",
+            ),
+            Self::Unknown => Some(
+                "the backup is of an earlier release, has no users, and does not say whether its server asked for a login; this one does not: it is open to everybody who reaches it, until you set auth.enabled = true",
+            ),
+        }
+    }
+}
+
+/// How many users, roles, privilege groups and API keys there are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UserCounts {
+    /// Users.
+    pub users: u64,
+    /// Roles.
+    pub roles: u64,
+    /// Privilege groups.
+    pub groups: u64,
+    /// API keys.
+    pub keys: u64,
+}
+
+impl fmt::Display for UserCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            users,
+            roles,
+            groups,
+            keys,
+        } = self;
+        write!(
+            f,
+            "{users} users, {roles} roles, {groups} privilege groups and {keys} API keys"
+        )
+    }
 }
 
 /// What a backup contains.
@@ -180,6 +244,10 @@ pub struct BackupSummary {
     pub databases: Vec<String>,
     /// Its collections.
     pub collections: Vec<CollectionSummary>,
+    /// Whether its server asked for logins.
+    pub logins: Logins,
+    /// Its users; `None` if it is without them.
+    pub users: Option<UserCounts>,
 }
 
 /// A collection in a backup.

@@ -8,9 +8,11 @@
 //! | `users`  | users, their passwords, roles and API keys                       |
 //! | `roles`  | roles and what they grant                                        |
 //! | `groups` | groups of privileges                                             |
-//! | `backup` | many of them at once, as a backup has them                       |
+//! | `backup` | many of them at once, as `RestoreRBAC` brings them               |
+//! | `export` | all of them, as a backup of the server has them                  |
 
 mod backup;
+mod export;
 mod follow;
 mod groups;
 mod roles;
@@ -18,7 +20,11 @@ mod users;
 
 use std::sync::Arc;
 
-use holdfast_meta::{Expect, MetaError, MetaStore, Txn, TxnOutcome, Versioned};
+use bytes::Bytes;
+use holdfast_meta::{
+    Expect, MetaError, MetaStore, Txn, TxnOutcome, Versioned,
+    store::{MAX_TXN_BYTES, MAX_TXN_OPERATIONS},
+};
 use holdfast_types::{Code, Failure};
 use tokio::sync::watch;
 
@@ -30,6 +36,7 @@ use crate::{
 use follow::Follower;
 
 pub use backup::Backup;
+pub use export::{Export, Imported};
 pub use users::NewKey;
 
 /// Maximum attempts of a change. It starts over when another process changed the same value.
@@ -79,12 +86,7 @@ impl Access {
     /// # Errors
     /// Any error of the store.
     pub async fn prepare(&self, root_password_hash: &str, replace: bool) -> Result<bool, Failure> {
-        if self.directory().operator_secret().is_none() {
-            let secret = codec::encode_secret(rand::random());
-            let txn = Txn::new().expect(OPERATORS, Expect::Absent);
-            // If the compare fails, another process was faster.
-            self.commit(txn.put(OPERATORS, secret)).await?;
-        }
+        self.note_logins().await?;
         let mut is_set = false;
         self.change::<User>(ROOT, |root| {
             let mut root = root.unwrap_or_default();
@@ -98,6 +100,43 @@ impl Access {
         })
         .await?;
         Ok(is_set)
+    }
+
+    /// Whether clients have ever had to log in for these data: here, or at the server that they were
+    /// restored from. The secret of operators exists from then on.
+    #[must_use]
+    pub fn had_logins(&self) -> bool {
+        self.directory().operator_secret().is_some()
+    }
+
+    /// Makes [`Self::had_logins`] true.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn note_logins(&self) -> Result<(), Failure> {
+        if !self.had_logins() {
+            let secret = codec::encode_secret(rand::random());
+            let txn = Txn::new().expect(OPERATORS, Expect::Absent);
+            // If the compare fails, another process was faster.
+            self.commit(txn.put(OPERATORS, secret)).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores the first of these values, as many as one transaction takes, unless one of their keys
+    /// exists. Returns how many were stored.
+    async fn create_some(&self, values: &[(String, Bytes)]) -> Result<usize, Failure> {
+        let (mut txn, mut bytes) = (Txn::new(), 0);
+        // Each takes a compare and a put.
+        for (key, value) in values.iter().take(MAX_TXN_OPERATIONS / 2) {
+            bytes += 2 * key.len() + value.len();
+            if bytes > MAX_TXN_BYTES && !txn.puts.is_empty() {
+                break;
+            }
+            txn = txn.expect(key, Expect::Absent).put(key, value.clone());
+        }
+        let count = txn.puts.len();
+        Ok(if self.commit(txn).await? { count } else { 0 })
     }
 
     /// Changes the value of this name as `f` says, which gets the stored one.

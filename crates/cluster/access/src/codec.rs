@@ -6,6 +6,7 @@ use holdfast_meta::{MetaError, envelope};
 use holdfast_proto::persisted::access as pb;
 use prost::Message;
 
+use crate::access::Export;
 use crate::model::{ApiKey, Grant, ObjectType, PrivilegeGroup, Role, User};
 
 /// Prefix of all keys.
@@ -69,6 +70,50 @@ pub(crate) fn decode_secret(value: &Bytes) -> Result<[u8; 32], MetaError> {
         .map_err(|_| damaged(OPERATORS, "not a valid message"))?;
     let pb::OperatorSecret { secret } = wire;
     <[u8; 32]>::try_from(&*secret).map_err(|_| damaged(OPERATORS, "secret: it has not 32 bytes"))
+}
+
+impl Export {
+    /// The bytes that a backup has.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let Self {
+            users,
+            roles,
+            groups,
+            origin,
+        } = self;
+        let wire = pb::Export {
+            users: users.iter().map(Stored::to_wire).collect(),
+            roles: roles.iter().map(Stored::to_wire).collect(),
+            groups: groups.iter().map(Stored::to_wire).collect(),
+            origin: origin.clone(),
+        };
+        wire.encode_to_vec().into()
+    }
+
+    /// Decodes and checks the result of [`Self::encode`].
+    ///
+    /// # Errors
+    /// A message that says what is wrong.
+    pub fn decode(bytes: &Bytes) -> Result<Self, String> {
+        fn all<T: Stored>(wire: Vec<T::Wire>) -> Result<Vec<T>, String> {
+            wire.into_iter().map(T::from_wire).collect()
+        }
+        let pb::Export {
+            users,
+            roles,
+            groups,
+            origin,
+        } = pb::Export::decode(bytes.clone()).map_err(|e| e.to_string())?;
+        let export = Self {
+            users: all(users)?,
+            roles: all(roles)?,
+            groups: all(groups)?,
+            origin,
+        };
+        export.check().map_err(|failure| failure.message)?;
+        Ok(export)
+    }
 }
 
 impl Stored for User {

@@ -10,39 +10,136 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use holdfast_backup::{Backup, Import, ImportTarget, Location, OpenLocation, Progress};
+use holdfast_access::Access;
+use holdfast_backup::{Backup, Import, ImportTarget, Location, Progress};
+use holdfast_coordinator::{restore_users, users_of};
 use holdfast_meta::{Catalog, LoadSpec, MetaStore, RedbStore, RestoredCollection};
+use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::{Clock, SystemClock};
-use holdfast_storage::{Manifests, Store};
-use holdfast_types::{ChannelId, Lsn, Timestamp, backup::BackupName};
+use holdfast_storage::{Manifests, Mirror, Store};
+use holdfast_types::{
+    ChannelId, Lsn, Timestamp,
+    backup::{BackupName, Logins},
+};
 
 use super::Locations;
-use crate::{config::Config, data_dir::DataDir};
+use crate::{config::Config, data_dir::DataDir, store::Claimant};
+
+/// A file in a data directory that was made from a backup which does not say whether its server asked
+/// for logins.
+const UNKNOWN_LOGINS: &str = "LOGINS-UNKNOWN";
 
 /// Makes the data directory of a server with these settings. Returns what to tell the user.
-pub(crate) async fn bootstrap(from: &BackupName, config: Config) -> anyhow::Result<String> {
-    let data_dir = config.data_dir.clone();
-    ensure!(
-        !config.store.is_separate(),
-        "store: its objects are apart from the data directory; a bootstrap makes only directories that have everything"
-    );
-    let (new, unfinished) = check_target(&data_dir)?;
+pub(crate) async fn bootstrap(
+    from: &BackupName,
+    config: Config,
+    with_users: bool,
+) -> anyhow::Result<String> {
+    let (new, unfinished) = check_target(&config.data_dir)?;
     let locations = Locations::new(&config.store, &unfinished);
-    let objects = locations.existing(&from.location)?;
-    let location = Location::open(objects, &from.location).await?;
+    let location = locations.open_here(&from.location).await?;
     let backup = location.read(&from.name).await?;
     let all: Vec<_> = backup.collections.iter().collect();
     location.check_objects(&backup, &all).await?;
-    let filled = fill(&config, &unfinished, &location, &backup).await;
-    let rows =
-        filled.with_context(|| format!("{} is unfinished: delete it", unfinished.display()))?;
+    let users = match with_users {
+        true => users_of(&backup)?,
+        false => None,
+    };
+    let data = DataDir::open(&unfinished)?;
+    let store = match open_unused_store(&config, &data).await {
+        Ok(store) => store,
+        Err(refused) => {
+            // Nothing is in it yet. If it stays, the next attempt says so.
+            drop(std::fs::remove_dir_all(&unfinished));
+            return Err(refused.context("store"));
+        }
+    };
+    let filling = async {
+        let meta: Arc<dyn MetaStore> = Arc::new(RedbStore::open(data.meta()).await?);
+        let claimant = Claimant {
+            meta: &*meta,
+            cluster: cluster_id(&*meta).await?,
+            is_shared: false,
+        };
+        config.store.confirm(&store, claimant).await?;
+        let access = Access::open(Arc::clone(&meta)).await?;
+        match backup.logins {
+            Logins::On => access.note_logins().await?,
+            Logins::Off => {}
+            Logins::Unknown => note_unknown_logins(&unfinished)?,
+        }
+        let rows = fill(&config, meta, store, &location, &backup).await?;
+        let notes = match with_users {
+            true => restore_users(&access, users.as_ref()).await?,
+            false => Vec::new(),
+        };
+        anyhow::Ok((rows, notes))
+    };
+    let (rows, notes) = Box::pin(filling).await.with_context(|| {
+        let also = match config.store.is_separate() {
+            true => ", and all objects in the store of the configuration",
+            false => "",
+        };
+        format!("{} is unfinished: delete it{also}", unfinished.display())
+    })?;
     publish(&unfinished, &new)?;
-    Ok(format!(
-        "{} has {} collections with {rows} rows, as they were at {}\nstart it with: holdfast standalone --data-dir {0}\n",
-        data_dir.display(),
+    let shown = config.data_dir.display();
+    let mut text = format!(
+        "{shown} has {} collections with {rows} rows, as they were at {}\n",
         backup.collections.len(),
         backup.ts.to_utc(),
+    );
+    for note in notes {
+        text += &format!("note: {note}\n");
+    }
+    if let Some(warning) = backup.logins.warning_if_open()
+        && !config.auth.enabled
+    {
+        text += &format!("warning: {warning}\n");
+    }
+    let settings = match config.store.is_separate() || config.auth.enabled {
+        true => "start it with the same settings",
+        false => "start it with",
+    };
+    Ok(format!(
+        "{text}{settings}: holdfast standalone --data-dir {shown}\n"
     ))
+}
+
+/// The store of the configuration, which no server may have used.
+async fn open_unused_store(config: &Config, data: &DataDir) -> anyhow::Result<Arc<Store>> {
+    let store = Arc::new(config.store.connect(&data.objects(), data.cache()).await?);
+    if config.store.is_separate() {
+        let mirrored = Mirror::new(Arc::clone(&store)).position().await?;
+        ensure!(
+            mirrored.is_none() && config.store.owner().await?.is_none(),
+            "it has the objects of another server: give the new one an empty bucket, prefix or folder"
+        );
+    }
+    Ok(store)
+}
+
+fn note_unknown_logins(data_dir: &Path) -> anyhow::Result<()> {
+    let path = data_dir.join(UNKNOWN_LOGINS);
+    let text = "This directory was made from a backup that does not say whether its server asked for logins.\n";
+    let write = || {
+        std::fs::write(&path, text)?;
+        File::open(&path)?.sync_all()?;
+        File::open(data_dir)?.sync_all()
+    };
+    write().with_context(|| path.display().to_string())
+}
+
+/// Warns if a server asks for no login, and that of its backup may have.
+pub(crate) fn warn_of_unknown_logins(config: &Config) {
+    let path = config.data_dir.join(UNKNOWN_LOGINS);
+    if !config.auth.enabled && path.exists() {
+        tracing::warn!(
+            file = %path.display(),
+            "these data are from a backup that does not say whether its server asked for a login, and this server asks for none: it is \
+             open to everybody who reaches it; set auth.enabled = true, or delete the file if that is right"
+        );
+    }
 }
 
 /// The full path of the new directory, and of the one in which it is made.
@@ -67,23 +164,20 @@ pub(crate) fn check_target(data_dir: &Path) -> anyhow::Result<(PathBuf, PathBuf)
     Ok((new, unfinished))
 }
 
-/// Restores everything into a new data directory. Returns the number of rows.
+/// Restores all databases and collections into new stores. Returns the number of rows.
 async fn fill(
     config: &Config,
-    root: &Path,
+    meta: Arc<dyn MetaStore>,
+    store: Arc<Store>,
     location: &Location,
     backup: &Backup,
 ) -> anyhow::Result<u64> {
-    let data = DataDir::open(root)?;
-    let meta: Arc<dyn MetaStore> = Arc::new(RedbStore::open(data.meta()).await?);
-    let objects = data.objects();
-    let store = tokio::task::spawn_blocking(move || Store::open_local(&objects)).await??;
     let now = Timestamp::from_unix_ms(SystemClock::new().unix_ms());
     // The clock that made the backup may be ahead of this one.
     let now = now.max(backup.ts.next());
     let catalog = Catalog::open(Arc::clone(&meta), now).await?;
     let target = ImportTarget {
-        manifests: Arc::new(Manifests::new(meta, Arc::new(store))),
+        manifests: Arc::new(Manifests::new(meta, store)),
         catalog: Arc::clone(&catalog),
     };
     for database in &backup.databases {

@@ -9,9 +9,10 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_backup::OpenLocation;
+use futures::{FutureExt, future::BoxFuture};
+use holdfast_backup::{Lifecycle, Location, OpenLocation};
 use holdfast_row_files::Place as ImportPlace;
-use holdfast_storage_s3::{Credentials, Options};
+use holdfast_storage_s3::{Credentials, Options, lifecycle};
 use holdfast_types::{Code, Failure};
 use object_store::{ObjectStore, local::LocalFileSystem};
 
@@ -41,6 +42,36 @@ impl Locations {
             own_bucket: (store.kind == StoreKind::S3).then(|| identity(&store.s3)),
             named: store.backup_places.clone(),
         }
+    }
+
+    /// A place that has backups, for a command that reads it by itself. So it may be a folder below the
+    /// working directory.
+    pub(crate) async fn open_here(&self, location: &str) -> Result<Location, Failure> {
+        let objects = match Place::of(location)? {
+            Place::Named(name) if !self.named.contains_key(name) && Path::new(name).is_dir() => {
+                self.folder(Path::new(name))?
+            }
+            _ => self.existing(location)?,
+        };
+        Location::open(objects, location).await
+    }
+
+    /// The settings and the credentials of a place of backups. `None` for a folder.
+    pub(crate) fn bucket_of(
+        &self,
+        location: &str,
+    ) -> anyhow::Result<Option<(Options, Credentials)>> {
+        Ok(match Place::of(location)? {
+            Place::Folder(_) => None,
+            Place::Bucket(place) => {
+                let options = options_at(place, &self.s3);
+                Some((options.clone(), credentials(&options)?))
+            }
+            Place::Named(name) => {
+                let options = self.options_of(name)?;
+                Some((options.clone(), place_credentials(name, options)?))
+            }
+        })
     }
 
     fn folder(&self, path: &Path) -> Result<Arc<dyn ObjectStore>, Failure> {
@@ -106,8 +137,13 @@ impl Locations {
 
     /// A bucket with settings of its own.
     fn named(&self, name: &str) -> Result<Arc<dyn ObjectStore>, Failure> {
+        let options = self.options_of(name)?;
+        self.open(name, options, || place_credentials(name, options))
+    }
+
+    fn options_of(&self, name: &str) -> Result<&Options, Failure> {
         if let Some(options) = self.named.get(name) {
-            return self.open(name, options, || place_credentials(name, options));
+            return Ok(options);
         }
         let mut known: Vec<&str> = self.named.keys().map(String::as_str).collect();
         if known.is_empty() {
@@ -214,6 +250,37 @@ impl OpenLocation for Locations {
         }
         self.existing(location)
     }
+
+    fn lifecycle<'l>(&'l self, location: &'l str) -> BoxFuture<'l, Lifecycle> {
+        async move {
+            let found = match self.bucket_of(location) {
+                Ok(None) => Ok(None),
+                Ok(Some((options, credentials))) => rules_of_place(&options, &credentials).await,
+                Err(error) => Err(format!("{error:#}")),
+            };
+            match found {
+                Ok(None) => Lifecycle::Keeps,
+                Ok(Some(rules)) => Lifecycle::Removes(rules),
+                Err(why) => Lifecycle::Unknown(why),
+            }
+        }
+        .boxed()
+    }
+}
+
+/// What the lifecycle rules of a bucket do to the objects that backups share.
+pub(crate) async fn rules_of_place(
+    options: &Options,
+    credentials: &Credentials,
+) -> lifecycle::Found {
+    let objects = format!("{}/", holdfast_backup::OBJECTS);
+    lifecycle::read(
+        options,
+        credentials,
+        &[objects.as_str()],
+        holdfast_backup::MARKER,
+    )
+    .await
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::{
     error::Error,
+    fmt,
     io::{IsTerminal, Write},
     time::Duration,
 };
@@ -31,6 +32,20 @@ const ASK_MAX: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The error that nothing answers at this address, so no task was started.
+#[derive(Debug)]
+pub(super) struct NoServer(String);
+
+impl fmt::Display for NoServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "no server answers at {}: start one, set --server to its grpc_address, or --ca-file if it demands TLS",
+            self.0
+        )
+    }
+}
+
 /// Runs a task on a server. Ctrl-C cancels it there.
 pub(super) async fn run(
     flags: &RemoteFlags,
@@ -42,6 +57,10 @@ pub(super) async fn run(
     let wire = backup::task_to_wire(task.clone());
     let started = client.start(wire.clone()).await;
     let started = started.map_err(|refused| match refused.source() {
+        None if matches!(refused.code(), Code::Unauthenticated | Code::PermissionDenied) => anyhow::anyhow!(
+            "{}: give --token-file a file with user:password or an API key of a user with the role admin",
+            refused.message()
+        ),
         None => anyhow::anyhow!("{}", refused.message()),
         Some(_) => anyhow::anyhow!(
             "{} breaks the connection ({}): set --ca-file if it demands TLS",
@@ -157,9 +176,7 @@ async fn connect(flags: &RemoteFlags) -> anyhow::Result<Channel> {
         endpoint = endpoint.tls_config(tls).context("--ca-file")?;
     }
     let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).connect().await;
-    channel.with_context(|| {
-        format!("no server answers at {server}: start one, set --server to its grpc_address, or --ca-file if it demands TLS")
-    })
+    channel.with_context(|| NoServer(server.clone()))
 }
 
 /// Asks again while the server or its coordinator is being replaced.
@@ -190,12 +207,12 @@ async fn ask(client: &mut Client, id: u64, cancel: bool) -> Result<BackupJob, St
 
 /// A line on standard error that is written again and again, if that is a terminal.
 #[derive(Default)]
-struct ProgressLine {
+pub(super) struct ProgressLine {
     width: usize,
 }
 
 impl ProgressLine {
-    fn show(&mut self, progress: &BackupProgress) {
+    pub(super) fn show(&mut self, progress: &BackupProgress) {
         if std::io::stderr().is_terminal() {
             let text = shown::progress(progress);
             let width = text.chars().count();
@@ -204,7 +221,7 @@ impl ProgressLine {
         }
     }
 
-    fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         if self.width > 0 {
             self.write(&format!("\r{:<0$}\r", self.width));
         }

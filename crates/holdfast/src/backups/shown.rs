@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_types::backup::{
-    BackupProgress, BackupReport, BackupSummary, BackupTask, RestoredCollection,
+    BackupProgress, BackupReport, BackupSummary, BackupTask, Logins, RestoredCollection,
 };
 use serde_json::json;
 
@@ -47,10 +47,11 @@ pub(super) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupPr
             .iter()
             .map(|backup| {
                 format!(
-                    "{}{} copied in {}\n",
+                    "{}{} copied in {}\n{}",
                     described(backup),
                     size(progress.bytes_copied),
-                    short(progress.elapsed.as_secs_f64())
+                    short(progress.elapsed.as_secs_f64()),
+                    users(backup)
                 )
             })
             .collect(),
@@ -95,8 +96,13 @@ pub(super) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupPr
             })
             .collect(),
     };
-    if matches!(task, BackupTask::Restore(_)) && report.restored.is_empty() {
-        text += "the backup has no such collections: nothing was restored\n";
+    if let BackupTask::Restore(restore) = task
+        && report.restored.is_empty()
+    {
+        text += match restore.with_users {
+            true => "the backup has no collections\n",
+            false => "the backup has no such collections: nothing was restored\n",
+        };
     }
     for damage in &report.damage {
         text += &format!("damaged: {damage}\n");
@@ -139,6 +145,19 @@ fn described(backup: &BackupSummary) -> String {
     )
 }
 
+/// A line about the users of a backup.
+fn users(backup: &BackupSummary) -> String {
+    let users = backup
+        .users
+        .map_or("no users".to_owned(), |counts| counts.to_string());
+    let logins = match backup.logins {
+        Logins::On => "its server asked for logins",
+        Logins::Off => "its server asked for no login",
+        Logins::Unknown => "it does not say whether its server asked for logins",
+    };
+    format!("  {users}; {logins}\n")
+}
+
 fn listed(backups: &[BackupSummary]) -> String {
     let mut table = Table::new(&["NAME", "TIME", "COLLECTIONS", "ROWS", "SIZE"]);
     for backup in backups {
@@ -176,9 +195,10 @@ fn contents(backup: &BackupSummary) -> String {
         ]);
     }
     let mut text = format!(
-        "{}made by Holdfast {}\n\n",
+        "{}made by Holdfast {}\n{}\n",
         described(backup),
-        backup.release
+        backup.release,
+        users(backup)
     );
     table.print(&mut text, "it has no collections");
     text
@@ -193,10 +213,14 @@ pub(super) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
                 "indexes": c.indexes, "rows": c.rows, "bytes": c.bytes,
             })
         });
+        let users = backup.users.map(|counts| {
+            json!({ "users": counts.users, "roles": counts.roles, "privilege_groups": counts.groups, "api_keys": counts.keys })
+        });
+        let logins = (backup.logins != Logins::Unknown).then_some(backup.logins == Logins::On);
         json!({
             "name": backup.name, "time": backup.ts.to_utc(), "timestamp": backup.ts.0, "release": backup.release,
             "bytes": backup.bytes, "objects": backup.objects, "databases": backup.databases,
-            "collections": collections.collect::<Vec<_>>(),
+            "collections": collections.collect::<Vec<_>>(), "users": users, "logins": logins,
         })
     });
     let restored = report.restored.iter().map(|c| {

@@ -50,6 +50,14 @@ pub(crate) enum BackupCommand {
         /// Back up only this database. Can be given several times.
         #[arg(long, value_name = "NAME", value_parser = parse_database)]
         database: Vec<BackupScope>,
+        /// Leave out users, roles, privilege groups and API keys. A backup of everything has them,
+        /// with the hashes of passwords and keys.
+        #[arg(long)]
+        no_users: bool,
+        /// Copy all objects, also those that the place has: for a bucket that deletes, archives or
+        /// unlocks objects by their age. Lifecycle rules that can be read have the same effect.
+        #[arg(long, requires = "to")]
+        full: bool,
         /// Maximum speed of copying in bytes per second, such as 50MB.
         #[arg(long, value_name = "SIZE", value_parser = parse_size)]
         rate: Option<u64>,
@@ -58,6 +66,8 @@ pub(crate) enum BackupCommand {
     List {
         #[command(flatten)]
         place: Place,
+        #[command(flatten)]
+        local: LocalFlags,
     },
     /// Show what is in a backup.
     Show {
@@ -65,6 +75,8 @@ pub(crate) enum BackupCommand {
         name: String,
         #[command(flatten)]
         place: Place,
+        #[command(flatten)]
+        local: LocalFlags,
     },
     /// Read a whole backup, and name everything that is missing, altered or truncated.
     Verify {
@@ -76,6 +88,8 @@ pub(crate) enum BackupCommand {
         /// it again. That takes memory and disk for the largest collection.
         #[arg(long)]
         restore: bool,
+        #[command(flatten)]
+        local: LocalFlags,
     },
     /// Delete a backup, and what no other backup in its place needs.
     Delete {
@@ -84,6 +98,17 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         place: Place,
     },
+}
+
+/// How a command reads a place by itself.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct LocalFlags {
+    /// Ask no server, and read the place from this machine. That is also done if no server answers.
+    #[arg(long)]
+    pub(crate) no_server: bool,
+    /// Configuration file (TOML) whose `[store]` says how to reach buckets without a server.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
 }
 
 /// A place that has backups.
@@ -127,10 +152,14 @@ pub(crate) enum RestoreCommand {
         #[arg(long = "as", value_name = "NAME")]
         to: Option<String>,
     },
-    /// Restore all collections of all databases. Those that were created since the backup stay.
+    /// Restore all collections of all databases, and the users, roles, privilege groups and API keys
+    /// that the server lacks. Whatever was created since the backup stays.
     Cluster {
         #[command(flatten)]
         source: Source,
+        /// Restore no users, roles, privilege groups or API keys.
+        #[arg(long)]
+        no_users: bool,
     },
     /// Bring back the collection that was replaced by a restore. The restored one is kept under
     /// another name.
@@ -181,6 +210,9 @@ pub(crate) struct BootstrapFlags {
     /// its newest whole state.
     #[arg(long)]
     pub(crate) assume_dead: bool,
+    /// Leave out the users, roles, privilege groups and API keys of a backup.
+    #[arg(long, requires = "data_dir")]
+    pub(crate) no_users: bool,
 }
 
 /// The database and the name in `database.name` or `name`.

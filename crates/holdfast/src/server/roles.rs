@@ -312,6 +312,7 @@ impl Process<'_> {
                 clock,
                 channels,
                 locations: Arc::new(Locations::new(&config.store, &config.data_dir)),
+                access: Arc::clone(self.gate.access()),
                 release: VERSION.to_owned(),
             };
             let election = ElectionParticipant {

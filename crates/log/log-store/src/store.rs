@@ -131,7 +131,20 @@ impl LogStore {
             .call_timeout
             .saturating_mul(pieces.saturating_add(1));
         let put = async {
-            match self.objects.put_opts(&location, bytes.into(), create).await {
+            let mut done = self
+                .objects
+                .put_opts(&location, bytes.clone().into(), create)
+                .await;
+            // The bucket has no conditional puts. No two attempts share a name.
+            if let Err(object_store::Error::NotImplemented { .. }) = done {
+                done = match self.objects.head(&location).await {
+                    Err(object_store::Error::NotFound { .. }) => {
+                        self.objects.put(&location, bytes.into()).await
+                    }
+                    found => return found.map(drop),
+                };
+            }
+            match done {
                 // A client that gets no answer repeats the put, and finds the object that it wrote
                 // itself.
                 Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),

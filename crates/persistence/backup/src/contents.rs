@@ -6,13 +6,15 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_storage::{Digest, transfer::Content};
 use holdfast_types::Failure;
 use object_store::path::Path;
 
 use crate::{
     Location,
-    layout::{OBJECTS, ObjectFile, damage_note},
+    layout::{OBJECTS, ObjectFile, damage_note, object},
+    location::REQUESTS,
 };
 
 /// The objects of a place.
@@ -82,6 +84,26 @@ impl Location {
             }
         }
         Ok(contents)
+    }
+
+    /// The objects of all backups, without those among `needed` that can't be read. A bucket goes on
+    /// listing what it has moved to an archive.
+    pub(crate) async fn readable_contents(&self, needed: &[Content]) -> Result<Contents, Failure> {
+        let mut contents = self.contents().await?;
+        let listed = needed.iter().filter(|c| c.size > 0 && contents.has(**c));
+        let looks: Vec<_> = listed.map(|c| self.unreadable(c.blake3)).collect();
+        let mut looks = stream::iter(looks).buffer_unordered(REQUESTS);
+        while let Some(found) = looks.try_next().await? {
+            if let Some(digest) = found {
+                contents.objects.remove(&digest);
+            }
+        }
+        Ok(contents)
+    }
+
+    async fn unreadable(&self, digest: Digest) -> Result<Option<Digest>, Failure> {
+        let is_readable = self.is_readable(&object(digest)).await?;
+        Ok((!is_readable).then_some(digest))
     }
 
     /// Has the next backup copy an object again.

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{CollectionMeta, DatabaseMeta};
 use holdfast_storage::{Manifest, ObjectInfo, Store, encode_manifest, transfer::Content};
-use holdfast_types::{Code, Failure, Timestamp};
+use holdfast_types::{Code, Failure, Timestamp, backup::Logins};
 
 use crate::{
-    BackedUpCollection, Backup, Location, Progress,
+    BackedUpCollection, BackedUpUsers, Backup, Location, Progress,
     contents::Contents,
     layout::{begun, check_name, document, folder_of_attempt, object},
     location::REQUESTS,
@@ -29,6 +29,10 @@ pub struct BackedUpState {
     pub databases: Vec<Arc<DatabaseMeta>>,
     /// The collections.
     pub collections: Vec<ExportedCollection>,
+    /// Whether the server asks for logins.
+    pub logins: Logins,
+    /// `None` for a backup without users.
+    pub users: Option<BackedUpUsers>,
 }
 
 /// A collection as it was at a timestamp. Its objects must be kept until the backup is complete.
@@ -47,6 +51,20 @@ pub struct Begun {
     pub(crate) folder: String,
     /// Distinguishes it from other attempts to make a backup of this name.
     attempt: String,
+    /// Whether it relies on no object that the place has.
+    is_full: bool,
+}
+
+impl Begun {
+    /// Has all objects copied, also those that the place has. So they are as young as the backup,
+    /// for whatever rules of a bucket count from the time at which an object was written.
+    #[must_use]
+    pub fn in_full(self) -> Self {
+        Self {
+            is_full: true,
+            ..self
+        }
+    }
 }
 
 impl Location {
@@ -73,6 +91,7 @@ impl Location {
                 Some(_) => folder_of_attempt(name, &attempt),
             },
             attempt,
+            is_full: false,
         })
     }
 
@@ -81,6 +100,7 @@ impl Location {
             name,
             folder,
             attempt,
+            ..
         } = backup;
         let found = self.find(Some(name)).await?;
         if found.iter().any(|found| found.is_complete) {
@@ -107,7 +127,6 @@ impl Location {
         store: &Store,
         progress: &Progress,
     ) -> Result<Backup, Failure> {
-        let present = self.contents().await?;
         let mut collections = Vec::with_capacity(state.collections.len());
         let mut manifests: Vec<(Content, Bytes)> = Vec::new();
         for collection in &state.collections {
@@ -115,7 +134,19 @@ impl Location {
             collections.push(described);
             manifests.extend(encoded);
         }
-        self.copy_objects(state, store, &present, progress).await?;
+        let objects = state.collections.iter();
+        let objects = objects.flat_map(|collection| collection.manifests.iter().flatten());
+        let objects = objects.flat_map(Manifest::objects);
+        let objects: BTreeMap<Content, &ObjectInfo> =
+            objects.map(|object| (object.into(), object)).collect();
+        let mut needed: Vec<Content> = manifests.iter().map(|(content, _)| *content).collect();
+        needed.extend(objects.keys().filter(|_| self.kept_in.is_none()));
+        let present = match backup.is_full {
+            true => Contents::default(),
+            false => self.readable_contents(&needed).await?,
+        };
+        self.copy_objects(objects, store, &present, progress)
+            .await?;
         manifests.retain(|(content, _)| !present.has(*content));
         let writes = manifests.into_iter().map(|(content, bytes)| async move {
             let path = object(content.blake3);
@@ -130,6 +161,8 @@ impl Location {
             release: state.release.clone(),
             databases: state.databases.iter().map(|d| (**d).clone()).collect(),
             collections,
+            logins: state.logins,
+            users: state.users.clone(),
         };
         progress.enter("completing");
         self.publish(backup, &made).await?;
@@ -175,19 +208,14 @@ impl Location {
         ))
     }
 
-    /// Copies the objects of a state that are not there, or damaged.
+    /// Copies the objects that are not there, or damaged.
     async fn copy_objects(
         &self,
-        state: &BackedUpState,
+        objects: BTreeMap<Content, &ObjectInfo>,
         store: &Store,
         present: &Contents,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        let collections = state.collections.iter();
-        let manifests = collections.flat_map(|collection| collection.manifests.iter().flatten());
-        let objects = manifests.flat_map(Manifest::objects);
-        let objects: BTreeMap<Content, &ObjectInfo> =
-            objects.map(|object| (object.into(), object)).collect();
         let bytes = objects.keys().map(|content| content.size).sum();
         progress.expect(objects.len() as u64, bytes);
         progress.enter("copying");

@@ -1,7 +1,7 @@
 //! What a backup contains, and how that is encoded: protobuf in the envelope that manifests have
 //! too. The format is described in `docs/formats/backup.md`.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
 use bytes::Bytes;
 use holdfast_meta::{
@@ -12,7 +12,7 @@ use holdfast_proto::persisted::backup as wire;
 use holdfast_storage::{Digest, envelope, transfer::Content};
 use holdfast_types::{
     DatabaseId, ShardId, Timestamp,
-    backup::{BackupSummary, CollectionSummary},
+    backup::{BackupSummary, CollectionSummary, Logins, UserCounts},
 };
 use prost::Message;
 
@@ -32,6 +32,26 @@ pub struct Backup {
     pub databases: Vec<DatabaseMeta>,
     /// The collections.
     pub collections: Vec<BackedUpCollection>,
+    /// Whether its server asked for logins.
+    pub logins: Logins,
+    /// `None` if it is without users.
+    pub users: Option<BackedUpUsers>,
+}
+
+/// The users, roles, privilege groups and API keys in a backup.
+#[derive(Clone, PartialEq, Eq)]
+pub struct BackedUpUsers {
+    /// As `holdfast-access` encodes them.
+    pub export: Bytes,
+    /// How many there are.
+    pub counts: UserCounts,
+}
+
+/// Without the hashes of passwords.
+impl fmt::Debug for BackedUpUsers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.counts, f)
+    }
 }
 
 /// A collection in a backup.
@@ -95,6 +115,8 @@ impl Backup {
             objects: self.collections.iter().map(|c| c.objects).sum(),
             databases: self.databases.iter().map(|d| d.name.clone()).collect(),
             collections: collections.collect(),
+            logins: self.logins,
+            users: self.users.as_ref().map(|users| users.counts),
         }
     }
 
@@ -107,6 +129,8 @@ impl Backup {
             release,
             databases,
             collections,
+            logins,
+            users,
         } = self;
         let message = wire::Backup {
             name: name.clone(),
@@ -114,6 +138,12 @@ impl Backup {
             release: release.clone(),
             databases: databases.iter().map(database_to_bytes).collect(),
             collections: collections.iter().map(collection_to_wire).collect(),
+            had_logins: match logins {
+                Logins::Unknown => None,
+                Logins::Off => Some(false),
+                Logins::On => Some(true),
+            },
+            users: users.clone().map(users_to_wire),
         };
         envelope::seal(MAGIC, FORMAT_VERSION, &message.encode_to_vec())
     }
@@ -130,6 +160,8 @@ impl Backup {
             release,
             databases,
             collections,
+            had_logins,
+            users,
         } = wire::Backup::decode(payload).map_err(|e| e.to_string())?;
         let databases = databases.iter().map(|d| database_from_bytes(d));
         let collections = collections.into_iter().map(collection_from_wire);
@@ -139,6 +171,12 @@ impl Backup {
             release,
             databases: databases.collect::<Result<_, _>>()?,
             collections: collections.collect::<Result<_, _>>()?,
+            logins: match had_logins {
+                None => Logins::Unknown,
+                Some(false) => Logins::Off,
+                Some(true) => Logins::On,
+            },
+            users: users.map(users_from_wire),
         };
         backup.check()?;
         Ok(backup)
@@ -165,6 +203,39 @@ impl Backup {
         }
         Ok(())
     }
+}
+
+fn users_to_wire(BackedUpUsers { export, counts }: BackedUpUsers) -> wire::Users {
+    let UserCounts {
+        users,
+        roles,
+        groups,
+        keys,
+    } = counts;
+    wire::Users {
+        export,
+        users,
+        roles,
+        groups,
+        keys,
+    }
+}
+
+fn users_from_wire(message: wire::Users) -> BackedUpUsers {
+    let wire::Users {
+        export,
+        users,
+        roles,
+        groups,
+        keys,
+    } = message;
+    let counts = UserCounts {
+        users,
+        roles,
+        groups,
+        keys,
+    };
+    BackedUpUsers { export, counts }
 }
 
 fn collection_to_wire(collection: &BackedUpCollection) -> wire::Collection {

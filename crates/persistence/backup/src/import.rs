@@ -82,7 +82,8 @@ impl Location {
             let problem = match size {
                 Some(size) if size == object.size => continue,
                 Some(size) => format!("has {size} bytes, not {}", object.size),
-                None => "is missing".to_owned(),
+                None => "is missing: somebody has deleted it, or a lifecycle rule of its bucket"
+                    .to_owned(),
             };
             let problem = format!("{} ({}) {problem}", object.path, object.blake3);
             let of = self.whole_name(backup, collection);

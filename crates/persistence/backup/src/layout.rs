@@ -17,12 +17,12 @@ use holdfast_types::Failure;
 use object_store::path::Path;
 
 /// Says that a place has backups.
-pub(crate) const MARKER: &str = "holdfast-backups";
+pub const MARKER: &str = "holdfast-backups";
 /// The same where objects are not copied. Each kind of place is refused as the other, whose deletions
 /// would take the objects there for unused ones.
 pub(crate) const OWN_MARKER: &str = "holdfast-own-backups";
 /// The folder with the objects.
-pub(crate) const OBJECTS: &str = "objects";
+pub const OBJECTS: &str = "objects";
 /// The folder with a file for each deletion that is going on.
 pub(crate) const DELETIONS: &str = "deleting";
 /// Separates a name from an attempt.
@@ -90,6 +90,16 @@ pub(crate) fn object(content: Digest) -> Path {
 pub(crate) fn damage_note(content: Digest) -> Path {
     let name = content.to_string();
     Path::from_iter([OBJECTS, &name[..2], &format!("{name}{DAMAGED}")])
+}
+
+/// Whether a file has a name that backups use, other than the marker.
+pub(crate) fn is_of_backups(file: &Path, has_attempts: bool) -> bool {
+    match file.as_ref().split('/').collect::<Vec<_>>()[..] {
+        [OBJECTS, _, name] => ObjectFile::parse(name).is_some(),
+        [DELETIONS, _] => true,
+        [folder, "begun" | "backup" | "deleted"] => name_of_folder(folder, has_attempts).is_some(),
+        _ => false,
+    }
 }
 
 /// What a file among the objects is.

@@ -14,6 +14,7 @@
 //! | [`progress`]   | how far a task is, and how fast it may copy                         |
 //! | [`create`]     | copies what is missing, and completes a backup                      |
 //! | [`verify`]     | reads a whole backup and finds damage                               |
+//! | `reports`      | what `list`, `show` and `verify` say, with or without a server      |
 //! | [`delete`]     | deletes a backup, and the objects that no other one needs           |
 //! | [`import`]     | copies a collection from a backup to a store, as a new collection   |
 //! | [`own`]        | backups in the server's own store, and what they keep from deletion |
@@ -34,15 +35,17 @@ mod layout;
 pub mod location;
 pub mod own;
 pub mod progress;
+mod reports;
 mod requests;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod verify;
 
 pub use create::{BackedUpState, Begun, ExportedCollection};
-pub use document::{BackedUpCollection, Backup};
+pub use document::{BackedUpCollection, BackedUpUsers, Backup};
 pub use import::{Import, ImportTarget};
-pub use location::{Location, OpenLocation};
+pub use layout::{MARKER, OBJECTS};
+pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;
 pub use progress::Progress;
 pub use verify::Findings;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use holdfast_storage::{
     ObjectInfo, StorageError, Store, envelope,
     transfer::{Content, Place},
@@ -13,7 +13,9 @@ use object_store::{ObjectStore, path::Path};
 
 use crate::{
     Backup,
-    layout::{MARKER, OWN_MARKER, begun, check_name, document, name_of_folder, object},
+    layout::{
+        MARKER, OWN_MARKER, begun, check_name, document, is_of_backups, name_of_folder, object,
+    },
 };
 
 const MARKER_MAGIC: [u8; 4] = *b"HFBL";
@@ -48,6 +50,32 @@ pub trait OpenLocation: Send + Sync {
     /// # Errors
     /// `InvalidArgument` if the text names no place, or one that the server must not write to.
     fn for_backups(&self, location: &str) -> Result<Arc<dyn ObjectStore>, Failure>;
+
+    /// What the place does to the objects of backups as they grow old.
+    fn lifecycle<'l>(&'l self, _location: &'l str) -> BoxFuture<'l, Lifecycle> {
+        std::future::ready(Lifecycle::Keeps).boxed()
+    }
+}
+
+/// What a place does to objects as they grow old.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Lifecycle {
+    /// Nothing that keeps them from being read.
+    Keeps,
+    /// It deletes or archives them, as this text says.
+    Removes(String),
+    /// It does not tell, for this reason.
+    Unknown(String),
+}
+
+/// What is in a place that has no marker.
+enum Unmarked {
+    Nothing,
+    /// Backups, or what is left of them. A bucket's lifecycle rule takes the marker first, because
+    /// that is the oldest object.
+    Backups,
+    /// Something else, such as this file.
+    Other(Path),
 }
 
 /// A backup that was begun, complete or not.
@@ -97,7 +125,7 @@ impl Location {
     }
 
     pub(crate) async fn existing(self) -> Result<Self, Failure> {
-        if self.is_marked().await? {
+        if self.is_for_backups().await? {
             return Ok(self);
         }
         let none = format!("there are no backups in {}", self.name);
@@ -108,21 +136,17 @@ impl Location {
         if self.is_marked().await? {
             return Ok(self);
         }
-        let mut found = self.objects.list(None);
-        match found.next().await {
-            // A folder exists only while it has files.
-            None | Some(Err(object_store::Error::NotFound { .. })) => {}
-            Some(other) => {
-                let other = other.map_err(|e| self.failed("list", &Path::default(), e))?;
-                return Err(Failure::invalid(format!(
-                    "{} is not empty and has no backups, only files such as {}: choose an empty or a new place",
-                    self.name, other.location
-                )));
-            }
+        if let Unmarked::Other(other) = self.unmarked().await? {
+            return Err(Failure::invalid(format!(
+                "{} is not empty and has no backups, only files such as {other}: choose an empty or a new place",
+                self.name
+            )));
         }
-        drop(found);
         let marker = envelope::seal(MARKER_MAGIC, FORMAT_VERSION, &[]);
-        self.create(&self.marker(), marker).await?;
+        match self.create(&self.marker(), marker).await {
+            Err(faster) if faster.code == Code::Conflict => {}
+            created => created?,
+        }
         Ok(self)
     }
 
@@ -283,10 +307,44 @@ impl Location {
         })
     }
 
-    pub(crate) async fn is_marked(&self) -> Result<bool, Failure> {
+    /// Whether the place was used for backups.
+    pub(crate) async fn is_for_backups(&self) -> Result<bool, Failure> {
+        Ok(self.is_marked().await? || matches!(self.unmarked().await?, Unmarked::Backups))
+    }
+
+    async fn unmarked(&self) -> Result<Unmarked, Failure> {
+        let (mut files, mut found) = (self.objects.list(None), Unmarked::Nothing);
+        let other = loop {
+            let file = match files.next().await {
+                // A folder exists only while it has files.
+                None | Some(Err(object_store::Error::NotFound { .. })) => return Ok(found),
+                Some(file) => file.map_err(|e| self.failed("list", &Path::default(), e))?,
+            };
+            // Somebody else may have written the marker just now.
+            let is_ours = file.location == self.marker()
+                || is_of_backups(&file.location, self.kept_in.is_some());
+            if !is_ours {
+                break file.location;
+            }
+            found = Unmarked::Backups;
+        };
+        // People put files beside backups. A document proves what the place is; folders that can't
+        // be read prove nothing.
+        for found in self.find(None).await.unwrap_or_default() {
+            if found.is_complete && self.read_found(&found).await.is_ok() {
+                return Ok(Unmarked::Backups);
+            }
+        }
+        Ok(Unmarked::Other(other))
+    }
+
+    async fn is_marked(&self) -> Result<bool, Failure> {
         let path = self.marker();
-        let Some(bytes) = self.get(&path).await? else {
-            return Ok(false);
+        let bytes = match self.get(&path).await {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => return Ok(false),
+            Err(archived) if archived.code == Code::Unsupported => return Ok(true),
+            Err(failure) => return Err(failure),
         };
         envelope::open(MARKER_MAGIC, FORMAT_VERSION, &bytes)
             .map(|_| true)

@@ -149,7 +149,7 @@ impl OwnBackups {
     /// The objects that the backups need. Backups that another process is making, or that failed, are
     /// withdrawn first: they can't be completed any more.
     async fn reachable(&self) -> Result<Vec<ObjectPath>, Failure> {
-        if !self.location.is_marked().await? {
+        if !self.location.is_for_backups().await? {
             return Ok(Vec::new());
         }
         self.withdraw_others().await?;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_storage::StorageError;
-use holdfast_types::Failure;
+use holdfast_types::{Code, Failure};
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, path::Path};
 
 use crate::Location;
@@ -80,6 +80,20 @@ impl Location {
         Ok(self.written_ms(path).await?.is_some())
     }
 
+    /// Whether the first byte of an object can be read.
+    pub(crate) async fn is_readable(&self, path: &Path) -> Result<bool, Failure> {
+        use object_store::Error::{NotFound, NotSupported};
+        match self.objects.get_range(path, 0..1).await {
+            Ok(_) => Ok(true),
+            Err(NotFound { .. } | NotSupported { .. }) => Ok(false),
+            Err(e) => Err(self.failed("get", path, e)),
+        }
+    }
+
+    /// A small object, if it exists.
+    ///
+    /// # Errors
+    /// `Unsupported` if it is in an archive; or the place is unreachable.
     pub(crate) async fn get(&self, path: &Path) -> Result<Option<Bytes>, Failure> {
         let failed = |e| self.failed("get", path, e);
         let found = match self.objects.get(path).await {
@@ -99,6 +113,18 @@ impl Location {
         path: &Path,
         e: object_store::Error,
     ) -> Failure {
-        Failure::from(StorageError::of_store(operation, path, e)).within(self.name())
+        self.failure(StorageError::of_store(operation, path, e))
+    }
+
+    /// The failure of a request. A bucket does not support reads of objects in an archive, and trying
+    /// again does not help.
+    pub(crate) fn failure(&self, error: StorageError) -> Failure {
+        if let StorageError::Unavailable { path, source, .. } = &error
+            && let Some(object_store::Error::NotSupported { source }) = source.downcast_ref()
+        {
+            let archived = Failure::new(Code::Unsupported, format!("object {path}: {source}"));
+            return archived.within(self.name());
+        }
+        Failure::from(error).within(self.name())
     }
 }

@@ -31,6 +31,11 @@ struct Used {
     by: String,
 }
 
+/// Whether a failure is about one object, which is damaged or in an archive.
+fn is_of_object(failure: &Failure) -> bool {
+    matches!(failure.code, Code::Corrupt | Code::Unsupported)
+}
+
 impl Location {
     /// Reads every byte of a backup. Damaged objects are noted in the place, so that the next backup
     /// replaces them.
@@ -62,7 +67,7 @@ impl Location {
                             objects.entry(place).or_insert_with(used);
                         }
                     }
-                    Err(failure) if failure.code == Code::Corrupt => {
+                    Err(failure) if is_of_object(&failure) => {
                         damage.push(format!("{of}: manifest: {failure}"));
                         damaged.extend(named.map(|content| content.blake3));
                     }
@@ -101,7 +106,12 @@ impl Location {
             Err(problem @ (StorageError::Damaged { .. } | StorageError::NotFound { .. })) => {
                 Ok(Some((content.blake3, format!("{by}: {problem}"))))
             }
-            Err(unreachable) => Err(Failure::from(unreachable).within(self.name())),
+            Err(other) => match self.failure(other) {
+                archived if is_of_object(&archived) => {
+                    Ok(Some((content.blake3, format!("{by}: {archived}"))))
+                }
+                unreachable => Err(unreachable),
+            },
         }
     }
 
@@ -121,7 +131,7 @@ impl Location {
                 ));
             }
         }
-        let advice = "the next backup that needs these objects copies them again, which repairs this one too";
+        let advice = "the next backup that needs these objects copies them again, which repairs this one too; if a lifecycle rule of the bucket has deleted or archived them, make backups with --full";
         Some(advice.to_owned())
     }
 

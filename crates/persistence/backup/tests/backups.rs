@@ -125,6 +125,8 @@ impl World {
         BackedUpState {
             ts: TS,
             release: "test".to_owned(),
+            logins: holdfast_types::backup::Logins::Off,
+            users: None,
             databases: self
                 .target
                 .catalog

@@ -14,6 +14,8 @@
 //! | `databases`   | DDL of databases                                           |
 //! | `collections` | DDL of collections                                         |
 //! | `aliases`     | DDL of aliases                                             |
+//! | `renaming`    | moves any number of names among collections                |
+//! | `size`        | how large the definition of a collection may be            |
 //! | `groups`      | DDL of resource groups                                     |
 //! | `ids`         | allocates ids in blocks                                    |
 //! | `outages`     | calls that wait for each other fail together               |
@@ -31,7 +33,9 @@ pub(crate) mod ids;
 pub mod imports;
 mod outages;
 pub mod protected;
+mod renaming;
 pub mod restored;
+mod size;
 pub mod snapshot;
 
 use std::{fmt::Display, sync::Arc};

@@ -222,6 +222,8 @@ pub(crate) struct Replaced {
     pub(crate) collection: CollectionId,
     /// The aliases that it had.
     pub(crate) aliases: Vec<String>,
+    /// The aliases that only the backup had.
+    pub(crate) revived: Vec<String>,
 }
 
 impl Stored for Replaced {
@@ -231,10 +233,12 @@ impl Stored for Replaced {
         let Self {
             collection,
             aliases,
+            revived,
         } = self;
         pb::Replaced {
             collection: collection.0,
             aliases: aliases.clone(),
+            revived: revived.clone(),
         }
     }
 
@@ -242,10 +246,53 @@ impl Stored for Replaced {
         let pb::Replaced {
             collection,
             aliases,
+            revived,
         } = wire;
         Ok(Self {
             collection: CollectionId(positive("collection", collection)?),
             aliases,
+            revived,
+        })
+    }
+}
+
+/// Names that move in more than one transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Renaming {
+    pub(crate) database: DatabaseId,
+    /// The collections among which they move.
+    pub(crate) collections: Vec<CollectionId>,
+    /// Whether all of these have their new names.
+    pub(crate) is_decided: bool,
+}
+
+impl Stored for Renaming {
+    type Wire = pb::Renaming;
+
+    fn to_wire(&self) -> pb::Renaming {
+        let Self {
+            database,
+            collections,
+            is_decided,
+        } = self;
+        pb::Renaming {
+            database: database.0,
+            collections: collections.iter().map(|id| id.0).collect(),
+            is_decided: *is_decided,
+        }
+    }
+
+    fn from_wire(wire: pb::Renaming) -> Result<Self, InvalidField> {
+        let pb::Renaming {
+            database,
+            collections,
+            is_decided,
+        } = wire;
+        let id = |id| positive("collections", id).map(CollectionId);
+        Ok(Self {
+            database: DatabaseId(positive("database", database)?),
+            collections: collections.into_iter().map(id).collect::<Result<_, _>>()?,
+            is_decided,
         })
     }
 }

@@ -7,6 +7,7 @@
 //! | `catalog/collection/<id>`            | a collection and everything that belongs to it     |
 //! | `catalog/resource-groups`            | all resource groups                                |
 //! | `names/<database id>/<name>`         | the collection that has this name or alias         |
+//! | `renaming`                           | names move in more than one transaction            |
 //! | `ids/next`                           | the first id that is not allocated yet             |
 //! | `channel/<id>/epoch`                 | the epoch of a channel's owner, and who claimed it |
 //! | `channel/<id>/ceiling`               | timestamp up to which reads may have been answered |
@@ -48,6 +49,8 @@ pub const MANIFESTS: &str = "manifest/";
 pub const PROTECTED: &str = "protected/";
 /// Prefix of the notes about unfinished restores.
 pub const RESTORING: &str = "restoring/";
+/// Key that exists while names move in more than one transaction.
+pub const RENAMING: &str = "renaming";
 /// Key of the number of the era: how often the metadata were made again after a loss. Decimal text,
 /// absent before the first time.
 pub const ERA: &str = "cluster/era";

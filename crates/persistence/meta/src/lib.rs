@@ -36,7 +36,7 @@ pub use catalog::{
     ids::ids_above,
     imports::{Import, ImportFile, ImportState, KEY_BLOCK_ROWS, StoredImport},
     protected::{ProtectedTimestamp, protection_timestamp},
-    restored::{PublishedCollection, RestoredCollection, UndoneRestore},
+    restored::{AliasChanges, PublishedCollection, RestoredCollection, UndoneRestore},
     snapshot::CatalogSnapshot,
 };
 pub use codec::{

@@ -3,11 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use object_store::{
-    BackoffConfig, ClientOptions, ObjectStore, RetryConfig, aws::AmazonS3Builder,
-    path::Path as Location, prefix::PrefixStore,
+    BackoffConfig, ClientOptions, ObjectStore, RetryConfig,
+    aws::{AmazonS3, AmazonS3Builder, Checksum},
+    path::Path as Location,
+    prefix::PrefixStore,
 };
 
-use crate::{Credentials, Options, explained_errors::ExplainedErrors};
+use crate::{Credentials, Options, explained_errors::ExplainedErrors, writer::Writer};
 
 /// Shortest and longest pause before a request is repeated.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
@@ -35,14 +37,33 @@ pub fn open(
     options: &Options,
     credentials: &Credentials,
 ) -> Result<Arc<dyn ObjectStore>, OpenError> {
+    let builder = builder(options, credentials);
+    let bucket = build(builder.clone(), options)?;
+    // One source of credentials for both clients.
+    let builder = builder.with_credentials(Arc::clone(bucket.credentials()));
+    let with_checksums = build(builder.with_checksum_algorithm(Checksum::SHA256), options)?;
+    let writer = Writer::new(bucket.clone(), with_checksums);
+    let explained = ExplainedErrors::new(bucket, writer, options.clone());
+    Ok(match options.prefix.as_str() {
+        "" => Arc::new(explained),
+        prefix => Arc::new(PrefixStore::new(explained, Location::from(prefix))),
+    })
+}
+
+/// The settings of connections to the bucket.
+pub(crate) fn client_options(options: &Options) -> ClientOptions {
     // Fails if a provider is installed already, which then stays: this is only the default.
     drop(rustls::crypto::ring::default_provider().install_default());
     // Only silence has a time limit. How long a large object takes depends on the link.
-    let client = ClientOptions::new()
+    ClientOptions::new()
         .with_connect_timeout(options.connect_timeout)
         .with_timeout_disabled()
         .with_read_timeout(options.request_timeout)
-        .with_allow_http(options.endpoint.starts_with("http://"));
+        .with_allow_http(options.endpoint.starts_with("http://"))
+}
+
+/// Everything that makes a client of the bucket.
+pub(crate) fn builder(options: &Options, credentials: &Credentials) -> AmazonS3Builder {
     let retry = RetryConfig {
         backoff: BackoffConfig {
             init_backoff: PAUSE_FIRST,
@@ -59,20 +80,18 @@ pub fn open(
         // Objects are deleted one at a time anyway, and not every provider supports bulk deletes:
         // GCS and OSS do not.
         .with_disable_bulk_delete(true)
-        .with_client_options(client)
+        .with_client_options(client_options(options))
         .with_retry(retry);
     let builder = match options.endpoint.as_str() {
         "" => builder,
         endpoint => builder.with_endpoint(endpoint.trim_end_matches('/')),
     };
-    let bucket = credentials.apply_to(builder).build();
-    let bucket = bucket.map_err(|source| OpenError {
+    credentials.apply_to(builder)
+}
+
+fn build(builder: AmazonS3Builder, options: &Options) -> Result<AmazonS3, OpenError> {
+    builder.build().map_err(|source| OpenError {
         name: options.name(),
         source,
-    })?;
-    let explained = ExplainedErrors::new(bucket, options.clone());
-    Ok(match options.prefix.as_str() {
-        "" => Arc::new(explained),
-        prefix => Arc::new(PrefixStore::new(explained, Location::from(prefix))),
     })
 }

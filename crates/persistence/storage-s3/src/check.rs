@@ -9,6 +9,8 @@ use object_store::{
     path::Path,
 };
 
+use crate::lifecycle::Found;
+
 /// Minimum size of a part of a multipart upload, except the last.
 const PART_BYTES: usize = 5 << 20;
 /// Content of the object that is read back.
@@ -65,6 +67,37 @@ impl Report {
     pub fn is_sufficient(&self) -> bool {
         let lacking = |f: &Finding| f.need == Need::Required && f.problem.is_some();
         !self.findings.iter().any(lacking)
+    }
+
+    /// For a place of backups, which are made and restored without deleting anything.
+    pub fn excuse_deletes(&mut self) {
+        for finding in self
+            .findings
+            .iter_mut()
+            .filter(|f| f.what.starts_with("delete:"))
+        {
+            finding.need = Need::Guard;
+        }
+    }
+
+    /// Adds what is wrong with the [lifecycle rules](crate::lifecycle) of the bucket, if anything is.
+    /// A rule that removes objects matters as much as `need` says.
+    pub fn add_lifecycle(&mut self, found: Found, need: Need, advice: &'static str) {
+        let (need, problem, advice) = match found {
+            Ok(None) => return,
+            Ok(Some(rules)) => (need, rules, advice),
+            Err(problem) => (
+                Need::Guard,
+                problem,
+                "allow s3:GetLifecycleConfiguration for these credentials, or look at the rules yourself",
+            ),
+        };
+        self.findings.push(Finding {
+            what: "lifecycle: no rule of the bucket deletes or archives these objects",
+            need,
+            problem: Some(problem),
+            advice,
+        });
     }
 
     /// Records a result. `right` is the advice if the credentials lack a permission, `advice` in
@@ -213,7 +246,7 @@ async fn run_checks(bucket: &dyn ObjectStore, folder: &Path, report: &mut Report
         Need::Required,
         check_delete(bucket, &plain).await,
         ALLOW_DELETE,
-        "use a bucket whose objects can be deleted one by one, without a retention lock or versions that stay",
+        "use a bucket whose objects can be deleted one by one",
     );
 }
 

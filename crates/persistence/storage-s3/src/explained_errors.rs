@@ -1,6 +1,6 @@
 //! A layer over a bucket that explains its errors and keeps large puts off async threads.
 
-use std::{fmt, ops::Range};
+use std::{fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use object_store::{
 
 use tokio::runtime::Handle;
 
-use crate::{BucketError, Options, download::resumable, upload};
+use crate::{BucketError, Options, download::resumable, writer::Writer};
 
 /// Signing a put means hashing its bytes. More bytes than this would block an async thread for too
 /// long.
@@ -24,12 +24,18 @@ const HASH_INLINE_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(crate) struct ExplainedErrors {
     bucket: AmazonS3,
+    writer: Arc<Writer>,
     options: Options,
 }
 
 impl ExplainedErrors {
-    pub(crate) fn new(bucket: AmazonS3, options: Options) -> Self {
-        Self { bucket, options }
+    pub(crate) fn new(bucket: AmazonS3, writer: Writer, options: Options) -> Self {
+        let writer = Arc::new(writer);
+        Self {
+            bucket,
+            writer,
+            options,
+        }
     }
 
     fn explain<T>(&self, result: Result<T>) -> Result<T> {
@@ -39,6 +45,10 @@ impl ExplainedErrors {
 
 fn explain(error: Error, options: &Options) -> Error {
     match BucketError::of(&error, options) {
+        // Callers tell it from a passing failure by its kind.
+        Some(archived @ BucketError::Archived { .. }) => Error::NotSupported {
+            source: Box::new(archived),
+        },
         Some(fault) => Error::Generic {
             store: "S3",
             source: Box::new(fault),
@@ -66,8 +76,8 @@ impl ObjectStore for ExplainedErrors {
         opts: PutOptions,
     ) -> Result<PutResult> {
         let large = payload.content_length() > HASH_INLINE_BYTES;
-        let (bucket, location) = (self.bucket.clone(), location.clone());
-        let putting = async move { upload::put(&bucket, &location, payload, opts).await };
+        let (writer, location) = (Arc::clone(&self.writer), location.clone());
+        let putting = async move { writer.put(&location, payload, opts).await };
         self.explain(if large {
             let runtime = Handle::current();
             tokio::task::spawn_blocking(move || runtime.block_on(putting)).await?
@@ -81,7 +91,7 @@ impl ObjectStore for ExplainedErrors {
         location: &Path,
         opts: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.explain(self.bucket.put_multipart_opts(location, opts).await)
+        self.explain(self.writer.put_in_parts(location, opts).await)
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {

@@ -65,6 +65,17 @@ pub enum BucketError {
         /// The bucket's answer.
         answer: String,
     },
+    /// The object is in a storage class that can't be read at once.
+    #[error(
+        "bucket {bucket:?} has moved it to an archive ({answer}): have the bucket restore it, as with `aws s3api restore-object`, \
+         and keep lifecycle rules from archiving what must be readable"
+    )]
+    Archived {
+        /// The bucket.
+        bucket: String,
+        /// The bucket's answer.
+        answer: String,
+    },
     /// The bucket is in another region.
     #[error("bucket {bucket:?} is not in region {region:?} ({answer}): correct region or endpoint")]
     WrongRegion {
@@ -151,6 +162,7 @@ impl BucketError {
                 endpoint: options.endpoint_name(),
                 answer,
             },
+            "InvalidObjectState" => Self::Archived { bucket, answer },
             "RequestTimeTooSkewed" => Self::WrongClock { bucket, answer },
             "AccessDenied" | "AllAccessDisabled" | "AccountProblem" => {
                 Self::Denied { bucket, answer }
@@ -208,10 +220,32 @@ impl BucketError {
                 region: options.region.clone(),
                 answer,
             },
-            Some(429 | 500..=599) => Self::Busy { bucket, answer },
+            Some(429 | 500 | 502..=599) => Self::Busy { bucket, answer },
             _ => Self::Other { bucket, answer },
         }
     }
+}
+
+/// Whether the bucket does not support the request.
+pub(crate) fn is_unsupported(error: &object_store::Error) -> bool {
+    let text = chain(error);
+    let code = between(&text, "<Code>", "</Code>");
+    matches!(error, object_store::Error::NotImplemented { .. })
+        || matches!(code, Some("NotImplemented" | "MethodNotAllowed"))
+        || status(&text) == Some(501)
+}
+
+/// The error by which callers know that the bucket does not support an operation.
+pub(crate) fn unsupported(operation: &str) -> object_store::Error {
+    object_store::Error::NotImplemented {
+        operation: format!("`{operation}`"),
+        implementer: "the bucket".to_owned(),
+    }
+}
+
+/// Whether the bucket has refused the form of the request.
+pub(crate) fn is_bad_request(error: &object_store::Error) -> bool {
+    status(&chain(error)) == Some(400)
 }
 
 /// The messages of an error and of all its causes.
@@ -245,7 +279,7 @@ fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a 
     None
 }
 
-fn between<'a>(text: &'a str, open: &str, close: &str) -> Option<&'a str> {
+pub(crate) fn between<'a>(text: &'a str, open: &str, close: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(open)?;
     rest.split_once(close).map(|(inside, _)| inside)
 }

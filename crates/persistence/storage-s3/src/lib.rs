@@ -9,6 +9,8 @@
 //! | `explained_errors` | a layer that explains the bucket's errors                |
 //! | `download`         | interrupted downloads are resumed                        |
 //! | `upload`           | large objects are uploaded in parts                      |
+//! | `writer`           | puts, as the bucket turns out to want them               |
+//! | [`lifecycle`]      | the rules by which a bucket deletes or archives objects  |
 //! | [`check`]          | what a bucket can do, and whether Holdfast needs it      |
 //! | `testing`          | an S3 server for tests (feature `testing`)               |
 //!
@@ -22,10 +24,12 @@ pub mod credentials;
 mod download;
 mod explained_errors;
 pub mod fault;
+pub mod lifecycle;
 pub mod options;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod upload;
+mod writer;
 
 pub use bucket::{OpenError, open};
 pub use credentials::Credentials;

@@ -8,6 +8,8 @@ use object_store::{
     PutResult, Result, path::Path,
 };
 
+use crate::fault::is_unsupported;
+
 /// Size of a part. S3 allows at least 5 MiB, and at most 10,000 parts.
 pub(crate) const PART_BYTES: usize = 8 << 20;
 /// Maximum size of an object that is sent whole.
@@ -68,15 +70,6 @@ pub(crate) async fn put(
         tracing::debug!(object = %location, error = %error, "a failed upload can't be aborted; its parts stay until the bucket deletes them");
     }
     done
-}
-
-/// Whether the bucket does not support the request.
-fn is_unsupported(error: &Error) -> bool {
-    let text = format!("{error:?}");
-    matches!(error, Error::NotImplemented { .. })
-        || ["NotImplemented", "MethodNotAllowed"]
-            .iter()
-            .any(|code| text.contains(&format!("<Code>{code}</Code>")))
 }
 
 /// Splits the payload into parts without copying it.

@@ -159,14 +159,23 @@ async fn copy(
 ) -> Result<(), StorageError> {
     let putting = |e| StorageError::of_store("put", to.location, e);
     let mut reading = Reading::begin(from, content, throttle).await?;
-    if content.size <= PART_BYTES {
-        let bytes = reading.next().await?.unwrap_or_default();
-        reading.finish()?;
-        let put = to.objects.put(to.location, bytes.into()).await;
-        return put.map(drop).map_err(putting);
-    }
-    let upload = to.objects.put_multipart(to.location).await;
-    let mut upload = upload.map_err(putting)?;
+    let upload = match content.size > PART_BYTES {
+        true => Some(to.objects.put_multipart(to.location).await),
+        false => None,
+    };
+    let mut upload = match upload {
+        // It is small, or the destination takes no parts.
+        None | Some(Err(object_store::Error::NotImplemented { .. })) => {
+            let mut parts = Vec::new();
+            while let Some(part) = reading.next().await? {
+                parts.push(part);
+            }
+            reading.finish()?;
+            let put = to.objects.put(to.location, parts.into_iter().collect());
+            return put.await.map(drop).map_err(putting);
+        }
+        Some(upload) => upload.map_err(putting)?,
+    };
     let sent = send(reading, &mut *upload).await;
     let done = match sent {
         Ok(Ok(())) => upload.complete().await.map(drop).map_err(putting),

@@ -9,6 +9,7 @@
 //! | `own`     | backups in the server's own store                        |
 //! | `restore` | restoring collections, and undoing that                  |
 //! | `trial`   | proving a backup by restoring it on trial                |
+//! | `users`   | users and roles in backups                               |
 //! | `compare` | comparing what nodes answer with the rows in files       |
 
 mod compare;
@@ -18,6 +19,7 @@ mod own;
 mod restore;
 mod state;
 mod trial;
+mod users;
 
 use std::sync::Arc;
 
@@ -30,6 +32,7 @@ use holdfast_types::{
 
 pub(crate) use self::jobs::BackupJobs;
 use self::jobs::Job;
+pub use self::users::{restore_users, users_of};
 use crate::CoordinatorService;
 
 impl CoordinatorService {
@@ -72,7 +75,8 @@ impl CoordinatorService {
             () = job.cancelled() => Err(Failure::new(Code::Conflict, after_cancel(&job.task))),
         };
         if outcome.is_err()
-            && let BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) = &job.task
+            && let BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) | BackupTask::Undo { .. } =
+                &job.task
             && let Err(error) = self.remove_remains().await
         {
             tracing::warn!(%error, "the data of a failed restore could not be removed yet; the next restore tries again");

@@ -63,5 +63,6 @@ pub mod service;
 mod tests;
 mod worklist;
 
+pub use backups::{restore_users, users_of};
 pub use options::Options;
 pub use service::{Components, CoordinatorService};

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use holdfast_access::Access;
 use holdfast_backup::{OpenLocation, OwnBackups};
 use holdfast_index::GraphBuilder;
 use holdfast_meta::{Catalog, CollectionMeta};
@@ -55,6 +56,8 @@ pub struct Components {
     pub channels: Vec<ChannelId>,
     /// Finds the places of backups.
     pub locations: Arc<dyn OpenLocation>,
+    /// Users and roles, for backups.
+    pub access: Arc<Access>,
     /// The version of this program.
     pub release: String,
 }

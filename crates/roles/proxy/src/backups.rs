@@ -9,7 +9,7 @@ use holdfast_proto::{
 };
 use holdfast_types::{
     Failure,
-    backup::{BackupJob, BackupJobRequest, BackupScope, BackupTask},
+    backup::{BackupJob, BackupJobRequest, BackupOutcome, BackupScope, BackupTask, Logins},
 };
 use tonic::{Request, Response, Status};
 
@@ -32,13 +32,22 @@ impl Proxy {
     }
 }
 
-fn answer(job: Result<BackupJob, Failure>, event: Option<Pending>) -> Answer {
+fn answer(proxy: &Proxy, job: Result<BackupJob, Failure>, event: Option<Pending>) -> Answer {
     if let Some(event) = event {
         let failure = job.as_ref().err();
         event.done(failure.map_or("ok", |failure| failure.code.name()));
     }
     match job {
-        Ok(job) => Ok(Response::new(backup::job_to_wire(job))),
+        Ok(mut job) => {
+            // Only a proxy knows whether its clients must log in.
+            if let Some(BackupOutcome::Done(report)) = &mut job.outcome
+                && !proxy.entrance.gate.is_closed()
+                && let Some(warning) = report.source_logins.and_then(Logins::warning_if_open)
+            {
+                report.notes.push(warning.to_owned());
+            }
+            Ok(Response::new(backup::job_to_wire(job)))
+        }
         Err(failure) => Err(status::tonic_status(&failure)),
     }
 }
@@ -72,7 +81,10 @@ fn names_of_task(task: &pb::Task) -> Names {
             Names {
                 database: restore.to_database.or(database).unwrap_or_default(),
                 collection: restore.to_collection.or(collection).unwrap_or_default(),
-                subject: format!("restore {}", restore.backup.name),
+                subject: match restore.with_users {
+                    true => format!("restore {} with users", restore.backup.name),
+                    false => format!("restore {}", restore.backup.name),
+                },
             }
         }
         BackupTask::Undo {
@@ -108,14 +120,14 @@ impl Backups for Proxy {
             Ok(task) => self.coordinator.start_backup_task(task).await,
             Err(failure) => Err(failure),
         };
-        answer(job, event)
+        answer(self, job, event)
     }
 
     async fn get(&self, request: Request<pb::JobId>) -> Answer {
         let admitted = admit_admin(self, "GetBackupTask", Class::Read, request, names_of_job);
         let (pb::JobId { id }, event) = admitted.await?;
         let request = BackupJobRequest { id, cancel: false };
-        answer(self.coordinator.backup_job(request).await, event)
+        answer(self, self.coordinator.backup_job(request).await, event)
     }
 
     async fn cancel(&self, request: Request<pb::JobId>) -> Answer {
@@ -128,6 +140,6 @@ impl Backups for Proxy {
         );
         let (pb::JobId { id }, event) = admitted.await?;
         let request = BackupJobRequest { id, cancel: true };
-        answer(self.coordinator.backup_job(request).await, event)
+        answer(self, self.coordinator.backup_job(request).await, event)
     }
 }

@@ -122,6 +122,9 @@ impl World {
             graph_builder: Default::default(),
             channels: vec![ChannelId(0)],
             locations: Arc::new(Folders),
+            access: holdfast_access::Access::open(Arc::clone(&nodes.meta) as _)
+                .await
+                .unwrap(),
             release: "test".to_owned(),
         };
         let options = holdfast_coordinator::Options::default();
@@ -187,6 +190,8 @@ impl World {
         let task = BackupTask::Create(NewBackup {
             backup: name.clone(),
             scopes: Vec::new(),
+            with_users: true,
+            is_full: false,
             bytes_per_second: None,
         });
         let coordinator = Arc::clone(&self.coordinator.as_ref().unwrap().0);
@@ -221,6 +226,7 @@ impl World {
                 }),
                 to_database: None,
                 to_collection: Some(name.to_owned()),
+                with_users: false,
                 bytes_per_second: None,
             }))
             .await;

@@ -298,7 +298,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
             "holdfast-scan",
         ],
     ),
-    // `index` for the memory that building one needs.
+    // `index` for the memory that building one needs, `access` for the users in backups.
     (
         "holdfast-coordinator",
         &[
@@ -311,6 +311,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
             "holdfast-meta",
             "holdfast-storage",
             "holdfast-backup",
+            "holdfast-access",
             "holdfast-scan",
             "holdfast-node-api",
         ],

@@ -6,7 +6,7 @@ use holdfast_types::{
     Timestamp,
     backup::{
         BackupJob, BackupOutcome, BackupProgress, BackupReport, BackupSummary, CollectionSummary,
-        RestoredCollection,
+        Logins, RestoredCollection, UserCounts,
     },
 };
 
@@ -87,12 +87,14 @@ fn report_to_wire(report: BackupReport) -> pb::Report {
         restored,
         damage,
         notes,
+        source_logins,
     } = report;
     pb::Report {
         backups: backups.into_iter().map(backup_to_wire).collect(),
         restored: restored.into_iter().map(restored_to_wire).collect(),
         damage,
         notes,
+        source_logins: logins_to_wire(source_logins),
     }
 }
 
@@ -102,12 +104,63 @@ fn report_from_wire(wire: pb::Report) -> BackupReport {
         restored,
         damage,
         notes,
+        source_logins,
     } = wire;
     BackupReport {
         backups: backups.into_iter().map(backup_from_wire).collect(),
         restored: restored.into_iter().map(restored_from_wire).collect(),
         damage,
         notes,
+        source_logins: logins_from_wire(source_logins),
+    }
+}
+
+fn logins_to_wire(logins: Option<Logins>) -> i32 {
+    let wire = match logins {
+        None => pb::Logins::Unspecified,
+        Some(Logins::Unknown) => pb::Logins::Unknown,
+        Some(Logins::Off) => pb::Logins::Off,
+        Some(Logins::On) => pb::Logins::On,
+    };
+    wire.into()
+}
+
+fn logins_from_wire(wire: i32) -> Option<Logins> {
+    match pb::Logins::try_from(wire) {
+        Ok(pb::Logins::Unspecified) => None,
+        Ok(pb::Logins::Unknown) | Err(_) => Some(Logins::Unknown),
+        Ok(pb::Logins::Off) => Some(Logins::Off),
+        Ok(pb::Logins::On) => Some(Logins::On),
+    }
+}
+
+fn counts_to_wire(counts: UserCounts) -> pb::UserCounts {
+    let UserCounts {
+        users,
+        roles,
+        groups,
+        keys,
+    } = counts;
+    pb::UserCounts {
+        users,
+        roles,
+        groups,
+        keys,
+    }
+}
+
+fn counts_from_wire(wire: pb::UserCounts) -> UserCounts {
+    let pb::UserCounts {
+        users,
+        roles,
+        groups,
+        keys,
+    } = wire;
+    UserCounts {
+        users,
+        roles,
+        groups,
+        keys,
     }
 }
 
@@ -120,6 +173,8 @@ fn backup_to_wire(backup: BackupSummary) -> pb::Backup {
         objects,
         databases,
         collections,
+        logins,
+        users,
     } = backup;
     pb::Backup {
         name,
@@ -129,6 +184,8 @@ fn backup_to_wire(backup: BackupSummary) -> pb::Backup {
         objects,
         collections: collections.into_iter().map(collection_to_wire).collect(),
         databases,
+        logins: logins_to_wire(Some(logins)),
+        users: users.map(counts_to_wire),
     }
 }
 
@@ -141,6 +198,8 @@ fn backup_from_wire(wire: pb::Backup) -> BackupSummary {
         objects,
         collections,
         databases,
+        logins,
+        users,
     } = wire;
     BackupSummary {
         name,
@@ -150,6 +209,8 @@ fn backup_from_wire(wire: pb::Backup) -> BackupSummary {
         objects,
         databases,
         collections: collections.into_iter().map(collection_from_wire).collect(),
+        logins: logins_from_wire(logins).unwrap_or_default(),
+        users: users.map(counts_from_wire),
     }
 }
 
@@ -249,6 +310,13 @@ mod tests {
                     rows: 5,
                     bytes: 3,
                 }],
+                logins: Logins::On,
+                users: Some(UserCounts {
+                    users: 4,
+                    roles: 3,
+                    groups: 2,
+                    keys: 1,
+                }),
             }],
             restored: vec![RestoredCollection {
                 database: "default".to_owned(),
@@ -258,6 +326,7 @@ mod tests {
             }],
             damage: texts(&["one"]),
             notes: texts(&["two"]),
+            source_logins: Some(Logins::Unknown),
         };
         let failed = BackupOutcome::Failed {
             code: "corrupt".to_owned(),

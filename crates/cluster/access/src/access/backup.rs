@@ -1,11 +1,16 @@
 //! Many users, roles and groups at once, as a backup has them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_meta::{Expect, Txn, store::MAX_TXN_OPERATIONS};
-use holdfast_types::Failure;
+use holdfast_meta::Txn;
+use holdfast_types::{Code, Failure};
 
-use super::{Access, groups::is_defined};
+use super::{
+    Access,
+    groups::{GROUPS_MAX, is_defined},
+    roles::{GRANTS_MAX, ROLES_MAX},
+    users::USERS_MAX,
+};
 use crate::{
     codec::{self, Stored},
     model::{PrivilegeGroup, ROOT, Role, User},
@@ -26,7 +31,8 @@ pub struct Backup {
 }
 
 impl Access {
-    /// Creates everything in a backup, or nothing if anything of it exists or is wrong.
+    /// Creates everything in a backup, or nothing if anything of it exists or is wrong. More
+    /// than one transaction takes is created in several, groups and roles before their users.
     ///
     /// # Errors
     /// `InvalidArgument` with the first problem; any error of the store.
@@ -36,13 +42,35 @@ impl Access {
             mut roles,
             groups,
         } = backup;
-        let count = users.len() + roles.len() + groups.len();
-        // Each takes a compare and a put.
-        if count == 0 || count > MAX_TXN_OPERATIONS / 2 {
-            return Err(Failure::invalid(format!(
-                "RBAC_meta: {count} users, roles and privilege groups are not in 1..={}: restore them in parts",
-                MAX_TXN_OPERATIONS / 2
-            )));
+        if users.is_empty() && roles.is_empty() && groups.is_empty() {
+            return Err(Failure::invalid(
+                "RBAC_meta: it has no users, roles or privilege groups",
+            ));
+        }
+        let directory = self.directory();
+        let grants = roles.iter().map(|role| role.grants.len()).max();
+        for (what, count, max) in [
+            (
+                "users",
+                directory.accounts().count() + users.len(),
+                USERS_MAX,
+            ),
+            ("roles", directory.roles().count() + roles.len(), ROLES_MAX),
+            (
+                "privilege groups",
+                directory.groups().count() + groups.len(),
+                GROUPS_MAX,
+            ),
+            ("grants of a role", grants.unwrap_or(0), GRANTS_MAX),
+        ] {
+            if count > max {
+                return Err(Failure::new(
+                    Code::QuotaExceeded,
+                    format!(
+                        "RBAC_meta: there would be {count} {what}, and at most {max} are allowed"
+                    ),
+                ));
+            }
         }
         for role in &mut roles {
             role.id = rand::random();
@@ -53,16 +81,39 @@ impl Access {
         let values = groups.iter().map(value);
         let values = values.chain(roles.iter().map(value));
         let values = values.chain(users.iter().map(value));
-        let txn = values.fold(Txn::new(), |txn, (key, value)| {
-            txn.expect(&key, Expect::Absent).put(key, value)
-        });
-        txn.check()?;
-        match self.commit(txn).await? {
-            true => Ok(()),
-            false => Err(Failure::invalid(
-                "RBAC_meta: one of its users, roles or privilege groups was created meanwhile",
-            )),
+        let values: Vec<_> = values.collect();
+        let mut created = 0;
+        while created < values.len() {
+            let failure = match self.create_some(&values[created..]).await {
+                Ok(0) => Failure::invalid(
+                    "RBAC_meta: one of its users, roles or privilege groups was created meanwhile",
+                ),
+                Ok(more) => {
+                    created += more;
+                    continue;
+                }
+                Err(failure) => failure,
+            };
+            return Err(match self.take_back(&values[..created]).await {
+                Ok(()) => failure,
+                Err(_) => failure.within(format_args!(
+                    "up to {created} privilege groups, roles and users were created: drop them, and restore again"
+                )),
+            });
         }
+        Ok(())
+    }
+
+    /// Deletes what a restore has created before it failed.
+    async fn take_back(&self, created: &[(String, bytes::Bytes)]) -> Result<(), Failure> {
+        let keys = created.iter().rev().map(|(key, _)| key);
+        for batch in keys
+            .fold(Txn::new(), |txn, key| txn.delete(key))
+            .into_batches()
+        {
+            self.commit(batch).await?;
+        }
+        Ok(())
     }
 
     fn check_groups(&self, groups: &[PrivilegeGroup]) -> Result<(), Failure> {
@@ -84,11 +135,12 @@ impl Access {
     fn check_roles(&self, roles: &[Role], groups: &[PrivilegeGroup]) -> Result<(), Failure> {
         let directory = self.directory();
         let mut names = BTreeSet::new();
+        let groups: BTreeSet<&String> = groups.iter().map(|group| &group.name).collect();
         let is_known = |name: &String| {
             name == ANY
                 || is_defined(name)
                 || directory.group(name).is_some()
-                || groups.iter().any(|group| group.name == *name)
+                || groups.contains(name)
         };
         for role in roles {
             check_name("role name", &role.name)?;
@@ -108,6 +160,7 @@ impl Access {
     fn check_users(&self, users: &mut [User], roles: &[Role]) -> Result<(), Failure> {
         let directory = self.directory();
         let mut names = BTreeSet::new();
+        let ids: BTreeMap<&String, _> = roles.iter().map(|role| (&role.name, role.id)).collect();
         for user in users {
             check_user_name(&user.name)?;
             check_description(&user.description)?;
@@ -122,16 +175,16 @@ impl Access {
                 )));
             }
             for (name, id) in &mut user.roles {
-                let restored = roles.iter().find(|role| role.name == *name);
-                let known = restored.or_else(|| directory.role(name).map(|role| &**role));
-                *id = known.ok_or_else(|| missing("role", name))?.id;
+                let restored = ids.get(name).copied();
+                let known = restored.or_else(|| directory.role(name).map(|role| role.id));
+                *id = known.ok_or_else(|| missing("role", name))?;
             }
         }
         Ok(())
     }
 }
 
-fn value<T: Stored>(value: &T) -> (String, bytes::Bytes) {
+pub(super) fn value<T: Stored>(value: &T) -> (String, bytes::Bytes) {
     (T::key(value.name()), codec::encode(value))
 }
 

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Maximum number of groups.
-const GROUPS_MAX: usize = 1_000;
+pub(super) const GROUPS_MAX: usize = 1_000;
 
 impl Access {
     /// Creates an empty group.

@@ -11,9 +11,9 @@ use crate::{
 };
 
 /// Maximum number of roles.
-const ROLES_MAX: usize = 1_000;
+pub(super) const ROLES_MAX: usize = 1_000;
 /// Maximum number of grants of a role.
-const GRANTS_MAX: usize = 1_000;
+pub(super) const GRANTS_MAX: usize = 1_000;
 
 impl Access {
     /// Creates a role that grants nothing.

@@ -1,17 +1,21 @@
 //! Users, their passwords, roles and API keys.
 
+use std::collections::BTreeMap;
+
 use holdfast_types::{Code, Failure};
 
-use super::{Access, Change};
+use super::{Access, Change, roles::ROLES_MAX};
 use crate::{
+    Directory,
+    codec::PREFIX,
     credentials::KEY_PREFIX,
-    model::{ADMIN, ApiKey, PUBLIC, ROOT, User},
+    model::{ADMIN, ApiKey, PUBLIC, ROOT, RoleId, User},
     names::{check_description, check_user_name, shorten},
     operator::hex,
 };
 
 /// Maximum number of users.
-const USERS_MAX: usize = 10_000;
+pub(super) const USERS_MAX: usize = 10_000;
 /// Maximum number of API keys of a user that have not expired.
 const KEYS_MAX: usize = 100;
 
@@ -111,14 +115,32 @@ impl Access {
     /// `InvalidArgument` if one of them does not exist; any error of the store.
     pub async fn add_role(&self, user: &str, role: &str) -> Result<(), Failure> {
         let id = self.role_id(role).await?;
+        let dropped = self.dropped_roles(user).await?;
         self.change::<User>(user, |old| {
             let mut changed = existing(old, user)?;
+            changed
+                .roles
+                .retain(|name, id| dropped.get(name) != Some(id));
             match changed.roles.insert(role.to_owned(), id) {
                 Some(before) if before == id => Ok(Change::Keep),
                 _ => Ok(Change::Put(changed)),
             }
         })
         .await
+    }
+
+    /// The dropped roles that a user still names, once it names more than can exist. They have no
+    /// effect, and would fill its value in the end.
+    async fn dropped_roles(&self, user: &str) -> Result<BTreeMap<String, RoleId>, Failure> {
+        let (found, _) = self.read::<User>(user).await?;
+        let mut named = found.map(|user| user.roles).unwrap_or_default();
+        if named.len() <= ROLES_MAX {
+            return Ok(BTreeMap::new());
+        }
+        // Read after the user, so it has every role that was given and not dropped.
+        let directory = Directory::of(&self.store.range(PREFIX).await?);
+        named.retain(|name, id| directory.role(name).is_none_or(|role| role.id != *id));
+        Ok(named)
     }
 
     /// Takes a role from a user. Succeeds if the user does not have it.

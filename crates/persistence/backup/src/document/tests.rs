@@ -66,6 +66,8 @@ fn sample() -> Backup {
             bytes: 20,
             objects: 2,
         }],
+        logins: Logins::Unknown,
+        users: None,
     }
 }
 
@@ -84,6 +86,32 @@ fn a_document_survives_and_has_the_bytes_of_version_1() {
     assert_eq!(Backup::decode(&bytes), Ok(backup));
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, GOLDEN);
+}
+
+#[test]
+fn users_and_logins_are_additions_to_version_1() {
+    let counts = UserCounts {
+        users: 4,
+        roles: 3,
+        groups: 2,
+        keys: 1,
+    };
+    let export = Bytes::from_static(b"hashes");
+    for logins in [Logins::Off, Logins::On] {
+        let backup = Backup {
+            logins,
+            users: Some(BackedUpUsers {
+                export: export.clone(),
+                counts,
+            }),
+            ..sample()
+        };
+        let payload =
+            |backup: &Backup| envelope::open(MAGIC, 1, &backup.encode()).unwrap().to_vec();
+        assert!(payload(&backup).starts_with(&payload(&sample())));
+        assert!(!format!("{backup:?}").contains("hashes"));
+        assert_eq!(Backup::decode(&backup.encode()), Ok(backup));
+    }
 }
 
 #[test]

@@ -202,6 +202,8 @@ impl Process {
         let state = BackedUpState {
             ts: Timestamp(1_000),
             release: "test".to_owned(),
+            logins: holdfast_types::backup::Logins::Off,
+            users: None,
             databases: self
                 .target
                 .catalog

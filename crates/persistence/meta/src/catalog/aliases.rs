@@ -6,7 +6,7 @@ use holdfast_types::{Code, CollectionId, Failure};
 
 use super::{
     ATTEMPTS_MAX, Catalog, alias_name_conflict, alias_not_found, changed_too_often,
-    collection_name_not_found, put,
+    collection_name_not_found, put, renaming::Move, size::check_growth,
 };
 use crate::{
     CollectionMeta, DatabaseMeta, NameOf, Txn, Versioned, check_name, codec::NameEntry, keys,
@@ -26,11 +26,11 @@ impl Catalog {
         collection: &str,
     ) -> Result<(), Failure> {
         check_name(NameOf::Alias, alias)?;
-        let _ddl = self.take_turn(&self.ddl).await?;
+        let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             let (db, _) = self.read_database(database).await?;
             let (target, name) = self.alias_target(&db, collection).await?;
-            let Some((mut meta, version)) = self.read_collection(target).await? else {
+            let Some((meta, version)) = self.read_collection(target).await? else {
                 continue;
             };
             match self.read_name(&db, alias).await? {
@@ -53,13 +53,13 @@ impl Catalog {
                 None => {}
             }
             let key = keys::name(db.id, alias);
-            add_alias(&mut meta, alias);
+            let meta = with_alias(&meta, alias)?;
             let txn = Txn::new()
                 .expect_unchanged(&key, None)
                 .expect_unchanged(&name.key, Some(&name))
                 .expect_unchanged(&version.key, Some(&version));
             let txn = put(txn, &key, &alias_of(target))?;
-            if self.commit(put(txn, &version.key, &meta)?).await? {
+            if self.commit_names(put(txn, &version.key, &meta)?).await? {
                 return Ok(());
             }
         }
@@ -78,7 +78,7 @@ impl Catalog {
         collection: &str,
     ) -> Result<(), Failure> {
         check_name(NameOf::Alias, alias)?;
-        let _ddl = self.take_turn(&self.ddl).await?;
+        let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             let (db, _) = self.read_database(database).await?;
             let (target, name) = self.alias_target(&db, collection).await?;
@@ -90,23 +90,23 @@ impl Catalog {
                 Some((entry, _)) if entry.collection == target => return Ok(()),
                 Some(found) => found,
             };
-            let (Some((mut from, from_version)), Some((mut to, to_version))) = (
+            let (Some(from), Some(to)) = (
                 self.read_collection(entry.collection).await?,
                 self.read_collection(target).await?,
             ) else {
                 continue;
             };
-            from.aliases.retain(|a| a != alias);
-            add_alias(&mut to, alias);
-            let key = keys::name(db.id, alias);
-            let txn = Txn::new()
-                .expect_unchanged(&key, Some(&alias_version))
-                .expect_unchanged(&name.key, Some(&name))
-                .expect_unchanged(&from_version.key, Some(&from_version))
-                .expect_unchanged(&to_version.key, Some(&to_version));
-            let txn = put(txn, &key, &alias_of(target))?;
-            let txn = put(txn, &from_version.key, &from)?;
-            if self.commit(put(txn, &to_version.key, &to)?).await? {
+            let mut without = from.0.clone();
+            without.aliases.retain(|a| a != alias);
+            let change = Move {
+                to: with_alias(&to.0, alias)?,
+                from: Some(without),
+                before: vec![from, to],
+                with: Txn::new()
+                    .expect_unchanged(&alias_version.key, Some(&alias_version))
+                    .expect_unchanged(&name.key, Some(&name)),
+            };
+            if self.move_names(&db, change).await?.is_some() {
                 return Ok(());
             }
         }
@@ -119,7 +119,7 @@ impl Catalog {
     /// `DatabaseNotFound`; `AliasNotFound` when it is the name of a collection; any error of the
     /// store.
     pub async fn drop_alias(&self, database: &str, alias: &str) -> Result<(), Failure> {
-        let _ddl = self.take_turn(&self.ddl).await?;
+        let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             let (db, _) = self.read_database(database).await?;
             let Some((entry, alias_version)) = self.read_name(&db, alias).await? else {
@@ -136,11 +136,41 @@ impl Catalog {
                 .expect_unchanged(&alias_version.key, Some(&alias_version))
                 .expect_unchanged(&version.key, Some(&version))
                 .delete(&alias_version.key);
-            if self.commit(put(txn, &version.key, &meta)?).await? {
+            if self.commit_names(put(txn, &version.key, &meta)?).await? {
                 return Ok(());
             }
         }
         Err(changed_too_often(&format!("alias {alias}")))
+    }
+
+    /// Drops all aliases of a collection, if it exists.
+    ///
+    /// # Errors
+    /// `DatabaseNotFound`; any error of the store.
+    pub async fn drop_aliases(&self, database: &str, id: CollectionId) -> Result<(), Failure> {
+        let _ddl = self.lock_names().await?;
+        for _ in 0..ATTEMPTS_MAX {
+            let (db, _) = self.read_database(database).await?;
+            let found = self.read_collection(id).await?;
+            let has_some =
+                |meta: &CollectionMeta| meta.database == db.id && !meta.aliases.is_empty();
+            let Some(found) = found.filter(|(meta, _)| has_some(meta)) else {
+                return Ok(());
+            };
+            let change = Move {
+                to: CollectionMeta {
+                    aliases: Vec::new(),
+                    ..found.0.clone()
+                },
+                from: None,
+                before: vec![found],
+                with: Txn::new(),
+            };
+            if self.move_names(&db, change).await?.is_some() {
+                return Ok(());
+            }
+        }
+        Err(changed_too_often(&format!("collection {id}")))
     }
 
     /// The collection that gets an alias. It must be given by its own name: there are no aliases of
@@ -165,9 +195,12 @@ impl Catalog {
     }
 }
 
-fn add_alias(meta: &mut CollectionMeta, alias: &str) {
+fn with_alias(old: &CollectionMeta, alias: &str) -> Result<CollectionMeta, Failure> {
+    let mut meta = old.clone();
     meta.aliases.push(alias.to_owned());
     meta.aliases.sort();
+    check_growth(Some(old), &meta)?;
+    Ok(meta)
 }
 
 fn alias_of(collection: CollectionId) -> NameEntry {

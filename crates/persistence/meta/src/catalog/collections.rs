@@ -8,7 +8,7 @@ use holdfast_types::{
 
 use super::{
     ATTEMPTS_MAX, Catalog, alias_name_conflict, changed_too_often, collection_name_not_found,
-    collection_not_found, put,
+    collection_not_found, put, size::check_growth,
 };
 use crate::{
     CollectionMeta, CollectionState, DatabaseMeta, Expect, NameOf, NewCollection, PartitionMeta,
@@ -49,7 +49,7 @@ impl Catalog {
         for partition in &new.partitions {
             check_name(NameOf::Partition, partition)?;
         }
-        let _ddl = self.take_turn(&self.ddl).await?;
+        let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             match self.look_up(database, &new.name).await? {
                 Lookup::Changed => {}
@@ -126,6 +126,7 @@ impl Catalog {
             name,
             schema,
         };
+        check_growth(None, &meta)?;
         let name_key = keys::name(database.id, &meta.name);
         let key = keys::collection(meta.id);
         let txn = Txn::new()
@@ -134,7 +135,7 @@ impl Catalog {
             .expect(&key, Expect::Absent);
         let txn = put(txn, &name_key, &collection_name(meta.id))?;
         let txn = put(txn, &key, &meta)?;
-        Ok(self.commit(txn).await?.then_some(meta))
+        Ok(self.commit_names(txn).await?.then_some(meta))
     }
 
     /// Replaces a collection by the result of `f`. `f` gets the collection as read from the store,
@@ -172,6 +173,7 @@ impl Catalog {
             if new == old {
                 return Ok(Arc::new(old));
             }
+            check_growth(Some(&old), &new)?;
             new.updated = raised(old.updated, timestamp);
             let txn = Txn::new().expect_unchanged(&key, Some(&version));
             if self.commit(put(txn, &key, &new)?).await? {
@@ -202,7 +204,7 @@ impl Catalog {
                 "collection name or database name should be different",
             ));
         }
-        let _ddl = self.take_turn(&self.ddl).await?;
+        let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             let found = match self.look_up(database, name).await? {
                 Lookup::Changed => continue,
@@ -245,7 +247,7 @@ impl Catalog {
                 .expect(&new_name, Expect::Absent)
                 .delete(&found.name.key);
             let txn = put(txn, &new_name, &collection_name(meta.id))?;
-            if self.commit(put(txn, &key, &meta)?).await? {
+            if self.commit_names(put(txn, &key, &meta)?).await? {
                 return Ok(Arc::new(meta));
             }
         }
@@ -268,7 +270,7 @@ impl Catalog {
         name: &str,
         now: Timestamp,
     ) -> Result<Option<Arc<CollectionMeta>>, Failure> {
-        let _ddl = self.take_turn(&self.ddl).await?;
+        let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             let found = match self.look_up(database, name).await? {
                 Lookup::Changed => continue,
@@ -295,7 +297,7 @@ impl Catalog {
                 .expect_unchanged(&found.name.key, Some(&found.name))
                 .expect_unchanged(&key, Some(&found.version))
                 .delete(&found.name.key);
-            if self.commit(put(txn, &key, &meta)?).await? {
+            if self.commit_names(put(txn, &key, &meta)?).await? {
                 return Ok(Some(Arc::new(meta)));
             }
         }
@@ -332,7 +334,7 @@ impl Catalog {
     }
 
     /// Refuses another collection in a database that has its maximum number of them.
-    pub(super) fn check_limit(&self, database: &DatabaseMeta) -> Result<(), Failure> {
+    fn check_limit(&self, database: &DatabaseMeta) -> Result<(), Failure> {
         let Some(limit) = database.collections_max() else {
             return Ok(());
         };

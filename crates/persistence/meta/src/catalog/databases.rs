@@ -84,7 +84,7 @@ impl Catalog {
         if name == DEFAULT_DATABASE {
             return Err(Failure::invalid("can not drop default database"));
         }
-        let _ddl = self.take_turn(&self.ddl).await?;
+        let _ddl = self.lock_names().await?;
         let key = keys::database(name);
         for _ in 0..ATTEMPTS_MAX {
             let Some((database, version)) = self.read::<DatabaseMeta>(&key).await? else {
@@ -102,7 +102,7 @@ impl Catalog {
                 .expect_unchanged(&key, Some(&version))
                 .expect(names, Expect::PrefixAbsent)
                 .delete(&key);
-            if self.commit(txn).await? {
+            if self.commit_names(txn).await? {
                 return Ok(true);
             }
         }

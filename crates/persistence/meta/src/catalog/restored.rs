@@ -4,18 +4,21 @@
 //! While its data is being copied, such a collection has an id and a note, and clients do not see
 //! it. One transaction publishes it and removes the note. Whoever finds a note of a process that is
 //! gone removes the data. If the name was taken, the same transaction gives the previous collection
-//! another name, and remembers the two as a pair, so that they can be exchanged again.
+//! another name, and the two are remembered as a pair, so that they can be exchanged again. Aliases
+//! stay with the name.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use super::{
-    ATTEMPTS_MAX, Catalog, changed_too_often, collection_name_not_found, collections::raised, put,
+    ATTEMPTS_MAX, Catalog, changed_too_often, collection_name_not_found,
+    collections::raised,
+    put,
+    renaming::{Move, Moved},
 };
 use crate::{
-    CollectionMeta, CollectionState, DatabaseMeta, NameOf, Txn, TxnOutcome, check_name,
-    codec::{NameEntry, Replaced},
+    CollectionMeta, CollectionState, NameOf, Txn, TxnOutcome, check_name, codec::Replaced,
     envelope, keys,
 };
 
@@ -40,8 +43,21 @@ pub struct PublishedCollection {
     pub meta: Arc<CollectionMeta>,
     /// The collection that had its name, under its new name.
     pub previous: Option<Arc<CollectionMeta>>,
-    /// Aliases that it did not get, because they belong to other collections.
+    /// What happened to aliases.
+    pub aliases: AliasChanges,
+}
+
+/// What a restore, or its undoing, did with the aliases of a collection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AliasChanges {
+    /// They are newer than the state that has the name now, and stay with the name.
+    pub kept: Vec<String>,
+    /// The collection of this name did not have them any more, and has them again.
+    pub revived: Vec<String>,
+    /// They were left out, because other collections have these names.
     pub taken: Vec<String>,
+    /// Only the restore had brought them, and they are gone with it.
+    pub dropped: Vec<String>,
 }
 
 /// The outcome of undoing a restore.
@@ -51,8 +67,8 @@ pub struct UndoneRestore {
     pub meta: Arc<CollectionMeta>,
     /// The restored collection, under its new name.
     pub restored: Arc<CollectionMeta>,
-    /// Aliases that the previous collection did not get back.
-    pub taken: Vec<String>,
+    /// What happened to aliases.
+    pub aliases: AliasChanges,
 }
 
 impl Catalog {
@@ -109,28 +125,31 @@ impl Catalog {
     /// # Errors
     /// Any error of the store.
     pub async fn forget_restore(&self, id: CollectionId) -> Result<(), Failure> {
-        match self
-            .store
-            .txn(Txn::new().delete(keys::restoring(id)))
-            .await?
-        {
+        let key = keys::restoring(id);
+        // Without the note it was published, and what it has replaced must not be forgotten.
+        let Some(noted) = self.store.get(&key).await? else {
+            return Ok(());
+        };
+        let txn = Txn::new().expect_unchanged(&key, Some(&noted));
+        let txn = txn.delete(key).delete(keys::replaced(id));
+        match self.store.txn(txn).await? {
             TxnOutcome::Done { .. } | TxnOutcome::Failed => Ok(()),
         }
     }
 
-    /// Shows a restored collection to clients.
+    /// Shows a restored collection to clients. A database's maximum number of collections does not
+    /// hold for that: it would keep out what a backup of the same database has.
     ///
     /// # Errors
-    /// `DatabaseNotFound`; `InvalidArgument` for a bad or taken name; `QuotaExceeded` when the
-    /// database has its maximum number of collections; `Conflict` when the restore was given up;
-    /// any error of the store.
+    /// `DatabaseNotFound`; `InvalidArgument` for a bad or taken name; `Conflict` when the restore
+    /// was given up; any error of the store.
     pub async fn publish_restored(
         &self,
         restored: &RestoredCollection,
         now: Timestamp,
     ) -> Result<PublishedCollection, Failure> {
         check_name(NameOf::Collection, &restored.meta.name)?;
-        let _ddl = self.take_turn(&self.ddl).await?;
+        let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             if let Some(published) = self.try_publish(restored, now).await? {
                 return Ok(published);
@@ -148,7 +167,6 @@ impl Catalog {
         now: Timestamp,
     ) -> Result<Option<PublishedCollection>, Failure> {
         let (database, database_version) = self.read_database(&restored.database).await?;
-        self.check_limit(&database)?;
         let note = keys::restoring(restored.meta.id);
         let given_up = || {
             let gone = "the restore was given up, because another coordinator has taken over";
@@ -160,49 +178,66 @@ impl Catalog {
         }
         let mut meta = restored.meta.clone();
         meta.database = database.id;
-        // It may get a name that was one of its aliases.
-        meta.aliases.retain(|alias| *alias != meta.name);
-        let mut txn = Txn::new()
+        let replaced = keys::replaced(meta.id);
+        let with = Txn::new()
             .expect_unchanged(keys::database(&database.name), Some(&database_version))
-            .expect_unchanged(&note, Some(&noted))
-            .delete(&note);
-        let mut before = Vec::new();
-        let mut after = vec![meta];
+            .expect_unchanged(&note, Some(&noted));
+        let mut change = Move {
+            before: Vec::new(),
+            to: meta,
+            from: None,
+            with: with.clone().delete(&note),
+        };
+        let mut aliases = AliasChanges::default();
         if let Some((entry, _)) = self.read_name(&database, &restored.meta.name).await?
             && !entry.is_alias
             && let Some(name) = &restored.previous_name
         {
-            let Some((old, version)) = self.read_collection(entry.collection).await? else {
+            let found = self.read_collection(entry.collection).await?;
+            let Some((old, version)) = found.filter(|(old, _)| old.name == restored.meta.name)
+            else {
                 return Ok(None);
             };
+            aliases.kept = except(&old.aliases, &restored.meta.aliases);
+            aliases.revived = except(&restored.meta.aliases, &old.aliases);
+            // By itself, because it may be large. It means nothing until the collection exists.
             let record = Replaced {
                 collection: old.id,
                 aliases: old.aliases.clone(),
+                revived: aliases.revived.clone(),
             };
-            txn = put(txn, &keys::replaced(restored.meta.id), &record)?;
-            txn = txn.expect_unchanged(&version.key, Some(&version));
-            after.push(CollectionMeta {
+            if self.store.txn(put(with, &replaced, &record)?).await? == TxnOutcome::Failed {
+                return Ok(None);
+            }
+            change.to.aliases.extend(aliases.kept.iter().cloned());
+            change.from = Some(CollectionMeta {
                 name: name.clone(),
                 aliases: Vec::new(),
                 updated: raised(old.updated, Some(now)),
                 ..old.clone()
             });
-            before.push(old);
+            change.before.push((old, version));
+        } else {
+            // An earlier attempt may have found the name taken.
+            change.with.deletes.push(replaced);
+            aliases.revived.clone_from(&restored.meta.aliases);
         }
-        let (txn, taken) = self.move_names(&database, &before, &mut after, txn).await?;
-        if !self.commit(txn).await? {
+        let Some(Moved { to, from, taken }) = self.move_names(&database, change).await? else {
             return Ok(None);
-        }
-        let mut after = after.into_iter().map(Arc::new);
-        Ok(after.next().map(|meta| PublishedCollection {
-            meta,
-            previous: after.next(),
-            taken,
+        };
+        let has = |alias: &String| to.aliases.binary_search(alias).is_ok();
+        aliases.revived.retain(has);
+        aliases.taken = taken;
+        Ok(Some(PublishedCollection {
+            aliases,
+            meta: Arc::new(to),
+            previous: from.map(Arc::new),
         }))
     }
 
     /// Exchanges a collection that was restored in place with its previous state, which gets its
-    /// name and aliases back. The restored one is kept as `restored_name`.
+    /// name and aliases back, and those that were created since. The restored one is kept as
+    /// `restored_name`.
     ///
     /// # Errors
     /// `DatabaseNotFound`, `CollectionNotFound`; `InvalidArgument` when nothing was restored in its
@@ -214,7 +249,7 @@ impl Catalog {
         restored_name: &str,
         now: Timestamp,
     ) -> Result<UndoneRestore, Failure> {
-        let _ddl = self.take_turn(&self.ddl).await?;
+        let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             let (database, _) = self.read_database(database).await?;
             let entry = self.read_name(&database, name).await?;
@@ -244,101 +279,49 @@ impl Catalog {
             let Some((restored, version)) = restored else {
                 continue;
             };
-            let mut aliases: BTreeSet<String> = old.aliases.iter().cloned().collect();
-            aliases.extend(record.aliases);
-            let mut after = vec![
-                CollectionMeta {
+            let newer = except(&restored.aliases, &record.aliases);
+            let kept = except(&newer, &record.revived);
+            let dropped = except(&newer, &kept);
+            let revived = except(&except(&record.aliases, &restored.aliases), &old.aliases);
+            let parked = CollectionMeta {
+                name: restored_name.to_owned(),
+                aliases: Vec::new(),
+                updated: raised(restored.updated, Some(now)),
+                ..restored.clone()
+            };
+            let change = Move {
+                to: CollectionMeta {
                     name: name.to_owned(),
-                    aliases: aliases.into_iter().collect(),
+                    aliases: [&old.aliases[..], &record.aliases, &kept].concat(),
                     updated: raised(old.updated.max(restored.updated), Some(now)),
                     ..old.clone()
                 },
-                CollectionMeta {
-                    name: restored_name.to_owned(),
-                    aliases: Vec::new(),
-                    updated: raised(restored.updated, Some(now)),
-                    ..restored.clone()
-                },
-            ];
-            let txn = Txn::new()
-                .expect_unchanged(&recorded.key, Some(&recorded))
-                .expect_unchanged(&old_version.key, Some(&old_version))
-                .expect_unchanged(&version.key, Some(&version))
-                .delete(&recorded.key);
-            let before = [old, restored];
-            let (txn, taken) = self.move_names(&database, &before, &mut after, txn).await?;
-            if self.commit(txn).await? {
-                let mut after = after.into_iter().map(Arc::new);
-                if let (Some(meta), Some(restored)) = (after.next(), after.next()) {
-                    return Ok(UndoneRestore {
-                        meta,
-                        restored,
+                from: Some(parked.clone()),
+                before: vec![(old, old_version), (restored, version)],
+                with: Txn::new()
+                    .expect_unchanged(&recorded.key, Some(&recorded))
+                    .delete(&recorded.key),
+            };
+            if let Some(Moved { to, taken, .. }) = self.move_names(&database, change).await? {
+                return Ok(UndoneRestore {
+                    meta: Arc::new(to),
+                    restored: Arc::new(parked),
+                    aliases: AliasChanges {
+                        kept,
+                        revived: except(&revived, &taken),
                         taken,
-                    });
-                }
+                        dropped,
+                    },
+                });
             }
         }
         Err(changed_too_often(&format!("collection {name}")))
     }
-
-    /// Adds to a transaction what gives the collections `after` their names and aliases, and takes
-    /// from them those that they had `before`. Aliases of other collections are left out of `after`
-    /// and returned.
-    async fn move_names(
-        &self,
-        database: &DatabaseMeta,
-        before: &[CollectionMeta],
-        after: &mut [CollectionMeta],
-        mut txn: Txn,
-    ) -> Result<(Txn, Vec<String>), Failure> {
-        let own: Vec<CollectionId> = after.iter().map(|meta| meta.id).collect();
-        let mut given: BTreeSet<String> = BTreeSet::new();
-        let mut taken = Vec::new();
-        for meta in after {
-            let mut aliases = Vec::new();
-            let names = std::iter::once((meta.name.clone(), false));
-            let names = names.chain(meta.aliases.drain(..).map(|alias| (alias, true)));
-            for (name, is_alias) in names {
-                let found = self.read_name(database, &name).await?;
-                if let Some((entry, _)) = &found
-                    && !own.contains(&entry.collection)
-                {
-                    if !is_alias {
-                        return Err(name_is_taken(&database.name, &name));
-                    }
-                    taken.push(name);
-                    continue;
-                }
-                let key = keys::name(database.id, &name);
-                txn = txn.expect_unchanged(&key, found.as_ref().map(|(_, version)| version));
-                let entry = NameEntry {
-                    collection: meta.id,
-                    is_alias,
-                };
-                txn = put(txn, &key, &entry)?;
-                if is_alias {
-                    aliases.push(name.clone());
-                }
-                if !given.insert(name.clone()) {
-                    return Err(name_is_taken(&database.name, &name));
-                }
-            }
-            aliases.sort();
-            meta.aliases = aliases;
-            txn = put(txn, &keys::collection(meta.id), meta)?;
-        }
-        let had = before
-            .iter()
-            .flat_map(|meta| meta.aliases.iter().chain([&meta.name]));
-        for name in had.filter(|name| !given.contains(*name)) {
-            txn = txn.delete(keys::name(database.id, name));
-        }
-        Ok((txn, taken))
-    }
 }
 
-fn name_is_taken(database: &str, name: &str) -> Failure {
-    Failure::invalid(format!(
-        "the name {name} is taken in database {database}: choose another one"
-    ))
+/// The names that are not among `others`.
+fn except(names: &[String], others: &[String]) -> Vec<String> {
+    let others: BTreeSet<&String> = others.iter().collect();
+    let left = names.iter().filter(|name| !others.contains(name));
+    left.cloned().collect()
 }

@@ -3,6 +3,7 @@
 mod following;
 mod model;
 mod outages;
+mod renaming;
 mod restored;
 
 use std::collections::BTreeMap;

@@ -2,12 +2,56 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
+
 use super::{
     Compare, Expect, MAX_KEY_BYTES, MAX_TXN_BYTES, MAX_TXN_OPERATIONS, MAX_VALUE_BYTES, MetaError,
     Txn,
 };
 
 impl Txn {
+    /// Divides changes that need not happen together among as few transactions as the limits allow,
+    /// puts first. Each transaction has all compares.
+    #[must_use]
+    pub fn into_batches(self) -> Vec<Self> {
+        let Self {
+            compares,
+            puts,
+            deletes,
+        } = self;
+        let size = |Compare { key, expect }: &Compare| match expect {
+            Expect::Value(value) => key.len() + value.len(),
+            _ => key.len(),
+        };
+        let room = (
+            MAX_TXN_OPERATIONS.saturating_sub(compares.len()),
+            MAX_TXN_BYTES.saturating_sub(compares.iter().map(size).sum()),
+        );
+        let puts = puts.into_iter().map(|(key, value)| (key, Some(value)));
+        let mut batches: Vec<Self> = Vec::new();
+        let (mut operations_left, mut bytes_left) = (0, 0);
+        for (key, value) in puts.chain(deletes.into_iter().map(|key| (key, None))) {
+            let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
+            let batch = match batches.pop_if(|_| operations_left > 0 && bytes <= bytes_left) {
+                Some(last) => last,
+                None => {
+                    (operations_left, bytes_left) = room;
+                    Self {
+                        compares: compares.clone(),
+                        ..Self::default()
+                    }
+                }
+            };
+            operations_left = operations_left.saturating_sub(1);
+            bytes_left = bytes_left.saturating_sub(bytes);
+            batches.push(match value {
+                Some(value) => batch.put(key, value),
+                None => batch.delete(key),
+            });
+        }
+        batches
+    }
+
     /// Refuses a transaction that exceeds a limit.
     ///
     /// # Errors

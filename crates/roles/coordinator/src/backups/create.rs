@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_backup::{Backup, Findings, Location, Progress};
+use holdfast_backup::{Backup, Lifecycle, Location, Progress};
 use holdfast_types::{
     Failure,
     backup::{BackupName, BackupReport, NewBackup},
@@ -21,8 +21,8 @@ impl CoordinatorService {
         progress: &Progress,
     ) -> Result<BackupReport, Failure> {
         let BackupName { location, name } = &new.backup;
-        let backup = match location.as_str() {
-            OWN_STORE => self.create_own_backup(new, progress).await?,
+        let (backup, note) = match location.as_str() {
+            OWN_STORE => (self.create_own_backup(new, progress).await?, None),
             _ => self.create_copied_backup(new, progress).await?,
         };
         let summary = backup.summary();
@@ -32,26 +32,42 @@ impl CoordinatorService {
         );
         Ok(BackupReport {
             backups: vec![summary],
+            notes: note.into_iter().collect(),
             ..BackupReport::default()
         })
     }
 
+    /// Also returns what to say about the lifecycle rules of its place.
     async fn create_copied_backup(
         &self,
         new: &NewBackup,
         progress: &Progress,
-    ) -> Result<Backup, Failure> {
+    ) -> Result<(Backup, Option<String>), Failure> {
         let BackupName { location, name } = &new.backup;
         let (locations, place) = (Arc::clone(&self.parts.locations), location.clone());
         let objects = may_block(move || locations.for_backups(&place)).await?;
         let location = Location::open_or_create(objects, location).await?;
-        let begun = location.begin(name).await?;
+        let mut begun = location.begin(name).await?;
+        let lifecycle = self.parts.locations.lifecycle(location.name()).await;
+        // Rules count from when an object was written, so older ones would go before this backup.
+        if new.is_full || matches!(lifecycle, Lifecycle::Removes(_)) {
+            begun = begun.in_full();
+        }
         progress.enter("reading the state");
-        let PinnedState { state, pins } = self.state_now(&new.scopes).await?;
+        let PinnedState { state, pins } = self.state_now(new).await?;
         let store = &self.parts.store;
         let made = location.complete(&begun, &state, store, progress).await;
         drop(pins);
-        made
+        let note = match lifecycle {
+            Lifecycle::Removes(rules) => Some(format!(
+                "{rules}: from then on this backup can't be restored as it is. It shares no objects with older backups, which would go earlier"
+            )),
+            Lifecycle::Unknown(why) if !new.is_full => Some(format!(
+                "{why}. A rule that deletes or archives old objects would ruin this backup, which shares objects with older ones: allow s3:GetLifecycleConfiguration, or use --full"
+            )),
+            Lifecycle::Keeps | Lifecycle::Unknown(_) => None,
+        };
+        Ok((made?, note))
     }
 
     pub(super) async fn list_backups(
@@ -59,25 +75,7 @@ impl CoordinatorService {
         location: &str,
         name: Option<&str>,
     ) -> Result<BackupReport, Failure> {
-        let location = self.open_location(location).await?;
-        let mut report = BackupReport::default();
-        if let Some(name) = name {
-            report.backups.push(location.read(name).await?.summary());
-            return Ok(report);
-        }
-        let (names, unfinished) = location.names().await?;
-        for name in names {
-            match location.read(&name).await {
-                Ok(backup) => report.backups.push(backup.summary()),
-                Err(failure) => report.damage.push(failure.message),
-            }
-        }
-        report.backups.sort_by_key(|backup| backup.ts);
-        report.notes = unfinished
-            .into_iter()
-            .map(|name| format!("backup {name} was begun and not completed"))
-            .collect();
-        Ok(report)
+        self.open_location(location).await?.listing(name).await
     }
 
     pub(super) async fn verify_backup(
@@ -86,14 +84,7 @@ impl CoordinatorService {
         progress: &Progress,
     ) -> Result<BackupReport, Failure> {
         let location = self.open_location(location).await?;
-        let backup = location.read(name).await?;
-        let Findings { damage, notes } = location.verify(&backup, progress).await?;
-        Ok(BackupReport {
-            damage,
-            notes,
-            backups: vec![backup.summary()],
-            ..BackupReport::default()
-        })
+        location.verification(name, progress).await
     }
 
     pub(super) async fn delete_backup(

@@ -29,7 +29,7 @@ impl CoordinatorService {
     ) -> Result<Backup, Failure> {
         let making = self.own_backups.begin(&new.backup.name).await?;
         progress.enter("reading the state");
-        let PinnedState { state, pins } = self.state_now(&new.scopes).await?;
+        let PinnedState { state, pins } = self.state_now(new).await?;
         let made = self.own_backups.complete(making, &state, pins, progress);
         made.await
     }

@@ -8,15 +8,17 @@ use std::{collections::HashMap, time::Duration};
 
 use holdfast_backup::{BackedUpCollection, Backup, Import, ImportTarget, Location, Progress};
 use holdfast_meta::{
-    CollectionMeta, DatabaseMeta, LoadSpec, NameOf, RestoredCollection as Unpublished, check_name,
+    AliasChanges, CollectionMeta, DatabaseMeta, LoadSpec, NameOf,
+    RestoredCollection as Unpublished, check_name,
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, Lsn, Timestamp,
-    backup::{BackupReport, BackupScope, Restore, RestoredCollection},
+    backup::{BackupReport, BackupScope, Logins, Restore, RestoredCollection},
     limits::MAX_NAME_LENGTH,
 };
 
+use super::{restore_users, users_of};
 use crate::CoordinatorService;
 
 /// How long a restore waits until query-nodes answer for the collection. After that they go on.
@@ -46,7 +48,12 @@ impl CoordinatorService {
         for Selected { to, .. } in &selected {
             check_name(NameOf::Database, &to.database)?;
             check_name(NameOf::Collection, &to.collection)?;
+            self.check_no_alias(to)?;
         }
+        let users = match restore.with_users {
+            true => users_of(&backup)?,
+            false => None,
+        };
         progress.enter("checking");
         let collections: Vec<_> = selected
             .iter()
@@ -57,7 +64,10 @@ impl CoordinatorService {
         let _pin = self.pins.objects(objects);
         let points = self.points_after(backup.ts).await?;
         let mut ready: Vec<(Selected<'_>, CollectionMeta)> = Vec::with_capacity(selected.len());
-        let mut report = BackupReport::default();
+        let mut report = BackupReport {
+            source_logins: Some(backup.logins),
+            ..BackupReport::default()
+        };
         for selected in selected {
             let imported = self.import(&location, &backup, &selected, &points, progress);
             let (meta, note) = imported.await?;
@@ -65,7 +75,12 @@ impl CoordinatorService {
             ready.push((selected, meta));
         }
         progress.enter("publishing");
-        self.create_databases(&backup, restore).await?;
+        let access = &self.parts.access;
+        if restore.scope.is_none() && backup.logins == Logins::On {
+            access.note_logins().await?;
+        }
+        let notes = self.create_databases(&backup, restore).await?;
+        report.notes.extend(notes);
         for (selected, meta) in ready {
             let published = self.publish(selected, meta, &mut report).await;
             published.map_err(|failure| match report.restored.len() {
@@ -73,7 +88,28 @@ impl CoordinatorService {
                 done => failure.within(format_args!("after {done} collections were restored")),
             })?;
         }
+        if restore.with_users {
+            let notes = restore_users(access, users.as_ref()).await;
+            let notes =
+                notes.map_err(|f| f.within("all collections were restored, but not all users"))?;
+            report.notes.extend(notes);
+        }
         Ok(report)
+    }
+
+    /// Refuses a name that no collection can get.
+    pub(super) fn check_no_alias(&self, name: &CollectionName) -> Result<(), Failure> {
+        let CollectionName {
+            database,
+            collection,
+        } = name;
+        match self.parts.catalog.snapshot().alias(database, collection) {
+            Err(_) => Ok(()),
+            Ok(alias) => Err(Failure::invalid(format!(
+                "the name {collection} is taken in database {database}, by an alias of collection {}: drop the alias, or restore this collection --as another name",
+                alias.collection_name
+            ))),
+        }
     }
 
     pub(super) async fn undo_restore(
@@ -91,7 +127,7 @@ impl CoordinatorService {
             database: database.to_owned(),
             collection: collection.to_owned(),
         };
-        let mut notes = taken_aliases(&undone.taken);
+        let mut notes = about_aliases(&name, &undone.aliases);
         // This must not fail any more: a second attempt would undo the restore before this one.
         let rows = match self.count_rows(&name, None).await {
             Ok(counted) => counted.rows,
@@ -126,6 +162,7 @@ impl CoordinatorService {
     }
 
     pub(super) async fn give_up_unfinished(&self) -> Result<(), Failure> {
+        self.parts.catalog.finish_renaming().await?;
         let target = self.import_target();
         for id in self.parts.catalog.unfinished_restores().await? {
             if target.give_up(id).await? {
@@ -207,21 +244,43 @@ impl CoordinatorService {
         Ok((meta, note))
     }
 
-    /// Creates the databases that do not exist, with the properties that they had.
-    async fn create_databases(&self, backup: &Backup, restore: &Restore) -> Result<(), Failure> {
+    /// Creates the databases that do not exist, with the properties that they had. So does one get
+    /// them that is as new, like the default database of a new server. Returns notes about the others.
+    async fn create_databases(
+        &self,
+        backup: &Backup,
+        restore: &Restore,
+    ) -> Result<Vec<String>, Failure> {
+        let catalog = &self.parts.catalog;
+        let is_whole = !matches!(restore.scope, Some(BackupScope::Collection { .. }));
+        let mut notes = Vec::new();
         for database in databases(backup, restore) {
             let name = restore.to_database.as_ref().unwrap_or(&database.name);
-            if self.parts.catalog.snapshot().database(name).is_err() {
-                let (properties, now) = (database.properties.clone(), self.hlc.next());
-                let catalog = &self.parts.catalog;
-                catalog.create_database(name, properties, now).await?;
+            let (snapshot, properties) = (catalog.snapshot(), &database.properties);
+            let Ok(present) = snapshot.database(name) else {
+                let now = self.hlc.next();
+                catalog
+                    .create_database(name, properties.clone(), now)
+                    .await?;
+                continue;
+            };
+            if !is_whole || present.properties == *properties {
+                continue;
+            }
+            if present.properties.is_empty() && snapshot.collections_of(name)?.is_empty() {
+                let altered = catalog.alter_database(name, |_| Ok(properties.clone()));
+                altered.await?;
+            } else {
+                notes.push(format!(
+                    "database {name} keeps its properties, which differ from those in the backup"
+                ));
             }
         }
-        Ok(())
+        Ok(notes)
     }
 
     /// Gives an imported collection its name, and has it served.
-    async fn publish(
+    pub(super) async fn publish(
         &self,
         selected: Selected<'_>,
         meta: CollectionMeta,
@@ -232,7 +291,7 @@ impl CoordinatorService {
         let CollectionName {
             database,
             collection,
-        } = selected.to;
+        } = selected.to.clone();
         let unpublished = Unpublished {
             previous_name: Some(name_of_state(&collection, "before", now)),
             database: database.clone(),
@@ -242,7 +301,9 @@ impl CoordinatorService {
         let published = catalog.publish_restored(&unpublished, now).await?;
         let id = published.meta.id;
         tracing::info!(collection = %id, name = collection, database, rows, "collection restored");
-        report.notes.extend(taken_aliases(&published.taken));
+        report
+            .notes
+            .extend(about_aliases(&selected.to, &published.aliases));
         report.restored.push(RestoredCollection {
             database,
             name: collection.clone(),
@@ -300,9 +361,31 @@ fn name_of_state(collection: &str, what: &str, now: Timestamp) -> String {
     format!("{}{suffix}", &collection[..kept])
 }
 
-fn taken_aliases(taken: &[String]) -> Vec<String> {
-    let note = |alias| format!("alias {alias} was left out, because another collection has it now");
-    taken.iter().map(note).collect()
+/// Says what happened to the aliases of a collection.
+fn about_aliases(of: &CollectionName, changes: &AliasChanges) -> Vec<String> {
+    let AliasChanges {
+        kept,
+        revived,
+        taken,
+        dropped,
+    } = changes;
+    let of = format!("{}.{}", of.database, of.collection);
+    let lists = [
+        ("keeps the aliases that it has got since", kept),
+        ("has these aliases back", revived),
+        (
+            "loses the aliases that only the restore had brought",
+            dropped,
+        ),
+    ];
+    let lists = lists.into_iter().filter(|(_, aliases)| !aliases.is_empty());
+    let lists = lists.map(|(what, aliases)| format!("{of} {what}: {}", aliases.join(", ")));
+    let taken = taken.iter().map(|alias| {
+        format!(
+            "alias {alias} was left out, because another collection has it now; it was one of {of}"
+        )
+    });
+    lists.chain(taken).collect()
 }
 
 /// The databases that a restore is about.

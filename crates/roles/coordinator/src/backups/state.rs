@@ -10,7 +10,10 @@ use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use holdfast_backup::{BackedUpState, ExportedCollection};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta};
 use holdfast_storage::{Manifest, decode_manifest, gc::Pin};
-use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::BackupScope};
+use holdfast_types::{
+    Code, CollectionId, Failure, Timestamp,
+    backup::{BackupScope, NewBackup},
+};
 
 use super::trial::is_trial;
 use crate::{CoordinatorService, flush::STORE_WAIT};
@@ -35,16 +38,16 @@ struct Selection {
 }
 
 impl CoordinatorService {
-    /// The present state of these databases and collections; of everything if there are none.
+    /// The present state of what a backup is to contain.
     ///
     /// # Errors
     /// `DatabaseNotFound`, `CollectionNotFound`; `Corrupt` if a collection is damaged; or a node or a
     /// store is unreachable.
-    pub(crate) async fn state_now(&self, scopes: &[BackupScope]) -> Result<PinnedState, Failure> {
+    pub(crate) async fn state_now(&self, new: &NewBackup) -> Result<PinnedState, Failure> {
         let mut tries = 0;
         loop {
             tries += 1;
-            let exporting = Box::pin(self.try_state(scopes));
+            let exporting = Box::pin(self.try_state(new));
             match self.parts.store.unless_down(STORE_WAIT, exporting).await {
                 Err(failure)
                     if tries < TRIES_MAX
@@ -52,7 +55,7 @@ impl CoordinatorService {
                             failure.code,
                             Code::Conflict | Code::CollectionNotFound | Code::SnapshotTooOld
                         )
-                        && self.has_all(scopes) =>
+                        && self.has_all(&new.scopes) =>
                 {
                     tracing::info!(error = %failure, "choosing a later timestamp for a backup");
                 }
@@ -65,7 +68,7 @@ impl CoordinatorService {
         select(&self.parts.catalog.snapshot(), scopes).is_ok()
     }
 
-    async fn try_state(&self, scopes: &[BackupScope]) -> Result<PinnedState, Failure> {
+    async fn try_state(&self, new: &NewBackup) -> Result<PinnedState, Failure> {
         let streams = &self.parts.streams;
         let channels = self.parts.channels.iter().copied();
         let points: Vec<_> = channels
@@ -78,7 +81,8 @@ impl CoordinatorService {
         let Selection {
             databases,
             collections,
-        } = select(&snapshot, scopes)?;
+        } = select(&snapshot, &new.scopes)?;
+        let (logins, users) = self.users_now(new.with_users).await?;
         let ids: Vec<CollectionId> = collections.iter().map(|meta| meta.id).collect();
         let exports = collections.into_iter().map(|meta| self.export(meta, ts));
         let exports: Vec<_> = exports.collect();
@@ -94,6 +98,8 @@ impl CoordinatorService {
                 release: self.parts.release.clone(),
                 databases,
                 collections,
+                logins,
+                users,
             },
             pins: pins.into_iter().flatten().collect(),
         })

@@ -1,19 +1,21 @@
 //! Proves a backup by restoring it on trial.
 //!
-//! One collection after the other is restored into a database of its own, served like any other, and
-//! read back completely. Then it is dropped. If a crash interrupts that, the next coordinator drops
-//! what is left.
+//! One collection after the other is restored into a database of its own, with all that a restore
+//! does: under its name, with its aliases and properties, and in the place of an empty collection of
+//! the same definition. It is served like any other, and read back completely. Then the restore is
+//! undone, and both are dropped. If a crash interrupts that, the next coordinator drops what is left.
+//! Users are restored into a store in memory, so nobody can log in as one of them.
 
 use holdfast_backup::{BackedUpCollection, Backup, Location, Progress};
-use holdfast_meta::{DatabaseMeta, LoadSpec, RestoredCollection};
+use holdfast_meta::{CollectionMeta, DatabaseMeta, LoadSpec};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
     Code, Failure,
     backup::{BackupName, BackupReport},
 };
 
-use super::restore::Selected;
-use crate::CoordinatorService;
+use super::{restore::Selected, users_of};
+use crate::{CoordinatorService, properties::TTL};
 
 /// The database of all trials.
 const DATABASE: &str = "holdfast_trial_restore";
@@ -49,6 +51,17 @@ impl CoordinatorService {
         let tried = self.try_collections(&location, &backup, progress).await;
         self.drop_trials().await?;
         report.damage = tried?;
+        report.damage.extend(try_users(&backup).await);
+        for collection in &backup.collections {
+            let name = CollectionName {
+                database: backup.database_of(collection).to_owned(),
+                collection: collection.meta.name.clone(),
+            };
+            if let Err(refused) = self.check_no_alias(&name) {
+                let note = format!("a restore into this server would be refused: {refused}");
+                report.notes.push(note);
+            }
+        }
         Ok(report)
     }
 
@@ -61,10 +74,17 @@ impl CoordinatorService {
         {
             return Ok(());
         }
-        for meta in snapshot.collections_of(DATABASE)? {
+        self.drop_tried_collections().await?;
+        self.parts.catalog.drop_database(DATABASE).await.map(drop)
+    }
+
+    async fn drop_tried_collections(&self) -> Result<(), Failure> {
+        let catalog = &self.parts.catalog;
+        for meta in catalog.snapshot().collections_of(DATABASE)? {
+            catalog.drop_aliases(DATABASE, meta.id).await?;
             self.remove_collection(&in_trial(&meta.name)).await?;
         }
-        self.parts.catalog.drop_database(DATABASE).await.map(drop)
+        Ok(())
     }
 
     /// Returns what differs.
@@ -77,9 +97,8 @@ impl CoordinatorService {
         let (catalog, now) = (&self.parts.catalog, self.hlc.next());
         catalog.create_database(DATABASE, vec![mark()], now).await?;
         let mut differences = Vec::new();
-        for (number, collection) in (1..).zip(&backup.collections) {
-            let name = format!("trial_{number}");
-            let tried = self.try_collection(location, backup, collection, &name, progress);
+        for collection in &backup.collections {
+            let tried = Box::pin(self.try_collection(location, backup, collection, progress));
             let of = format!(
                 "collection {}.{}",
                 backup.database_of(collection),
@@ -92,6 +111,7 @@ impl CoordinatorService {
                 }
                 Err(failure) => return Err(failure.within(of)),
             }
+            self.drop_tried_collections().await?;
         }
         Ok(differences)
     }
@@ -101,29 +121,32 @@ impl CoordinatorService {
         location: &Location,
         backup: &Backup,
         collection: &BackedUpCollection,
-        name: &str,
         progress: &Progress,
     ) -> Result<Option<String>, Failure> {
+        let name = &collection.meta.name;
         let points = self.points_after(backup.ts).await?;
-        let selected = Selected {
-            collection,
-            to: in_trial(name),
+        let empty = BackedUpCollection {
+            manifests: vec![None; collection.manifests.len()],
+            ..collection.clone()
         };
-        let imported = self.import(location, backup, &selected, &points, progress);
-        let (mut meta, _) = imported.await?;
-        meta.aliases.clear();
-        // Without a time to live, its rows are those of the backup.
-        meta.properties.clear();
-        meta.load = Some(LoadSpec::whole(1));
+        for (collection, load) in [(&empty, None), (collection, Some(LoadSpec::whole(1)))] {
+            let selected = Selected {
+                collection,
+                to: in_trial(name),
+            };
+            let imported = self.import(location, backup, &selected, &points, progress);
+            let (mut meta, _) = imported.await?;
+            // Without a time to live, its rows are those of the backup.
+            meta.properties.remove(TTL);
+            meta.load = load;
+            let mut report = BackupReport::default();
+            self.publish(selected, meta, &mut report).await?;
+        }
         progress.enter("comparing rows");
-        let unpublished = RestoredCollection {
-            database: DATABASE.to_owned(),
-            meta,
-            previous_name: None,
-        };
-        let catalog = &self.parts.catalog;
-        let published = catalog.publish_restored(&unpublished, self.hlc.next());
-        let meta = published.await?.meta;
+        let meta = self.resolve(&in_trial(name))?;
+        if let Some(alias) = self.wrong_alias(&collection.meta, &meta) {
+            return Ok(Some(format!("its alias {alias} was not restored")));
+        }
         self.load_fully(meta.id).await?;
         let mut tries = 0;
         let found = loop {
@@ -133,7 +156,7 @@ impl CoordinatorService {
                 compared => break compared?,
             }
         };
-        self.remove_collection(&in_trial(name)).await?;
+        self.undo_restore(DATABASE, name).await?;
         Ok(match found {
             Ok(rows) if rows == collection.rows => None,
             Ok(rows) => Some(format!(
@@ -142,6 +165,29 @@ impl CoordinatorService {
             )),
             Err(difference) => Some(difference),
         })
+    }
+
+    /// An alias of `backed_up` that does not lead clients to `restored`.
+    fn wrong_alias(&self, backed_up: &CollectionMeta, restored: &CollectionMeta) -> Option<String> {
+        let snapshot = self.parts.catalog.snapshot();
+        let leads_there = |alias: &&String| {
+            let found = snapshot.resolve(DATABASE, alias);
+            found.is_ok_and(|found| found.id == restored.id)
+        };
+        backed_up.aliases.iter().find(|a| !leads_there(a)).cloned()
+    }
+}
+
+/// What is wrong with the users of a backup, if anything is.
+async fn try_users(backup: &Backup) -> Option<String> {
+    let users = match users_of(backup) {
+        Ok(users) => users?,
+        Err(damaged) => return Some(damaged.message),
+    };
+    match users.restores_on_trial().await {
+        Ok(true) => None,
+        Ok(false) => Some("the restored users and roles are not those in the backup".to_owned()),
+        Err(failure) => Some(format!("users and roles: {failure}")),
     }
 }
 

@@ -71,6 +71,9 @@ impl World {
             clock: Arc::new(clock.clone()) as Arc<dyn Clock>,
             channels: vec![ChannelId(0), ChannelId(1)],
             locations: Arc::new(holdfast_backup::testing::Folders),
+            access: holdfast_access::Access::open(Arc::clone(&meta))
+                .await
+                .unwrap(),
             release: "test".to_owned(),
         };
         let service = CoordinatorService::open(options.clone(), parts)

@@ -4,7 +4,7 @@ use super::*;
 use crate::RestoredCollection;
 
 /// A collection as a restore would publish it.
-async fn restored(catalog: &Catalog, aliases: &[&str]) -> RestoredCollection {
+pub(super) async fn restored(catalog: &Catalog, aliases: &[&str]) -> RestoredCollection {
     let id = catalog.begin_restore().await.unwrap();
     let made = catalog.create_collection(DB, &new("scratch"), at(2)).await;
     let mut meta = CollectionMeta::clone(&made.unwrap());
@@ -39,7 +39,7 @@ async fn a_restored_collection_appears_at_once_with_its_free_aliases() {
         [books.meta.id]
     );
     let published = catalog.publish_restored(&books, at(5)).await.unwrap();
-    assert_eq!(published.taken, ["latest"]);
+    assert_eq!(published.aliases.taken, ["latest"]);
     assert!(published.previous.is_none());
     assert_eq!(names(&catalog, DB), ["books", "other"]);
     assert_eq!(alias(&catalog, "b").as_deref(), Some("books"));
@@ -90,7 +90,8 @@ async fn a_restore_in_place_can_be_undone_again_and_again() {
         ids.push(published.meta.id);
         assert_eq!(alias(&catalog, "kept").as_deref(), Some("books"));
         assert_eq!(alias(&catalog, "old").as_deref(), Some("books"));
-        assert_eq!(alias(&catalog, "young"), None);
+        assert_eq!(alias(&catalog, "young").as_deref(), Some("books"));
+        assert_eq!(published.aliases.kept, ["young"]);
     }
     let books = |catalog: &Catalog| catalog.snapshot().resolve(DB, "books").unwrap().id;
     for (wanted, parked) in [(ids[1], "undone_2"), (ids[0], "undone_1")] {
@@ -98,7 +99,7 @@ async fn a_restore_in_place_can_be_undone_again_and_again() {
         let undone = undone.unwrap();
         assert_eq!((undone.meta.id, books(&catalog)), (wanted, wanted));
         assert_eq!(undone.restored.name, parked);
-        assert!(undone.taken.is_empty());
+        assert!(undone.aliases.taken.is_empty());
     }
     let mut aliases = catalog
         .snapshot()

@@ -1,0 +1,316 @@
+//! All users, roles, groups and API keys, as a backup of the server has them.
+//!
+//! A restore brings back what a server lacks, and leaves what it has as it is. So it locks nobody
+//! out, and undoes no change of a password and no revocation of a user or role that still exists.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_meta::MemoryStore;
+use holdfast_types::{Failure, backup::UserCounts};
+
+use super::{ATTEMPTS_MAX, Access, Change, backup::value, changed_too_often};
+use crate::{
+    Directory,
+    codec::{self, PREFIX, Stored},
+    model::{PrivilegeGroup, ROOT, Role, User},
+    names::{check_name, check_user_name},
+    password::is_hash,
+};
+
+/// Everything that says who may do what, at one moment. It has hashes of passwords and API keys.
+/// Each list is in order of names.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Export {
+    pub(crate) users: Vec<User>,
+    pub(crate) roles: Vec<Role>,
+    pub(crate) groups: Vec<PrivilegeGroup>,
+    /// Tells the server from others. Empty if it never asked for logins.
+    pub(crate) origin: Bytes,
+}
+
+/// What a restore did.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Imported {
+    /// How much came back.
+    pub counts: UserCounts,
+    /// The users that came back, other than `root`.
+    pub users: Vec<String>,
+    /// What the server has in another state than the backup, and keeps, such as `role reader`.
+    pub differing: Vec<String>,
+    /// Whether `root` had no password, and got that of the backup.
+    pub sets_root_password: bool,
+    /// The ids of the API keys that `root` got.
+    pub root_keys: Vec<String>,
+}
+
+impl Export {
+    /// How much it has.
+    #[must_use]
+    pub fn counts(&self) -> UserCounts {
+        UserCounts {
+            users: self.users.len() as u64,
+            roles: self.roles.len() as u64,
+            groups: self.groups.len() as u64,
+            keys: self.users.iter().map(|user| user.keys.len() as u64).sum(),
+        }
+    }
+
+    /// Restores it into an empty store in memory, which has the limits of every store. Returns whether
+    /// that has all of it then.
+    ///
+    /// # Errors
+    /// Those of [`Access::import`].
+    pub async fn restores_on_trial(&self) -> Result<bool, Failure> {
+        let access = Access::open(Arc::new(MemoryStore::new())).await?;
+        access.import(self).await?;
+        let found = access.export().await?;
+        Ok((&found.users, &found.roles, &found.groups) == (&self.users, &self.roles, &self.groups))
+    }
+
+    /// Refuses what no server could have stored.
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        if !(is_in_order(&self.users) && is_in_order(&self.roles) && is_in_order(&self.groups)) {
+            return Err(Failure::invalid("names are repeated, or out of order"));
+        }
+        for user in &self.users {
+            check_user_name(&user.name)?;
+            if !user.password_hash.is_empty() && !is_hash(&user.password_hash) {
+                let wrong = format!("the password of {} is no Argon2id hash", user.name);
+                return Err(Failure::invalid(wrong));
+            }
+        }
+        for role in &self.roles {
+            check_name("role name", &role.name)?;
+        }
+        for group in &self.groups {
+            check_name("privilege group name", &group.name)?;
+        }
+        Ok(())
+    }
+
+    fn user(&self, name: &str) -> Option<&User> {
+        find(&self.users, name)
+    }
+}
+
+impl Imported {
+    /// Sentences for whoever has asked for the restore.
+    #[must_use]
+    pub fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.counts != UserCounts::default() {
+            notes.push(format!("{} are restored", self.counts));
+        }
+        let mut about = |what: &str, names: &[String]| {
+            if !names.is_empty() {
+                notes.push(format!("{what}: {}", names.join(", ")));
+            }
+        };
+        about(
+            "these users can log in with the passwords and API keys that they had in the backup, also if they were dropped since",
+            &self.users,
+        );
+        about("root has these API keys of the backup", &self.root_keys);
+        about(
+            "these exist in another state than in the backup, and stay as they are",
+            &self.differing,
+        );
+        if self.sets_root_password {
+            notes.push("root has the password that it had in the backup; auth.root_password with auth.reset_root_password gives it another one".to_owned());
+        }
+        notes
+    }
+}
+
+impl Access {
+    /// Everything that the store has now.
+    ///
+    /// # Errors
+    /// `Corrupt` if a value can't be read; any error of the store.
+    pub async fn export(&self) -> Result<Export, Failure> {
+        let range = self.store.range(PREFIX).await?;
+        let directory = Directory::of(&range);
+        let mut export = Export::default();
+        if let Some(secret) = directory.operator_secret() {
+            let origin = blake3::derive_key("holdfast origin of a backup", &secret);
+            export.origin = Bytes::copy_from_slice(&origin);
+        }
+        for item in &range.items {
+            let (key, value) = (&*item.key, &item.value);
+            if key.starts_with(User::KEYS) {
+                let mut user: User = codec::decode(key, value)?;
+                let exists = |name: &String, id| directory.role(name).is_some_and(|r| r.id == id);
+                user.roles.retain(|name, id| exists(name, *id));
+                export.users.push(user);
+            } else if key.starts_with(Role::KEYS) {
+                export.roles.push(codec::decode(key, value)?);
+            } else if key.starts_with(PrivilegeGroup::KEYS) {
+                export.groups.push(codec::decode(key, value)?);
+            }
+        }
+        Ok(export)
+    }
+
+    /// Creates what the store lacks of an export, groups and roles before their users. If that is
+    /// interrupted, the same call goes on with the rest.
+    ///
+    /// # Errors
+    /// `Corrupt` if a stored value can't be read; any error of the store.
+    pub async fn import(&self, export: &Export) -> Result<Imported, Failure> {
+        let mut present = self.export().await?;
+        let mut imported = Imported {
+            differing: differing(export, &present),
+            ..Imported::default()
+        };
+        let is_same_server = !export.origin.is_empty() && export.origin == present.origin;
+        for _ in 0..ATTEMPTS_MAX {
+            if self.create_missing(export, &present, &mut imported).await? {
+                if let Some(root) = export.user(ROOT) {
+                    self.import_root(root, is_same_server, &mut imported)
+                        .await?;
+                }
+                return Ok(imported);
+            }
+            present = self.export().await?;
+        }
+        Err(changed_too_often("a user or a role"))
+    }
+
+    /// Returns false if something was created by somebody else meanwhile.
+    async fn create_missing(
+        &self,
+        export: &Export,
+        present: &Export,
+        imported: &mut Imported,
+    ) -> Result<bool, Failure> {
+        let groups = missing(&export.groups, &present.groups);
+        let roles = missing(&export.roles, &present.roles);
+        let users = missing(&export.users, &present.users);
+        let users = users.filter(|user| user.name != ROOT);
+        let values = groups.map(value).chain(roles.map(value));
+        let values = values.chain(users.map(|user| value(&with_roles_of(present, user))));
+        let values: Vec<_> = values.collect();
+        let mut left = &values[..];
+        while !left.is_empty() {
+            let (created, rest) = left.split_at(self.create_some(left).await?);
+            if created.is_empty() {
+                return Ok(false);
+            }
+            for (key, _) in created {
+                let counts = &mut imported.counts;
+                match key
+                    .strip_prefix(User::KEYS)
+                    .and_then(|name| export.user(name))
+                {
+                    Some(user) => {
+                        counts.users += 1;
+                        counts.keys += user.keys.len() as u64;
+                        imported.users.push(user.name.clone());
+                    }
+                    None if key.starts_with(Role::KEYS) => counts.roles += 1,
+                    None => counts.groups += 1,
+                }
+            }
+            left = rest;
+        }
+        Ok(true)
+    }
+
+    /// `root` exists on every server. It keeps its password if it has one. It gets the API keys of
+    /// another server; those that the same server lacks were dropped.
+    async fn import_root(
+        &self,
+        backed_up: &User,
+        is_same_server: bool,
+        imported: &mut Imported,
+    ) -> Result<(), Failure> {
+        let (mut sets_password, mut keys, mut is_new) = (false, Vec::new(), false);
+        self.change::<User>(ROOT, |stored| {
+            is_new = stored.is_none();
+            let mut root = stored.unwrap_or_else(|| User {
+                password_hash: String::new(),
+                keys: Vec::new(),
+                ..backed_up.clone()
+            });
+            sets_password = root.password_hash.is_empty() && !backed_up.password_hash.is_empty();
+            if sets_password {
+                root.password_hash.clone_from(&backed_up.password_hash);
+            }
+            keys.clear();
+            for key in backed_up.keys.iter().filter(|_| !is_same_server) {
+                if root.keys.iter().all(|known| known.id != key.id) {
+                    keys.push(key.id.clone());
+                    root.keys.push(key.clone());
+                }
+            }
+            Ok(match is_new || sets_password || !keys.is_empty() {
+                true => Change::Put(root),
+                false => Change::Keep,
+            })
+        })
+        .await?;
+        imported.counts.users += u64::from(is_new);
+        imported.counts.keys += keys.len() as u64;
+        imported.sets_root_password = sets_password;
+        imported.root_keys = keys;
+        Ok(())
+    }
+}
+
+fn is_in_order<T: Stored>(values: &[T]) -> bool {
+    values.is_sorted_by(|a, b| a.name() < b.name())
+}
+
+/// The value of this name, among values in order of names.
+fn find<'v, T: Stored>(values: &'v [T], name: &str) -> Option<&'v T> {
+    let at = values.binary_search_by(|value| value.name().cmp(name));
+    at.ok().map(|at| &values[at])
+}
+
+fn missing<'v, T: Stored>(wanted: &'v [T], present: &'v [T]) -> impl Iterator<Item = &'v T> {
+    let wanted = wanted.iter();
+    wanted.filter(move |value| find(present, value.name()).is_none())
+}
+
+/// The user with the roles of the same names that a server has already.
+fn with_roles_of(present: &Export, user: &User) -> User {
+    let mut user = user.clone();
+    for (name, id) in &mut user.roles {
+        if let Some(role) = find(&present.roles, name) {
+            *id = role.id;
+        }
+    }
+    user
+}
+
+/// What a server has in another state than a backup.
+fn differing(export: &Export, present: &Export) -> Vec<String> {
+    let mut found = Vec::new();
+    for user in &export.users {
+        let differs = |now: &User| match user.name == ROOT {
+            true => !now.password_hash.is_empty() && now.password_hash != user.password_hash,
+            false => *now != with_roles_of(present, user),
+        };
+        if present.user(&user.name).is_some_and(differs) {
+            found.push(match user.name == ROOT {
+                true => format!("the password of {ROOT}"),
+                false => format!("user {}", user.name),
+            });
+        }
+    }
+    for role in &export.roles {
+        if find(&present.roles, &role.name).is_some_and(|now| now.grants != role.grants) {
+            found.push(format!("role {}", role.name));
+        }
+    }
+    for group in &export.groups {
+        if find(&present.groups, &group.name).is_some_and(|now| now != group) {
+            found.push(format!("privilege group {}", group.name));
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,53 @@
+//! What `list`, `show` and `verify` say. They need only the place, so a server makes these reports,
+//! and so does a command without one.
+
+use holdfast_types::{Code, Failure, backup::BackupReport};
+
+use crate::{Findings, Location, Progress};
+
+impl Location {
+    /// Describes all backups, or the one of this name.
+    ///
+    /// # Errors
+    /// Those of [`Self::read`] for the one that is named; or the place is unreachable.
+    pub async fn listing(&self, name: Option<&str>) -> Result<BackupReport, Failure> {
+        let mut report = BackupReport::default();
+        if let Some(name) = name {
+            report.backups.push(self.read(name).await?.summary());
+            return Ok(report);
+        }
+        let (names, unfinished) = self.names().await?;
+        for name in names {
+            match self.read(&name).await {
+                Ok(backup) => report.backups.push(backup.summary()),
+                Err(archived) if archived.code == Code::Unsupported => {
+                    report.notes.push(format!("backup {name}: {archived}"));
+                }
+                Err(failure) => report.damage.push(failure.message),
+            }
+        }
+        report.backups.sort_by_key(|backup| backup.ts);
+        let note = |name| format!("backup {name} was begun and not completed");
+        report.notes.extend(unfinished.into_iter().map(note));
+        Ok(report)
+    }
+
+    /// Reads a whole backup, and says what is damaged.
+    ///
+    /// # Errors
+    /// Those of [`Self::read`] and [`Self::verify`].
+    pub async fn verification(
+        &self,
+        name: &str,
+        progress: &Progress,
+    ) -> Result<BackupReport, Failure> {
+        let backup = self.read(name).await?;
+        let Findings { damage, notes } = self.verify(&backup, progress).await?;
+        Ok(BackupReport {
+            damage,
+            notes,
+            backups: vec![backup.summary()],
+            ..BackupReport::default()
+        })
+    }
+}
