@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use holdfast_expr::{parse, parse_json_path};
+use holdfast_expr::{parse, parse_bytes, parse_json_path};
 use holdfast_types::{CollectionSchema, Value};
 
 use crate::sample;
@@ -34,6 +34,7 @@ pub fn expression(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else {
         return;
     };
+    let _bytes = parse_bytes(text, &PARAMS);
     match parse(text, &SCHEMA, &PARAMS) {
         Ok(predicate) => {
             let fields = predicate.fields();
@@ -42,6 +43,7 @@ pub fn expression(input: &[u8]) {
                 "{text}"
             );
             drop(predicate.pk_equals(sample::KEY));
+            drop(predicate.complement());
             let _bound = predicate.pk_lower_bound(sample::KEY);
             assert!(
                 !predicate.conjuncts().is_empty() || text.trim().is_empty(),

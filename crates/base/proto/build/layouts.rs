@@ -28,6 +28,15 @@ const EMBEDDED: [(&str, &str); 4] = [
     ),
 ];
 
+/// Texts that may be as long as a message: values of rows, and filters. Whoever reads them counts the
+/// memory for that. Every other text is a name or a setting.
+const BULK: [&str; 4] = [
+    ".milvus.proto.schema.StringArray.data",
+    ".milvus.proto.milvus.SearchRequest.dsl",
+    ".milvus.proto.milvus.QueryRequest.expr",
+    ".milvus.proto.milvus.DeleteRequest.expr",
+];
+
 /// A message as it is declared, and the path of its generated type.
 struct Message<'s> {
     declared: &'s DescriptorProto,
@@ -149,7 +158,10 @@ impl<'s> Tables<'s> {
 
     fn value(&mut self, message: &str, field: &FieldDescriptorProto) -> String {
         match field.r#type() {
-            Type::String => "Text".to_owned(),
+            Type::String if BULK.contains(&&*format!("{message}.{}", field.name())) => {
+                "Text".to_owned()
+            }
+            Type::String => "Setting".to_owned(),
             Type::Message | Type::Group => format!("Message({})", self.number(field.type_name())),
             Type::Bytes => {
                 let name = format!("{message}.{}", field.name());

@@ -21,6 +21,10 @@ const DEPTH_MAX: u32 = 100;
 /// The most fields of a message that take memory beside it.
 const FIELDS_MAX: usize = 32;
 
+/// While its call runs, a name or a setting takes up to this many times its length: it is parsed,
+/// copied into definitions, and quoted in messages. `"",` in a list is a `String`.
+const SETTING_COPIES: u64 = 16;
+
 /// A field that takes memory beside its message.
 struct Field {
     number: u32,
@@ -34,7 +38,10 @@ enum Value {
     Varint,
     /// A number of this many bytes.
     Fixed(usize),
+    /// A value of a row, or a filter.
     Text,
+    /// Any other text.
+    Setting,
     /// Shared with the buffer of the request.
     Bytes,
     /// By its number in the table.
@@ -43,7 +50,7 @@ enum Value {
     Embedded(usize),
 }
 
-use Value::{Bytes, Embedded, Fixed, Message, Text, Varint};
+use Value::{Bytes, Embedded, Fixed, Message, Setting, Text, Varint};
 
 /// The tables of one set of services, as the build script has written them.
 macro_rules! tables {
@@ -58,7 +65,7 @@ macro_rules! tables {
                 FIELDS_MAX, Field,
                 Holder::{Boxed, Inline, List, Table},
                 Measured, MessageType,
-                Value::{Bytes, Embedded, Fixed, Message, Text, Varint},
+                Value::{Bytes, Embedded, Fixed, Message, Setting, Text, Varint},
             };
 
             include!(concat!(env!("OUT_DIR"), $file));
@@ -107,7 +114,27 @@ impl MessageType {
         pieces: impl Iterator<Item = &'a [u8]> + Clone,
         bytes_max: u64,
     ) -> u64 {
+        self.measure(pieces, bytes_max, 1)
+    }
+
+    /// Like [`Self::decoded_bytes`], with what a call makes of the names and settings in its request.
+    #[must_use]
+    pub fn served_bytes<'a>(
+        self,
+        pieces: impl Iterator<Item = &'a [u8]> + Clone,
+        bytes_max: u64,
+    ) -> u64 {
+        self.measure(pieces, bytes_max, SETTING_COPIES)
+    }
+
+    fn measure<'a>(
+        self,
+        pieces: impl Iterator<Item = &'a [u8]> + Clone,
+        bytes_max: u64,
+        setting_copies: u64,
+    ) -> u64 {
         let mut walk = Walk {
+            setting_copies,
             messages: self.messages,
             bytes: 0,
             bytes_max,
@@ -134,6 +161,8 @@ impl From<DecodeError> for Ended {
 
 struct Walk {
     messages: &'static [&'static [Field]],
+    /// How often a setting counts.
+    setting_copies: u64,
     /// Found so far.
     bytes: u64,
     bytes_max: u64,
@@ -200,6 +229,10 @@ impl Walk {
             Text => {
                 wire.skip(len);
                 self.add(holders::allocated(len as u64))?;
+            }
+            Setting => {
+                wire.skip(len);
+                self.add(holders::allocated(len as u64 * self.setting_copies))?;
             }
             Bytes => wire.skip(len),
             Message(_) | Embedded(_) if depth == 0 => return Err(Ended),

@@ -6,8 +6,17 @@ use std::{
 };
 
 use holdfast_types::Failure;
+use serde::de::DeserializeOwned;
 
-use crate::milvus::common::KeyValuePair;
+use crate::{
+    json::{Problem, read},
+    milvus::common::KeyValuePair,
+};
+
+/// Maximum size of one list of settings, in bytes.
+const BYTES_MAX: usize = 4 << 20;
+/// Maximum number of settings in one list, with the members of its JSON object.
+const SETTINGS_MAX: usize = 1_024;
 
 /// The settings of a request, by key. Error messages start with their place: `search_params.topk:
 /// ...`.
@@ -21,8 +30,16 @@ impl Params {
     /// Collects pairs. `path` is their place in error messages.
     ///
     /// # Errors
-    /// [`holdfast_types::Code::InvalidArgument`]: a key occurs twice with different values.
+    /// [`holdfast_types::Code::InvalidArgument`]: a key occurs twice with different values, or the
+    /// settings are too many or too long.
     pub fn new(path: &str, pairs: &[KeyValuePair]) -> Result<Self, Failure> {
+        let bytes: usize = pairs.iter().map(|p| p.key.len() + p.value.len()).sum();
+        if bytes > BYTES_MAX || pairs.len() > SETTINGS_MAX {
+            return Err(Failure::invalid(format!(
+                "{path}: {} settings of {bytes} bytes, but at most {SETTINGS_MAX} settings of {BYTES_MAX} bytes in all are allowed",
+                pairs.len()
+            )));
+        }
         let mut values = BTreeMap::new();
         for KeyValuePair { key, value } in pairs {
             match values.entry(key.clone()) {
@@ -49,7 +66,8 @@ impl Params {
     /// Null counts as missing.
     ///
     /// # Errors
-    /// [`holdfast_types::Code::InvalidArgument`]: the text is not a JSON object.
+    /// [`holdfast_types::Code::InvalidArgument`]: the text is not a JSON object, or has too many
+    /// members.
     pub fn flatten(mut self, key: &str) -> Result<Self, Failure> {
         let Some(text) = self.values.remove(key) else {
             return Ok(self);
@@ -57,16 +75,23 @@ impl Params {
         if text.trim().is_empty() {
             return Ok(self);
         }
-        let members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&text)
-            .map_err(|e| self.invalid(key, format_args!("not a JSON object: {e}")))?;
-        for (name, value) in members {
-            let value = match value {
-                serde_json::Value::Null => continue,
-                serde_json::Value::String(text) => text,
-                other => other.to_string(),
-            };
-            self.values.entry(name).or_insert(value);
-        }
+        let (mut members, mut count) = (BTreeMap::new(), self.values.len());
+        let read = read::each_member::<Problem>(&text, |name, value| {
+            count += 1;
+            if count > SETTINGS_MAX {
+                return Err(Problem(format!("more than {SETTINGS_MAX} settings")));
+            }
+            if value != "null" {
+                members.insert(name.into_owned(), read::plain(value)?.into_owned());
+            }
+            Ok(())
+        });
+        read.map_err(|Problem(problem)| match count > SETTINGS_MAX {
+            true => self.invalid(key, problem),
+            false => self.invalid(key, format_args!("not a JSON object: {problem}")),
+        })?;
+        members.append(&mut self.values);
+        self.values = members;
         Ok(self)
     }
 
@@ -102,6 +127,35 @@ impl Params {
             Some("false" | "False" | "FALSE" | "f" | "F" | "0") => Ok(Some(false)),
             Some(text) => Err(self.invalid(key, format_args!("{text:?} is not true or false"))),
         }
+    }
+
+    /// The JSON list under `key`, of at most `items_max` items. `items` is what error messages call them.
+    ///
+    /// # Errors
+    /// [`holdfast_types::Code::InvalidArgument`]: the text is no such list.
+    pub fn list<T: DeserializeOwned>(
+        &self,
+        key: &str,
+        items: &str,
+        items_max: usize,
+    ) -> Result<Option<Vec<T>>, Failure> {
+        let Some(text) = self.text(key) else {
+            return Ok(None);
+        };
+        let (mut list, mut count) = (Vec::new(), 0);
+        let read = read::each_item::<serde_json::Error>(text, |_, item| {
+            count += 1;
+            if count <= items_max {
+                list.push(serde_json::from_str(item)?);
+            }
+            Ok(())
+        });
+        read.map_err(|e| self.invalid(key, format_args!("not a list of {items}: {e}")))?;
+        if count > items_max {
+            let problem = format!("{count} {items}, at most {items_max} are allowed");
+            return Err(self.invalid(key, problem));
+        }
+        Ok(Some(list))
     }
 
     /// An error message for `key`, with its place.
@@ -280,5 +334,29 @@ mod tests {
             );
         }
         assert!(params(&[("params", "")]).flatten("params").is_ok());
+    }
+
+    #[test]
+    fn settings_are_limited_in_size_and_number() {
+        let long = [pair("params", "0".repeat(BYTES_MAX))];
+        let many: Vec<_> = (0..=SETTINGS_MAX)
+            .map(|i| pair(i.to_string(), ""))
+            .collect();
+        for pairs in [&long[..], &many] {
+            let refused = Params::new("p", pairs).expect_err("too much");
+            assert!(refused.message.contains("at most 1024 settings"));
+        }
+        let members = format!("{{{}\"a\":1}}", "\"a\":1,".repeat(SETTINGS_MAX));
+        let refused = params(&[("params", &members)]).flatten("params");
+        assert_eq!(
+            refused.expect_err("too many").message,
+            "search_params.params: more than 1024 settings"
+        );
+        let p = params(&[("l", "[1, 2, 3]")]);
+        assert_eq!(p.list::<u8>("l", "numbers", 3), Ok(Some(vec![1, 2, 3])));
+        assert_eq!(
+            p.list::<u8>("l", "numbers", 2).expect_err("three").message,
+            "search_params.l: 3 numbers, at most 2 are allowed"
+        );
     }
 }

@@ -4,12 +4,53 @@ use std::collections::HashMap;
 
 use holdfast_types::{Code, Failure, Value};
 
-use crate::milvus::schema::{
-    TemplateArrayValue, TemplateValue, template_array_value::Data, template_value::Val,
+use crate::{
+    json::read,
+    milvus::schema::{
+        TemplateArrayValue, TemplateValue, template_array_value::Data, template_value::Val,
+    },
 };
 
 /// Maximum nesting depth of lists.
 const MAX_DEPTH: usize = 32;
+
+/// The most memory that [`to_domain`] takes beside its input.
+#[must_use]
+pub fn domain_bytes(templates: &HashMap<String, TemplateValue>) -> u64 {
+    let lists = templates.values().map(|value| match &value.val {
+        Some(Val::ArrayVal(list)) => values_in(list),
+        _ => 0,
+    });
+    // A table has up to twice as many places as entries, each with a name and a value.
+    ((lists.sum::<usize>() + 4 * templates.len()) * size_of::<Value>()) as u64
+}
+
+/// For how many values a list needs room. prost limits this recursion.
+fn values_in(list: &TemplateArrayValue) -> usize {
+    match &list.data {
+        None => 0,
+        Some(Data::BoolData(a)) => a.data.len(),
+        Some(Data::LongData(a)) => a.data.len(),
+        Some(Data::DoubleData(a)) => a.data.len(),
+        Some(Data::StringData(a)) => a.data.len(),
+        Some(Data::ArrayData(a)) => a.data.iter().map(|inner| 2 + values_in(inner)).sum(),
+        Some(Data::JsonData(a)) => {
+            // A list begins with room for four, and doubles when it is full.
+            let room = |byte: &u8| match byte {
+                b'[' => 5,
+                b',' => 2,
+                b'"' => 1,
+                _ => 0,
+            };
+            let texts = a.data.iter();
+            texts
+                .map(|text| {
+                    2 + text.len() / size_of::<Value>() + text.iter().map(room).sum::<usize>()
+                })
+                .sum()
+        }
+    }
+}
 
 /// Converts the values of all placeholders in a request.
 ///
@@ -58,37 +99,60 @@ fn list_of(list: TemplateArrayValue, depth: usize) -> Result<Value, Failure> {
             .data
             .iter()
             .map(|text| {
-                let json = serde_json::from_slice(text)
-                    .map_err(|e| Failure::invalid(format!("an element is not JSON: {e}")))?;
-                json_value(json, depth + 1)
+                let text = std::str::from_utf8(text).map_err(not_json)?;
+                json_value(text.trim_ascii(), depth + 1).map_err(|Refused(failure)| failure)
             })
             .collect::<Result<_, _>>()?,
     };
     Ok(Value::List(values))
 }
 
-fn json_value(json: serde_json::Value, depth: usize) -> Result<Value, Failure> {
-    if depth == MAX_DEPTH {
-        return Err(too_deep());
+/// Why a JSON element is no value.
+struct Refused(Failure);
+
+impl From<serde_json::Error> for Refused {
+    fn from(error: serde_json::Error) -> Self {
+        Self(not_json(error))
     }
-    match json {
+}
+
+fn not_json(error: impl std::fmt::Display) -> Failure {
+    Failure::invalid(format!("an element is not JSON: {error}"))
+}
+
+/// Converts JSON text. Only single values are parsed as JSON values, which are larger than ours.
+fn json_value(text: &str, depth: usize) -> Result<Value, Refused> {
+    if depth == MAX_DEPTH {
+        return Err(Refused(too_deep()));
+    }
+    if text.starts_with('[') {
+        let mut items = Vec::new();
+        read::each_item::<Refused>(text, |_, item| {
+            items.push(json_value(item, depth + 1)?);
+            Ok(())
+        })?;
+        return Ok(Value::List(items));
+    }
+    let objects = || {
+        let message = "JSON objects as values are not built";
+        Refused(Failure::new(Code::Unsupported, message))
+    };
+    if text.starts_with('{') {
+        serde_json::from_str::<serde::de::IgnoredAny>(text)?;
+        return Err(objects());
+    }
+    match serde_json::from_str(text)? {
         serde_json::Value::Null => Ok(Value::Null),
         serde_json::Value::Bool(b) => Ok(Value::Bool(b)),
         serde_json::Value::Number(n) => match (n.as_i64(), n.as_f64()) {
             (Some(i), _) => Ok(Value::Int(i)),
             (None, Some(x)) => Ok(Value::Float(x)),
-            (None, None) => Err(Failure::invalid(format!("{n} is not a number in range"))),
+            (None, None) => Err(Refused(Failure::invalid(format!(
+                "{n} is not a number in range"
+            )))),
         },
         serde_json::Value::String(s) => Ok(Value::Str(s)),
-        serde_json::Value::Array(items) => items
-            .into_iter()
-            .map(|item| json_value(item, depth + 1))
-            .collect::<Result<_, _>>()
-            .map(Value::List),
-        serde_json::Value::Object(_) => Err(Failure::new(
-            Code::Unsupported,
-            "JSON objects as values are not built",
-        )),
+        serde_json::Value::Array(_) | serde_json::Value::Object(_) => Err(objects()),
     }
 }
 

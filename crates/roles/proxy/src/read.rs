@@ -6,6 +6,7 @@
 //! | `guarantee`   | what a read must see, by its consistency level                     |
 //! | `protect`     | protects the timestamps of iterators from merges                   |
 //! | `filter`      | the filter of a request                                            |
+//! | `memory`      | the memory that a read takes step by step                          |
 //! | `isolation`   | searches that see only one tenant                                  |
 //! | `output`      | output fields: from names to columns, and from columns to the wire |
 //! | `plan`        | the parameters of a search                                         |
@@ -39,6 +40,7 @@ pub(crate) mod guarantee;
 pub(crate) mod highlight;
 pub(crate) mod hybrid;
 pub(crate) mod isolation;
+pub(crate) mod memory;
 pub(crate) mod model;
 pub(crate) mod nearest;
 pub(crate) mod output;

@@ -12,6 +12,7 @@ use crate::{
     grpc::{self, Encoded, Rpc},
     json,
     memory::Memory,
+    parser,
     refusal::Refusal,
     reply::{Done, Nothing},
     service::Shared,
@@ -20,10 +21,6 @@ use crate::{
 /// Up to this size, JSON and messages are converted where they arrive. It takes microseconds. Larger
 /// ones go to the CPU pool.
 const INLINE_BYTES: usize = 8 << 10;
-/// Parameters take up to this many times the memory of their text: `"",` is a `String` in a list.
-const PARAMETER_FACTOR: usize = 16;
-/// Texts up to this size are not searched for rows and vectors before they are parsed.
-const SMALL_BYTES: usize = 64 << 10;
 
 /// A request to the REST API.
 pub(crate) struct Call {
@@ -38,18 +35,13 @@ impl Call {
     /// The request without its rows and vectors, which stay text.
     pub(crate) async fn parse<Q: DeserializeOwned + Send + 'static>(&self) -> Result<Q, Refusal> {
         if self.text.trim_ascii().is_empty() {
-            return Ok(serde_json::from_str("{}")?);
+            return parser::parse("{}");
         }
         let (text, memory) = (self.text.clone(), Arc::clone(&self.memory));
         self.compute(text.len(), move || {
             let text = json::text(&text)?;
-            json::check_object(text)?;
-            let bulk = match text.len() <= SMALL_BYTES {
-                true => 0,
-                false => json::bulk_bytes(text)?,
-            };
-            memory.cover(text.len() + PARAMETER_FACTOR * (text.len() - bulk))?;
-            Ok(serde_json::from_str(text)?)
+            memory.cover(text.len() + json::parsed_bytes(text)?)?;
+            parser::parse(text)
         })
         .await
     }

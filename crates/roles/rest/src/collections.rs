@@ -14,7 +14,7 @@ pub(crate) mod fields;
 pub(crate) mod functions;
 pub(crate) mod load;
 
-use holdfast_proto::milvus::milvus;
+use holdfast_proto::milvus::{common::KeyValuePair, milvus};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,19 @@ use crate::{
     refusal::Refusal,
     reply::{Done, Has, Nothing, RowCount},
 };
+
+/// The property for the time to live of rows, and the short name that it also has here.
+const TTL: &str = "collection.ttl.seconds";
+const SHORT_TTL: &str = "ttl.seconds";
+
+/// The properties of a collection, as gRPC requests have them.
+fn properties(given: &Raw) -> Result<Vec<KeyValuePair>, Refusal> {
+    let mut properties = json::pairs("properties", given)?;
+    for property in properties.iter_mut().filter(|p| p.key == SHORT_TTL) {
+        TTL.clone_into(&mut property.key);
+    }
+    Ok(properties)
+}
 
 /// A database. Without a name, the one in the header `DB-Name`, otherwise the default.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -210,7 +223,7 @@ pub(crate) async fn alter(call: Call, request: Properties) -> Result<Done<Nothin
     call.execute(milvus::AlterCollectionRequest {
         db_name: request.db_name,
         collection_name: request.collection_name,
-        properties: json::pairs("properties", &request.properties)?,
+        properties: properties(&request.properties)?,
         ..Default::default()
     })
     .await
@@ -230,8 +243,11 @@ pub(crate) struct PropertyKeys {
 
 pub(crate) async fn drop_properties(
     call: Call,
-    request: PropertyKeys,
+    mut request: PropertyKeys,
 ) -> Result<Done<Nothing>, Refusal> {
+    if request.property_keys.iter().any(|key| key == SHORT_TTL) {
+        request.property_keys.push(TTL.to_owned());
+    }
     call.execute(milvus::AlterCollectionRequest {
         db_name: request.db_name,
         collection_name: request.collection_name,

@@ -2,8 +2,9 @@
 
 use holdfast_proto::{
     kv::{self, pair},
-    milvus::{common::KeyValuePair, milvus},
+    milvus::{common::KeyValuePair, milvus, schema::FieldSchema},
 };
+use holdfast_types::{DataType, Metric};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -36,13 +37,39 @@ pub(crate) struct Index {
 
 impl Index {
     /// The default index on a vector field.
-    pub(crate) fn on_vectors(field: &str, metric: &str) -> Self {
+    pub(crate) fn on_vectors(field: &str) -> Self {
         Self {
             field_name: field.to_owned(),
             index_name: field.to_owned(),
-            metric_type: metric.to_owned(),
+            metric_type: String::new(),
             index_type: String::new(),
             params: None,
+        }
+    }
+
+    /// Sets the metric, unless the index names one.
+    pub(crate) fn default_metric(&mut self, metric: &str) -> Result<(), Refusal> {
+        let inner = json::pairs("params", &self.params)?;
+        if self.metric_type.is_empty() && kv::get(&inner, "metric_type").is_none() {
+            metric.clone_into(&mut self.metric_type);
+        }
+        Ok(())
+    }
+
+    /// Refuses what is wrong whatever the type of the index, before anything is created.
+    pub(crate) fn check(&self, field: &FieldSchema) -> Result<(), Refusal> {
+        json::pairs("params", &self.params)?;
+        let vectors = DataType::from_wire_number(field.data_type).filter(|t| t.is_vector());
+        let Some(data_type) = vectors.filter(|_| !self.metric_type.is_empty()) else {
+            return Ok(());
+        };
+        let metric = self.metric_type.parse::<Metric>();
+        match metric.map_err(|unknown| Refusal::invalid(unknown.to_string()))? {
+            metric if metric.applies_to(data_type) => Ok(()),
+            metric => Err(Refusal::invalid(format!(
+                "metricType: {metric} does not apply to field {} of type {data_type}",
+                field.name
+            ))),
         }
     }
 
@@ -91,13 +118,56 @@ pub(crate) struct Create {
     index_params: Vec<Index>,
 }
 
+/// Creates indexes. If one is refused, those before it are dropped again.
 pub(crate) async fn create(call: Call, request: Create) -> Result<Done<Nothing>, Refusal> {
+    let (database, collection) = (&request.db_name, &request.collection_name);
+    let before = match request.index_params.len() {
+        0 | 1 => None,
+        _ => all(&call, database, collection).await.ok(),
+    };
     for (i, index) in request.index_params.iter().enumerate() {
-        let index = index.to_request(&request.db_name, &request.collection_name)?;
-        let created = call.grpc(index).await;
-        created.map_err(|refusal| refusal.within(format_args!("indexParams[{i}]")))?;
+        let created = async { call.grpc(index.to_request(database, collection)?).await };
+        let Err(refusal) = created.await else {
+            continue;
+        };
+        let refusal = refusal.within(format_args!("indexParams[{i}]"));
+        let is_undone = match &before {
+            _ if i == 0 => true,
+            Some(before) => undo(&call, &request, i, before).await.is_ok(),
+            None => false,
+        };
+        return Err(match is_undone {
+            true => refusal,
+            false => refusal.within(format_args!("the first {i} indexes were created")),
+        });
     }
     Ok(Done::nothing())
+}
+
+/// Drops what the first `count` indexes of a request have added to those `before` it.
+async fn undo(
+    call: &Call,
+    request: &Create,
+    count: usize,
+    before: &[milvus::IndexDescription],
+) -> Result<(), Refusal> {
+    for index in all(call, &request.db_name, &request.collection_name).await? {
+        let is_asked = |asked: &Index| match &*asked.index_name {
+            "" => asked.field_name == index.field_name,
+            name => name == index.index_name,
+        };
+        let is_new = !before.iter().any(|old| old.index_name == index.index_name);
+        if is_new && request.index_params[..count].iter().any(is_asked) {
+            call.grpc(milvus::DropIndexRequest {
+                db_name: request.db_name.clone(),
+                collection_name: request.collection_name.clone(),
+                index_name: index.index_name,
+                ..Default::default()
+            })
+            .await?;
+        }
+    }
+    Ok(())
 }
 
 /// All indexes of a collection.
@@ -137,6 +207,9 @@ pub(crate) struct Name {
     db_name: String,
     collection_name: String,
     index_name: String,
+    /// For a description: the time up to which rows are counted.
+    #[serde(default)]
+    timestamp: u64,
 }
 
 /// An index, and how far it is built.
@@ -161,6 +234,7 @@ pub(crate) async fn describe(call: Call, request: Name) -> Result<Done<Vec<Descr
         db_name: request.db_name,
         collection_name: request.collection_name,
         index_name: request.index_name,
+        timestamp: request.timestamp,
         ..Default::default()
     });
     let indexes = found.await?.index_descriptions.into_iter();

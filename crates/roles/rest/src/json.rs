@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 pub(crate) use holdfast_proto::json::read::plain;
 use holdfast_proto::{json::read, kv::pair, milvus::common::KeyValuePair};
-use serde::de::Error;
+use serde::{Deserialize, de::Error};
 use serde_json::value::RawValue;
 
-use crate::refusal::Refusal;
+use crate::{keys, parser, refusal::Refusal};
 
 /// A value of a request whose type depends on other things. It stays text.
 pub(crate) type Raw = Option<Box<RawValue>>;
@@ -15,6 +15,10 @@ pub(crate) type Raw = Option<Box<RawValue>>;
 /// The members of a request that are rows or vectors, or have them.
 const BULK: &str = "data";
 const SEARCHES: &str = "search";
+/// Parameters take up to this many times the memory of their text, if their values are long.
+const PARAMETER_FACTOR: usize = 16;
+/// Texts up to this size are not searched for rows and vectors before they are parsed.
+const SMALL_BYTES: usize = 64 << 10;
 
 /// The text of a request.
 pub(crate) fn text(bytes: &[u8]) -> Result<&str, Refusal> {
@@ -23,17 +27,6 @@ pub(crate) fn text(bytes: &[u8]) -> Result<&str, Refusal> {
             Error::custom(format_args!("the text is not UTF-8: {error}"));
         error.into()
     })
-}
-
-/// Refuses a request that is no object. A list of the values of all parameters would pass for one.
-pub(crate) fn check_object(request: &str) -> Result<(), Refusal> {
-    match request.trim_start().starts_with('{') {
-        true => Ok(()),
-        false => {
-            let error: serde_json::Error = Error::custom("expected an object");
-            Err(error.into())
-        }
-    }
 }
 
 /// Calls `each` with the elements of a list and their positions.
@@ -52,30 +45,59 @@ pub(crate) fn each_member<'a>(
     read::each_member(text, each)
 }
 
-/// The size of the rows and vectors in a request.
-pub(crate) fn bulk_bytes(request: &str) -> Result<usize, Refusal> {
+/// The most memory that the parameters of a request take, as its type and as gRPC requests. Rows and
+/// vectors are not among them.
+pub(crate) fn parsed_bytes(request: &str) -> Result<usize, Refusal> {
+    if request.len() <= SMALL_BYTES {
+        return Ok(PARAMETER_FACTOR * request.len());
+    }
     let mut bytes = 0;
-    each_member(request, |key, value| {
-        match &*key {
-            BULK => bytes += value.len(),
-            SEARCHES => each_item(value, |_, search| {
-                each_member(search, |key, value| {
-                    bytes += if key == BULK { value.len() } else { 0 };
-                    Ok(())
-                })
-            })?,
-            _ => {}
+    let mut add = |key: &str, value: &str| {
+        bytes += PARAMETER_FACTOR * key.len();
+        if !keys::is_same(BULK, key) {
+            bytes += tree_bytes(value).max(PARAMETER_FACTOR * value.len());
         }
-        Ok(())
+    };
+    each_member(request, |key, value| {
+        if !keys::is_same(SEARCHES, &key) || !value.starts_with('[') {
+            add(&key, value);
+            return Ok(());
+        }
+        each_item(value, |_, search| {
+            add("", "{}");
+            each_member(search, |key, value| {
+                add(&key, value);
+                Ok(())
+            })
+        })
     })?;
     Ok(bytes)
 }
 
-/// The text of one member of an object, if the object has it.
+/// The most memory that a value takes if its parts are short: `1,` may become a `String` in a list that
+/// is half empty, and lists and tables begin with room for four.
+fn tree_bytes(value: &str) -> usize {
+    let (mut bytes, mut is_quoted, mut is_escaped) = (0, false, false);
+    for byte in value.bytes() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            b',' => bytes += 128,
+            b'[' => bytes += 256,
+            b'{' => bytes += 768,
+            _ => {}
+        }
+    }
+    bytes
+}
+
+/// The text of one member of an object, if the object has it, by the rules of [`parser`].
 pub(crate) fn member<'a>(text: &'a str, name: &str) -> Result<Option<&'a str>, Refusal> {
     let mut found = None;
     each_member(text, |key, value| {
-        if key == name {
+        if keys::is_same(name, &key) && value != "null" {
             found = Some(value);
         }
         Ok(())
@@ -83,18 +105,32 @@ pub(crate) fn member<'a>(text: &'a str, name: &str) -> Result<Option<&'a str>, R
     Ok(found)
 }
 
-/// An object as key-value pairs, as gRPC requests have them. Nulls are left out.
+/// A setting as answers list them.
+#[derive(Deserialize)]
+struct Listed {
+    key: String,
+    value: Box<RawValue>,
+}
+
+/// An object as key-value pairs, as gRPC requests have them. Nulls are left out. The list of keys and
+/// values that answers have is taken too.
 pub(crate) fn pairs(name: &str, object: &Raw) -> Result<Vec<KeyValuePair>, Refusal> {
     let mut pairs = Vec::new();
-    if let Some(object) = object {
-        each_member(object.get(), |key, value| {
+    let read = match object.as_deref().map(RawValue::get) {
+        None => Ok(()),
+        Some(list) if list.starts_with('[') => each_item(list, |_, item| {
+            let Listed { key, value } = parser::parse(item)?;
+            pairs.push(pair(key, plain(value.get())?));
+            Ok(())
+        }),
+        Some(object) => each_member(object, |key, value| {
             if value != "null" {
                 pairs.push(pair(key, plain(value)?));
             }
             Ok(())
-        })
-        .map_err(|refusal| refusal.within(name))?;
-    }
+        }),
+    };
+    read.map_err(|refusal| refusal.within(name))?;
     Ok(pairs)
 }
 
@@ -145,8 +181,11 @@ mod tests {
 
     #[test]
     fn rows_and_vectors_are_found_wherever_a_request_has_them() {
-        let request = r#"{"data": [[1]], "search": [{"data": [2]}, {"limit": 3}], "filter": "x"}"#;
-        assert_eq!(bulk_bytes(request), Ok(5 + 3));
+        let list = format!("[{}0]", "0,".repeat(SMALL_BYTES));
+        let bulk = format!(r#"{{"Data": {list}, "search": [{{"data": {list}}}], "filter": "x"}}"#);
+        assert!(parsed_bytes(&bulk).unwrap() < 2_000);
+        let keys = format!(r#"{{"search": null, "ids": {list}}}"#);
+        assert!(parsed_bytes(&keys).unwrap() > 100 * SMALL_BYTES);
     }
 
     #[test]
@@ -156,7 +195,7 @@ mod tests {
             "[".repeat(1_000_000),
             "]".repeat(1_000_000)
         );
-        assert_eq!(bulk_bytes(&deep), Ok(0));
+        assert!(parsed_bytes(&deep).is_ok());
     }
 
     #[test]

@@ -14,6 +14,7 @@
 //! | [`grpc`], [`calls`]    | the gRPC service, called within the process                        |
 //! | [`refusal`], [`reply`] | answers                                                            |
 //! | [`json`]               | the JSON of requests                                               |
+//! | [`parser`], [`keys`]   | reads requests as Milvus does, and refuses keys that would be lost |
 //! | [`entities`]           | rows: insert, upsert, delete, search, query                        |
 //! | [`collections`]        | collections and their fields                                       |
 //! | other modules          | one for each further kind of thing that routes are about           |
@@ -30,8 +31,10 @@ mod grpc;
 mod indexes;
 mod jobs;
 mod json;
+mod keys;
 mod memory;
 mod openapi;
+mod parser;
 mod partitions;
 mod privilege_groups;
 mod refusal;

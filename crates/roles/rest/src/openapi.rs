@@ -18,7 +18,8 @@ pub(crate) fn document(routes: &[Route]) -> Value {
     let mut generator = settings.into_generator();
     let mut paths = serde_json::Map::new();
     for route in routes {
-        let (request, answer) = (route.schemas)(&mut generator);
+        let request = (route.request)(&mut generator);
+        let answer = (route.answer)(&mut generator);
         let group = route.path.split('/').next().unwrap_or_default();
         let operation = json!({
             "operationId": route.path.replace('/', "_"),

@@ -1,5 +1,7 @@
 //! Groups of privileges.
 
+use std::collections::BTreeSet;
+
 use holdfast_proto::milvus::milvus::{self, OperatePrivilegeGroupType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,7 +19,35 @@ use crate::{
 pub(crate) struct PrivilegeGroup {
     privilege_group_name: String,
     #[serde(default)]
-    privileges: Vec<String>,
+    privileges: Privileges,
+}
+
+/// Names of privileges.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(untagged)]
+enum Privileges {
+    Listed(Vec<String>),
+    /// Separated by commas, as answers have them.
+    Joined(String),
+}
+
+impl Default for Privileges {
+    fn default() -> Self {
+        Self::Listed(Vec::new())
+    }
+}
+
+impl Privileges {
+    fn into_names(self) -> Vec<String> {
+        match self {
+            Self::Listed(names) => names,
+            Self::Joined(names) => {
+                let names = names.split(',').map(str::trim).filter(|n| !n.is_empty());
+                let names: BTreeSet<&str> = names.collect();
+                names.into_iter().map(str::to_owned).collect()
+            }
+        }
+    }
 }
 
 /// All privilege groups.
@@ -50,12 +80,35 @@ pub(crate) async fn list(call: Call, _: Empty) -> Result<Done<PrivilegeGroups>, 
     }))
 }
 
+/// Creates a group with its privileges. If they are refused, a group that was new is dropped again.
 pub(crate) async fn create(call: Call, request: PrivilegeGroup) -> Result<Done<Nothing>, Refusal> {
-    call.execute(milvus::CreatePrivilegeGroupRequest {
-        group_name: request.privilege_group_name,
+    let (name, privileges) = (
+        request.privilege_group_name,
+        request.privileges.into_names(),
+    );
+    let create = milvus::CreatePrivilegeGroupRequest {
+        group_name: name.clone(),
         ..Default::default()
-    })
-    .await
+    };
+    if privileges.is_empty() {
+        return call.execute(create).await;
+    }
+    let groups = call.grpc(milvus::ListPrivilegeGroupsRequest::default());
+    let groups = groups.await.map(|found| found.privilege_groups);
+    let is_new = groups.is_ok_and(|groups| groups.iter().all(|group| group.group_name != name));
+    call.grpc(create).await?;
+    let group = |privileges| PrivilegeGroup {
+        privilege_group_name: name.clone(),
+        privileges: Privileges::Listed(privileges),
+    };
+    let change = OperatePrivilegeGroupType::AddPrivilegesToGroup;
+    let Err(refusal) = operate(&call, group(privileges), change).await else {
+        return Ok(Done::nothing());
+    };
+    match is_new && drop(call, group(Vec::new())).await.is_ok() {
+        true => Err(refusal),
+        false => Err(refusal.within("the group exists, without these privileges")),
+    }
 }
 
 pub(crate) async fn drop(call: Call, request: PrivilegeGroup) -> Result<Done<Nothing>, Refusal> {
@@ -89,7 +142,7 @@ async fn operate(
     request: PrivilegeGroup,
     change: OperatePrivilegeGroupType,
 ) -> Result<Done<Nothing>, Refusal> {
-    let privileges = request.privileges.into_iter();
+    let privileges = request.privileges.into_names().into_iter();
     call.execute(milvus::OperatePrivilegeGroupRequest {
         group_name: request.privilege_group_name,
         privileges: privileges

@@ -129,6 +129,14 @@ impl Refusal {
     }
 }
 
+impl std::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Refusal {}
+
 /// Codes of the gRPC API, for calls that fail without an answer.
 const INVALID_ARGUMENT: i32 = 1100;
 const UNBUILT: i32 = 3000;

@@ -27,8 +27,10 @@ pub(crate) struct Route {
     pub(crate) path: &'static str,
     pub(crate) summary: &'static str,
     pub(crate) run: Box<Run>,
-    /// Describes the request and the answer.
-    pub(crate) schemas: fn(&mut SchemaGenerator) -> (Schema, Schema),
+    /// Describes the request.
+    pub(crate) request: fn(&mut SchemaGenerator) -> Schema,
+    /// Describes the answer.
+    pub(crate) answer: fn(&mut SchemaGenerator) -> Schema,
 }
 
 /// The route of a function. Its types are those of the request and the answer.
@@ -47,7 +49,8 @@ where
                 Ok(handler(call, request).await?.respond())
             })
         }),
-        schemas: |generator| (generator.subschema_for::<Q>(), A::schema(generator)),
+        request: SchemaGenerator::subschema_for::<Q>,
+        answer: A::schema,
     }
 }
 

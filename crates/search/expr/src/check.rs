@@ -8,7 +8,7 @@ mod chain;
 mod compare;
 mod constant;
 mod literal;
-mod logic;
+pub(crate) mod logic;
 mod name;
 mod text_match;
 

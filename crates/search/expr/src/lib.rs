@@ -5,6 +5,7 @@
 //! | [`predicate`] | the typed tree, and what a planner can derive from it              |
 //! | [`entry`]     | the entry points [`parse`] and [`parse_json_path`]; names of paths |
 //! | [`error`]     | why a filter was refused, and where                                |
+//! | `memory`      | the memory that parsing takes, found before it is used             |
 //! | `lexer`       | text to tokens                                                     |
 //! | `parser`      | tokens to an untyped tree (`ast`), by precedence climbing          |
 //! | `check`       | untyped tree to [`Predicate`]: resolves names, types and constants |
@@ -14,6 +15,7 @@ mod check;
 pub mod entry;
 pub mod error;
 mod lexer;
+mod memory;
 mod parser;
 pub mod predicate;
 
@@ -25,6 +27,7 @@ pub use entry::{
     parse, parse_json_path, qualified_path,
 };
 pub use error::ExprError;
+pub use memory::parse_bytes;
 pub use predicate::{
     ArithOp, CompareOp, ContainsMode, FieldAccess, InList, LikePattern, MatchMode, Operand,
     PathStep, Predicate,

@@ -6,6 +6,7 @@
 //! the literal have different types (text and a number), they are simply different: `!=` is true,
 //! while every other comparison, `in` and `like` are false.
 
+mod complement;
 mod in_list;
 mod like;
 mod number;

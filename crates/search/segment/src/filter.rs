@@ -13,11 +13,13 @@
 //! | [`truth`]   | three-valued results: true, false or unknown per row |
 //! | [`operand`] | reads the value of an operand in a row               |
 //! | [`leaf`]    | evaluates conditions on one or two operands          |
+//! | [`members`] | looks for many values in arrays                      |
 //! | [`json`]    | extracts paths from JSON text                        |
 //! | [`text`]    | looks for terms in texts                             |
 
 pub(crate) mod json;
 mod leaf;
+mod members;
 mod operand;
 #[cfg(test)]
 mod tests;
@@ -39,10 +41,11 @@ pub(crate) use self::text::TextMatches;
 pub use self::truth::Truth;
 use crate::{SegmentError, fields, table};
 
-/// Rows evaluated at once if the predicate reads JSON or divides texts into terms. Limits the memory
-/// for extracted values, and the time between two checks of the cancel flag.
+/// Rows evaluated at once if the predicate reads JSON or divides texts into terms.
 const PARSED_ROWS: usize = 1_024;
-/// Rows evaluated between two checks of the cancel flag.
+/// Fewer of them are evaluated at once if the values extracted from their JSON may take more memory.
+const EXTRACTED_BYTES_MAX: usize = 32 << 20;
+/// Rows evaluated at once otherwise.
 const ROWS: usize = 65_536;
 
 /// Evaluates `predicate` for every row of `batch`.
@@ -103,7 +106,7 @@ pub(crate) fn eval_selected(
             ..rows
         };
         let mut evaluation = Evaluation::new(predicate, slice, cancel)?;
-        truth.append(&evaluation.node(predicate, selected)?);
+        truth.append(&evaluation.in_parts(predicate, selected)?);
     }
     Ok(truth)
 }
@@ -189,6 +192,30 @@ impl<'a> Evaluation<'a> {
         })
     }
 
+    /// Evaluates as many of the selected rows at a time as there is room for the values of their JSON.
+    fn in_parts(&mut self, predicate: &Predicate, selected: &[u64]) -> Result<Truth, SegmentError> {
+        if self.json.is_empty() {
+            return self.node(predicate, selected);
+        }
+        let mut row_bytes = vec![0; self.rows];
+        for (id, json) in &self.json {
+            json.add_bytes_max(fields::downcast(&self.columns[id])?, &mut row_bytes);
+        }
+        let mut truth = Truth::unknown(self.rows);
+        let is_selected = |row: &usize| selected[row / 64] >> (row % 64) & 1 == 1;
+        let mut rows = (0..self.rows).filter(is_selected).peekable();
+        while rows.peek().is_some() {
+            let (mut part, mut bytes) = (vec![0; selected.len()], 0);
+            while let Some(row) = rows.next_if(|_| bytes < EXTRACTED_BYTES_MAX) {
+                part[row / 64] |= 1 << (row % 64);
+                bytes += row_bytes[row];
+            }
+            truth.set_from(&self.node(predicate, &part)?, &part);
+            self.json.values_mut().for_each(JsonColumn::clear);
+        }
+        Ok(truth)
+    }
+
     /// The parser's limit on nesting also limits this recursion.
     fn node(&mut self, predicate: &Predicate, selected: &[u64]) -> Result<Truth, SegmentError> {
         // A filter can have thousands of conditions.
@@ -222,7 +249,10 @@ impl<'a> Evaluation<'a> {
             Predicate::Not(child) => Ok(self.node(child, selected)?.not()),
             leaf => {
                 self.read_json(leaf, selected)?;
-                self.leaf(leaf, selected)
+                let truth = self.leaf(leaf, selected)?;
+                // A leaf leaves rows out once the flag is set.
+                self.cancel.check()?;
+                Ok(truth)
             }
         }
     }
@@ -235,6 +265,8 @@ impl<'a> Evaluation<'a> {
                 wanted.push(access.field);
             }
         });
+        wanted.sort_unstable();
+        wanted.dedup();
         for id in wanted {
             if let (Some(json), Some(column)) = (self.json.get_mut(&id), self.columns.get(&id)) {
                 json.read(fields::downcast(column)?, selected);
@@ -246,7 +278,7 @@ impl<'a> Evaluation<'a> {
 
 fn cheapest_first(children: &[Predicate]) -> Vec<&Predicate> {
     let mut sorted: Vec<&Predicate> = children.iter().collect();
-    sorted.sort_by_key(|child| cost(child));
+    sorted.sort_by_cached_key(|child| cost(child));
     sorted
 }
 

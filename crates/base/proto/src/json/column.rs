@@ -1,6 +1,7 @@
 //! One column of rows that are written as JSON.
 
 use bytes::Bytes;
+use holdfast_types::limits::MAX_ARRAY_CAPACITY;
 
 use super::{Problem, read, scalar, vector};
 use crate::{
@@ -238,7 +239,12 @@ fn add_scalar(values: &mut Scalars, value: &str) -> Result<usize, String> {
 fn list(element_type: DataType, value: &str) -> Result<(Scalars, usize), String> {
     let mut list = no_scalars(element_type, DataType::None)?;
     let mut bytes = 0;
-    read::each_item::<Problem>(value, |at, element| {
+    read::each_item::<Problem>(read::unwrapped_list(value), |at, element| {
+        if at == MAX_ARRAY_CAPACITY as usize {
+            return Err(Problem(format!(
+                "the length of array exceeds max capacity, which is at most {MAX_ARRAY_CAPACITY}"
+            )));
+        }
         let added = add_scalar(&mut list, element);
         bytes += added.map_err(|problem| format!("element {at}: {problem}"))?;
         Ok(())

@@ -3,6 +3,7 @@
 
 use std::{borrow::Cow, fmt};
 
+use holdfast_types::limits::MAX_BINARY_DIM;
 use serde::{
     Deserialize, Deserializer,
     de::{Error, MapAccess, SeqAccess, Visitor},
@@ -48,7 +49,7 @@ pub fn each_member<'a, E: From<serde_json::Error>>(
 /// Adds a list of numbers to `numbers`. Returns how many there were.
 ///
 /// # Errors
-/// The text is not a list of finite numbers.
+/// The text is not a list of finite numbers, or longer than any vector.
 pub fn floats(text: &str, numbers: &mut Vec<f32>) -> Result<usize, serde_json::Error> {
     let before = numbers.len();
     let mut reader = serde_json::Deserializer::from_str(text);
@@ -66,6 +67,43 @@ pub fn plain(value: &str) -> Result<Cow<'_, str>, serde_json::Error> {
         true => serde_json::from_str(value).map(|Text(text)| text),
         false => Ok(value.into()),
     }
+}
+
+/// The value in `{"Data": {"LongData": value}}`, the form in which REST answers have arrays and defaults.
+/// Any other value is returned as it is.
+#[must_use]
+pub fn unwrapped(value: &str) -> &str {
+    let typed = only_member(value).filter(|(key, _)| key == "Data");
+    let inner = typed.and_then(|(_, typed)| only_member(typed));
+    let inner = inner.filter(|(key, _)| key.ends_with("Data"));
+    inner.map_or(value, |(_, inner)| inner)
+}
+
+/// The list in `{"Data": {"LongData": {"data": list}}}`. Any other value is returned as it is.
+#[must_use]
+pub fn unwrapped_list(value: &str) -> &str {
+    let inner = unwrapped(value);
+    match only_member(inner) {
+        _ if inner.len() == value.len() => value,
+        // Milvus leaves an empty list out.
+        Some((key, "null")) if key == "data" => "[]",
+        Some((key, list)) if key == "data" => list,
+        _ if inner == "{}" => "[]",
+        _ => value,
+    }
+}
+
+/// The member of an object that has exactly one.
+fn only_member(value: &str) -> Option<(Cow<'_, str>, &str)> {
+    if !value.starts_with('{') {
+        return None;
+    }
+    let (mut last, mut count) = (None, 0);
+    let read = each_member::<serde_json::Error>(value, |key, value| {
+        (last, count) = (Some((key, value)), count + 1);
+        Ok(())
+    });
+    last.filter(|_| read.is_ok() && count == 1)
 }
 
 struct Items<'r, F, E> {
@@ -136,7 +174,13 @@ impl<'de> Visitor<'de> for Floats<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        let end = self.0.len() + MAX_BINARY_DIM as usize;
         while let Some(number) = list.next_element::<f32>()? {
+            if self.0.len() == end {
+                return Err(A::Error::custom(
+                    "there are more numbers than any vector has",
+                ));
+            }
             if !number.is_finite() {
                 return Err(A::Error::custom("a number is out of the range of float"));
             }

@@ -8,12 +8,21 @@ use half::{bf16, f16};
 use super::{Problem, read, scalar};
 use crate::milvus::schema::DataType;
 
+/// Maximum length of the text of one vector, in bytes. That is 64 for each entry of the longest sparse one.
+const TEXT_BYTES_MAX: usize = 4 << 20;
+
 /// The bytes of one vector of this type. A list of numbers is converted to the type; text is the
 /// bytes in base64. Nobody checks the number of dimensions here.
 ///
 /// # Errors
 /// The end of an error message.
 pub fn encode(data_type: DataType, value: &str) -> Result<Vec<u8>, String> {
+    if value.len() > TEXT_BYTES_MAX {
+        return Err(format!(
+            "the vector is written in {} bytes, and at most {TEXT_BYTES_MAX} are allowed",
+            value.len()
+        ));
+    }
     if data_type == DataType::SparseFloatVector {
         return sparse(value);
     }

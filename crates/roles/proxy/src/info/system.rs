@@ -27,6 +27,13 @@ const SYSTEM_INFO: &str = "system_info";
 /// number that no process has.
 const COORDINATORS: [&str; 3] = ["rootcoord", "datacoord", "querycoord"];
 
+/// Which metrics a request asks for. Its other members are skipped.
+#[derive(Deserialize)]
+struct Asked {
+    req_type: Option<String>,
+    metric_type: Option<String>,
+}
+
 /// The components of the server as a graph, in JSON. Tools ask for it when they connect, so every
 /// user gets an answer, but nodes and sizes need the privilege that `/status` needs.
 pub(crate) async fn metrics(
@@ -34,12 +41,9 @@ pub(crate) async fn metrics(
     caller: &Caller,
     request: milvus::GetMetricsRequest,
 ) -> Result<milvus::GetMetricsResponse, Failure> {
-    let asked: Value = serde_json::from_str(&request.request)
+    let asked: Asked = serde_json::from_str(&request.request)
         .map_err(|problem| Failure::invalid(format!("request: it is not JSON: {problem}")))?;
-    let kind = ["req_type", "metric_type"]
-        .iter()
-        .find_map(|key| asked.get(key)?.as_str());
-    match kind {
+    match asked.req_type.or(asked.metric_type).as_deref() {
         Some(SYSTEM_INFO) => {}
         Some(other) => {
             return Err(Failure::new(

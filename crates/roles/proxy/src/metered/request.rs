@@ -147,8 +147,8 @@ impl RequestReader {
         }
     }
 
-    /// Reserves what a message needs beyond its bytes once it is decoded. An empty element of a list has
-    /// two bytes, and up to hundreds in memory.
+    /// Reserves what a message needs beyond its bytes once it is decoded, and while its settings are
+    /// parsed. An empty element of a list has two bytes, and up to hundreds in memory.
     async fn reserve_decoded(
         &self,
         kind: MemoryKind,
@@ -160,13 +160,13 @@ impl RequestReader {
             return Ok(());
         };
         let limit = self.budget.limit(kind);
-        let decoded = request.decoded_bytes(body.message(), limit);
+        let decoded = request.served_bytes(body.message(), limit);
         let more = decoded.saturating_sub(memory.bytes() / COPIES);
         if memory.bytes().saturating_add(more) > limit {
             return Err(ReadError::NoMemory(Failure::new(
                 Code::QuotaExceeded,
                 format!(
-                    "quota exceeded[reason=memory]: decoded, the request takes more memory than the {limit} bytes that it can have at most: send fewer or smaller lists at a time, or raise memory_budget, which is {} bytes",
+                    "quota exceeded[reason=memory]: decoded, the request takes more memory than the {limit} bytes that it can have at most: send fewer or smaller lists at a time, or shorter parameters, or raise memory_budget, which is {} bytes",
                     self.budget.total()
                 ),
             )));

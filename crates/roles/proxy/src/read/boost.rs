@@ -1,9 +1,13 @@
 //! Boosts: functions that change the scores of rows that pass a filter.
 //!
-//! The candidates are the nearest rows of all, and for each boost the nearest rows that pass its
-//! filter. So a row that only a boost makes good enough is found too.
+//! Among rows that pass the same filters, a boost keeps the order. So the best rows are among the nearest
+//! of each such group. Groups are searched by branch and bound: rows are divided by one filter after the
+//! other, and a part is searched only if one of its rows could beat the best so far.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use holdfast_expr::Predicate;
 use holdfast_node_api::read::HitLists;
@@ -14,11 +18,18 @@ use serde::Deserialize;
 
 use crate::{
     Proxy,
-    read::{filter, nearest::Compared, plan::unsupported, search::Search, view::View},
+    read::{
+        filter,
+        memory::ReadMemory,
+        nearest::{Compared, HIT_BYTES, REMEDY},
+        plan::unsupported,
+        search::Search,
+        view::View,
+    },
     resolve,
 };
 
-/// Maximum number of boosts. Each costs a search and a query.
+/// Maximum number of boosts. Each divides the rows once more.
 const BOOSTS_MAX: usize = 16;
 
 /// How numbers are combined.
@@ -66,6 +77,18 @@ struct Boost {
     seed: Option<u64>,
 }
 
+/// The rows that pass some filters and fail some others.
+#[derive(Clone)]
+struct Part {
+    /// Whether each boost applies to them; `None` if that differs from row to row.
+    applies: Vec<Option<bool>>,
+    /// For each query, the least distance of those that were not found yet; `None` if all were.
+    unseen_from: Vec<Option<f32>>,
+}
+
+/// The weight of each row that was found; `None` if no boost applies.
+type Weights = HashMap<Pk, Option<f32>>;
+
 /// `random_score` of a boost.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -81,6 +104,7 @@ impl Boosts {
         boosts: &[Params],
         all: &Params,
         schema: &CollectionSchema,
+        memory: &mut ReadMemory,
     ) -> Result<Option<Self>, Failure> {
         if boosts.len() > BOOSTS_MAX {
             return Err(Failure::invalid(format!(
@@ -88,7 +112,9 @@ impl Boosts {
                 boosts.len()
             )));
         }
-        let read = boosts.iter().map(|params| Boost::of(params, schema));
+        let read = boosts
+            .iter()
+            .map(|params| Boost::of(params, schema, memory));
         let boosts: Vec<Boost> = read.collect::<Result<_, _>>()?;
         let (function_mode, boost_mode) = (
             Mode::of(all, "function_mode")?,
@@ -101,51 +127,163 @@ impl Boosts {
         }))
     }
 
-    /// Adds the candidates of each boost to the hits of a search, and ranks all by their boosted
-    /// scores.
+    /// The best rows of a search by their boosted scores. `found` has the nearest ones.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         proxy: &Proxy,
         view: &View,
         search: &Search,
         compared: &Compared,
-        found: HitLists,
+        mut found: HitLists,
     ) -> Result<HitLists, Failure> {
-        let mut candidates = vec![found];
-        for filter in self.boosts.iter().filter_map(|boost| boost.filter.as_ref()) {
-            let narrowed = Arc::new(filter::both(search.filter.as_deref(), filter));
-            let more = compared.nearest_hits(proxy, view, Some(narrowed));
-            candidates.push(more.await?);
-        }
-        let (found, keys) = proxy.pool.run(move || together(candidates)).await?;
-        let mut passing = Vec::with_capacity(self.boosts.len());
-        for boost in &self.boosts {
-            passing.push(match &boost.filter {
-                Some(filter) => Some(passing_keys(proxy, view, &keys, filter).await?),
-                None => None,
-            });
-        }
-        let boosts = Arc::clone(self);
         let (metric, limit) = (search.plan.metric, search.plan.limit + search.plan.offset);
-        let ranked = move || boosts.rank(found, &passing, metric, limit);
-        Ok(proxy.pool.run(ranked).await?)
+        let mut memory = ReadMemory::new(&proxy.budget);
+        let hits: usize = found.iter().map(Vec::len).sum();
+        // The best so far, and those of one part.
+        memory.reserve(2 * HIT_BYTES * hits as u64, REMEDY)?;
+        let (mut best, mut weights) = (vec![Vec::new(); found.len()], Weights::new());
+        let unfiltered = |boost: &Boost| boost.filter.is_none().then_some(true);
+        let mut part = Part {
+            applies: self.boosts.iter().map(unfiltered).collect(),
+            unseen_from: Vec::new(),
+        };
+        let mut waiting: Vec<Part> = Vec::new();
+        loop {
+            let last = found.iter().map(|list| Some(list.get(limit - 1)?.distance));
+            part.unseen_from = last.collect();
+            let new = move || {
+                let keys = found.iter().flatten().map(|hit| &hit.pk);
+                let keys: HashSet<&Pk> = keys.filter(|key| !weights.contains_key(*key)).collect();
+                let keys: PkList = keys.into_iter().cloned().collect();
+                (keys, found, weights)
+            };
+            let (keys, hits, mut known) = proxy.pool.run(new).await?;
+            memory.reserve(HIT_BYTES * keys.len() as u64, REMEDY)?;
+            let passing = self.passing(proxy, view, &part, &keys).await?;
+            let boosts = Arc::clone(self);
+            let ranked = move || {
+                for key in keys.iter() {
+                    let weight = boosts.weight(&key, &passing);
+                    known.insert(key, weight);
+                }
+                (boosts.rank(best, hits, &known, metric, limit), known)
+            };
+            (best, weights) = proxy.pool.run(ranked).await?;
+            waiting.extend(self.halves(&part, metric));
+            let mut next = std::iter::from_fn(|| waiting.pop());
+            let Some(next) = next.find(|part| self.may_improve(part, &best, metric, limit)) else {
+                return Ok(best);
+            };
+            part = next;
+            let filter = Arc::new(self.filter_of(&part, search));
+            found = compared.nearest_hits(proxy, view, Some(filter)).await?;
+        }
     }
 
-    /// The best hits of each list by their boosted scores. `passing` has the keys that each boost
-    /// applies to.
+    /// For each boost, those of the keys of a part that it applies to; `None` for all.
+    async fn passing(
+        &self,
+        proxy: &Proxy,
+        view: &View,
+        part: &Part,
+        keys: &PkList,
+    ) -> Result<Vec<Option<HashSet<Pk>>>, Failure> {
+        let mut passing = Vec::with_capacity(self.boosts.len());
+        for (boost, applies) in self.boosts.iter().zip(&part.applies) {
+            passing.push(match (applies, &boost.filter) {
+                (None, Some(filter)) => Some(passing_keys(proxy, view, keys, filter).await?),
+                (Some(false), _) => Some(HashSet::new()),
+                (Some(true), _) | (None, None) => None,
+            });
+        }
+        Ok(passing)
+    }
+
+    /// Divides a part by the next filter, if there is one. The more promising half comes last.
+    fn halves(&self, part: &Part, metric: Metric) -> Vec<Part> {
+        let at = part.applies.iter().position(Option::is_none);
+        let (Some(at), Some(&distance)) = (at, part.unseen_from.iter().flatten().next()) else {
+            return Vec::new();
+        };
+        let mut halves = vec![part.clone(), part.clone()];
+        (halves[0].applies[at], halves[1].applies[at]) = (Some(false), Some(true));
+        let bound = |half: &Part| self.least_distance(half, metric, distance);
+        halves.sort_by(|a, b| bound(b).total_cmp(&bound(a)));
+        halves
+    }
+
+    /// Whether a row of a part that was not found yet could be among the best of some query.
+    fn may_improve(&self, part: &Part, best: &HitLists, metric: Metric, limit: usize) -> bool {
+        best.iter().zip(&part.unseen_from).any(|(best, from)| {
+            from.is_some_and(|from| {
+                let least = self.least_distance(part, metric, from);
+                best.get(limit - 1).is_none_or(|last| least < last.distance)
+            })
+        })
+    }
+
+    /// The least that boosts can make of this distance for a row of a part.
+    fn least_distance(&self, part: &Part, metric: Metric, distance: f32) -> f32 {
+        // The extremes of the weight so far. Those of a sum or a product come from those of its terms.
+        let (mut extremes, mut may_have_none) = (Vec::<f32>::new(), true);
+        for (boost, applies) in self.boosts.iter().zip(&part.applies) {
+            if *applies == Some(false) {
+                continue;
+            }
+            let own = [boost.weight, boost.seed.map_or(boost.weight, |_| 0.0)];
+            let combined = |so_far: &f32| own.map(|own| self.function_mode.combine(*so_far, own));
+            let mut weights: Vec<f32> = extremes.iter().flat_map(combined).collect();
+            if may_have_none {
+                weights.extend(own);
+            }
+            match applies {
+                None => weights.extend(&extremes),
+                Some(_) => may_have_none = false,
+            }
+            let ends = [f32::min, f32::max].map(|end| weights.iter().copied().reduce(end));
+            extremes = ends.into_iter().flatten().collect();
+        }
+        let weights = extremes.into_iter().map(Some);
+        let weights = weights.chain(may_have_none.then_some(None));
+        let distances = weights.map(|weight| self.boosted(metric, distance, weight));
+        distances.fold(f32::INFINITY, f32::min)
+    }
+
+    /// The filter of a search, narrowed to a part.
+    fn filter_of(&self, part: &Part, search: &Search) -> Predicate {
+        let boosts = self.boosts.iter().zip(&part.applies);
+        let decided = boosts.filter_map(|(boost, applies)| {
+            let filter = boost.filter.as_deref()?;
+            Some(match (*applies)? {
+                true => filter.clone(),
+                false => filter.complement(),
+            })
+        });
+        let own = search.filter.as_deref().cloned();
+        filter::all(own.into_iter().chain(decided).collect())
+    }
+
+    fn boosted(&self, metric: Metric, distance: f32, weight: Option<f32>) -> f32 {
+        weight.map_or(distance, |weight| {
+            metric.score(self.boost_mode.combine(metric.score(distance), weight))
+        })
+    }
+
+    /// Boosts the hits that were found, and keeps the best of them and of those so far.
     fn rank(
         &self,
-        mut found: HitLists,
-        passing: &[Option<HashSet<Pk>>],
+        mut best: HitLists,
+        found: HitLists,
+        weights: &Weights,
         metric: Metric,
         limit: usize,
     ) -> HitLists {
-        for list in &mut found {
-            for hit in list.iter_mut() {
-                if let Some(weight) = self.weight(&hit.pk, passing) {
-                    let score = self.boost_mode.combine(metric.score(hit.distance), weight);
-                    hit.distance = metric.score(score);
-                }
+        for (list, found) in best.iter_mut().zip(found) {
+            let known: HashSet<Pk> = list.iter().map(|hit| hit.pk.clone()).collect();
+            for mut hit in found.into_iter().filter(|hit| !known.contains(&hit.pk)) {
+                let weight = weights.get(&hit.pk).copied().flatten();
+                hit.distance = self.boosted(metric, hit.distance, weight);
+                list.push(hit);
             }
             list.sort_by(|a, b| {
                 let by_distance = a.distance.total_cmp(&b.distance);
@@ -153,7 +291,7 @@ impl Boosts {
             });
             list.truncate(limit);
         }
-        found
+        best
     }
 
     /// The weight of all boosts that apply to a row; `None` if there is none. `passing` has the keys
@@ -169,11 +307,15 @@ impl Boosts {
 }
 
 impl Boost {
-    fn of(params: &Params, schema: &CollectionSchema) -> Result<Self, Failure> {
+    fn of(
+        params: &Params,
+        schema: &CollectionSchema,
+        memory: &mut ReadMemory,
+    ) -> Result<Self, Failure> {
         let weight = params.number::<f32>("weight")?;
         let weight = weight.ok_or_else(|| params.invalid("weight", "a boost needs it"))?;
         let text = params.text("filter").unwrap_or("");
-        let filter = filter::parse(text, std::collections::HashMap::new(), schema)
+        let filter = filter::parse(text, HashMap::new(), schema, memory)
             .map_err(|f| f.within("function_score.filter"))?;
         let seed = match params.text("random_score") {
             None => None,
@@ -213,22 +355,6 @@ fn random(seed: u64, key: &Pk) -> f32 {
     bits ^= bits >> 31;
     // 24 bits fit a 32-bit float exactly.
     (bits >> 40) as f32 / (1 << 24) as f32
-}
-
-/// The hits of several searches with the same queries, each row once in a list, and all their keys.
-fn together(searches: Vec<HitLists>) -> (HitLists, PkList) {
-    let mut searches = searches.into_iter();
-    let mut found = searches.next().unwrap_or_default();
-    let mut keys = HashSet::new();
-    for (at, list) in found.iter_mut().enumerate() {
-        let mut known: HashSet<Pk> = list.iter().map(|hit| hit.pk.clone()).collect();
-        for more in searches.as_mut_slice() {
-            let more = std::mem::take(&mut more[at]);
-            list.extend(more.into_iter().filter(|hit| known.insert(hit.pk.clone())));
-        }
-        keys.extend(known);
-    }
-    (found, keys.into_iter().collect())
 }
 
 /// Those of the keys whose rows pass the filter.

@@ -40,6 +40,8 @@ pub(crate) struct Chain {
 struct Column(usize);
 
 const SCORE: Column = Column(0);
+/// With more hits each step is a job of its own, so that a chain ends soon after its caller has left.
+const FEW_HITS: usize = 4_096;
 
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
@@ -83,6 +85,11 @@ impl Chain {
         self.steps.iter().any(|step| !step.computes())
     }
 
+    /// The memory of a hit while the chain runs, without its texts.
+    pub(crate) fn row_bytes(&self) -> u64 {
+        (size_of::<Row>() + self.columns * size_of::<Cell>()) as u64
+    }
+
     /// Checks what depends on the number of queries and on the settings.
     pub(crate) fn check(&self, servers: &ModelServers, queries: usize) -> Result<(), Failure> {
         let mut steps = self.steps.iter();
@@ -109,6 +116,10 @@ impl Chain {
             queries.map(|hits| rows(hits, columns)).collect()
         };
         let mut queries: Vec<Vec<Row>> = pool.run(rows).await?;
+        let steps_max = match queries.iter().map(Vec::len).sum::<usize>() > FEW_HITS {
+            true => 1,
+            false => self.steps.len(),
+        };
         let mut done = 0;
         while let Some(step) = self.steps.get(done) {
             if let Step::Relevance {
@@ -127,7 +138,7 @@ impl Chain {
                 done += 1;
                 continue;
             }
-            let steps = self.steps[done..].iter();
+            let steps = self.steps[done..].iter().take(steps_max);
             let next = done + steps.take_while(|step| step.computes()).count();
             let chain = Arc::clone(self);
             let computed = move || {

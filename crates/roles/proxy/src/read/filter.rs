@@ -7,32 +7,46 @@ use holdfast_proto::{milvus::schema::TemplateValue, template};
 use holdfast_runtime::blocking::run_in_place;
 use holdfast_types::{Coded, CollectionSchema, Failure};
 
+use crate::read::memory::ReadMemory;
+
+/// What a client can do if there is no memory for a filter.
+const REMEDY: &str = "filter: send fewer values or conditions at a time, or raise memory_budget";
 /// Parsing a longer text may take more than a tenth of a millisecond.
 const SHORT_TEXT: usize = 4 << 10;
 
-/// Parses a filter and resolves its types; `None` when every row passes.
+/// Parses a filter and resolves its types; `None` when every row passes. What that takes is added to
+/// `memory` first.
 pub(crate) fn parse(
     text: &str,
     templates: HashMap<String, TemplateValue>,
     schema: &CollectionSchema,
+    memory: &mut ReadMemory,
 ) -> Result<Option<Arc<Predicate>>, Failure> {
     // A filter with a million values takes a second.
     let is_long = text.len() > SHORT_TEXT || !templates.is_empty();
     run_in_place(is_long, || {
+        memory.reserve(template::domain_bytes(&templates), REMEDY)?;
         let params = template::to_domain(templates)?;
+        memory.reserve(holdfast_expr::parse_bytes(text, &params), REMEDY)?;
         let predicate = holdfast_expr::parse(text, schema, &params)
             .map_err(|e| e.to_failure().within("failed to create query plan"))?;
         Ok((!predicate.is_always_true()).then(|| Arc::new(predicate)))
     })
 }
 
-/// The condition that a row passes if it passes both.
-pub(crate) fn both(first: Option<&Predicate>, second: &Predicate) -> Predicate {
-    let parts = first.map_or(&[][..], Predicate::conjuncts).iter();
-    let parts: Vec<Predicate> = parts.chain(second.conjuncts()).cloned().collect();
-    match parts.as_slice() {
-        [only] => only.clone(),
-        _ if parts.iter().any(Predicate::is_always_false) => Predicate::Const(false),
+/// The condition that a row passes if it passes all of these.
+pub(crate) fn all(filters: Vec<Predicate>) -> Predicate {
+    let mut parts = Vec::new();
+    for filter in filters {
+        match filter {
+            Predicate::Const(true) => {}
+            Predicate::Const(false) => return filter,
+            Predicate::And(inner) => parts.extend(inner),
+            other => parts.push(other),
+        }
+    }
+    match parts.len() {
+        0 | 1 => parts.pop().unwrap_or(Predicate::Const(true)),
         _ => Predicate::And(parts),
     }
 }

@@ -78,18 +78,8 @@ impl Highlighter {
         }
         let params = Params::new("highlighter", &request.params)?;
         let mut fields: Vec<Highlighted> = Vec::new();
-        let queries = match params.text("highlight_query") {
-            Some(text) => serde_json::from_str::<Vec<Query>>(text)
-                .map_err(|e| params.invalid("highlight_query", e))?,
-            None => Vec::new(),
-        };
-        if queries.len() > ITEMS_MAX {
-            return Err(params.invalid(
-                "highlight_query",
-                format_args!("{} texts, at most {ITEMS_MAX} are allowed", queries.len()),
-            ));
-        }
-        for query in queries {
+        let queries = params.list::<Query>("highlight_query", "texts", ITEMS_MAX)?;
+        for query in queries.unwrap_or_default() {
             if query.r#type != "TextMatch" {
                 return Err(params.invalid(
                     "highlight_query",
@@ -201,12 +191,10 @@ fn field_of<'f>(
 fn style(params: &Params) -> Result<HighlightStyle, Failure> {
     let default = HighlightStyle::default();
     let tags = |key: &str, default: Vec<String>| -> Result<Vec<String>, Failure> {
-        let Some(text) = params.text(key) else {
+        let Some(tags) = params.list::<String>(key, "strings", ITEMS_MAX)? else {
             return Ok(default);
         };
-        let tags: Vec<String> = serde_json::from_str(text)
-            .map_err(|e| params.invalid(key, format_args!("not a list of strings: {e}")))?;
-        if tags.is_empty() || tags.len() > ITEMS_MAX {
+        if tags.is_empty() {
             return Err(params.invalid(key, format_args!("it has 1 to {ITEMS_MAX} tags")));
         }
         match tags.iter().find(|tag| tag.len() > TAG_BYTES_MAX) {

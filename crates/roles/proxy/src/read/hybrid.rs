@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::{
-    kv::Params,
+    kv::{self, Params},
     milvus::{milvus, schema},
 };
 use holdfast_segment::Hit;
@@ -15,6 +15,8 @@ use crate::{
     Proxy,
     read::{
         guarantee::{ConsistencyRequest, guarantee},
+        memory::ReadMemory,
+        nearest::{HIT_BYTES, REMEDY},
         output::Output,
         plan::{self, unsupported},
         rank::{Ranked, Ranker},
@@ -43,22 +45,36 @@ pub(crate) async fn hybrid_search(
         return Err(unsupported("function_chains"));
     }
     let params = Params::new("rank_params", &request.rank_params)?.flatten("params")?;
-    let mut searches = parse(proxy, &meta, request.requests)?;
-    let rerank = match request.function_score {
-        Some(functions) => reranker(&functions, &meta.schema, searches.len())?,
+    super::unsupported::check_hybrid(&params)?;
+    let offset = params.number::<u64>("offset")?.unwrap_or(0);
+    let mut parsed = ReadMemory::new(&proxy.budget);
+    let mut searches = parse(proxy, &meta, request.requests, offset, &mut parsed)?;
+    if params.boolean("ignore_growing")? == Some(true) {
+        for search in &mut searches {
+            search.plan.ignore_growing = true;
+        }
+    }
+    let rerank = match request.function_score.filter(|s| !s.functions.is_empty()) {
+        Some(functions) => reranker(&functions, &meta.schema, searches.len(), &mut parsed)?,
         None => Rerank::Scores {
             ranker: Ranker::of(&params, searches.len())?,
             decay: None,
         },
     };
+    if matches!(
+        &rerank,
+        Rerank::Scores {
+            ranker: Ranker::Combined { .. },
+            decay: None
+        }
+    ) {
+        return Err(params.invalid("strategy", "a decay needs a field: pass it as a function"));
+    }
     let limit = params
         .number::<u64>("limit")?
         .ok_or_else(|| params.invalid("limit", "it is required"))?;
-    let (limit, offset) = plan::window(limit, params.number::<u64>("offset")?.unwrap_or(0))?;
+    let (limit, offset) = plan::window(limit, offset)?;
     let digits = plan::round_decimal(&params)?;
-    if params.text("group_by_field").is_some_and(|t| !t.is_empty()) {
-        return Err(unsupported("group_by_field: grouping in a hybrid search"));
-    }
     let scope = Scope::of(&meta, partitions)?;
     let requested = ConsistencyRequest {
         consistency_level: request.consistency_level,
@@ -99,8 +115,16 @@ struct Hybrid {
 impl Hybrid {
     async fn run(&self, proxy: &Proxy, view: &View) -> Result<Results, Failure> {
         let mut found = Vec::with_capacity(self.searches.len());
+        let mut memory = ReadMemory::new(&proxy.budget);
         for search in &self.searches {
-            found.push(search::hits(proxy, view, search).await?);
+            let mut lists = search::hits(proxy, view, search).await?;
+            let hits: usize = lists.iter().map(Vec::len).sum();
+            // Once in its list, and once where it is ranked.
+            memory.reserve(2 * HIT_BYTES * hits as u64, REMEDY)?;
+            for list in &mut lists {
+                list.drain(..search.plan.offset.min(list.len()));
+            }
+            found.push(lists);
         }
         let queries = by_query(found, &self.searches);
         let ranked = self.rerank.rank(proxy, view, queries).await?;
@@ -113,10 +137,13 @@ impl Hybrid {
     }
 }
 
+/// Parses the single searches. `ranked_offset` is the offset of the ranked result.
 fn parse(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
     requests: Vec<milvus::SearchRequest>,
+    ranked_offset: u64,
+    memory: &mut ReadMemory,
 ) -> Result<Vec<Search>, Failure> {
     if requests.is_empty() || requests.len() > MAX_HYBRID_REQUESTS {
         return Err(Failure::invalid(format!(
@@ -126,7 +153,8 @@ fn parse(
     }
     let mut searches = Vec::with_capacity(requests.len());
     for (i, request) in requests.into_iter().enumerate() {
-        let mut search = search::parse(&proxy.plans, meta, request)
+        let has_own_offset = ranked_offset == 0 || has_inner_offset(&request);
+        let mut search = search::parse(&proxy.plans, meta, request, memory)
             .map_err(|f| f.within(format_args!("requests[{i}]")))?;
         if search.plan.group_by.is_some() {
             return Err(unsupported(&format!(
@@ -148,8 +176,10 @@ fn parse(
                 "requests[{i}]: ranking by functions other than boosts, or highlighting, in one search of a hybrid search"
             )));
         }
-        // The offset applies to the ranked result only.
-        search.plan.offset = 0;
+        // Clients copy the offset of the ranked result into each search, where it must not count again.
+        if !has_own_offset && search.plan.offset as u64 == ranked_offset {
+            search.plan.offset = 0;
+        }
         searches.push(search);
     }
     let queries = searches.iter().map(Search::queries).collect::<Vec<_>>();
@@ -162,13 +192,21 @@ fn parse(
     }
 }
 
+/// Whether the JSON object among the parameters of a search has an offset. No client copies one there.
+fn has_inner_offset(request: &milvus::SearchRequest) -> bool {
+    let object = kv::get(&request.search_params, "params").unwrap_or_default();
+    let inner = Params::new("", &[kv::pair("params", object)]).and_then(|p| p.flatten("params"));
+    inner.is_ok_and(|inner| inner.text("offset").is_some())
+}
+
 /// The function that ranks the hits of all searches.
 fn reranker(
     functions: &schema::FunctionScore,
     schema: &CollectionSchema,
     searches: usize,
+    memory: &mut ReadMemory,
 ) -> Result<Rerank, Failure> {
-    match Functions::of(functions, schema, searches)? {
+    match Functions::of(functions, schema, searches, memory)? {
         Functions {
             rerank: Some(rerank),
             boosts: None,

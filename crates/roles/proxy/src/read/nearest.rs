@@ -12,6 +12,7 @@ use holdfast_types::{Coded, Failure, FieldSchema, Metric, Pk, PkList, Value, col
 use crate::{
     Proxy,
     read::{
+        memory::ReadMemory,
         search::{Input, Search},
         terms,
         view::View,
@@ -20,11 +21,17 @@ use crate::{
 };
 
 /// Memory per hit until the answer is sent.
-const HIT_BYTES: u64 = 160;
+pub(super) const HIT_BYTES: u64 = 160;
 /// Lists of hits that are in memory per query vector at one time: the best of each kind of node,
 /// and what the current segment has found. The last is one per thread, but each thread has only a
 /// part of the vectors.
 const LISTS: u64 = 3;
+/// The vectors of keys are in memory as read, as merged, and as queries.
+const VECTOR_COPIES: u64 = 3;
+
+/// What a client can do if there is no memory for hits.
+pub(super) const REMEDY: &str =
+    "search results: ask for fewer hits or fewer vectors at a time, or raise memory_budget";
 
 /// What a search compares rows with: vectors, or terms and their weights. The same for the search and
 /// its boosts, which differ only in their filters.
@@ -34,11 +41,14 @@ pub(crate) struct Compared {
     /// For a search by keys, the list that the hits of each query belong to, and the number of lists.
     places: Option<(Vec<usize>, usize)>,
     ignore_growing: bool,
+    /// For the vectors of keys.
+    _memory: ReadMemory,
 }
 
 impl Compared {
     /// Reads the vectors of keys, and weighs the terms of texts.
     pub(crate) async fn of(proxy: &Proxy, view: &View, search: &Search) -> Result<Self, Failure> {
+        let mut memory = ReadMemory::new(&proxy.budget);
         let (queries, places) = match &search.input {
             Input::Vectors(queries) => (Arc::clone(queries), None),
             Input::Texts(texts) => {
@@ -46,7 +56,13 @@ impl Compared {
                 (terms::analyze(proxy, &view.meta, field, texts).await?, None)
             }
             Input::Keys(keys) => {
-                let (queries, places) = vectors_of(proxy, view, &search.plan.field, keys).await?;
+                let field = &search.plan.field;
+                let bytes = field.data_type.vector_bytes(field.dim.unwrap_or(0));
+                memory.reserve(
+                    VECTOR_COPIES * (bytes.unwrap_or(0) * keys.len()) as u64,
+                    "ids: search for fewer at a time, or raise memory_budget",
+                )?;
+                let (queries, places) = vectors_of(proxy, view, field, keys).await?;
                 (queries, Some((places, keys.len())))
             }
         };
@@ -66,6 +82,7 @@ impl Compared {
             spec,
             places,
             ignore_growing: plan.ignore_growing,
+            _memory: memory,
         })
     }
 
@@ -84,9 +101,8 @@ impl Compared {
         let bytes = (HIT_BYTES * LISTS)
             .saturating_mul(per_query as u64)
             .saturating_mul(spec.queries.len() as u64);
-        let _memory = proxy.budget.try_reserve(MemoryKind::Query, bytes).map_err(|e| {
-            e.to_failure().within("search results: ask for fewer hits or fewer vectors at a time, or raise memory_budget")
-        })?;
+        let memory = proxy.budget.try_reserve(MemoryKind::Query, bytes);
+        let _memory = memory.map_err(|over| over.to_failure().within(REMEDY))?;
         if spec.queries.is_empty() {
             let lists = self.places.as_ref().map_or(0, |(_, n)| *n);
             return Ok(vec![Vec::new(); lists]);

@@ -92,14 +92,6 @@ impl SearchPlan {
                 "group_by_field: Not allowed to do range-search when doing search-group-by",
             ));
         }
-        if params
-            .text("order_by_fields")
-            .is_some_and(|t| !t.is_empty())
-        {
-            return Err(unsupported(
-                "order_by_fields: ordering search results by fields",
-            ));
-        }
         let ignore_growing = params.boolean("ignore_growing")?.unwrap_or(false);
         let analyzer = params.text("analyzer_name").filter(|t| !t.is_empty());
         if analyzer.is_some() && metric != Metric::Bm25 {
@@ -446,11 +438,12 @@ fn group_by(meta: &CollectionMeta, params: &Params) -> Result<Option<GroupBy>, F
             .map(str::to_owned)
     };
     let name = match (text("group_by_field"), text("group_by_fields")) {
-        (Some(single), _) => single,
-        (None, Some(list)) if list.contains(',') => {
+        (single, Some(list))
+            if list.contains(',') || single.as_ref().is_some_and(|s| *s != list) =>
+        {
             return Err(unsupported("group_by_fields: grouping by several fields"));
         }
-        (None, Some(single)) => single,
+        (Some(single), _) | (None, Some(single)) => single,
         (None, None) => return Ok(None),
     };
     let size = params.number::<u64>("group_size")?.unwrap_or(1);

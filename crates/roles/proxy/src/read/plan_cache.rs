@@ -132,7 +132,11 @@ mod tests {
         let mut is_new = false;
         let planned = cache.get_or_plan(meta, &mut request, |request| {
             is_new = true;
-            search::plan(meta, request)
+            search::plan(
+                meta,
+                request,
+                &mut crate::read::memory::ReadMemory::unlimited(),
+            )
         });
         (planned.unwrap(), is_new)
     }

@@ -21,6 +21,7 @@ use crate::{
         columns::AnswerColumns,
         filter,
         guarantee::{ConsistencyRequest, guarantee},
+        memory::ReadMemory,
         output::Output,
         plan::{check_collection, unsupported},
         protect::protect,
@@ -66,15 +67,10 @@ pub(crate) async fn query(
     check_namespace(request.namespace.as_deref())?;
     let params = Params::new("query_params", &request.query_params)?;
     check_collection(&meta, &params)?;
-    for (key, what) in [
-        ("order_by_fields", "ordering query results by fields"),
-        ("group_by_fields", "grouping query results"),
-    ] {
-        if params.text(key).is_some_and(|t| !t.is_empty()) {
-            return Err(unsupported(&format!("{key}: {what}")));
-        }
-    }
-    let filter = filter::parse(&request.expr, request.expr_template_values, &meta.schema)?;
+    super::unsupported::check_query(&params)?;
+    let mut memory = ReadMemory::new(&proxy.budget);
+    let templates = request.expr_template_values;
+    let filter = filter::parse(&request.expr, templates, &meta.schema, &mut memory)?;
     let counts = request.output_fields.iter().any(|f| is_count(f));
     let is_aggregate = |f: &&String| f.ends_with(')') && f.contains('(') && !is_count(f);
     if let Some(aggregate) = request.output_fields.iter().find(is_aggregate) {

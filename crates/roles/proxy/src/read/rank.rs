@@ -10,7 +10,7 @@ use std::{
 
 use holdfast_proto::kv::Params;
 use holdfast_segment::Hit;
-use holdfast_types::{Failure, Metric, Pk};
+use holdfast_types::{Failure, Metric, Pk, limits::MAX_HYBRID_REQUESTS};
 
 /// How the lists of several searches are combined.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,11 +51,8 @@ pub(crate) enum Order {
 impl Ranker {
     /// Reads the name and the parameters of the ranker. `searches` is the number of lists.
     pub(crate) fn of(params: &Params, searches: usize) -> Result<Self, Failure> {
-        match params
-            .text("strategy")
-            .or_else(|| params.text("reranker"))
-            .unwrap_or("rrf")
-        {
+        let name = params.text("strategy").or_else(|| params.text("reranker"));
+        match name.unwrap_or("rrf").to_ascii_lowercase().as_str() {
             "rrf" => {
                 let k = params.number::<f32>("k")?.unwrap_or(60.0);
                 if k > 0.0 && k < 16_384.0 {
@@ -70,12 +67,9 @@ impl Ranker {
                 }
             }
             "weighted" => {
-                let text = params
-                    .text("weights")
+                let weights: Vec<f32> = params
+                    .list("weights", "numbers", MAX_HYBRID_REQUESTS)?
                     .ok_or_else(|| params.invalid("weights", "not found"))?;
-                let weights: Vec<f32> = serde_json::from_str(text).map_err(|e| {
-                    params.invalid("weights", format_args!("not a list of numbers: {e}"))
-                })?;
                 if weights.len() != searches {
                     return Err(params.invalid(
                         "weights",

@@ -6,7 +6,9 @@ use holdfast_proto::{kv::Params, milvus::schema};
 use holdfast_runtime::MemoryKind;
 use holdfast_runtime::Reservation;
 use holdfast_segment::{Hit, RowRef};
-use holdfast_types::{CollectionSchema, DataType, Failure, FieldId, FieldSchema, Metric};
+use holdfast_types::{
+    CollectionSchema, DataType, Failure, FieldId, FieldSchema, Metric, limits::MAX_NQ,
+};
 
 use crate::{
     Proxy,
@@ -15,7 +17,9 @@ use crate::{
         cells::{self, Cell},
         chain::Chain,
         decay::Decay,
+        memory::ReadMemory,
         model::{self, ModelParams, ModelRanker},
+        nearest::REMEDY,
         rank::{Ranked, Ranker, ScoreMode},
         view::View,
     },
@@ -51,6 +55,7 @@ impl Functions {
         functions: &schema::FunctionScore,
         schema: &CollectionSchema,
         searches: usize,
+        memory: &mut ReadMemory,
     ) -> Result<Self, Failure> {
         let (mut rerank, mut boosts) = (None, Vec::new());
         for function in &functions.functions {
@@ -99,7 +104,7 @@ impl Functions {
         let params = Params::new("function_score", &functions.params)?;
         Ok(Self {
             rerank,
-            boosts: Boosts::of(&boosts, &params, schema)?,
+            boosts: Boosts::of(&boosts, &params, schema, memory)?,
         })
     }
 }
@@ -121,11 +126,7 @@ fn input<'s>(
 }
 
 fn model_ranker(params: &Params) -> Result<ModelRanker, Failure> {
-    let queries = match params.text("queries") {
-        Some(text) => serde_json::from_str(text)
-            .map_err(|e| params.invalid("queries", format_args!("not a list of texts: {e}")))?,
-        None => Vec::new(),
-    };
+    let queries = params.list("queries", "texts", MAX_NQ)?.unwrap_or_default();
     ModelRanker::of(ModelParams {
         provider: params.text("provider"),
         name: params.text("model_name"),
@@ -177,6 +178,9 @@ impl Rerank {
             }
             Self::Chain(chain) => {
                 chain.check(&proxy.models, queries.len())?;
+                let hits = queries.iter().flatten().map(|(_, hits)| hits.len());
+                let mut memory = ReadMemory::new(&proxy.budget);
+                memory.reserve(chain.row_bytes() * hits.sum::<usize>() as u64, REMEDY)?;
                 let scored = proxy.pool.run(move || with_scores(queries)).await?;
                 let (with_values, _memory) =
                     with_cells(proxy, view, scored, chain.fields()).await?;

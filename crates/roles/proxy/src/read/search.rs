@@ -14,7 +14,10 @@ use holdfast_proto::{
 };
 use holdfast_runtime::Reservation;
 use holdfast_segment::Hit;
-use holdfast_types::{Failure, FunctionKind, PkList, Timestamp, limits::MAX_TOP_K};
+use holdfast_types::{
+    Failure, FunctionKind, PkList, Timestamp,
+    limits::{MAX_NQ, MAX_TOP_K},
+};
 
 use crate::{
     Proxy,
@@ -25,6 +28,7 @@ use crate::{
         guarantee::{ConsistencyRequest, guarantee},
         highlight::Highlighter,
         hybrid, isolation,
+        memory::ReadMemory,
         nearest::Compared,
         output::Output,
         plan::{self, SearchPlan, unsupported},
@@ -106,7 +110,8 @@ pub(crate) async fn search(
         travel_timestamp: request.travel_timestamp,
         is_iterator: false,
     };
-    let mut search = parse(&proxy.plans, &meta, request)?;
+    let mut memory = ReadMemory::new(&proxy.budget);
+    let mut search = parse(&proxy.plans, &meta, request, &mut memory)?;
     let requested = ConsistencyRequest {
         is_iterator: search.plan.is_iterator,
         ..requested
@@ -129,13 +134,20 @@ pub(crate) fn parse(
     plans: &PlanCache,
     meta: &Arc<CollectionMeta>,
     mut request: milvus::SearchRequest,
+    memory: &mut ReadMemory,
 ) -> Result<Search, Failure> {
     check_namespace(request.namespace.as_deref())?;
     if request.search_aggregation.is_some() {
         return Err(unsupported("search_aggregation"));
     }
-    let Functions { rerank, boosts } = functions(meta, &request)?;
-    let Planned { plan, filter } = plans.get_or_plan(meta, &mut request, |r| plan(meta, r))?;
+    if !request.sub_reqs.is_empty() {
+        return Err(Failure::invalid(
+            "sub_reqs: several searches are sent as a HybridSearch",
+        ));
+    }
+    let Functions { rerank, boosts } = functions(meta, &request, memory)?;
+    let Planned { plan, filter } =
+        plans.get_or_plan(meta, &mut request, |r| plan(meta, r, memory))?;
     if (rerank.is_some() || boosts.is_some()) && (plan.is_iterator || plan.group_by.is_some()) {
         return Err(unsupported(
             "ranking by functions together with an iterator or a group_by_field",
@@ -198,22 +210,27 @@ pub(crate) fn parse(
 pub(super) fn plan(
     meta: &CollectionMeta,
     request: &mut milvus::SearchRequest,
+    memory: &mut ReadMemory,
 ) -> Result<Planned, Failure> {
     let params = Params::new("search_params", &request.search_params)?.flatten("params")?;
     let plan = SearchPlan::of(meta, &params)?;
     let templates = std::mem::take(&mut request.expr_template_values);
-    let filter = filter::parse(&request.dsl, templates, &meta.schema)?;
+    let filter = filter::parse(&request.dsl, templates, &meta.schema, memory)?;
     isolation::check(meta, filter.as_deref())?;
     Ok(Planned { plan, filter })
 }
 
 /// The functions that rank the hits of a search.
-fn functions(meta: &CollectionMeta, request: &milvus::SearchRequest) -> Result<Functions, Failure> {
+fn functions(
+    meta: &CollectionMeta,
+    request: &milvus::SearchRequest,
+    memory: &mut ReadMemory,
+) -> Result<Functions, Failure> {
     let score = request.function_score.as_ref();
     let score = score.filter(|score| !score.functions.is_empty());
     match (score, request.function_chains.as_slice()) {
         (None, []) => Ok(Functions::default()),
-        (Some(score), []) => Functions::of(score, &meta.schema, 1),
+        (Some(score), []) => Functions::of(score, &meta.schema, 1, memory),
         (None, [chain]) => Ok(Functions {
             rerank: Some(Rerank::Chain(Arc::new(Chain::parse(chain, &meta.schema)?))),
             boosts: None,
@@ -229,6 +246,12 @@ fn distinct(keys: PkList) -> Result<PkList, Failure> {
     let mut seen = std::collections::HashSet::new();
     if keys.is_empty() {
         return Err(Failure::invalid("ids: there is nothing to search for"));
+    }
+    if keys.len() > MAX_NQ {
+        return Err(Failure::invalid(format!(
+            "ids: nq [{}] is invalid, it should be in range [1, {MAX_NQ}]",
+            keys.len()
+        )));
     }
     let twice = keys.iter().find(|key| !seen.insert(key.clone()));
     match twice {

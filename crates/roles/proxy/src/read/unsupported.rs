@@ -1,4 +1,4 @@
-//! Search parameters that are not built and would change the result. They are refused, so that no
+//! Parameters of reads that are not built and would change the result. They are refused, so that no
 //! client mistakes one result for the other. Parameters that only make a search faster or more
 //! thorough in Milvus (`hints`, `nprobe`) are accepted without effect.
 
@@ -7,19 +7,57 @@ use holdfast_types::Failure;
 
 use super::plan::unsupported;
 
-const PARAMETERS: [(&str, &str); 3] = [
+/// A key, and what it asks for.
+type Parameter = (&'static str, &'static str);
+
+const PARAMETERS: [Parameter; 4] = [
     (
         "json_path",
         "grouping by a separate path, write it in group_by_field, as in meta[\"color\"]",
     ),
     ("json_type", "grouping by JSON values cast to a type"),
     ("strict_cast", "grouping by JSON values cast to a type"),
+    ("order_by_fields", "ordering search results by fields"),
 ];
 
-/// Refuses parameters that would otherwise be ignored.
+/// Among those of the ranking of a hybrid search, beside [`PARAMETERS`].
+const OF_HYBRID_SEARCH: [Parameter; 2] = [
+    ("group_by_field", "grouping in a hybrid search"),
+    ("group_by_fields", "grouping in a hybrid search"),
+];
+
+const OF_QUERY: [Parameter; 4] = [
+    ("order_by_fields", "ordering query results by fields"),
+    ("group_by_fields", "grouping query results"),
+    ("group_by_field", "grouping query results"),
+    (
+        "query_iter_last_element_offset",
+        "iterating over the elements of an array of structs",
+    ),
+];
+
+/// Refuses parameters of a search that would otherwise be ignored.
 pub(crate) fn check(params: &Params) -> Result<(), Failure> {
+    refuse(params, &PARAMETERS)
+}
+
+/// The same for the ranking of a hybrid search.
+pub(crate) fn check_hybrid(params: &Params) -> Result<(), Failure> {
+    if params.boolean("iterator")? == Some(true) {
+        return Err(params.invalid("iterator", "iterators don't go with a hybrid search"));
+    }
+    refuse(params, &OF_HYBRID_SEARCH)?;
+    check(params)
+}
+
+/// The same for a query.
+pub(crate) fn check_query(params: &Params) -> Result<(), Failure> {
+    refuse(params, &OF_QUERY)
+}
+
+fn refuse(params: &Params, parameters: &[Parameter]) -> Result<(), Failure> {
     let asked = |key: &str| params.text(key).is_some_and(|text| !text.is_empty());
-    match PARAMETERS.iter().find(|(key, _)| asked(key)) {
+    match parameters.iter().find(|(key, _)| asked(key)) {
         Some((key, what)) => Err(unsupported(&format!("{key}: {what}"))),
         None => Ok(()),
     }

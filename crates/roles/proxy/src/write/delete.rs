@@ -18,6 +18,7 @@ use crate::{
     Proxy,
     read::{
         filter,
+        memory::ReadMemory,
         output::Output,
         view::{self, View, with_view},
     },
@@ -52,7 +53,8 @@ pub(crate) async fn delete(
             "expr: a delete needs a filter expression, it must not be empty",
         ));
     }
-    let filter = filter::parse(&request.expr, request.expr_template_values, &meta.schema)?
+    let mut memory = ReadMemory::new(&proxy.budget);
+    let filter = filter::parse(&request.expr, request.expr_template_values, &meta.schema, &mut memory)?
         .ok_or_else(|| Failure::invalid("expr: the filter is always true; a delete of all rows is refused, drop or truncate instead"))?;
 
     let (count, ts) = match filter.pk_equals(meta.schema.primary().id) {

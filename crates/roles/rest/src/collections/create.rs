@@ -1,13 +1,14 @@
 //! New collections: from a complete schema, or from a number of dimensions.
 
 use holdfast_proto::{
-    kv::{get, pair},
+    kv::pair,
     milvus::{
-        common::KeyValuePair,
+        common::LoadState,
         milvus,
         schema::{CollectionSchema, DataType, FieldSchema},
     },
 };
+use holdfast_types::Metric;
 use prost::Message;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -15,24 +16,22 @@ use serde::Deserialize;
 use crate::{
     call::Call,
     collections::{
+        TTL,
         fields::Field,
         functions::{self, Function},
+        properties,
     },
     indexes::Index,
-    json::{self, Raw},
+    json::Raw,
+    keys,
     refusal::Refusal,
-    reply::{Done, Nothing},
+    reply::{Done, Nothing, RowCount},
+    scalar,
 };
 
 /// What a collection gets that is described only by its dimension.
 const PRIMARY_NAME: &str = "id";
 const VECTOR_NAME: &str = "vector";
-const METRIC: &str = "COSINE";
-/// Settings among `params`, and the properties that they become.
-const PROPERTIES: [(&str, &str); 2] = [
-    ("ttlSeconds", "collection.ttl.seconds"),
-    ("partitionKeyIsolation", "partitionkey.isolation"),
-];
 
 /// A new collection: with a `schema`, or with a `dimension` and default fields.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -60,17 +59,96 @@ pub(crate) struct Create {
     primary_field_name: String,
     #[serde(default)]
     vector_field_name: String,
+    /// Without a schema: `FloatVector`, or another type of vectors.
+    #[serde(default)]
+    vector_field_type: String,
     #[serde(default)]
     schema: Schema,
     /// Indexes. With at least one, the collection is also loaded.
     #[serde(default)]
     index_params: Vec<Index>,
-    /// `shardsNum`, `partitionsNum`, `consistencyLevel`, `ttlSeconds`, `max_length`,
-    /// `enableDynamicField` and others.
     #[serde(default)]
-    params: Raw,
+    params: Settings,
     #[serde(default)]
     properties: Raw,
+    /// As in `params`.
+    #[serde(default)]
+    consistency_level: Raw,
+    /// As in `params`.
+    #[serde(default)]
+    enable_dynamic_field: Raw,
+    /// As in `params`.
+    #[serde(default, alias = "numShards")]
+    shards_num: Raw,
+    /// As in `params`.
+    #[serde(default, alias = "numPartitions")]
+    partitions_num: Raw,
+}
+
+/// Settings of a new collection. Numbers and truth values may also be written as text.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[schemars(rename = "CollectionSettings")]
+#[serde(rename_all = "camelCase")]
+struct Settings {
+    /// `Strong`, `Session`, `Bounded` or `Eventually`.
+    #[serde(default)]
+    consistency_level: Raw,
+    /// Whether rows may have keys beside the fields.
+    #[serde(default)]
+    enable_dynamic_field: Raw,
+    #[serde(default)]
+    shards_num: Raw,
+    /// With a partition key: the number of partitions.
+    #[serde(default)]
+    partitions_num: Raw,
+    /// With `idType` `VarChar`: the length of keys.
+    #[serde(default, rename = "max_length")]
+    max_length: Raw,
+    #[serde(default, alias = "ttl.seconds", alias = "collection.ttl.seconds")]
+    ttl_seconds: Raw,
+    /// Not built.
+    #[serde(default)]
+    ttl_field: Raw,
+    #[serde(default)]
+    partition_key_isolation: Raw,
+    #[serde(default, rename = "mmap.enabled")]
+    mmap: Raw,
+    #[serde(default)]
+    timezone: Raw,
+}
+
+/// Reads a setting that may be in several places of a request.
+fn setting<T: PartialEq>(
+    name: &str,
+    places: &[&Raw],
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, Refusal> {
+    let mut found = None;
+    for value in places.iter().filter_map(|place| place.as_deref()) {
+        if value.get() == "\"\"" {
+            continue;
+        }
+        let value = read(value.get());
+        let value =
+            value.map_err(|problem| Refusal::invalid(format!("params.{name}: {problem}")))?;
+        if found.as_ref().is_some_and(|found| *found != value) {
+            return Err(Refusal::invalid(format!(
+                "{name}: it is given twice, with different values"
+            )));
+        }
+        found = Some(value);
+    }
+    Ok(found)
+}
+
+impl Create {
+    fn has_dynamic_field(&self) -> Result<Option<bool>, Refusal> {
+        let places = [
+            &self.enable_dynamic_field,
+            &self.params.enable_dynamic_field,
+        ];
+        setting("enableDynamicField", &places, scalar::boolean)
+    }
 }
 
 /// The fields of a collection.
@@ -96,63 +174,137 @@ struct Schema {
     external_source: Raw,
 }
 
-/// Creates a collection, its indexes, and loads it.
+impl Schema {
+    fn check_built(&self) -> Result<(), Refusal> {
+        for (name, value) in [
+            ("schema.structFields", &self.struct_fields),
+            ("schema.externalSource", &self.external_source),
+        ] {
+            if value
+                .as_ref()
+                .is_some_and(|v| !keys::asks_for_nothing(v.get()))
+            {
+                return Err(Refusal::unbuilt(name));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Creates a collection, its indexes, and loads it. If one of these is refused, nothing stays.
 pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothing>, Refusal> {
-    let params = json::pairs("params", &request.params)?;
+    let mut indexes = std::mem::take(&mut request.index_params);
     let schema = match request.schema.fields.is_empty() {
         true => {
-            let schema = from_dimension(&request, &params)?;
-            request.index_params = vec![Index::on_vectors(
-                &schema.fields[1].name,
-                match &*request.metric_type {
-                    "" => METRIC,
-                    metric => metric,
-                },
-            )];
+            let schema = from_dimension(&request)?;
+            let vector = &schema.fields[1];
+            if !indexes.iter().any(|index| index.field_name == vector.name) {
+                indexes.push(Index::on_vectors(&vector.name));
+            }
+            let default = Metric::default_for(vector_type(vector)?);
+            let metric = match &*request.metric_type {
+                "" => default.to_string(),
+                metric => metric.to_owned(),
+            };
+            for index in indexes.iter_mut().filter(|i| i.field_name == vector.name) {
+                index.default_metric(&metric)?;
+            }
             schema
         }
         false => from_fields(&request)?,
     };
-    let index_params = std::mem::take(&mut request.index_params);
-    for index in &index_params {
-        if !schema
-            .fields
-            .iter()
-            .any(|field| field.name == index.field_name)
-        {
-            let field = &index.field_name;
-            return Err(Refusal::missing(&format!(
-                "indexParams: the field {field} in the schema"
-            )));
-        }
-    }
     let (database, collection) = (request.db_name.clone(), request.collection_name.clone());
-    call.grpc(definition(request, &params, &schema)?).await?;
-    if index_params.is_empty() {
+    for index in &indexes {
+        let name = &index.field_name;
+        let field = schema.fields.iter().find(|field| field.name == *name);
+        let missing = || Refusal::missing(&format!("indexParams: the field {name} in the schema"));
+        index.check(field.ok_or_else(missing)?)?;
+    }
+    let definition = definition(request, &schema)?;
+    if indexes.is_empty() {
+        return call.execute(definition).await;
+    }
+    let found = call.grpc(milvus::HasCollectionRequest {
+        db_name: database.clone(),
+        collection_name: collection.clone(),
+        ..Default::default()
+    });
+    let is_new = found.await.is_ok_and(|found| !found.value);
+    call.grpc(definition).await?;
+    let Err(refusal) = index_and_load(&call, &database, &collection, &indexes).await else {
         return Ok(Done::nothing());
+    };
+    match is_new && drop_unused(&call, database, collection).await == Ok(true) {
+        true => Err(refusal),
+        false => Err(refusal.within("the collection exists, but this request did not load it")),
     }
-    let created = |refusal: Refusal| refusal.within("the collection was created, but not loaded");
-    for index in &index_params {
-        let index = index.to_request(&database, &collection);
-        call.grpc(index?).await.map_err(created)?;
+}
+
+async fn index_and_load(
+    call: &Call,
+    database: &str,
+    collection: &str,
+    indexes: &[Index],
+) -> Result<Done<Nothing>, Refusal> {
+    for index in indexes {
+        call.grpc(index.to_request(database, collection)?).await?;
     }
-    let load = milvus::LoadCollectionRequest {
-        db_name: database,
+    call.execute(milvus::LoadCollectionRequest {
+        db_name: database.to_owned(),
+        collection_name: collection.to_owned(),
+        ..Default::default()
+    })
+    .await
+}
+
+/// Drops a collection that was just created, unless another client has begun to use it. Returns whether
+/// it was dropped.
+async fn drop_unused(call: &Call, db_name: String, collection: String) -> Result<bool, Refusal> {
+    let stats = call.grpc(milvus::GetCollectionStatisticsRequest {
+        db_name: db_name.clone(),
+        collection_name: collection.clone(),
+        ..Default::default()
+    });
+    let has_rows = RowCount::of(&stats.await?.stats).row_count > 0;
+    let load = call.grpc(milvus::GetLoadStateRequest {
+        db_name: db_name.clone(),
+        collection_name: collection.clone(),
+        ..Default::default()
+    });
+    if has_rows || load.await?.state() != LoadState::NotLoad {
+        return Ok(false);
+    }
+    let dropped = call.grpc(milvus::DropCollectionRequest {
+        db_name,
         collection_name: collection,
         ..Default::default()
-    };
-    call.grpc(load).await.map_err(created)?;
-    Ok(Done::nothing())
+    });
+    dropped.await.map(|_| true)
+}
+
+/// The type of a field that must hold vectors.
+fn vector_type(field: &FieldSchema) -> Result<holdfast_types::DataType, Refusal> {
+    let found = holdfast_types::DataType::from_wire_number(field.data_type);
+    found.filter(|found| found.is_vector()).ok_or_else(|| {
+        Refusal::invalid(
+            "vectorFieldType can only be [FloatVector, Float16Vector, BFloat16Vector, Int8Vector, BinaryVector, SparseFloatVector], default: FloatVector",
+        )
+    })
 }
 
 /// A primary key and a vector field.
-fn from_dimension(request: &Create, params: &[KeyValuePair]) -> Result<CollectionSchema, Refusal> {
+fn from_dimension(request: &Create) -> Result<CollectionSchema, Refusal> {
+    request.schema.check_built()?;
     if !request.schema.functions.is_empty() {
         return Err(Refusal::invalid(
             "schema.functions: functions need fields, so list them in schema.fields",
         ));
     }
-    if request.dimension == 0 {
+    let vector_type = match request.vector_field_type.as_str() {
+        "" => DataType::FloatVector,
+        name => DataType::from_str_name(name).unwrap_or_default(),
+    };
+    if request.dimension == 0 && vector_type != DataType::SparseFloatVector {
         return Err(Refusal::invalid(
             "dimension is required for quickly create collection(default metric type: COSINE)",
         ));
@@ -160,7 +312,7 @@ fn from_dimension(request: &Create, params: &[KeyValuePair]) -> Result<Collectio
     let (data_type, type_params) = match request.id_type.as_str() {
         "" | "Int64" | "int64" => (DataType::Int64, Vec::new()),
         "VarChar" | "Varchar" => {
-            let length = get(params, "max_length");
+            let length = setting("max_length", &[&request.params.max_length], scalar::string)?;
             let length = length
                 .ok_or_else(|| Refusal::missing("params.max_length: with idType VarChar, it"))?;
             (DataType::VarChar, vec![pair("max_length", length)])
@@ -179,23 +331,24 @@ fn from_dimension(request: &Create, params: &[KeyValuePair]) -> Result<Collectio
         name: name(&request.primary_field_name, PRIMARY_NAME),
         is_primary_key: true,
         data_type: data_type.into(),
-        auto_id: request.auto_id,
+        auto_id: request.auto_id || request.schema.auto_id,
         type_params,
         ..Default::default()
     };
     let vector = FieldSchema {
         name: name(&request.vector_field_name, VECTOR_NAME),
-        data_type: DataType::FloatVector.into(),
-        type_params: vec![pair("dim", request.dimension.to_string())],
+        data_type: vector_type.into(),
+        type_params: match request.dimension {
+            0 => Vec::new(),
+            dim => vec![pair("dim", dim.to_string())],
+        },
         ..Default::default()
     };
-    let dynamic = get(params, "enableDynamicField").unwrap_or("true");
     Ok(CollectionSchema {
         name: request.collection_name.clone(),
         description: request.description.clone(),
         fields: vec![primary, vector],
-        enable_dynamic_field: crate::scalar::boolean(dynamic)
-            .map_err(|problem| Refusal::invalid(format!("params.enableDynamicField: {problem}")))?,
+        enable_dynamic_field: request.has_dynamic_field()?.unwrap_or(true),
         ..Default::default()
     })
 }
@@ -207,20 +360,13 @@ fn from_fields(request: &Create) -> Result<CollectionSchema, Refusal> {
         functions,
         auto_id,
         enable_dynamic_field,
-        struct_fields,
-        external_source,
+        ..
     } = &request.schema;
-    if struct_fields
-        .as_ref()
-        .is_some_and(|fields| fields.get() != "[]")
-    {
-        return Err(Refusal::unbuilt("schema.structFields"));
-    }
-    if external_source
-        .as_ref()
-        .is_some_and(|source| source.get() != "\"\"")
-    {
-        return Err(Refusal::unbuilt("schema.externalSource"));
+    request.schema.check_built()?;
+    if !request.vector_field_type.is_empty() {
+        return Err(Refusal::invalid(
+            "vectorFieldType: with a schema, its fields have the types",
+        ));
     }
     let filled = |name: &String| {
         functions
@@ -229,7 +375,7 @@ fn from_fields(request: &Create) -> Result<CollectionSchema, Refusal> {
     };
     let fields = fields.iter().map(|field| {
         Ok(FieldSchema {
-            auto_id: field.is_primary && *auto_id,
+            auto_id: field.is_primary && (*auto_id || field.auto_id),
             is_function_output: filled(&field.field_name),
             ..field.to_schema()?
         })
@@ -243,34 +389,48 @@ fn from_fields(request: &Create) -> Result<CollectionSchema, Refusal> {
             .iter()
             .map(functions::function)
             .collect::<Result<_, _>>()?,
-        enable_dynamic_field: *enable_dynamic_field,
+        enable_dynamic_field: *enable_dynamic_field || request.has_dynamic_field()? == Some(true),
         ..Default::default()
     })
 }
 
 fn definition(
     request: Create,
-    params: &[KeyValuePair],
     schema: &CollectionSchema,
 ) -> Result<milvus::CreateCollectionRequest, Refusal> {
-    let number = |name: &str| match get(params, name) {
-        None => Ok(None),
-        Some(text) => crate::scalar::int32(text)
-            .map(Some)
-            .map_err(|problem| Refusal::invalid(format!("params.{name}: {problem}"))),
-    };
-    let (level, _) = crate::entities::consistency(get(params, "consistencyLevel"))?;
-    let mut properties = json::pairs("properties", &request.properties)?;
-    for (name, property) in PROPERTIES {
-        properties.extend(get(params, name).map(|value| pair(property, value)));
+    let params = &request.params;
+    let places = [&request.consistency_level, &params.consistency_level];
+    let level = setting("consistencyLevel", &places, scalar::string)?;
+    let (level, _) = crate::entities::consistency(level.as_deref())?;
+    let mut properties = properties(&request.properties)?;
+    for (name, value, property) in [
+        ("ttlSeconds", &params.ttl_seconds, TTL),
+        ("ttlField", &params.ttl_field, "ttl_field"),
+        (
+            "partitionKeyIsolation",
+            &params.partition_key_isolation,
+            "partitionkey.isolation",
+        ),
+        ("mmap.enabled", &params.mmap, "mmap.enabled"),
+        ("timezone", &params.timezone, "timezone"),
+    ] {
+        let value = setting(name, &[value], scalar::string)?;
+        properties.extend(value.map(|value| pair(property, value)));
     }
     let has_partition_key = schema.fields.iter().any(|field| field.is_partition_key);
-    let partitions = number("partitionsNum")?.filter(|_| has_partition_key);
+    let places = [&request.partitions_num, &params.partitions_num];
+    let partitions =
+        setting("partitionsNum", &places, scalar::int32)?.filter(|_| has_partition_key);
+    let shards = setting(
+        "shardsNum",
+        &[&request.shards_num, &params.shards_num],
+        scalar::int32,
+    )?;
     Ok(milvus::CreateCollectionRequest {
         db_name: request.db_name,
         collection_name: request.collection_name,
         schema: schema.encode_to_vec().into(),
-        shards_num: number("shardsNum")?.unwrap_or(1),
+        shards_num: shards.unwrap_or(1),
         consistency_level: level.into(),
         properties,
         num_partitions: partitions.unwrap_or(0).into(),

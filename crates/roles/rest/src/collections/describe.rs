@@ -116,12 +116,13 @@ pub(crate) async fn describe(
     });
     let consistency_level = ConsistencyLevel::try_from(found.consistency_level);
     let schema = found.schema.unwrap_or_default();
+    let auto_id = schema.fields.iter().any(|field| field.auto_id);
     let fields = schema.fields.into_iter().filter(|field| !field.is_dynamic);
     Ok(Done::new(Description {
         collection_name: found.collection_name,
         collection_id: found.collection_id,
         description: schema.description,
-        auto_id: schema.auto_id,
+        auto_id,
         fields: fields.map(Field::from).collect(),
         functions: schema.functions.into_iter().map(Function::from).collect(),
         aliases: found.aliases,

@@ -1,5 +1,6 @@
 //! Fields of collections.
 
+use holdfast_proto::json::read;
 use holdfast_proto::milvus::{
     milvus::{
         self,
@@ -21,31 +22,39 @@ use crate::{
     scalar,
 };
 
-/// A field.
+/// A field. The keys that a description has for it are taken too.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Field {
+    #[serde(alias = "name")]
     pub(super) field_name: String,
     #[serde(default)]
     description: String,
     /// `Int64`, `VarChar`, `FloatVector`, …
+    #[serde(alias = "type")]
     data_type: String,
     /// Of lists: the type of their elements.
-    #[serde(default)]
+    #[serde(default, alias = "elementType")]
     element_data_type: String,
-    #[serde(default)]
+    #[serde(default, alias = "primaryKey")]
     pub(super) is_primary: bool,
+    /// Of the primary key: whether the server makes the keys.
     #[serde(default)]
+    pub(super) auto_id: bool,
+    #[serde(default, alias = "partitionKey")]
     pub(super) is_partition_key: bool,
-    #[serde(default)]
+    #[serde(default, alias = "clusteringKey")]
     is_clustering_key: bool,
     /// `dim`, `max_length`, `max_capacity` and others.
-    #[serde(default)]
+    #[serde(default, alias = "params")]
     element_type_params: Raw,
     #[serde(default)]
     nullable: bool,
     #[serde(default)]
     default_value: Raw,
+    /// The server assigns it.
+    #[serde(default, rename = "id")]
+    _id: Raw,
 }
 
 /// The type with this name.
@@ -68,7 +77,8 @@ impl Field {
             name => data_type(name).map_err(|refusal| refusal.within("elementDataType"))?,
         };
         let default = self.default_value.as_ref();
-        let default = default.map(|value| scalar::default_value(kind, value.get()));
+        let default =
+            default.map(|value| scalar::default_value(kind, read::unwrapped(value.get())));
         Ok(FieldSchema {
             name: self.field_name.clone(),
             description: self.description.clone(),

@@ -21,15 +21,19 @@ pub(crate) struct Function {
     name: String,
     #[serde(default)]
     description: String,
-    /// `BM25`, `TextEmbedding`, `Rerank` or `MinHash`.
+    /// `BM25`, `TextEmbedding`, `Rerank` or `MinHash`, or its number.
     #[serde(rename = "type")]
-    function_type: String,
+    #[schemars(with = "serde_json::Value")]
+    function_type: Box<serde_json::value::RawValue>,
     #[serde(default)]
     input_field_names: Vec<String>,
     #[serde(default)]
     pub(super) output_field_names: Vec<String>,
     #[serde(default)]
     params: Raw,
+    /// The server assigns it.
+    #[serde(default, rename = "id")]
+    _id: Raw,
 }
 
 /// Functions that rank the hits of a search.
@@ -43,10 +47,13 @@ pub(crate) struct FunctionScore {
 
 /// A function as gRPC requests have it.
 pub(super) fn function(function: &Function) -> Result<schema::FunctionSchema, Refusal> {
-    let kind = FunctionType::from_str_name(&function.function_type).ok_or_else(|| {
+    let name = json::plain(function.function_type.get())?;
+    let by_number = || FunctionType::try_from(name.parse::<i32>().ok()?).ok();
+    let kind = FunctionType::from_str_name(&name).or_else(by_number);
+    let kind = kind.ok_or_else(|| {
         Refusal::invalid(format!(
-            "function {}: Unsupported function type: {}",
-            function.name, function.function_type
+            "function {}: Unsupported function type: {name}",
+            function.name
         ))
     })?;
     let params = json::pairs("params", &function.params);

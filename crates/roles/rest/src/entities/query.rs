@@ -95,6 +95,9 @@ pub(crate) struct Get {
     collection_name: String,
     #[serde(default)]
     partition_names: Vec<String>,
+    /// One more partition.
+    #[serde(default)]
+    partition_name: String,
     /// One primary key, or a list.
     #[schemars(with = "serde_json::Value")]
     id: Box<serde_json::value::RawValue>,
@@ -106,7 +109,10 @@ pub(crate) struct Get {
 }
 
 /// Returns the rows with these keys.
-pub(crate) async fn get(call: Call, request: Get) -> Result<RowsReply, Refusal> {
+pub(crate) async fn get(call: Call, mut request: Get) -> Result<RowsReply, Refusal> {
+    if !request.partition_name.is_empty() {
+        request.partition_names.push(request.partition_name);
+    }
     let schema = schema(&call, &request.db_name, &request.collection_name).await?;
     let (expr, values): (String, HashMap<String, TemplateValue>) =
         templates::by_key(primary(&schema)?, request.id.get())?;

@@ -11,12 +11,15 @@ use holdfast_proto::milvus::{
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::Value as Json;
 
 use crate::{
     json::{self, Raw},
     refusal::Refusal,
+    scalar,
 };
+
+/// How deep the values of a chain may be nested.
+const DEPTH_MAX: usize = 16;
 
 /// Steps that rank the hits of a search.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -115,7 +118,7 @@ fn expr_to_grpc(expr: &Expr) -> Result<schema::FunctionChainExpr, Refusal> {
             (Some(name), None) => {
                 GrpcArg::Column(schema::FunctionChainColumnArg { name: name.clone() })
             }
-            (None, Some(literal)) => GrpcArg::Literal(value(serde_json::from_str(literal.get())?)),
+            (None, Some(literal)) => GrpcArg::Literal(value(literal.get(), 0)?),
             _ => {
                 return Err(Refusal::invalid(
                     "expr.args: each has either a column or a literal",
@@ -137,7 +140,7 @@ fn params_to_grpc(params: &Raw) -> Result<HashMap<String, FunctionParamValue>, R
     if let Some(params) = params {
         json::each_member(params.get(), |key, text| {
             if text != "null" {
-                values.insert(key.into_owned(), value(serde_json::from_str(text)?));
+                values.insert(key.into_owned(), value(text, 0)?);
             }
             Ok(())
         })
@@ -146,27 +149,39 @@ fn params_to_grpc(params: &Raw) -> Result<HashMap<String, FunctionParamValue>, R
     Ok(values)
 }
 
-/// A value as gRPC requests have it. It is as deep as the JSON reader allows, which is 128.
-fn value(json: Json) -> FunctionParamValue {
-    let value = match json {
-        Json::Null => None,
-        Json::Bool(truth) => Some(Value::BoolValue(truth)),
-        Json::Number(number) => Some(match number.as_i64() {
-            Some(integer) => Value::Int64Value(integer),
-            None => Value::DoubleValue(number.as_f64().unwrap_or(f64::NAN)),
-        }),
-        Json::String(text) => Some(Value::StringValue(text)),
-        Json::Array(items) => Some(Value::ArrayValue(FunctionParamArray {
-            values: items.into_iter().map(value).collect(),
-        })),
-        Json::Object(members) => {
-            let members = members.into_iter().map(|(key, json)| (key, value(json)));
-            Some(Value::ObjectValue(FunctionParamObject {
-                fields: members.collect(),
-            }))
+/// A value as gRPC requests have it.
+fn value(text: &str, depth: usize) -> Result<FunctionParamValue, Refusal> {
+    if depth > DEPTH_MAX {
+        return Err(Refusal::invalid(format!(
+            "a value is nested deeper than {DEPTH_MAX} levels"
+        )));
+    }
+    let value = match text.as_bytes().first() {
+        None | Some(b'n') => None,
+        Some(b't' | b'f') => Some(Value::BoolValue(text == "true")),
+        Some(b'"') => Some(Value::StringValue(json::plain(text)?.into_owned())),
+        Some(b'[') => {
+            let mut values = Vec::new();
+            json::each_item(text, |_, item| {
+                values.push(value(item, depth + 1)?);
+                Ok(())
+            })?;
+            Some(Value::ArrayValue(FunctionParamArray { values }))
         }
+        Some(b'{') => {
+            let mut fields = HashMap::new();
+            json::each_member(text, |key, member| {
+                fields.insert(key.into_owned(), value(member, depth + 1)?);
+                Ok(())
+            })?;
+            Some(Value::ObjectValue(FunctionParamObject { fields }))
+        }
+        Some(_) => Some(match text.parse() {
+            Ok(integer) => Value::Int64Value(integer),
+            Err(_) => Value::DoubleValue(scalar::double(text).map_err(Refusal::invalid)?),
+        }),
     };
-    FunctionParamValue { value }
+    Ok(FunctionParamValue { value })
 }
 
 /// What to mark in the texts of hits, and how.
@@ -214,10 +229,16 @@ mod tests {
         let chain = &chains.unwrap()[0];
         assert_eq!(chain.stage(), FunctionChainStage::L2Rerank);
         let expr = chain.ops[0].expr.as_ref().unwrap();
-        let literal = value(2.into());
+        let literal = FunctionParamValue {
+            value: Some(Value::Int64Value(2)),
+        };
         assert_eq!(expr.args[1].arg, Some(GrpcArg::Literal(literal)));
-        let weights = value(serde_json::json!([0.5, 1]));
-        assert_eq!(expr.params["weights"], weights);
+        let weights = [Value::DoubleValue(0.5), Value::Int64Value(1)];
+        let values = weights
+            .map(|v| FunctionParamValue { value: Some(v) })
+            .into();
+        let weights = Value::ArrayValue(FunctionParamArray { values });
+        assert_eq!(expr.params["weights"].value, Some(weights));
         assert_eq!(chain.ops[1].params.len(), 1);
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_proto::{
-    kv::pair,
+    kv::{get, pair},
     milvus::{
         common::{DslType, KeyValuePair, PlaceholderGroup, PlaceholderType, PlaceholderValue},
         milvus::{self, search_request::SearchInput},
@@ -11,6 +11,7 @@ use holdfast_proto::{
     },
 };
 use holdfast_runtime::Reservation;
+use holdfast_types::limits::MAX_HYBRID_REQUESTS;
 use prost::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, de::IgnoredAny};
@@ -26,6 +27,7 @@ use crate::{
     },
     grpc::{Encoded, Rpc},
     json::{self, Raw},
+    keys,
     memory::Memory,
     refusal::Refusal,
     scalar, vector,
@@ -35,6 +37,24 @@ use crate::{
 const ENTRY_BYTES: usize = 64;
 /// A query vector is in memory twice: by itself, and in the request that has all of them.
 const COPIES: usize = 2;
+
+/// Parameters of a search that clients also write in camel case.
+const PARAMETERS: [&str; 14] = [
+    "params",
+    "metric_type",
+    "ignore_growing",
+    "round_decimal",
+    "radius",
+    "range_filter",
+    "offset",
+    "analyzer_name",
+    "drop_ratio_search",
+    "group_by_field",
+    "group_by_fields",
+    "group_size",
+    "strict_group_size",
+    "order_by_fields",
+];
 
 /// Number of hits if a request does not say.
 fn default_limit() -> i64 {
@@ -74,6 +94,15 @@ pub(crate) struct Search {
     /// Parameters of the search, like `{"params": {"ef": 100}}`.
     #[serde(default)]
     search_params: Raw,
+    /// The earlier place of `radius` and `range_filter`.
+    #[serde(default)]
+    params: Raw,
+    /// Must be that of the index.
+    #[serde(default)]
+    metric_type: String,
+    /// Whether rows that are not flushed are left out.
+    #[serde(default)]
+    ignore_growing: bool,
     /// The field by which hits are grouped.
     #[serde(default)]
     grouping_field: String,
@@ -110,19 +139,34 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
     check_built(&[("searchAggregation", &request.search_aggregation)])?;
     let (level, is_default) = consistency(request.consistency_level.as_deref())?;
     let schema = schema(&call, &request.db_name, &request.collection_name).await?;
-    let mut params = parameters(&request.search_params)?;
+    let mut params = parameters("searchParams", &request.search_params)?;
+    params.extend(parameters("params", &request.params)?);
     params.extend([
         pair("anns_field", &request.anns_field),
         pair("topk", request.limit.to_string()),
-        pair("offset", request.offset.to_string()),
     ]);
+    if request.offset != 0 {
+        params.push(pair("offset", request.offset.to_string()));
+    }
+    params.extend(options(&request.metric_type, request.ignore_growing));
     params.extend(grouping(
         &request.grouping_field,
         request.group_size,
         request.strict_group_size,
     ));
-    let input = match &request.ids {
-        Some(keys) => SearchInput::Ids(templates::read_keys(primary(&schema)?, keys.get())?),
+    let input = match request.ids.filter(|keys| keys.get() != "[]") {
+        Some(keys) => {
+            let (primary, text) = (primary(&schema)?.clone(), call.text.clone());
+            let keys = call.compute(text.len(), move || {
+                match json::member(json::text(&text)?, "data")? {
+                    Some(data) if !keys::asks_for_nothing(data) => {
+                        Err(Refusal::invalid("data and ids: give one of them"))
+                    }
+                    _ => templates::read_keys(&primary, keys.get()),
+                }
+            });
+            SearchInput::Ids(keys.await?)
+        }
         None => {
             let field = vector_field(&schema, &request.anns_field)?;
             let (queries, text) = (Queries::of(&schema, field), call.text.clone());
@@ -229,6 +273,15 @@ struct PartSearch {
     /// Parameters of the search, like `{"ef": 100}`.
     #[serde(default)]
     params: Raw,
+    /// The same as `params`.
+    #[serde(default)]
+    search_params: Raw,
+    /// Must be that of the index.
+    #[serde(default)]
+    metric_type: String,
+    /// Whether rows that are not flushed are left out.
+    #[serde(default)]
+    ignore_growing: bool,
 }
 
 /// How hits are ranked together.
@@ -251,6 +304,12 @@ pub(crate) async fn hybrid(call: Call, request: HybridSearch) -> Result<RowsRepl
     ])?;
     let (level, is_default) = consistency(request.consistency_level.as_deref())?;
     let schema = schema(&call, &request.db_name, &request.collection_name).await?;
+    if request.search.len() > MAX_HYBRID_REQUESTS {
+        return Err(Refusal::invalid(format!(
+            "search: {} searches, at most {MAX_HYBRID_REQUESTS} are allowed",
+            request.search.len()
+        )));
+    }
     let mut types = Vec::with_capacity(request.search.len());
     for (i, part) in request.search.iter().enumerate() {
         let field = vector_field(&schema, &part.anns_field);
@@ -264,9 +323,6 @@ pub(crate) async fn hybrid(call: Call, request: HybridSearch) -> Result<RowsRepl
     let mut requests = Vec::with_capacity(request.search.len());
     for (part, vectors) in request.search.iter().zip(vectors.await?) {
         requests.push(milvus::SearchRequest {
-            db_name: request.db_name.clone(),
-            collection_name: request.collection_name.clone(),
-            partition_names: request.partition_names.clone(),
             search_input: Some(SearchInput::PlaceholderGroup(vectors)),
             ..part_search(part)?
         });
@@ -307,12 +363,17 @@ pub(crate) async fn hybrid(call: Call, request: HybridSearch) -> Result<RowsRepl
 
 /// One search of a hybrid search, without its vectors.
 fn part_search(part: &PartSearch) -> Result<milvus::SearchRequest, Refusal> {
-    let mut search_params = parameters(&part.params)?;
+    let mut search_params = parameters("params", &part.params)?;
+    search_params.extend(parameters("searchParams", &part.search_params)?);
     search_params.extend([
         pair("anns_field", &part.anns_field),
         pair("topk", part.limit.to_string()),
-        pair("offset", part.offset.to_string()),
     ]);
+    search_params.extend(options(&part.metric_type, part.ignore_growing));
+    if part.offset != 0 {
+        search_params.push(pair("offset", part.offset.to_string()));
+    }
+    mark_offset(&mut search_params);
     Ok(milvus::SearchRequest {
         dsl: part.filter.clone(),
         dsl_type: DslType::BoolExprV1.into(),
@@ -332,14 +393,39 @@ async fn answer<C: Rpc<Answer = milvus::SearchResults>>(
 }
 
 /// The parameters of a search. Some clients write them in one object, others have a second one in it.
-fn parameters(params: &Raw) -> Result<Vec<KeyValuePair>, Refusal> {
-    let mut pairs = json::pairs("searchParams", params)?;
+fn parameters(name: &str, params: &Raw) -> Result<Vec<KeyValuePair>, Refusal> {
+    let mut pairs = json::pairs(name, params)?;
+    let known = PARAMETERS.map(|known| (known, keys::squashed(known)));
     for pair in &mut pairs {
-        if pair.key == "ignoreGrowing" {
-            "ignore_growing".clone_into(&mut pair.key);
+        let key = keys::squashed(&pair.key);
+        if let Some((known, _)) = known.iter().find(|(_, squashed)| *squashed == key) {
+            (*known).clone_into(&mut pair.key);
         }
     }
     Ok(pairs)
+}
+
+/// The parameters that have keys of their own in a search.
+fn options(metric: &str, ignore_growing: bool) -> impl Iterator<Item = KeyValuePair> {
+    let metric = (!metric.is_empty()).then(|| pair("metric_type", metric));
+    let growing = ignore_growing.then(|| pair("ignore_growing", "true"));
+    metric.into_iter().chain(growing)
+}
+
+/// Repeats the offset of one search of a hybrid search in the object among its parameters. Otherwise the
+/// server may take it for a copy of the offset of the ranked result.
+fn mark_offset(params: &mut Vec<KeyValuePair>) {
+    let Some(offset) = get(params, "offset").map(serde_json::Value::from) else {
+        return;
+    };
+    let Some(object) = params.iter_mut().find(|pair| pair.key == "params") else {
+        params.push(pair("params", format!("{{\"offset\":{offset}}}")));
+        return;
+    };
+    if let Some(members) = object.value.strip_prefix('{') {
+        let comma = if members.trim() == "}" { "" } else { "," };
+        object.value = format!("{{\"offset\":{offset}{comma}{members}");
+    }
 }
 
 fn grouping(field: &str, size: i64, is_strict: bool) -> Vec<KeyValuePair> {

@@ -42,6 +42,9 @@ pub(crate) struct Rows {
     /// Upserts only: how the elements of lists are changed.
     #[serde(default)]
     field_ops: Vec<FieldOp>,
+    /// A write is durable when it is answered, whatever the level.
+    #[serde(default, rename = "consistencyLevel")]
+    _consistency_level: String,
 }
 
 /// How a partial update changes a list.
@@ -200,6 +203,9 @@ pub(crate) struct Delete {
     /// One primary key, or a list.
     #[serde(default)]
     id: Raw,
+    /// A delete sees all writes before it, whatever the level.
+    #[serde(default, rename = "consistencyLevel")]
+    _consistency_level: String,
 }
 
 /// The number of deleted rows.
@@ -212,6 +218,11 @@ pub(crate) struct Deleted {
 /// Deletes rows.
 pub(crate) async fn delete(call: Call, request: Delete) -> Result<Done<Deleted>, Refusal> {
     let (expr, values) = match &request.id {
+        Some(keys) if !request.filter.is_empty() && !matches!(keys.get(), "[]" | "\"\"") => {
+            return Err(Refusal::invalid(
+                "filter and id: give one of them, or write the keys in the filter",
+            ));
+        }
         _ if !request.filter.is_empty() => {
             (request.filter, templates::templates(&request.expr_params)?)
         }

@@ -6,7 +6,7 @@
 use super::chain;
 use crate::predicate::{CompareOp, Predicate};
 
-pub(super) fn and(parts: Vec<Predicate>) -> Predicate {
+pub(crate) fn and(parts: Vec<Predicate>) -> Predicate {
     let mut flat = Vec::with_capacity(parts.len());
     for part in parts {
         match part {
@@ -24,7 +24,7 @@ pub(super) fn and(parts: Vec<Predicate>) -> Predicate {
     }
 }
 
-pub(super) fn or(parts: Vec<Predicate>) -> Predicate {
+pub(crate) fn or(parts: Vec<Predicate>) -> Predicate {
     let mut flat = Vec::with_capacity(parts.len());
     for part in parts {
         match part {
@@ -42,7 +42,7 @@ pub(super) fn or(parts: Vec<Predicate>) -> Predicate {
     }
 }
 
-pub(super) fn not(part: Predicate) -> Predicate {
+pub(crate) fn not(part: Predicate) -> Predicate {
     match part {
         Predicate::Const(truth) => Predicate::Const(!truth),
         Predicate::Not(inner) => *inner,

@@ -1,5 +1,12 @@
 //! `like` patterns. They are analysed once, so that the common forms take one comparison per row.
 
+mod shift_and;
+
+use shift_and::ShiftAnd;
+
+/// A piece with `_` and up to this many characters is tried at each place of a text.
+const SHORT_PIECE_CHARS: usize = 32;
+
 /// A `like` pattern, which must match the whole text. `%` matches any text and `_` any single
 /// character. The character after a backslash matches itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +36,8 @@ pub struct GeneralPattern {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Piece {
     tokens: Vec<Token>,
+    /// Finds a long piece with `_` between two `%`.
+    searcher: Option<Box<ShiftAnd>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +64,9 @@ impl LikePattern {
                 '\\' => last.push_char(chars.next().unwrap_or('\\')),
                 c => last.push_char(c),
             }
+        }
+        if let [_, inner @ .., _] = pieces.as_mut_slice() {
+            inner.iter_mut().for_each(Piece::prepare_search);
         }
         let texts: Option<Vec<&str>> = pieces.iter().map(Piece::as_text).collect();
         match texts.as_deref() {
@@ -158,6 +170,17 @@ impl GeneralPattern {
     }
 }
 
+impl Token {
+    /// Its characters; `None` stands for any.
+    fn chars(&self) -> impl Iterator<Item = Option<char>> {
+        let (text, any) = match self {
+            Self::Text(text) => (text.as_str(), 0),
+            Self::Any(n) => ("", *n),
+        };
+        text.chars().map(Some).chain(std::iter::repeat_n(None, any))
+    }
+}
+
 impl Piece {
     fn push_char(&mut self, c: char) {
         if let Some(Token::Text(text)) = self.tokens.last_mut() {
@@ -172,6 +195,13 @@ impl Piece {
             *n += 1;
         } else {
             self.tokens.push(Token::Any(1));
+        }
+    }
+
+    fn prepare_search(&mut self) {
+        let chars = || self.tokens.iter().flat_map(Token::chars);
+        if self.as_text().is_none() && chars().nth(SHORT_PIECE_CHARS).is_some() {
+            self.searcher = Some(Box::new(ShiftAnd::new(chars())));
         }
     }
 
@@ -198,7 +228,12 @@ impl Piece {
     /// The rest of `text` after the leftmost match of the piece.
     fn find<'t>(&self, text: &'t str) -> Option<&'t str> {
         if let Some(s) = self.as_text() {
-            return text.find(s).map(|at| &text[at + s.len()..]);
+            // A search begins with a pass over what is searched for.
+            let at = (s.len() <= text.len()).then(|| text.find(s))??;
+            return Some(&text[at + s.len()..]);
+        }
+        if let Some(searcher) = &self.searcher {
+            return searcher.find(text);
         }
         let mut from = text;
         loop {
@@ -270,6 +305,25 @@ mod tests {
             if expected {
                 prop_assert!(text.starts_with(like.literal_prefix()));
             }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn long_pieces_agree_with_the_definition(
+            text in "[aaaaaaé]{150,260}",
+            (start, chars) in (0..20_usize, 30..130_usize),
+            changes in prop::collection::vec((0..130_usize, "[___aé]"), 1..6),
+            end in "%[aé]?%?",
+        ) {
+            let text: Vec<char> = text.chars().collect();
+            let mut piece = text[start..start + chars].to_vec();
+            for (at, new) in changes {
+                piece[at % chars] = new.chars().next().unwrap();
+            }
+            let pattern: Vec<char> = ['%'].into_iter().chain(piece).chain(end.chars()).collect();
+            let like = LikePattern::new(&String::from_iter(&pattern));
+            prop_assert_eq!(like.matches(&String::from_iter(&text)), oracle(&pattern, &text));
         }
     }
 

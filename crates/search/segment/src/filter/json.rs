@@ -4,12 +4,16 @@
 //! skipped without being built in memory. If an object has the same key several times, the last one
 //! counts.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use arrow_array::{Array, StringArray};
 use holdfast_expr::PathStep;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value as Json;
+
+/// A byte of a document takes up to this many once it is parsed: the two brackets of a list make room
+/// for four values.
+const BYTE_BYTES: usize = 2 * size_of::<Json>();
 
 /// The value at a path of a document. `None` if it is absent or the text is not JSON.
 pub(crate) fn at_path(text: &str, path: &[PathStep]) -> Option<Json> {
@@ -46,7 +50,7 @@ impl JsonColumn {
             let wanted = selected[row / 64] >> (row % 64) & 1 == 1;
             if wanted && values.is_none() {
                 *values = Some(if column.is_null(row) {
-                    vec![None; self.paths.list.len()].into()
+                    vec![None; self.paths.slots].into()
                 } else {
                     self.paths.extract(column.value(row)).into()
                 });
@@ -54,51 +58,99 @@ impl JsonColumn {
         }
     }
 
-    /// The index of the value of `path` among the values of a row.
-    pub(super) fn slot(&self, path: &[PathStep]) -> Option<usize> {
-        self.paths.list.iter().position(|p| p == path)
+    /// Forgets the values of all rows.
+    pub(super) fn clear(&mut self) {
+        self.rows.fill(None);
     }
 
-    pub(super) fn value(&self, row: usize, slot: usize) -> Option<&Json> {
-        self.rows[row].as_deref()?[slot].as_ref()
+    /// Adds to the number of each row the most memory that its values take.
+    pub(super) fn add_bytes_max(&self, column: &StringArray, row_bytes: &mut [usize]) {
+        let slots = self.paths.slots * size_of::<Option<Json>>();
+        for (row, bytes) in row_bytes.iter_mut().enumerate() {
+            *bytes += slots + BYTE_BYTES * column.value(row).len();
+        }
+    }
+
+    /// Where the value of `path` is among the values of a row.
+    pub(super) fn slot<'p>(&self, path: &'p [PathStep]) -> Option<Slot<'p>> {
+        self.paths.slot(path)
+    }
+
+    pub(super) fn value(&self, row: usize, slot: Slot<'_>) -> Option<&Json> {
+        slot.of(self.rows[row].as_deref()?)
+    }
+}
+
+/// The place of a path among the extracted values. A value inside another one is not extracted again.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot<'p> {
+    index: usize,
+    /// The steps from the extracted value on.
+    inside: &'p [PathStep],
+}
+
+impl Slot<'_> {
+    fn of(self, values: &[Option<Json>]) -> Option<&Json> {
+        let mut steps = self.inside.iter();
+        steps.try_fold(values[self.index].as_ref()?, |value, step| match step {
+            PathStep::Key(key) => value.as_object()?.get(key),
+            PathStep::Index(i) => value.as_array()?.get(*i),
+        })
     }
 }
 
 /// The paths to extract from each document.
 #[derive(Debug, Default)]
 struct Paths {
-    list: Vec<Vec<PathStep>>,
+    slots: usize,
     root: Node,
 }
 
-/// A node in the tree of paths: what to extract at and below one place of a document.
+/// A node in the tree of paths: what to extract at or below one place of a document.
 #[derive(Debug, Default)]
 struct Node {
-    /// The slot for the value at this place, if it is needed.
+    /// The slot for the value at this place, if it is needed. Then the node has no children.
     slot: Option<usize>,
-    children: Vec<(PathStep, Node)>,
+    members: BTreeMap<String, Node>,
+    elements: BTreeMap<usize, Node>,
 }
 
 impl Paths {
     fn add(&mut self, path: &[PathStep]) {
-        if self.list.iter().any(|p| p == path) {
+        if self.slot(path).is_some() {
             return;
         }
         let mut node = &mut self.root;
         for step in path {
-            let at = node.children.iter().position(|(s, _)| s == step);
-            let at = at.unwrap_or_else(|| {
-                node.children.push((step.clone(), Node::default()));
-                node.children.len() - 1
-            });
-            node = &mut node.children[at].1;
+            node = match step {
+                PathStep::Key(key) => node.members.entry(key.clone()).or_default(),
+                PathStep::Index(i) => node.elements.entry(*i).or_default(),
+            };
         }
-        node.slot = Some(self.list.len());
-        self.list.push(path.to_vec());
+        *node = Node {
+            slot: Some(self.slots),
+            ..Node::default()
+        };
+        self.slots += 1;
+    }
+
+    fn slot<'p>(&self, path: &'p [PathStep]) -> Option<Slot<'p>> {
+        let (mut node, mut inside) = (&self.root, path);
+        loop {
+            if let Some(index) = node.slot {
+                return Some(Slot { index, inside });
+            }
+            let (step, rest) = inside.split_first()?;
+            node = match step {
+                PathStep::Key(key) => node.members.get(key)?,
+                PathStep::Index(i) => node.elements.get(i)?,
+            };
+            inside = rest;
+        }
     }
 
     fn extract(&self, text: &str) -> Vec<Option<Json>> {
-        let mut values = vec![None; self.list.len()];
+        let mut values = vec![None; self.slots];
         let mut reader = serde_json::Deserializer::from_str(text);
         let seed = ValueVisitor {
             node: &self.root,
@@ -114,35 +166,12 @@ impl Paths {
 }
 
 impl Node {
-    fn child(&self, wanted: impl Fn(&PathStep) -> bool) -> Option<&Self> {
-        self.children
-            .iter()
-            .find(|(step, _)| wanted(step))
-            .map(|(_, node)| node)
-    }
-
-    /// Extracts the values below this place from a value that is already in memory.
-    fn take_from(&self, value: &Json, values: &mut [Option<Json>]) {
-        for (step, node) in &self.children {
-            let found = match step {
-                PathStep::Key(key) => value.as_object().and_then(|o| o.get(key)),
-                PathStep::Index(i) => value.as_array().and_then(|a| a.get(*i)),
-            };
-            if let Some(found) = found {
-                node.take_from(found, values);
-                if let Some(slot) = node.slot {
-                    values[slot] = Some(found.clone());
-                }
-            }
-        }
-    }
-
     /// Removes the values of an earlier key with the same name.
     fn forget(&self, values: &mut [Option<Json>]) {
         if let Some(slot) = self.slot {
             values[slot] = None;
         }
-        for (_, node) in &self.children {
+        for node in self.members.values().chain(self.elements.values()) {
             node.forget(values);
         }
     }
@@ -161,24 +190,11 @@ impl<'de> DeserializeSeed<'de> for ValueVisitor<'_> {
         match self.node.slot {
             Some(slot) => {
                 let value = <Json as serde::Deserialize>::deserialize(reader)?;
-                self.node.take_from(&value, self.values);
                 self.values[slot] = Some(value);
                 Ok(())
             }
-            None if self.node.children.is_empty() => IgnoredAny::deserialize_any_value(reader),
             None => reader.deserialize_any(self),
         }
-    }
-}
-
-/// Skips a value without building it.
-trait Skip {
-    fn deserialize_any_value<'de, D: Deserializer<'de>>(reader: D) -> Result<(), D::Error>;
-}
-
-impl Skip for IgnoredAny {
-    fn deserialize_any_value<'de, D: Deserializer<'de>>(reader: D) -> Result<(), D::Error> {
-        reader.deserialize_ignored_any(Self).map(drop)
     }
 }
 
@@ -209,7 +225,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
         for i in 0.. {
-            let more = match self.node.child(|step| *step == PathStep::Index(i)) {
+            let more = match self.node.elements.get(&i) {
                 Some(node) => seq
                     .next_element_seed(ValueVisitor {
                         node,
@@ -265,9 +281,7 @@ impl<'a> Visitor<'_> for KeyVisitor<'a> {
     }
 
     fn visit_str<E>(self, key: &str) -> Result<Self::Value, E> {
-        Ok(self
-            .0
-            .child(|step| matches!(step, PathStep::Key(k) if k == key)))
+        Ok(self.0.members.get(key))
     }
 }
 
@@ -290,20 +304,23 @@ mod tests {
     #[test]
     fn several_paths_are_extracted_in_one_pass() {
         let mut paths = Paths::default();
-        for p in [
+        let all = [
             &["a"][..],
             &["a", "b"],
             &["l", "1", "x"],
             &["missing"],
             &["s", "t"],
             &[],
-        ] {
-            paths.add(&path(p));
+        ]
+        .map(path);
+        for p in &all {
+            paths.add(p);
         }
         let text = r#"{"z":[1,{"a":2}],"a":{"b":3},"l":[0,{"x":"y"}],"s":"text"}"#;
         let whole: Json = serde_json::from_str(text).unwrap();
+        let values = paths.extract(text);
         assert_eq!(
-            paths.extract(text),
+            all.map(|p| paths.slot(&p).unwrap().of(&values).cloned()),
             [
                 Some(json!({"b": 3})),
                 Some(json!(3)),

@@ -11,6 +11,7 @@ use serde_json::Value as Json;
 
 use super::{
     Evaluation, Truth,
+    members::{self, Key, Members},
     operand::{Reader, Scalar, ScalarColumn, rounded},
     truth,
 };
@@ -49,12 +50,18 @@ impl Evaluation<'_> {
         }
     }
 
+    /// Evaluates a condition row by row, until the work is cancelled. One row may take milliseconds.
     pub(super) fn each(
         &self,
         selected: &[u64],
-        condition: impl FnMut(usize) -> Option<bool>,
+        mut condition: impl FnMut(usize) -> Option<bool>,
     ) -> Truth {
-        Truth::of_selected(self.rows, selected, condition)
+        Truth::of_selected(self.rows, selected, |row| {
+            match self.cancel.is_cancelled() {
+                true => None,
+                false => condition(row),
+            }
+        })
     }
 
     fn compare(
@@ -193,6 +200,8 @@ impl Evaluation<'_> {
         values: &[Value],
         selected: &[u64],
     ) -> Result<Truth, SegmentError> {
+        let are_many = values.len() > members::COMPARED_MAX;
+        let mut members = are_many.then(|| Members::new(values, access.element, mode));
         if access.data_type == DataType::Json {
             let (column, slot) = self.json(access)?;
             return Ok(self.each(selected, |row| {
@@ -200,6 +209,9 @@ impl Evaluation<'_> {
                 let Some(list) = found.as_array() else {
                     return Some(false);
                 };
+                if let Some(members) = &mut members {
+                    return Some(members.are_in(row, list.iter().filter_map(Key::of_json)));
+                }
                 let found = values
                     .iter()
                     .map(|value| list.iter().any(|item| json_equals(item, value)));
@@ -208,6 +220,12 @@ impl Evaluation<'_> {
         }
         let list: &ListArray = downcast(self.column(access)?)?;
         let elements = ScalarColumn::new(list.values())?;
+        if let Some(members) = &mut members {
+            return Ok(self.each(selected, |row| {
+                let keys = list_range(list, row)?.filter_map(|i| Key::of_scalar(elements.value(i)));
+                Some(members.are_in(row, keys))
+            }));
+        }
         let values = prepared(values, access.element);
         Ok(self.each(selected, |row| {
             let range = list_range(list, row)?;

@@ -11,7 +11,10 @@ use holdfast_expr::{ArithOp, FieldAccess, Operand, PathStep, predicate::compare_
 use holdfast_types::{DataType, Value};
 use serde_json::Value as Json;
 
-use super::{Evaluation, json::JsonColumn};
+use super::{
+    Evaluation,
+    json::{JsonColumn, Slot},
+};
 use crate::{SegmentError, fields::downcast};
 
 /// The value of an operand in a row.
@@ -166,11 +169,11 @@ pub(super) enum Reader<'a> {
     Length(&'a ListArray),
     Json {
         column: &'a JsonColumn,
-        slot: usize,
+        slot: Slot<'a>,
     },
     JsonLength {
         column: &'a JsonColumn,
-        slot: usize,
+        slot: Slot<'a>,
     },
     Arith {
         op: ArithOp,
@@ -215,7 +218,10 @@ impl Evaluation<'_> {
             .ok_or(SegmentError::UnknownField(access.field))
     }
 
-    pub(super) fn json(&self, access: &FieldAccess) -> Result<(&JsonColumn, usize), SegmentError> {
+    pub(super) fn json<'p>(
+        &self,
+        access: &'p FieldAccess,
+    ) -> Result<(&JsonColumn, Slot<'p>), SegmentError> {
         self.json
             .get(&access.field)
             .and_then(|column| Some((column, column.slot(&access.path)?)))

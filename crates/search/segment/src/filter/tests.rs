@@ -361,3 +361,47 @@ fn a_cancelled_evaluation_ends_before_the_next_condition() {
         Err(SegmentError::Cancelled)
     );
 }
+
+#[test]
+fn many_values_are_found_as_few_are() {
+    for text in [
+        "array_contains_any(l, [3, 9 MORE])",
+        "array_contains_all(l, [2 SAME])",
+        "array_contains_all(l, [1, 3 SAME])",
+        "json_contains_any(j['l'], ['x' MORE])",
+        "json_contains_any(j['l'], [[1.0, 2] MORE])",
+        "json_contains_all(j['l'], [2.0 SAME])",
+        "json_contains_all(j['l'], [[1, 2] SAME])",
+    ] {
+        let truth = |more: &str, same: &str| {
+            let text = text.replace("MORE", more).replace("SAME", same);
+            eval(&predicate(&schema(), &text), &batch(), &schema()).unwrap()
+        };
+        let many = truth(&", 77".repeat(20), &", 2".repeat(20));
+        assert_eq!(many, truth(", 77", ", 2"), "{text}");
+        assert!(truth::count(many.yes()) > 0, "{text}");
+    }
+}
+
+#[test]
+fn the_complement_passes_the_rows_that_a_filter_does_not() {
+    for text in [
+        "n > 0",
+        "not (n > 0 and x < 2.0) or b",
+        "s like 'a%' or not j['t']",
+        "j['a'] in [1, '1'] and n is not null",
+        "not (j['a'] * 2.0 > 3)",
+        "id / n == 0",
+        "l[1] == 2 or exists j['n']",
+        "array_length(j['l']) > 2",
+        "not array_contains(l, 3) and not json_contains(j['l'], 2)",
+    ] {
+        let filter = predicate(&schema(), text);
+        let passing = |p: &Predicate| eval(p, &batch(), &schema()).unwrap().yes()[0];
+        assert_eq!(
+            passing(&filter.complement()),
+            !passing(&filter) & 0b11_1111,
+            "{text}"
+        );
+    }
+}

@@ -130,6 +130,14 @@ impl Truth {
         }
     }
 
+    /// Takes the results of the rows in `selected`, which are unknown so far, from `other`.
+    pub(super) fn set_from(&mut self, other: &Self, selected: &[u64]) {
+        for (i, selected) in selected.iter().enumerate() {
+            self.yes[i] |= other.yes[i] & selected;
+            self.no[i] |= other.no[i] & selected;
+        }
+    }
+
     pub(super) fn not(self) -> Self {
         Self {
             rows: self.rows,

@@ -50,9 +50,9 @@ impl SealedSegment {
         filter: &Predicate,
         cancel: &Cancel,
     ) -> Result<Arc<BitSet>, SegmentError> {
-        let (mut bits, rest) = self.filter_by_indexes(rows, filter);
+        let (mut bits, rest) = self.filter_by_indexes(rows, filter, cancel)?;
         if let Some(rest) = rest {
-            let texts = self.text_matches(&rest)?;
+            let texts = self.text_matches(&rest, cancel)?;
             for chunk in 0..self.core.chunks.len() {
                 let passing = self
                     .core
@@ -69,9 +69,12 @@ impl SealedSegment {
     pub(super) fn text_matches<'p>(
         &self,
         filter: &'p Predicate,
+        cancel: &Cancel,
     ) -> Result<TextMatches<'p>, SegmentError> {
         let schema = self.core.read_schema.get();
-        TextMatches::prepare(filter, &schema, |condition| self.eval_by_index(condition))
+        TextMatches::prepare(filter, &schema, |condition| {
+            self.eval_by_index(condition, cancel)
+        })
     }
 
     /// Evaluates those conditions of the filter that indexes or the primary keys can answer.
@@ -80,31 +83,33 @@ impl SealedSegment {
         &self,
         visible: RowSet,
         filter: &Predicate,
-    ) -> (BitSet, Option<Predicate>) {
+        cancel: &Cancel,
+    ) -> Result<(BitSet, Option<Predicate>), SegmentError> {
         let core = &*self.core;
         let rows = core.keys.len();
         let mut bits = visible.into_bits(rows);
         let mut rest: Vec<Predicate> = Vec::new();
         let primary = core.read_schema.get().primary().id;
         for condition in filter.conjuncts() {
+            cancel.check()?;
             if condition.is_always_true() {
                 continue;
             }
             if let Some(keys) = condition.pk_equals(primary) {
                 bits.and(&core.rows_of(&keys));
-            } else if let Some(passing) = self.eval_by_index(condition) {
+            } else if let Some(passing) = self.eval_by_index(condition, cancel) {
                 bits.and(&BitSet::from_rows(&passing, rows));
             } else {
                 rest.push(condition.clone());
             }
         }
-        rest.sort_by_key(filter::cost);
+        rest.sort_by_cached_key(filter::cost);
         let rest = match rest.len() {
             0 => None,
             1 => rest.pop(),
             _ => Some(Predicate::And(rest)),
         };
-        (bits, rest)
+        Ok((bits, rest))
     }
 }
 

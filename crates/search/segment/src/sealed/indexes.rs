@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_expr::{
     CompareOp, ContainsMode, FieldAccess, LikePattern, Operand, PathStep, Predicate,
 };
-use holdfast_index::{HnswIndex, ScalarIndex, SparseIndex};
+use holdfast_index::{Cancel, HnswIndex, ScalarIndex, SparseIndex};
 use holdfast_text::inverted::TextIndex;
 use holdfast_types::{DataType, FieldId, IndexId, Metric, MinHashParams, Value};
 use roaring::RoaringBitmap;
@@ -165,26 +165,31 @@ impl SealedSegment {
     }
 
     /// The rows for which the condition is true. `None` if it cannot be evaluated with indexes
-    /// alone. Whether a vector is null is known without an index.
-    pub(super) fn eval_by_index(&self, condition: &Predicate) -> Option<RoaringBitmap> {
+    /// alone, or the work is cancelled. Whether a vector is null is known without an index.
+    pub(super) fn eval_by_index(
+        &self,
+        condition: &Predicate,
+        cancel: &Cancel,
+    ) -> Option<RoaringBitmap> {
+        cancel.check().ok()?;
         match condition {
             Predicate::Const(true) => Some(self.every_row()),
             Predicate::Const(false) => Some(RoaringBitmap::new()),
             Predicate::And(children) => {
                 let mut all = self.every_row();
                 for child in children {
-                    all &= self.eval_by_index(child)?;
+                    all &= self.eval_by_index(child, cancel)?;
                 }
                 Some(all)
             }
             Predicate::Or(children) => {
                 let mut any = RoaringBitmap::new();
                 for child in children {
-                    any |= self.eval_by_index(child)?;
+                    any |= self.eval_by_index(child, cancel)?;
                 }
                 Some(any)
             }
-            Predicate::Not(child) => self.eval_not_by_index(child),
+            Predicate::Not(child) => self.eval_not_by_index(child, cancel),
             Predicate::Compare { left, op, right } => match (left, right) {
                 (Operand::Column(access), Operand::Literal(literal)) => {
                     self.ask_indexes(access, |index, cast| {
@@ -216,7 +221,9 @@ impl SealedSegment {
                 }
                 match pattern {
                     LikePattern::Prefix(prefix) => index.prefix(prefix),
-                    pattern => index.matching(|text| pattern.matches(text)),
+                    pattern => index
+                        .matching(|text| !cancel.is_cancelled() && pattern.matches(text))
+                        .filter(|_| !cancel.is_cancelled()),
                 }
             }),
             Predicate::IsNull { access } if access.data_type.is_vector() => {
@@ -245,6 +252,7 @@ impl SealedSegment {
                     ContainsMode::Any => RoaringBitmap::new(),
                 };
                 for value in values {
+                    cancel.check().ok()?;
                     let found = index.contains(&rounded_for(access, value))?;
                     match mode {
                         ContainsMode::One | ContainsMode::All => rows &= found,
@@ -266,13 +274,13 @@ impl SealedSegment {
     }
 
     /// The rows for which a condition is false: all except those for which it is true or unknown.
-    fn eval_not_by_index(&self, condition: &Predicate) -> Option<RoaringBitmap> {
+    fn eval_not_by_index(&self, condition: &Predicate, cancel: &Cancel) -> Option<RoaringBitmap> {
         let access = match condition {
             Predicate::IsNull { .. } => {
-                return Some(self.every_row() - self.eval_by_index(condition)?);
+                return Some(self.every_row() - self.eval_by_index(condition, cancel)?);
             }
             Predicate::TextMatch { access, .. } => {
-                let found = self.eval_by_index(condition)?;
+                let found = self.eval_by_index(condition, cancel)?;
                 return Some(self.every_row() - self.core.null_rows(access.field).ok()? - found);
             }
             Predicate::Compare {
@@ -296,7 +304,7 @@ impl SealedSegment {
             // missing ones.
             cast.is_none().then(|| self.every_row() - index.is_null())
         })?;
-        Some(known - self.eval_by_index(condition)?)
+        Some(known - self.eval_by_index(condition, cancel)?)
     }
 
     /// Calls `ask` for each index over `access`, and returns the first result.

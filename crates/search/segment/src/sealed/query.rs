@@ -101,13 +101,13 @@ impl SealedSegment {
         };
         let (mut bits, rest) = match spec.filter.as_deref() {
             None => (visible.into_bits(self.len()), None),
-            Some(filter) => self.filter_by_indexes(visible, filter),
+            Some(filter) => self.filter_by_indexes(visible, filter, cancel)?,
         };
         if let Some(after) = &spec.after {
             clear_before(&mut bits, core.keys.after(after));
         }
         let texts = match &rest {
-            Some(rest) => self.text_matches(rest)?,
+            Some(rest) => self.text_matches(rest, cancel)?,
             None => TextMatches::default(),
         };
         for (i, chunk) in core.chunks.iter().enumerate() {

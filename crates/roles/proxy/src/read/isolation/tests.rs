@@ -26,7 +26,13 @@ async fn with(isolation: Option<&str>) -> Arc<CollectionMeta> {
 }
 
 fn check_filter(meta: &CollectionMeta, text: &str) -> Result<(), Failure> {
-    let filter = filter::parse(text, HashMap::new(), &meta.schema).unwrap();
+    let filter = filter::parse(
+        text,
+        HashMap::new(),
+        &meta.schema,
+        &mut crate::read::memory::ReadMemory::unlimited(),
+    )
+    .unwrap();
     check(meta, filter.as_deref())
 }
 

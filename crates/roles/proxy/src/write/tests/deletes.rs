@@ -147,9 +147,14 @@ async fn a_filter_without_matches_writes_nothing() {
 #[tokio::test]
 async fn many_rows_are_deleted_in_batches() {
     let world = hundred_rows(Setup::of(plain())).await;
-    let filter = filter::parse("n >= 300", HashMap::new(), &world.meta.schema)
-        .unwrap()
-        .unwrap();
+    let filter = filter::parse(
+        "n >= 300",
+        HashMap::new(),
+        &world.meta.schema,
+        &mut crate::read::memory::ReadMemory::unlimited(),
+    )
+    .unwrap()
+    .unwrap();
     let delete = DeleteByFilter {
         proxy: &world.proxy,
         meta: &world.meta,
@@ -231,9 +236,14 @@ async fn a_failure_says_how_many_rows_were_deleted() {
         NextWrite::Store,
         NextWrite::Refuse(Failure::new(Code::QuotaExceeded, "disk full")),
     ]);
-    let filter = filter::parse("n >= 0", HashMap::new(), &world.meta.schema)
-        .unwrap()
-        .unwrap();
+    let filter = filter::parse(
+        "n >= 0",
+        HashMap::new(),
+        &world.meta.schema,
+        &mut crate::read::memory::ReadMemory::unlimited(),
+    )
+    .unwrap()
+    .unwrap();
     let delete = DeleteByFilter {
         proxy: &world.proxy,
         meta: &world.meta,

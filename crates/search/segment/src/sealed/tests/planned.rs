@@ -111,7 +111,7 @@ fn scalar_indexes_give_the_same_results_as_the_columns() {
         let filter = predicate(&schema, text);
         if answered.contains(text) {
             assert!(
-                indexed.eval_by_index(&filter).is_some(),
+                indexed.eval_by_index(&filter, &Cancel::new()).is_some(),
                 "{text}: no index answers"
             );
         }

@@ -1,0 +1,47 @@
+//! The memory that a read takes step by step: for its filters, and for hits that it keeps.
+
+use std::sync::Arc;
+
+use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
+use holdfast_types::{Coded, Failure};
+
+/// So much is counted even if the budget is used up: a short filter is no reason to refuse a call.
+const ALWAYS_BYTES: u64 = 256 << 10;
+
+/// What a read has reserved. Dropping it releases that.
+pub(crate) struct ReadMemory {
+    budget: Arc<MemoryBudget>,
+    held: Reservation,
+}
+
+impl ReadMemory {
+    /// Nothing, yet.
+    pub(crate) fn new(budget: &Arc<MemoryBudget>) -> Self {
+        Self {
+            budget: Arc::clone(budget),
+            held: budget.charge(MemoryKind::Query, 0),
+        }
+    }
+
+    /// With a budget of its own that is never used up.
+    #[cfg(test)]
+    pub(crate) fn unlimited() -> Self {
+        Self::new(&MemoryBudget::new(u64::MAX))
+    }
+
+    /// Reserves more, without waiting.
+    ///
+    /// # Errors
+    /// `QuotaExceeded`, with the `remedy`.
+    pub(crate) fn reserve(&mut self, bytes: u64, remedy: &str) -> Result<(), Failure> {
+        let all = self.held.bytes().saturating_add(bytes);
+        if all <= ALWAYS_BYTES {
+            self.held.resize(all);
+            return Ok(());
+        }
+        let more = self.budget.try_reserve(MemoryKind::Query, bytes);
+        self.held
+            .merge(more.map_err(|over| over.to_failure().within(remedy))?);
+        Ok(())
+    }
+}

@@ -1,0 +1,91 @@
+//! The memory that parsing a filter takes, found from its tokens before it is used.
+//!
+//! The length of the text says little: `1,` has two bytes and takes over a hundred, and each use of a
+//! template copies its value. `tests/memory.rs` compares these numbers with what is allocated.
+
+use std::collections::HashMap;
+
+use holdfast_types::Value;
+
+use crate::lexer::{Lexer, Symbol, Token};
+
+/// A literal: its place in a list of the syntax tree, which may be half empty, and its value.
+const LITERAL_BYTES: u64 = 160;
+/// A name or a keyword, with the condition that it is part of.
+const WORD_BYTES: u64 = 256;
+/// An operator: the box of its operands in each tree.
+const OPERATOR_BYTES: u64 = 192;
+/// A list, or a path: each begins with room for four.
+const BRACKET_BYTES: u64 = 384;
+/// A byte of a string: the string may be half empty, and is copied.
+const STRING_BYTE_BYTES: u64 = 3;
+/// A byte of a `like` pattern: each second one may begin a piece.
+const PATTERN_BYTE_BYTES: u64 = 160;
+/// A value in the copy of a template: there, converted to the type of a field, and in a set.
+const COPIED_VALUE_BYTES: u64 = 96;
+
+/// The most memory that [`crate::parse`] takes for this filter, which is also enough for its predicate.
+/// Takes time linear in the size of the text and the values.
+#[must_use]
+pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
+    let mut copies: HashMap<&str, u64> = HashMap::new();
+    let mut lexer = Lexer::new(text);
+    let (mut total, mut before, mut is_pattern) = (0_u64, None, false);
+    // The parser ends at the same error.
+    while let Ok((_, token)) = lexer.next() {
+        let mut string = |text: &str| match std::mem::take(&mut is_pattern) {
+            true => LITERAL_BYTES + PATTERN_BYTE_BYTES * text.len() as u64,
+            false => LITERAL_BYTES + STRING_BYTE_BYTES * text.len() as u64,
+        };
+        let bytes = match &token {
+            Token::End => break,
+            Token::Int(_) | Token::Float(_) => LITERAL_BYTES,
+            Token::Str(text) => string(text),
+            Token::Word(name) if before == Some(Symbol::BraceOpen) => match params.get(*name) {
+                Some(Value::Str(text)) => string(text),
+                Some(value) => *copies.entry(*name).or_insert_with(|| copy_bytes(value)),
+                None => 0,
+            },
+            Token::Word(word) => {
+                is_pattern |= matches!(*word, "like" | "LIKE");
+                WORD_BYTES + STRING_BYTE_BYTES * word.len() as u64
+            }
+            Token::Symbol(Symbol::BracketOpen) => BRACKET_BYTES,
+            Token::Symbol(
+                Symbol::Comma
+                | Symbol::BracketClose
+                | Symbol::BraceClose
+                | Symbol::ParenOpen
+                | Symbol::ParenClose,
+            ) => 0,
+            // The sign of a number in a list.
+            Token::Symbol(Symbol::Minus) if before == Some(Symbol::Comma) => 0,
+            Token::Symbol(_) => OPERATOR_BYTES,
+        };
+        total = total.saturating_add(bytes);
+        before = match token {
+            Token::Symbol(symbol) => Some(symbol),
+            _ => None,
+        };
+    }
+    total
+}
+
+/// The memory of one use of a template.
+fn copy_bytes(value: &Value) -> u64 {
+    let (mut bytes, mut lists) = (0, vec![std::slice::from_ref(value).iter()]);
+    while let Some(list) = lists.last_mut() {
+        match list.next() {
+            None => drop(lists.pop()),
+            Some(value) => {
+                bytes += COPIED_VALUE_BYTES;
+                match value {
+                    Value::Str(text) => bytes += STRING_BYTE_BYTES * text.len() as u64,
+                    Value::List(items) => lists.push(items.iter()),
+                    Value::Null | Value::Bool(_) | Value::Int(_) | Value::Float(_) => {}
+                }
+            }
+        }
+    }
+    bytes
+}

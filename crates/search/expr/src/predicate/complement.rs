@@ -1,0 +1,92 @@
+//! The rows that a filter does not pass. `not` alone misses those for which it is unknown.
+
+use holdfast_types::{DataType, Value};
+
+use super::{ArithOp, CompareOp, ContainsMode, FieldAccess, Operand, PathStep, Predicate};
+use crate::check::logic::{and, not, or};
+
+impl Predicate {
+    /// A condition that is true for the rows for which this one is false or unknown: `IS NOT TRUE` in
+    /// SQL. It misses only rows for which arithmetic overflows, or whose whole document is JSON null.
+    #[must_use]
+    pub fn complement(&self) -> Self {
+        self.is_not(true)
+    }
+
+    /// The condition that this one is unknown or the opposite of `truth`.
+    fn is_not(&self, truth: bool) -> Self {
+        let each = |children: &[Self]| children.iter().map(|c| c.is_not(truth)).collect();
+        let mut cases = Vec::new();
+        match self {
+            Self::And(children) if truth => return or(each(children)),
+            Self::Or(children) if !truth => return or(each(children)),
+            Self::And(children) | Self::Or(children) => return and(each(children)),
+            Self::Not(child) => return child.is_not(!truth),
+            Self::Const(_) | Self::IsNull { .. } | Self::Exists { .. } => {}
+            Self::Compare { left, right, .. } => {
+                unknown(left, &mut cases);
+                unknown(right, &mut cases);
+            }
+            Self::In { operand, .. } | Self::Like { operand, .. } => unknown(operand, &mut cases),
+            Self::Contains { access, .. }
+            | Self::BoolColumn(access)
+            | Self::TextMatch { access, .. } => missing(access, &mut cases),
+        }
+        cases.push(match truth {
+            true => not(self.clone()),
+            false => self.clone(),
+        });
+        or(cases)
+    }
+}
+
+/// Adds the cases in which an operand has no value.
+fn unknown(operand: &Operand, cases: &mut Vec<Predicate>) {
+    match operand {
+        Operand::Literal(_) => {}
+        Operand::Column(access) => missing(access, cases),
+        Operand::ArrayLength(access) => {
+            missing(access, cases);
+            // Every array contains all of no values, and nothing else does.
+            cases.push(not(Predicate::Contains {
+                access: access.clone(),
+                mode: ContainsMode::All,
+                values: Vec::new(),
+            }));
+        }
+        Operand::Arith { op, left, right } => {
+            for side in [&**left, &**right] {
+                unknown(side, cases);
+                if matches!(side, Operand::Column(_)) && side.result_type().is_none() {
+                    let signs = [CompareOp::Lt, CompareOp::Ge].map(|op| compared(side, op, 0));
+                    cases.push(not(or(signs.into())));
+                }
+            }
+            let divides = matches!(op, ArithOp::Div | ArithOp::Mod);
+            if divides && !matches!(**right, Operand::Literal(_)) {
+                cases.push(compared(right, CompareOp::Eq, 0));
+            }
+        }
+    }
+}
+
+/// Adds the cases in which a row has nothing at a place.
+fn missing(access: &FieldAccess, cases: &mut Vec<Predicate>) {
+    let mut access = access.clone();
+    if access.data_type == DataType::Array
+        && let Some(PathStep::Index(index)) = access.path.pop()
+    {
+        let length = Operand::ArrayLength(access.clone());
+        let index = i64::try_from(index).unwrap_or(i64::MAX);
+        cases.push(compared(&length, CompareOp::Le, index));
+    }
+    cases.push(Predicate::IsNull { access });
+}
+
+fn compared(operand: &Operand, op: CompareOp, number: i64) -> Predicate {
+    Predicate::Compare {
+        left: operand.clone(),
+        op,
+        right: Operand::Literal(Value::Int(number)),
+    }
+}
