@@ -67,3 +67,16 @@ def test_each_offset_of_a_hybrid_search_counts_once(client, name):
     assert ids({"params": {"offset": 4}}, offset=4) == [8, 9, 10]
     with refused(UNSUPPORTED, "several fields"):
         client.search(name, [[1, 0]], limit=3, group_by_field="n", group_by_fields=["id"])
+
+
+def test_the_options_of_a_ranker_work_in_any_case_or_are_refused(client, name):
+    fill(client, name, "IP")
+
+    def best_score(**params):
+        requests = [AnnSearchRequest([[1, 0]], "v", {}, limit=1)]
+        ranker = Function("f", FunctionType.RERANK, [], params=params)
+        return client.hybrid_search(name, requests, ranker, limit=1)[0][0]["distance"]
+
+    assert best_score(reranker="rrf", K=3) == 0.25
+    with refused(UNSUPPORTED, "truncate_prompt_tokens"):
+        best_score(reranker="model", provider="vllm", queries=["q"], truncate_prompt_tokens=8)

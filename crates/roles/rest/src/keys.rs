@@ -39,16 +39,30 @@ const OF_MILVUS: &[&str] = &[
     "weights",
 ];
 
-/// Keys that change nothing where an object does not have them. Clients send the first two with every
-/// request, and `outputFields` with each search of a hybrid search.
+/// Keys that name or describe something, and ask for nothing where an object does not have them. Clients
+/// send some with every request, and programs use one object for several routes.
 const HARMLESS: &[&str] = &[
-    "dbName",
+    "aliasName",
     "collectionName",
-    "outputFields",
+    "data",
+    "dbName",
     "description",
+    "dimension",
+    "fieldName",
+    "idType",
+    "indexName",
+    "jobId",
+    "jobID",
     "name",
+    "outputFields",
+    "password",
+    "primaryFieldName",
+    "roleName",
+    "schema",
     "timestamp",
     "type",
+    "userName",
+    "vectorFieldName",
 ];
 
 /// No key of the API is longer.

@@ -12,7 +12,7 @@ use crate::lexer::{Lexer, Symbol, Token};
 /// A literal: its place in a list of the syntax tree, which may be half empty, and its value.
 const LITERAL_BYTES: u64 = 160;
 /// A name or a keyword, with the condition that it is part of.
-const WORD_BYTES: u64 = 256;
+const WORD_BYTES: u64 = 512;
 /// An operator: the box of its operands in each tree.
 const OPERATOR_BYTES: u64 = 192;
 /// A list, or a path: each begins with room for four.
@@ -46,6 +46,7 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
                 Some(value) => *copies.entry(*name).or_insert_with(|| copy_bytes(value)),
                 None => 0,
             },
+            Token::Word("and" | "AND" | "or" | "OR") => OPERATOR_BYTES,
             Token::Word(word) => {
                 is_pattern |= matches!(*word, "like" | "LIKE");
                 WORD_BYTES + STRING_BYTE_BYTES * word.len() as u64

@@ -31,6 +31,7 @@ fn parsing_takes_no_more_memory_than_is_announced() {
         ("numbers".to_owned(), numbers),
         ("pattern".to_owned(), Value::Str("%a_".repeat(10))),
     ]);
+    let mut wrong = Vec::new();
     for (start, term, end) in [
         ("a in [", "1,", "]"),
         ("a in [", "-1,", "]"),
@@ -55,9 +56,11 @@ fn parsing_takes_no_more_memory_than_is_announced() {
         let parsed = holdfast_expr::parse(&text, &schema, &params);
         let used = ALLOCATOR.peak_usage() - before;
         assert!(parsed.is_ok(), "{term}: {parsed:?}");
-        assert!(
-            (used..10 * used).contains(&announced),
-            "{term}: {used} bytes are used, {announced} announced"
-        );
+        if !(used..10 * used).contains(&announced) {
+            wrong.push(format!(
+                "{term}: {used} bytes are used, {announced} announced"
+            ));
+        }
     }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }

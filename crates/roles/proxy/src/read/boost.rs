@@ -2,7 +2,7 @@
 //!
 //! Among rows that pass the same filters, a boost keeps the order. So the best rows are among the nearest
 //! of each such group. Groups are searched by branch and bound: rows are divided by one filter after the
-//! other, and a part is searched only if one of its rows could beat the best so far.
+//! other, and a part is searched only if one of its rows could be better than the best so far.
 
 use std::{
     collections::{HashMap, HashSet},

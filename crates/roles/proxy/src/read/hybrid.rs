@@ -20,7 +20,7 @@ use crate::{
         output::Output,
         plan::{self, unsupported},
         rank::{Ranked, Ranker},
-        rerank::{Functions, Rerank},
+        rerank::{Functions, Rerank, ranker_params},
         results::{self, Results},
         search::{self, Search},
         view::{Scope, View, with_view},
@@ -44,7 +44,7 @@ pub(crate) async fn hybrid_search(
     if !request.function_chains.is_empty() {
         return Err(unsupported("function_chains"));
     }
-    let params = Params::new("rank_params", &request.rank_params)?.flatten("params")?;
+    let params = ranker_params("rank_params", &request.rank_params)?;
     super::unsupported::check_hybrid(&params)?;
     let offset = params.number::<u64>("offset")?.unwrap_or(0);
     let mut parsed = ReadMemory::new(&proxy.budget);

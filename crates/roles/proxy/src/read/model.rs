@@ -22,6 +22,8 @@ pub(crate) struct ModelParams<'p> {
     pub(crate) endpoint: Option<&'p str>,
     pub(crate) batch_max: Option<usize>,
     pub(crate) queries: Vec<String>,
+    pub(crate) truncation_direction: Option<&'p str>,
+    pub(crate) truncate_prompt_tokens: Option<usize>,
 }
 
 impl ModelRanker {
@@ -40,6 +42,15 @@ impl ModelRanker {
                 ));
             }
         };
+        let direction = params.truncation_direction;
+        if direction.is_some_and(|direction| !direction.eq_ignore_ascii_case("right")) {
+            return Err(unsupported(
+                "truncation_direction: cutting the start of texts",
+            ));
+        }
+        if params.truncate_prompt_tokens.is_some() {
+            return Err(unsupported("truncate_prompt_tokens"));
+        }
         if params.queries.is_empty() {
             return Err(Failure::invalid(
                 "queries: a model needs a text for each query",

@@ -28,6 +28,8 @@ pub(super) const HIT_BYTES: u64 = 160;
 const LISTS: u64 = 3;
 /// The vectors of keys are in memory as read, as merged, and as queries.
 const VECTOR_COPIES: u64 = 3;
+/// Memory per byte of the texts of a search: for their terms, weights and statistics.
+const TEXT_BYTE_BYTES: u64 = 16;
 
 /// What a client can do if there is no memory for hits.
 pub(super) const REMEDY: &str =
@@ -41,7 +43,7 @@ pub(crate) struct Compared {
     /// For a search by keys, the list that the hits of each query belong to, and the number of lists.
     places: Option<(Vec<usize>, usize)>,
     ignore_growing: bool,
-    /// For the vectors of keys.
+    /// For the vectors of keys, or the terms of texts.
     _memory: ReadMemory,
 }
 
@@ -52,6 +54,11 @@ impl Compared {
         let (queries, places) = match &search.input {
             Input::Vectors(queries) => (Arc::clone(queries), None),
             Input::Texts(texts) => {
+                let bytes: usize = texts.texts.iter().map(String::len).sum();
+                memory.reserve(
+                    TEXT_BYTE_BYTES * bytes as u64,
+                    "texts: search for fewer or shorter ones at a time, or raise memory_budget",
+                )?;
                 let field = &search.plan.field;
                 (terms::analyze(proxy, &view.meta, field, texts).await?, None)
             }

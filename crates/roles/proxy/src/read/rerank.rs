@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use holdfast_proto::{kv::Params, milvus::schema};
-use holdfast_runtime::MemoryKind;
-use holdfast_runtime::Reservation;
+use holdfast_proto::{
+    kv::{self, Params},
+    milvus::{common::KeyValuePair, schema},
+};
+use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_segment::{Hit, RowRef};
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, Metric, limits::MAX_NQ,
@@ -65,7 +67,7 @@ impl Functions {
                     function.name
                 )));
             }
-            let params = Params::new("function_score", &function.params)?.flatten("params")?;
+            let params = ranker_params("function_score", &function.params)?;
             let name = params.text("reranker").unwrap_or("").to_ascii_lowercase();
             match name.as_str() {
                 "boost" => boosts.push(params),
@@ -101,12 +103,19 @@ impl Functions {
                 }
             }
         }
-        let params = Params::new("function_score", &functions.params)?;
+        let params = ranker_params("function_score", &functions.params)?;
         Ok(Self {
             rerank,
             boosts: Boosts::of(&boosts, &params, schema, memory)?,
         })
     }
+}
+
+/// The parameters of a ranker, whose keys may have any letter case.
+pub(super) fn ranker_params(path: &str, pairs: &[KeyValuePair]) -> Result<Params, Failure> {
+    let params = Params::new(path, pairs)?.flatten("params")?;
+    let lower = |(key, value): (&str, &str)| kv::pair(key.to_ascii_lowercase(), value);
+    Params::new(path, &params.iter().map(lower).collect::<Vec<_>>())
 }
 
 /// The only input field of a function.
@@ -133,6 +142,8 @@ fn model_ranker(params: &Params) -> Result<ModelRanker, Failure> {
         endpoint: params.text("endpoint"),
         batch_max: params.number("max_client_batch_size")?,
         queries,
+        truncation_direction: params.text("truncation_direction"),
+        truncate_prompt_tokens: params.number("truncate_prompt_tokens")?,
     })
 }
 

@@ -42,6 +42,9 @@ pub(crate) struct Rows {
     /// Upserts only: how the elements of lists are changed.
     #[serde(default)]
     field_ops: Vec<FieldOp>,
+    /// An insert reads no rows, so this changes nothing. Upserts refuse it.
+    #[serde(default)]
+    filter: String,
     /// A write is durable when it is answered, whatever the level.
     #[serde(default, rename = "consistencyLevel")]
     _consistency_level: String,
@@ -84,6 +87,9 @@ pub(crate) async fn insert(call: Call, rows: Rows) -> Result<Written, Refusal> {
 
 /// Inserts rows, and replaces those that have the same keys.
 pub(crate) async fn upsert(call: Call, rows: Rows) -> Result<Written, Refusal> {
+    if !rows.filter.is_empty() {
+        return Err(Refusal::unbuilt("an upsert with a filter"));
+    }
     let ops = rows
         .field_ops
         .iter()

@@ -2,7 +2,10 @@
 
 use std::io::Write;
 
-use holdfast_proto::milvus::milvus::{HybridSearchRequest, InsertRequest, SearchRequest};
+use holdfast_proto::milvus::{
+    milvus::{GetMetricsRequest, HybridSearchRequest, InsertRequest, SearchRequest},
+    schema::{FieldData, ScalarField, StringArray, field_data::Field, scalar_field::Data},
+};
 use prost::Message;
 
 use super::*;
@@ -37,8 +40,17 @@ fn framed(flag: u8, message: &[u8]) -> Vec<u8> {
 
 /// An insert of this many bytes, which are not much more when they are decoded.
 fn insert(bytes: usize) -> Vec<u8> {
+    let texts = ScalarField {
+        data: Some(Data::StringData(StringArray {
+            data: vec!["c".repeat(bytes)],
+        })),
+        ..ScalarField::default()
+    };
     let insert = InsertRequest {
-        collection_name: "c".repeat(bytes),
+        fields_data: vec![FieldData {
+            field: Some(Field::Scalars(texts)),
+            ..FieldData::default()
+        }],
         ..InsertRequest::default()
     };
     insert.encode_to_vec()
@@ -55,7 +67,7 @@ async fn a_request_is_accounted_for_until_it_is_dropped() {
     let reader = reader(100_000);
     let memory = read(&reader, &framed(0, &insert(3_000))).await.unwrap();
     let used = reader.budget.used(MemoryKind::Incoming);
-    assert!((6_000..6_100).contains(&used), "{used}");
+    assert!((6_000..7_500).contains(&used), "{used}");
     drop(memory);
     assert_eq!(reader.budget.used_total(), 0);
 }
@@ -99,7 +111,7 @@ async fn a_compressed_message_is_unpacked_and_accounted_for_as_if_it_had_not_bee
         assert_eq!(unpacked.head(), Some((false, message.len())));
         assert_eq!(unpacked.message().collect::<Vec<_>>().concat(), message);
         assert!(
-            (1_200_000..1_200_200).contains(&memory.bytes()),
+            (1_200_000..1_201_500).contains(&memory.bytes()),
             "{memory:?}"
         );
         drop(memory);
@@ -166,4 +178,18 @@ async fn a_body_is_read_as_far_as_one_message_goes() {
         "{refused}"
     );
     assert_eq!(reader.budget.used_total(), 0);
+}
+
+#[tokio::test]
+async fn a_setting_is_accounted_for_with_what_is_made_of_it() {
+    let reader = reader(10 << 20);
+    let metrics = GetMetricsRequest {
+        request: "0".repeat(10_000),
+        ..GetMetricsRequest::default()
+    };
+    let request = framed(0, &metrics.encode_to_vec());
+    let head = head("GetMetrics", "identity");
+    let read = reader.read(MemoryKind::Query, &head, body([&*request]));
+    let (_, memory) = read.await.unwrap();
+    assert!(memory.bytes() > 160_000, "{memory:?}");
 }

@@ -240,6 +240,8 @@ impl<'s> Parser<'s> {
             endpoint: params.text("endpoint")?,
             batch_max: params.size("max_client_batch_size")?,
             queries: params.texts("queries")?,
+            truncation_direction: params.text("truncation_direction")?,
+            truncate_prompt_tokens: params.size("truncate_prompt_tokens")?,
         });
         Ok((texts, model?))
     }
