@@ -405,7 +405,8 @@ pub(crate) fn le_bytes<T: Pod>(elements: &[T]) -> Vec<u8> {
     as_bytes(elements).to_vec()
 }
 
-fn as_bytes<T: Pod>(elements: &[T]) -> &[u8] {
+/// The same without a copy.
+pub(crate) fn as_bytes<T: Pod>(elements: &[T]) -> &[u8] {
     // SAFETY: `Pod` types have no padding.
     // The bytes are little-endian, because the crate compiles for little-endian machines only.
     unsafe { std::slice::from_raw_parts(elements.as_ptr().cast::<u8>(), size_of_val(elements)) }

@@ -11,21 +11,29 @@
 //! | [`blocks`]      | the fast layout: 1-bit codes of neighbours, next to each other             |
 //! | [`rotation`]    | the random rotation before 1-bit codes                                     |
 //! | [`index`]       | opens the file and validates it                                            |
-//! | [`search`]      | one search: chooses between walks and a scan, and compares hits exactly    |
+//! | [`search`]      | one search: chooses between walks and a scan                               |
+//! | [`rescore`]     | compares candidates exactly                                                |
+//! | [`blind_spots`] | near-duplicates and outliers, which walks can miss                         |
+//! | [`tuning`]      | what searches for a sample of the rows show about an index                 |
+//! | [`distances`]   | distances from a query to nodes, by codes or by vectors                    |
 //! | [`walk`]        | walks over links                                                           |
 //! | [`block_walk`]  | walks over blocks                                                          |
 //! | [`pool`]        | the nearest nodes that a walk has found                                    |
 //! | [`visited`]     | the nodes that a walk has visited                                          |
 
+mod blind_spots;
 mod block_walk;
 mod blocks;
 mod build;
+mod distances;
 mod index;
 mod layout;
 mod pool;
 mod quantizer;
+mod rescore;
 mod rotation;
 mod search;
+mod tuning;
 mod visited;
 mod walk;
 mod write;

@@ -6,7 +6,7 @@ use super::{
     blocks::Blocks,
     pool::Pool,
     visited::Visited,
-    walk::{Candidate, NodeDistance},
+    walk::{Candidate, NodeDistance, NodeFilter},
 };
 use crate::{
     kernel::{
@@ -25,6 +25,12 @@ pub(super) struct EstimateQuery {
     pub(super) estimates: Cell<u64>,
 }
 
+/// Estimates are less precise than distances by 8-bit codes. With this width, recall is the same as
+/// that of the compact layout at `ef`.
+pub(super) fn width_for(ef: usize) -> usize {
+    ef + ef / 2
+}
+
 /// The nodes that a walk can expand.
 pub(super) trait Frontier {
     /// Only nodes with a smaller estimate can still be expanded.
@@ -33,7 +39,7 @@ pub(super) trait Frontier {
     fn insert(&mut self, candidate: Candidate, visited: &mut Visited);
     /// Removes the nearest node that is worth its expansion. By then it is in `visited`.
     fn choose(&mut self, visited: &mut Visited) -> Option<u32>;
-    /// Whether the caller wants this node.
+    /// Whether the caller wants this node, which is being expanded.
     fn wants(&self, node: u32) -> bool;
 }
 
@@ -110,11 +116,12 @@ pub(super) struct NearestPool {
 }
 
 impl NearestPool {
-    /// Up to `repeats` of the `width` places may go to repeated nodes.
-    pub(super) fn new(width: usize, repeats: usize) -> Self {
+    /// A pool that finds as much as a walk over links with beam width `ef`. A third of `ef` may go to
+    /// repeated nodes.
+    pub(super) fn new(ef: usize) -> Self {
         Self {
-            pool: Pool::new(width),
-            repeats,
+            pool: Pool::new(width_for(ef)),
+            repeats: ef / 3,
         }
     }
 }
@@ -155,19 +162,19 @@ impl Frontier for NearestPool {
 /// Without nodes that do not pass, the graph would be disconnected. But most passing nodes are also
 /// linked from other passing ones, so few detours are needed. With `detour` at a third of `width`,
 /// the same recall takes half the expansions if one in ten nodes passes.
-pub(super) struct PassingPool<F> {
-    passes: F,
+pub(super) struct PassingPool<P, E> {
+    filter: NodeFilter<P, E>,
     /// A node that does not pass is expanded unless this number of passing ones are nearer.
     detour: usize,
     passing: Pool,
     others: BinaryHeap<Reverse<Candidate>>,
 }
 
-impl<F: Fn(u32) -> bool> PassingPool<F> {
+impl<P: Fn(u32) -> bool, E: Fn(u32)> PassingPool<P, E> {
     /// The `width` nearest passing nodes are expanded.
-    pub(super) fn new(width: usize, detour: usize, passes: F) -> Self {
+    pub(super) fn new(width: usize, detour: usize, filter: NodeFilter<P, E>) -> Self {
         Self {
-            passes,
+            filter,
             detour,
             passing: Pool::new(width),
             others: BinaryHeap::with_capacity(4 * width),
@@ -175,7 +182,7 @@ impl<F: Fn(u32) -> bool> PassingPool<F> {
     }
 }
 
-impl<F: Fn(u32) -> bool> Frontier for PassingPool<F> {
+impl<P: Fn(u32) -> bool, E: Fn(u32)> Frontier for PassingPool<P, E> {
     #[inline(always)]
     fn farthest(&self) -> f32 {
         self.passing.farthest()
@@ -183,7 +190,7 @@ impl<F: Fn(u32) -> bool> Frontier for PassingPool<F> {
 
     #[inline(always)]
     fn insert(&mut self, candidate: Candidate, visited: &mut Visited) {
-        if (self.passes)(candidate.node) {
+        if (self.filter.passes)(candidate.node) {
             if visited.insert(candidate.node) {
                 self.passing.insert(candidate);
             }
@@ -206,6 +213,7 @@ impl<F: Fn(u32) -> bool> Frontier for PassingPool<F> {
 
     #[inline(always)]
     fn wants(&self, node: u32) -> bool {
-        (self.passes)(node)
+        (self.filter.expanded)(node);
+        (self.filter.passes)(node)
     }
 }

@@ -9,6 +9,7 @@
 //! | [`codes`]      | the codes of all rows, and distances between them                                       |
 //! | [`kernel`]     | the inner product of two rows' codes                                                    |
 //! | [`floats`]     | the same for full vectors                                                               |
+//! | [`copies`]     | the rows that are not inserted: copies of another row, and zero vectors                 |
 //! | [`graph`]      | inserts rows in batches                                                                 |
 //! | [`search`]     | finds the links of a new row                                                            |
 //! | [`neighbours`] | chooses links among the nearest rows                                                    |
@@ -19,6 +20,7 @@
 //! | [`reference`]  | builds with the crate `hnsw_rs` instead                                                 |
 
 mod codes;
+mod copies;
 mod floats;
 mod graph;
 mod kernel;
@@ -37,6 +39,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::codes::RowCodes;
 use self::{
     codes::CodeDistances,
+    copies::Copies,
     floats::{FloatDistances, RowFloats},
     graph::RowDistances,
     reuse::OldGraphs,
@@ -197,7 +200,8 @@ impl HnswBuild<'_> {
         if data.len() >= 1 << 31 {
             return Err(BuildError::TooLarge { what: "rows" });
         }
-        let by_inner_product = metric == Metric::Ip && !sample::norms_are_similar(&floats, cancel)?;
+        let by_inner_product =
+            metric == Metric::Ip && !sample::euclidean_graph_serves(&floats, cancel)?;
         let old = OldGraphs::new(self.merged, data.len(), rows);
         let quantizer = Quantizer::train(&floats);
         let codes = RowCodes::encode(&floats, &quantizer, cancel)?;
@@ -206,38 +210,49 @@ impl HnswBuild<'_> {
         };
         if sample::codes_preserve_neighbours(&floats, &quantizer, &codes, cancel)? {
             let distances = CodeDistances::new(&codes, by_inner_product);
-            let built = self.graph(&distances, data.len(), &old, cancel)?;
+            let built = self.graph(&distances, &floats, &old, cancel)?;
             let stored = Some((&quantizer, &codes));
             return write(built, stored, &|a, b| distances.distance(a, b));
         }
         drop(codes);
-        let floats = RowFloats::read(&floats, cancel)?;
+        let values = RowFloats::read(&floats, cancel)?;
         let distances = FloatDistances {
-            floats: &floats,
+            floats: &values,
             by_inner_product,
         };
-        let built = self.graph(&distances, data.len(), &old, cancel)?;
+        let built = self.graph(&distances, &floats, &old, cancel)?;
         write(built, None, &|a, b| distances.distance(a, b))
     }
 
     fn graph<D: RowDistances>(
         &self,
         distances: &D,
-        rows: usize,
+        rows: &FloatRows<'_>,
         old: &OldGraphs<'_>,
         cancel: &Cancel,
     ) -> Result<BuiltGraph, BuildError> {
         let (params, progress) = (self.params, &self.progress);
         match self.builder {
             GraphBuilder::Holdfast => {
-                graph::build_graph(distances, rows, params, old, progress, cancel)
+                let copies = Copies::find(distances, rows, old, cancel)?;
+                graph::build_graph(
+                    distances,
+                    rows.len(),
+                    params,
+                    old,
+                    &copies,
+                    progress,
+                    cancel,
+                )
             }
             GraphBuilder::HnswRs => {
-                reference::build_graph(distances, rows, params, progress, cancel)
+                reference::build_graph(distances, rows.len(), params, progress, cancel)
             }
         }
     }
 }
 
+#[cfg(test)]
+mod near_duplicate_tests;
 #[cfg(test)]
 mod tests;

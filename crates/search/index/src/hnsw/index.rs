@@ -1,7 +1,7 @@
 //! Opens the file, validates it, and searches.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     sync::{Arc, OnceLock},
 };
 
@@ -9,11 +9,13 @@ use bytes::Bytes;
 use holdfast_types::{DataType, Metric};
 
 use super::{
+    blind_spots::BlindSpots,
     block_walk::EstimateQuery,
     blocks::Blocks,
     layout::HnswLayout,
     rotation::{PASSES, rotate},
     search::Search,
+    tuning::Tuning,
     walk::{Links, NodeDistance, greedy_search},
     write::{meta, metric_of, tag},
 };
@@ -46,6 +48,8 @@ pub struct HnswIndex {
     order: Section<u32>,
     /// The inverse of `order`: the node of each data row. Made by the first scan that needs it.
     nodes: Arc<OnceLock<Vec<u32>>>,
+    /// Found by [`Self::prepare`], or by the first search.
+    prepared: Arc<OnceLock<(BlindSpots, Tuning)>>,
     rows: Option<Section<u32>>,
     offsets: Section<u32>,
     links: Section<u32>,
@@ -271,6 +275,7 @@ impl HnswIndex {
             entry,
             order,
             nodes: Arc::default(),
+            prepared: Arc::default(),
             rows,
             offsets,
             links,
@@ -344,10 +349,20 @@ impl HnswIndex {
             && data.data_type() == self.data_type
     }
 
+    /// Looks for near-duplicates and outliers, and tries searches for a sample of the rows. That is a
+    /// pass over the index, which the first search makes otherwise.
+    ///
+    /// # Panics
+    /// If `data` does not fit the index ([`Self::fits`]).
+    pub fn prepare(&self, data: &VectorData<'_>) {
+        assert!(self.fits(data), "the vectors are not those of the index");
+        self.prepared(data);
+    }
+
     /// The `k` nearest allowed rows with a distance in `within` that a walk with beam width `ef`
     /// finds, ordered by distance, then row. An `ef` below `k` counts as `k`. Rows and the bits of
     /// `allow` are segment rows. Distances are exact: they are computed from `data`, the vectors
-    /// that the index was built over.
+    /// that the index was built over. With an `ef` of a quarter of the rows, the hits are exact too.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.
@@ -400,18 +415,27 @@ impl HnswIndex {
             };
             return Ok((Vec::new(), stats));
         }
+        let (blind_spots, tuning) = self.prepared(data);
         let search = Search {
             index: self,
+            blind_spots,
+            tuning,
             data,
             query,
             k,
-            ef: ef.max(k),
+            ef: tuning.width(ef.max(k)),
             allow,
             within,
             cancel,
             distances: Cell::new(0),
+            detours: RefCell::default(),
         };
         with_distance(data, query, self.metric, search)
+    }
+
+    fn prepared(&self, data: &VectorData<'_>) -> &(BlindSpots, Tuning) {
+        let prepare = || (BlindSpots::find(self, data), Tuning::measure(self, data));
+        self.prepared.get_or_init(prepare)
     }
 
     /// The node of each data row.

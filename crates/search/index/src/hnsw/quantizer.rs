@@ -16,6 +16,10 @@ use crate::{
 
 /// The scale covers this share of the absolute values. Larger ones are clipped.
 const QUANTILE: f64 = 0.9999;
+/// A row is an outlier if one of its values is more than this many times the largest that codes cover.
+pub(super) const OUTLIER_FACTOR: f32 = 1.5;
+/// The scale is large enough to leave about this number of outliers at most. Every search compares them.
+const OUTLIERS_MAX: usize = 64;
 /// Approximate number of values in the sample that determines mean and scale.
 const SAMPLE: usize = 1 << 20;
 
@@ -59,6 +63,17 @@ impl Quantizer {
             let at = ((sizes.len() as f64 * QUANTILE) as usize).min(sizes.len() - 1);
             limit = *sizes.select_nth_unstable_by(at, f32::total_cmp).1;
         }
+        if n > OUTLIERS_MAX {
+            sizes.clear();
+            sizes.extend((0..n).map(|i| {
+                rows.read(i, &mut row);
+                floats::centre(&mut row, &mean);
+                floats::largest(&row)
+            }));
+            let at = n - 1 - OUTLIERS_MAX;
+            let largest = *sizes.select_nth_unstable_by(at, f32::total_cmp).1;
+            limit = limit.max(largest / OUTLIER_FACTOR);
+        }
         let scale = limit / 127.0;
         Self {
             scale: if scale.is_normal() { scale } else { 1.0 },
@@ -99,6 +114,9 @@ pub(super) struct QuantizedQuery {
     codes: CodeQuery,
     base: f32,
     factor: f32,
+    /// The variance of a distance `d` is `variance.0 + variance.1 * d`, in units of `scale²`.
+    variance: (f32, f32),
+    scale: f32,
 }
 
 impl QuantizedQuery {
@@ -126,8 +144,15 @@ impl QuantizedQuery {
             Metric::Cosine => (-floats::dot(query, mean), -unit),
             _ => (0.0, -unit),
         };
+        // A rounded value has the variance 1/12. It is multiplied by the query, or by twice the difference.
+        let variance = match metric {
+            Metric::L2 => (0.0, 4.0 / 12.0),
+            _ => (floats::dot(query, query) / 12.0, 0.0),
+        };
         Self {
             codes: CodeQuery::new(narrow),
+            variance,
+            scale,
             base,
             factor,
         }
@@ -136,6 +161,11 @@ impl QuantizedQuery {
     /// Bytes of one stored row.
     pub(super) fn stride(&self) -> usize {
         self.codes.stride()
+    }
+
+    /// The standard deviation that the rounding of rows gives a distance of this size.
+    pub(super) fn deviation(&self, distance: f32) -> f32 {
+        self.scale * (self.variance.0 + self.variance.1 * distance.abs()).sqrt()
     }
 
     /// The approximate distance to a stored row.

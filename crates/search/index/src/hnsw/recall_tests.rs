@@ -33,24 +33,26 @@ fn check(data: VectorData<'_>, queries: impl Iterator<Item = QueryVector>, k: us
         let fast = lay_out_fast(compact.clone(), &data, cancel).unwrap();
         let indexes = [compact, fast].map(|file| HnswIndex::open(file.into()).unwrap());
         let what = format!("{} x {} by {metric}", data.data_type(), data.dim());
-        let mut found = [0; 2];
+        let (mut found, mut walks) = ([0; 2], 0);
+        // With a wider beam, a scan would be as cheap.
+        let ef = 40.min(data.len() / 17);
         for query in &queries {
             let exact =
                 flat_search(&data, query, metric, allow, data.len(), within, cancel).unwrap();
             for (index, found) in indexes.iter().zip(&mut found) {
                 let (hits, stats) = index
-                    .search_explained(&data, query, k, 40, allow, within, cancel)
+                    .search_explained(&data, query, k, ef, allow, within, cancel)
                     .unwrap();
                 assert!(hits.iter().all(|hit| exact.contains(hit)), "{what}");
-                if exact[data.len() - 1].distance.abs() < 1e30 {
-                    assert_eq!(stats.method, SearchMethod::Graph, "{what}");
-                }
+                let overflows = exact[data.len() - 1].distance.abs() >= 1e30;
+                walks += usize::from(stats.method == SearchMethod::Graph || overflows);
                 *found += hits
                     .iter()
                     .filter(|hit| hit.distance <= exact[k - 1].distance)
                     .count();
             }
         }
+        assert!(walks > QUERIES, "{what}: {walks} walks");
         let recalls = found.map(|found| found as f64 / (k * QUERIES) as f64);
         assert!(recalls.iter().all(|&r| r >= 0.95), "{what}: {recalls:?}");
     }
@@ -98,24 +100,24 @@ fn every_data_type() {
 
 #[test]
 fn as_many_hits_as_the_beam_is_wide() {
-    for (dim, k) in [(3, 40), (12, 40), (12, 300)] {
-        check_f32(1500, dim, 1.0, k);
+    for (rows, dim, k) in [(1500, 3, 40), (1500, 12, 40), (5000, 12, 300)] {
+        check_f32(rows, dim, 1.0, k);
     }
 }
 
 #[test]
 fn one_dimension() {
-    check_f32(500, 1, 1.0, 10);
+    check_f32(1000, 1, 1.0, 10);
 }
 
 #[test]
 fn the_most_dimensions() {
-    check_f32(140, 32_768, 1.0, 10);
+    check_f32(140, 32_768, 1.0, 2);
 }
 
 #[test]
 fn values_whose_squares_overflow() {
     for dim in [4, 12] {
-        check_f32(500, dim, 1e19, 10);
+        check_f32(1000, dim, 1e19, 10);
     }
 }

@@ -1,20 +1,25 @@
 //! One search in an index.
 
-use std::{cell::Cell, ops::Bound};
+use std::{
+    cell::{Cell, RefCell},
+    ops::Bound,
+};
 
 use super::{
-    block_walk::{NearestPool, PassingPool, walk_blocks},
+    blind_spots::BlindSpots,
+    block_walk::{NearestPool, PassingPool, walk_blocks, width_for},
+    distances::{CodeDistances, ExactDistances},
     index::{HnswIndex, NeighbourCodes},
-    quantizer::QuantizedQuery,
+    rescore::{MARGIN_SAMPLE, Rescore},
+    tuning::Tuning,
     walk::{
-        Candidate, FilteredWalkParams, NodeDistance, RangeWalkParams, Side, nearest,
+        Candidate, FilteredWalkParams, NodeDistance, NodeFilter, RangeWalkParams, Side, nearest,
         nearest_beyond, nearest_of, nearest_passing,
     },
 };
 use crate::{
-    allow::AllowedRows,
-    file::Section,
-    kernel::{Scan, prefetch, prefetch_ends},
+    allow::{AllowedRows, BitSet},
+    kernel::Scan,
     rows::float_query,
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats, TopK},
     vectors::{QueryVector, VectorData},
@@ -32,58 +37,22 @@ const EXPANSIONS_MIN: usize = 40;
 /// A filtered walk over links takes the time in which a scan compares this number of rows, times the
 /// nodes that it settles, divided by the share of nodes that pass. Measured with 384 dimensions.
 const ROWS_PER_SETTLED: f64 = 50.0;
-/// Minimum number of exact comparisons that show how far codes are off.
-const MARGIN_SAMPLE: usize = 8;
-/// Number of vectors that are prefetched ahead of the one that is being compared.
-const ROWS_AHEAD: usize = 3;
+/// A walk takes at least the time in which a scan compares the codes of this number of rows for each
+/// place of its beam.
+const ROWS_PER_PLACE: usize = 16;
+/// The same for a scan that compares vectors. Up to there, a scan of codes is taken.
+const VECTORS_PER_PLACE: usize = 4;
+/// The beam of a query that is far from all rows gets this many times `ef` as extra places.
+const FAR_EXTRA: usize = 3;
+/// For each hit beyond this number, a walk over blocks needs two places of `ef`.
+const HITS_ESTIMATED_WELL: usize = 10;
 /// Rows compared between two checks of the cancel flag.
 const ROWS_PER_POLL: usize = 1024;
 
-struct CodeDistances<'a> {
-    query: &'a QuantizedQuery,
-    codes: &'a [u8],
-    addends: Option<&'a [f32]>,
-    count: &'a Cell<u64>,
-}
-
-impl NodeDistance for CodeDistances<'_> {
-    #[inline(always)]
-    fn distance(&self, node: u32) -> f32 {
-        self.count.update(|count| count + 1);
-        let stride = self.query.stride();
-        let at = node as usize * stride;
-        let addend = self.addends.map_or(0.0, |a| a[node as usize]);
-        self.query.distance(&self.codes[at..at + stride], addend)
-    }
-
-    #[inline(always)]
-    fn prefetch(&self, node: u32) {
-        let stride = self.query.stride();
-        let at = node as usize * stride;
-        prefetch(&self.codes[at..at + stride]);
-        if let Some(addends) = self.addends {
-            prefetch(&addends[node as usize..=node as usize]);
-        }
-    }
-}
-
-struct ExactDistances<'a, F> {
-    order: &'a [u32],
-    exact: &'a F,
-}
-
-impl<F: Fn(usize) -> f32> NodeDistance for ExactDistances<'_, F> {
-    #[inline(always)]
-    fn distance(&self, node: u32) -> f32 {
-        (self.exact)(self.order[node as usize] as usize)
-    }
-
-    #[inline(always)]
-    fn prefetch(&self, _node: u32) {}
-}
-
 pub(super) struct Search<'a> {
     pub(super) index: &'a HnswIndex,
+    pub(super) blind_spots: &'a BlindSpots,
+    pub(super) tuning: &'a Tuning,
     pub(super) data: &'a VectorData<'a>,
     pub(super) query: &'a QueryVector,
     pub(super) k: usize,
@@ -93,13 +62,15 @@ pub(super) struct Search<'a> {
     pub(super) cancel: &'a Cancel,
     /// Distances computed or estimated so far.
     pub(super) distances: Cell<u64>,
+    /// Nodes with near-duplicates that a filtered walk has expanded. Those may pass even if they do not.
+    pub(super) detours: RefCell<Vec<u32>>,
 }
 
 impl Scan for Search<'_> {
     type Out = Result<(Vec<Neighbor>, SearchStats), Cancelled>;
 
     fn run(self, exact: impl Fn(usize) -> f32) -> Self::Out {
-        let (hits, method) = self.hits(|row| {
+        let (hits, method) = self.hits(&|row| {
             self.distances.update(|count| count + 1);
             exact(row)
         })?;
@@ -108,63 +79,102 @@ impl Scan for Search<'_> {
     }
 }
 
+/// The hits, and how they were found.
+type Answer = Result<(Vec<Neighbor>, SearchMethod), Cancelled>;
+
 impl Search<'_> {
-    fn hits(
-        &self,
-        exact: impl Fn(usize) -> f32,
-    ) -> Result<(Vec<Neighbor>, SearchMethod), Cancelled> {
-        let mut method = SearchMethod::Graph;
+    fn hits(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
         let index = self.index;
-        if index.len() <= self.ef.max(SCAN_ROWS_MAX) {
-            return Ok((self.scan(exact)?, SearchMethod::ExactScan));
+        if index.len() <= SCAN_ROWS_MAX.max(self.ef.saturating_mul(VECTORS_PER_PLACE)) {
+            return self.scan(exact);
         }
-        // If the range has a lower bound, the walk compares distances with it, so they must be
-        // exact.
-        let beyond = self.within.from != Bound::Unbounded;
-        let found = match index.codes() {
-            Some(codes) if !beyond => {
-                let wide = float_query(self.query, index.metric());
-                let query =
-                    QuantizedQuery::new(&wide, index.metric(), codes.scale, codes.mean.get());
-                debug_assert_eq!(query.stride(), codes.stride);
-                let distances = CodeDistances {
-                    query: &query,
-                    codes: codes.codes.get(),
-                    addends: codes.addends.as_ref().map(Section::get),
-                    count: &self.distances,
-                };
-                let found = match index.neighbours() {
-                    Some(neighbours) => {
-                        self.walk_blocks(neighbours, &wide, codes.mean.get(), &distances)?
-                    }
-                    None => self.walk(&distances)?,
-                };
-                let found = match (found, self.allow) {
-                    (None, AllowedRows::Bits(_)) => {
-                        method = SearchMethod::CodeScan;
-                        Some(self.scan_codes(&distances)?)
-                    }
-                    (found, _) => found,
-                };
-                found.map(|found| self.compare_exactly(&found, &exact))
-            }
-            _ => {
-                let distances = ExactDistances {
-                    order: index.order(),
-                    exact: &exact,
-                };
-                let found = if beyond {
-                    self.walk_beyond(&distances)?
-                } else {
-                    self.walk(&distances)?
-                };
-                found.map(|found| found.iter().map(|c| self.hit(c.node, c.distance)).collect())
-            }
+        let by_vectors = ExactDistances {
+            order: index.order(),
+            exact,
         };
-        match found {
-            Some(hits) => Ok((self.best(hits), method)),
-            None => Ok((self.scan(exact)?, SearchMethod::ExactScan)),
+        let beyond = self.within.from != Bound::Unbounded;
+        let wide = float_query(self.query, index.metric());
+        let Some(by_codes) = CodeDistances::new(index, &wide, &self.distances) else {
+            if beyond {
+                return self.hits_beyond(&by_vectors, &by_vectors);
+            }
+            let walk = |extra| self.walk(extra, &by_vectors);
+            return match self.walk_wide_enough(walk, &wide, &by_vectors, exact)? {
+                Some(hits) => Ok((hits, SearchMethod::Graph)),
+                None => self.scan(exact),
+            };
+        };
+        if beyond {
+            return self.hits_beyond(&by_vectors, &by_codes);
         }
+        // The more hits, the closer together the last of them are, and the more of them are estimated
+        // too far.
+        let by_blocks = self.tuning.blocks_serve && self.ef + HITS_ESTIMATED_WELL >= 2 * self.k;
+        let walk = |extra| match index.neighbours().zip(index.codes()) {
+            // Where a wider walk is needed, estimates are the worse guide.
+            Some((neighbours, codes)) if extra == 0 && by_blocks => {
+                self.walk_blocks(neighbours, &wide, codes.mean.get(), &by_codes)
+            }
+            _ => self.walk(extra, &by_codes),
+        };
+        match self.walk_wide_enough(walk, &wide, &by_codes, exact)? {
+            Some(hits) => Ok((hits, SearchMethod::Graph)),
+            None => self.scan_codes(&by_codes, exact),
+        }
+    }
+
+    /// The hits among the nodes that `walk` finds. `None` if a scan is the better choice.
+    ///
+    /// Nodes that `distance` cannot tell from the hits may fill the beam, and keep a walk from nearer
+    /// ones. If there are many, it is repeated with extra places for them. So is the walk for a query
+    /// that is far from all rows.
+    fn walk_wide_enough(
+        &self,
+        walk: impl Fn(usize) -> Result<Option<Vec<Candidate>>, Cancelled>,
+        query: &[f32],
+        distance: &dyn NodeDistance,
+        exact: &dyn Fn(usize) -> f32,
+    ) -> Result<Option<Vec<Neighbor>>, Cancelled> {
+        let mut extra = 0;
+        while !self.scan_is_as_cheap(self.ef + extra)
+            && let Some(found) = walk(extra)?
+        {
+            let is_far = |first: &Candidate| self.tuning.is_far(query, first.distance);
+            if extra == 0 && found.first().is_some_and(is_far) {
+                extra = FAR_EXTRA * self.ef;
+                continue;
+            }
+            let mut rescore = Rescore::new(self, exact, distance)?;
+            let cut_off = !rescore.add(&found)? && rescore.is_crowded(&found);
+            rescore.add_near_duplicates()?;
+            let unclear = rescore.unclear();
+            if !cut_off && unclear < self.spare() + extra {
+                return Ok(Some(rescore.into_hits()));
+            }
+            extra = (2 * extra).max(unclear + unclear / 4).max(self.spare());
+        }
+        Ok(None)
+    }
+
+    /// The hits in a range with a lower bound. The walk compares distances with the bound, so they must
+    /// be exact. `distance` is the one by which near-duplicates are ruled out.
+    fn hits_beyond(&self, by_vectors: &ExactDistances<'_>, distance: &dyn NodeDistance) -> Answer {
+        let Some(mut nearest) = self.walk_beyond(by_vectors)? else {
+            return self.scan(by_vectors.exact);
+        };
+        nearest.truncate(self.k.max(MARGIN_SAMPLE));
+        for candidate in &mut nearest {
+            candidate.distance = distance.distance(candidate.node);
+        }
+        let mut rescore = Rescore::new(self, by_vectors.exact, distance)?;
+        rescore.add(&nearest)?;
+        rescore.add_near_duplicates()?;
+        Ok((rescore.into_hits(), SearchMethod::Graph))
+    }
+
+    /// Whether a scan takes no longer than a walk with this beam width.
+    fn scan_is_as_cheap(&self, width: usize) -> bool {
+        self.index.len() <= width.saturating_mul(ROWS_PER_PLACE)
     }
 
     /// The nearest allowed nodes, by a walk over blocks. `None` if a scan is the better choice.
@@ -175,17 +185,11 @@ impl Search<'_> {
         mean: &[f32],
         distance: &D,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
-        // Estimates are less precise than distances by 8-bit codes. With this width, recall is the
-        // same as that of the compact layout.
-        let width = self.ef + self.ef / 2;
         let allowed = self.allowed();
         let blocks = neighbours.blocks();
         let AllowedRows::Bits(bits) = self.allow else {
             let query = neighbours.query(query, mean, self.index.metric());
-            let (start, pool) = (
-                self.index.start(distance),
-                NearestPool::new(width, self.ef / 3),
-            );
+            let (start, pool) = (self.index.start(distance), NearestPool::new(self.ef));
             let found = walk_blocks(
                 blocks,
                 start,
@@ -196,13 +200,13 @@ impl Search<'_> {
                 self.cancel,
             )?;
             self.distances.update(|count| count + query.estimates.get());
-            return Ok(found.filter(|found| found.len() >= self.k.min(allowed)));
+            return Ok(self.if_enough(found, allowed));
         };
         if allowed == 0 {
             return Ok(Some(Vec::new()));
         }
         let share = allowed as f64 / self.index.len() as f64;
-        let width = width + (self.ef as f64 * (1.0 - share) / 2.0) as usize;
+        let width = width_for(self.ef) + (self.ef as f64 * (1.0 - share) / 2.0) as usize;
         let detour = width.div_ceil(3);
         let expected = EXPANSIONS_MIN + width + (detour as f64 / share) as usize;
         let scan = allowed / ROWS_PER_EXPANSION;
@@ -211,19 +215,37 @@ impl Search<'_> {
         }
         let query = neighbours.query(query, mean, self.index.metric());
         let start = self.index.start(distance);
-        let pool = PassingPool::new(width, detour, |node| bits.get(self.row(node) as usize));
+        let pool = PassingPool::new(width, detour, self.filter(bits));
         let budget = (scan / 2).max(expected + expected / 2);
         let found = walk_blocks(blocks, start, pool, budget, &query, distance, self.cancel)?;
         self.distances.update(|count| count + query.estimates.get());
-        Ok(found.filter(|found| found.len() >= self.k.min(allowed)))
+        Ok(self.if_enough(found, allowed))
     }
 
-    /// Compares the codes of all allowed rows, and returns the nearest ones.
-    fn scan_codes<D: NodeDistance>(&self, distance: &D) -> Result<Vec<Candidate>, Cancelled> {
-        let nodes = self.index.nodes();
-        let allowed = self.allowed_rows();
-        let allowed = allowed.iter().map(|&data_row| nodes[data_row as usize]);
-        nearest_of(allowed, self.rescored(), distance, self.cancel)
+    /// With fewer than `k` nodes, a walk did not reach all of the graph.
+    fn if_enough(&self, found: Option<Vec<Candidate>>, allowed: usize) -> Option<Vec<Candidate>> {
+        found.filter(|found| found.len() >= self.k.min(allowed))
+    }
+
+    /// Compares the codes of all allowed rows, and the vectors of those that codes do not rule out.
+    fn scan_codes(&self, distance: &CodeDistances<'_>, exact: &dyn Fn(usize) -> f32) -> Answer {
+        let nodes = match self.allow {
+            AllowedRows::All => (0..self.index.len() as u32).collect(),
+            AllowedRows::Bits(_) => {
+                let (mut allowed, nodes) = (self.allowed_rows(), self.index.nodes());
+                for row in &mut allowed {
+                    *row = nodes[*row as usize];
+                }
+                allowed
+            }
+        };
+        let keep = self.k + self.spare();
+        let nearest = nearest_of(&nodes, keep, distance, self.cancel)?;
+        let mut rescore = Rescore::new(self, exact, distance)?;
+        if !rescore.add(&nearest)? && nodes.len() > keep {
+            rescore.add_all(&nodes)?;
+        }
+        Ok((rescore.into_hits(), SearchMethod::CodeScan))
     }
 
     /// The data rows that are allowed, ascending.
@@ -241,16 +263,19 @@ impl Search<'_> {
         }
     }
 
-    /// The nearest allowed nodes. `None` if a scan is the better choice.
-    fn walk<D: NodeDistance>(&self, distance: &D) -> Result<Option<Vec<Candidate>>, Cancelled> {
+    /// The nearest allowed nodes, by a walk with `extra` more places in its beam. `None` if a scan is the
+    /// better choice.
+    fn walk<D: NodeDistance>(
+        &self,
+        extra: usize,
+        distance: &D,
+    ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let index = self.index;
         let bits = match self.allow {
             AllowedRows::All => {
-                let start = index.start(distance);
-                let found = nearest(index.base(), start, self.ef, distance, self.cancel)?;
-                // With fewer nodes, the walk did not reach all of the graph.
-                let enough = found.len() >= self.k.min(index.len());
-                return Ok(enough.then_some(found));
+                let (start, width) = (index.start(distance), self.ef + extra);
+                let found = nearest(index.base(), start, width, distance, self.cancel)?;
+                return Ok(self.if_enough(Some(found), index.len()));
             }
             AllowedRows::Bits(bits) => bits,
         };
@@ -258,20 +283,20 @@ impl Search<'_> {
         if allowed == 0 {
             return Ok(Some(Vec::new()));
         }
-        let settled = self.settled(allowed);
+        let settled = self.settled(allowed) + extra;
         let share = allowed as f64 / index.len() as f64;
         if (allowed as f64) < ROWS_PER_SETTLED * settled as f64 / share {
             return Ok(None);
         }
         let params = FilteredWalkParams {
             settled,
-            keep: settled.max(self.rescored()),
+            keep: settled.max(self.k + self.spare() + extra),
             budget: allowed,
         };
-        let passes = |node: u32| bits.get(self.row(node) as usize);
+        let filter = self.filter(bits);
         let start = index.start(distance);
-        let found = nearest_passing(index.base(), start, &params, distance, passes, self.cancel)?;
-        Ok(found.filter(|found| found.len() >= self.k.min(allowed)))
+        let found = nearest_passing(index.base(), start, &params, distance, &filter, self.cancel)?;
+        Ok(self.if_enough(found, allowed))
     }
 
     /// The nearest allowed nodes whose distance is not below the range. `None` if a scan is the
@@ -285,6 +310,9 @@ impl Search<'_> {
         if allowed == 0 {
             return Ok(Some(Vec::new()));
         }
+        if self.scan_is_as_cheap(self.ef) {
+            return Ok(None);
+        }
         let params = RangeWalkParams {
             settled: self.settled(allowed),
             k: self.k,
@@ -297,7 +325,7 @@ impl Search<'_> {
             to: Bound::Unbounded,
         };
         let side = |node: u32, distance: f32| {
-            if !self.allow.allows(self.row(node) as usize) {
+            if !self.allows(node) {
                 Side::Refused
             } else if near_end.contains(distance) {
                 Side::Beyond
@@ -306,7 +334,8 @@ impl Search<'_> {
             }
         };
         let start = index.start(distance);
-        nearest_beyond(index.base(), start, &params, distance, side, self.cancel)
+        let graph = (index.base(), self.blind_spots);
+        nearest_beyond(graph, start, &params, distance, side, self.cancel)
     }
 
     /// Number of rows that are allowed.
@@ -327,56 +356,27 @@ impl Search<'_> {
         ((self.ef as f64 * share.sqrt()).ceil() as usize).max(self.k)
     }
 
-    /// How many of the nearest nodes by codes are compared exactly at most.
-    fn rescored(&self) -> usize {
-        self.k + self.k.max(20)
+    /// Number of nodes beside the hits that a walk or a scan keeps for the exact comparison. Ordinary
+    /// rows need fewer.
+    fn spare(&self) -> usize {
+        self.k.max(20)
     }
 
-    /// Compares the nearest nodes by codes exactly, until no further one can be a hit.
-    ///
-    /// The first comparisons show how far codes are off. A node whose distance by codes is larger
-    /// than the last hit's by more than twice that is not compared.
-    fn compare_exactly(&self, found: &[Candidate], exact: &impl Fn(usize) -> f32) -> Vec<Neighbor> {
-        let found = &found[..found.len().min(self.rescored())];
-        let order = self.index.order();
-        let first = self.k.max(MARGIN_SAMPLE).min(found.len());
-        // The addresses of all rows are translated at the same time, which otherwise takes longer than
-        // reading them.
-        for c in found.iter().take(first + ROWS_AHEAD) {
-            prefetch_ends(self.data.row_bytes(order[c.node as usize] as usize));
+    /// The filter of a walk.
+    fn filter(&self, bits: &BitSet) -> NodeFilter<impl Fn(u32) -> bool, impl Fn(u32)> {
+        NodeFilter {
+            passes: move |node| bits.get(self.row(node) as usize),
+            expanded: move |node| {
+                if !self.blind_spots.near_duplicates(node).is_empty() {
+                    self.detours.borrow_mut().push(node);
+                }
+            },
         }
-        let mut hits = Vec::with_capacity(found.len());
-        let mut compare = |i: usize| {
-            if let Some(ahead) = found.get(i + ROWS_AHEAD) {
-                prefetch(self.data.row_bytes(order[ahead.node as usize] as usize));
-            }
-            let c = found[i];
-            let hit = self.hit(c.node, exact(order[c.node as usize] as usize));
-            hits.push(hit);
-            hit.distance
-        };
-        for ahead in found.iter().take(ROWS_AHEAD) {
-            prefetch(self.data.row_bytes(order[ahead.node as usize] as usize));
-        }
-        let (mut error, mut last) = (0.0_f32, f32::NEG_INFINITY);
-        for (i, by_codes) in found.iter().enumerate() {
-            if i >= first && by_codes.distance > last + 2.0 * error {
-                break;
-            }
-            let distance = compare(i);
-            if i < first {
-                error = error.max((distance - by_codes.distance).abs());
-                last = last.max(distance);
-            }
-        }
-        hits
     }
 
-    fn hit(&self, node: u32, distance: f32) -> Neighbor {
-        Neighbor {
-            row: self.row(node),
-            distance,
-        }
+    /// Whether the row of a node may be returned.
+    pub(super) fn allows(&self, node: u32) -> bool {
+        self.allow.allows(self.row(node) as usize)
     }
 
     #[inline(always)]
@@ -384,15 +384,8 @@ impl Search<'_> {
         self.index.segment_row(self.index.order()[node as usize])
     }
 
-    fn best(&self, mut hits: Vec<Neighbor>) -> Vec<Neighbor> {
-        hits.retain(|hit| self.within.contains(hit.distance));
-        hits.sort_unstable();
-        hits.truncate(self.k);
-        hits
-    }
-
     /// Compares every allowed row exactly.
-    fn scan(&self, exact: impl Fn(usize) -> f32) -> Result<Vec<Neighbor>, Cancelled> {
+    fn scan(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
         let mut top = TopK::new(self.k, self.index.len());
         for (i, data_row) in self.allowed_rows().into_iter().enumerate() {
             if i % ROWS_PER_POLL == 0 {
@@ -404,6 +397,6 @@ impl Search<'_> {
                 top.offer(Neighbor { row, distance });
             }
         }
-        Ok(top.into_sorted())
+        Ok((top.into_sorted(), SearchMethod::ExactScan))
     }
 }

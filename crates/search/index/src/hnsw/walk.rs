@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
-use super::{pool::Pool, visited::Visited};
+use super::{blind_spots::BlindSpots, pool::Pool, visited::Visited};
 use crate::{
     kernel::{prefetch, prefetch_line},
     search::{Cancel, Cancelled},
@@ -15,12 +15,18 @@ const PREFETCH_AHEAD: usize = 10;
 const SCAN_CHUNK: usize = 512;
 /// The same as [`PREFETCH_AHEAD`], for scans, which know all nodes in advance.
 const SCAN_AHEAD: usize = 16;
+/// A scan that keeps more nodes than this selects them at its end, because inserts take too long.
+const SCAN_POOL_MAX: usize = 1024;
 
 /// The distance from the query to a node.
 pub(super) trait NodeDistance {
     fn distance(&self, node: u32) -> f32;
     /// Prefetches the memory that [`Self::distance`] will read.
     fn prefetch(&self, node: u32);
+    /// The standard deviation that the rounding of rows gives a distance of this size.
+    fn deviation(&self, _distance: f32) -> f32 {
+        0.0
+    }
 }
 
 /// The links of all nodes of a level. Those of node `i` are `links[offsets[i]..offsets[i + 1]]`.
@@ -191,6 +197,13 @@ pub(super) fn nearest<D: NodeDistance>(
     }
 }
 
+/// Which nodes a filtered walk may return.
+pub(super) struct NodeFilter<P, E> {
+    pub(super) passes: P,
+    /// Is told each node that the walk expands, whether it passes or not.
+    pub(super) expanded: E,
+}
+
 /// What a filtered walk must find, and its budget.
 pub(super) struct FilteredWalkParams {
     /// The walk stops when this number of passing nodes is nearer than every node left to expand.
@@ -209,7 +222,7 @@ pub(super) fn nearest_passing<D: NodeDistance>(
     start: u32,
     params: &FilteredWalkParams,
     distance: &D,
-    passes: impl Fn(u32) -> bool,
+    NodeFilter { passes, expanded }: &NodeFilter<impl Fn(u32) -> bool, impl Fn(u32)>,
     cancel: &Cancel,
 ) -> Result<Option<Vec<Candidate>>, Cancelled> {
     let mut open: BinaryHeap<Reverse<Candidate>> = BinaryHeap::with_capacity(params.settled * 4);
@@ -222,6 +235,9 @@ pub(super) fn nearest_passing<D: NodeDistance>(
         let chosen = open.pop().map(|c| c.0).filter(|c| c.distance <= limit);
         if chosen.is_none() && queue.waiting.is_empty() {
             return Ok(Some(found.nodes_from(0).collect()));
+        }
+        if let Some(chosen) = chosen {
+            expanded(chosen.node);
         }
         // Past the nearest fifth of the hits, a detour is only worth a distance if two links lead to it.
         let near = found.distance_at((params.settled - 1) / 5);
@@ -244,21 +260,40 @@ pub(super) fn nearest_passing<D: NodeDistance>(
 
 /// The `keep` nearest of `nodes`, nearest first.
 pub(super) fn nearest_of<D: NodeDistance>(
-    nodes: impl Iterator<Item = u32>,
+    nodes: &[u32],
     keep: usize,
     distance: &D,
     cancel: &Cancel,
 ) -> Result<Vec<Candidate>, Cancelled> {
-    let mut nodes = nodes.fuse();
-    let mut found = Pool::new(keep);
-    let mut chunk: Vec<u32> = Vec::with_capacity(SCAN_CHUNK);
-    loop {
-        cancel.check()?;
-        chunk.clear();
-        chunk.extend(nodes.by_ref().take(SCAN_CHUNK));
-        if chunk.is_empty() {
-            return Ok(found.nodes_from(0).collect());
+    if keep > SCAN_POOL_MAX {
+        let mut all = Vec::with_capacity(nodes.len());
+        scan(nodes, distance, cancel, |candidate| all.push(candidate))?;
+        if keep < all.len() {
+            all.select_nth_unstable(keep);
+            all.truncate(keep);
         }
+        all.sort_unstable();
+        return Ok(all);
+    }
+    let mut found = Pool::new(keep);
+    scan(nodes, distance, cancel, |candidate| {
+        if found.admits(candidate.distance) {
+            found.insert(candidate);
+        }
+    })?;
+    Ok(found.nodes_from(0).collect())
+}
+
+/// Reports each of `nodes` with its distance.
+#[inline(always)]
+pub(super) fn scan<D: NodeDistance + ?Sized>(
+    nodes: &[u32],
+    distance: &D,
+    cancel: &Cancel,
+    mut report: impl FnMut(Candidate),
+) -> Result<(), Cancelled> {
+    for chunk in nodes.chunks(SCAN_CHUNK) {
+        cancel.check()?;
         for &ahead in chunk.iter().take(SCAN_AHEAD) {
             distance.prefetch(ahead);
         }
@@ -266,15 +301,11 @@ pub(super) fn nearest_of<D: NodeDistance>(
             if let Some(&ahead) = chunk.get(i + SCAN_AHEAD) {
                 distance.prefetch(ahead);
             }
-            let candidate = Candidate {
-                distance: distance.distance(node),
-                node,
-            };
-            if found.admits(candidate.distance) {
-                found.insert(candidate);
-            }
+            let distance = distance.distance(node);
+            report(Candidate { distance, node });
         }
     }
+    Ok(())
 }
 
 /// Where a node is in relation to the range of distances.
@@ -313,9 +344,10 @@ impl RangeWalkParams {
 }
 
 /// The nearest allowed nodes within the range that a walk from `start` finds, nearest first. The
-/// walk also follows the links of all other nodes. `None` if the budget is used up.
+/// walk also follows the links of all other nodes, and those between near-duplicates: the range may
+/// begin inside a group of them. `None` if the budget is used up.
 pub(super) fn nearest_beyond<D: NodeDistance>(
-    graph: Links<'_>,
+    (graph, blind_spots): (Links<'_>, &BlindSpots),
     start: u32,
     params: &RangeWalkParams,
     distance: &D,
@@ -385,6 +417,8 @@ pub(super) fn nearest_beyond<D: NodeDistance>(
         }
         fresh.clear();
         let links = graph.of(nearest.node as usize);
+        visited.follow(links, |_| false, &mut fresh);
+        let links = blind_spots.near_duplicates(nearest.node);
         visited.follow(links, |_| false, &mut fresh);
     }
     Ok(Some(best.into_sorted_vec()))

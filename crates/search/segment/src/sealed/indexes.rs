@@ -70,6 +70,9 @@ impl OpenIndex {
                 if !graph.fits(&data()?) || graph.metric() != metric {
                     return Err(foreign("the index was built over other vectors".to_owned()));
                 }
+                if graph.len() >= super::search::FLAT_ROWS {
+                    graph.prepare(&data()?);
+                }
                 Kind::Vectors(VectorIndex::Hnsw(graph.into()))
             }
             IndexBuild::Sparse | IndexBuild::SparseBm25 => {

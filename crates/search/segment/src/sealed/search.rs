@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A segment with fewer vectors than this is always searched exactly.
-const FLAT_ROWS: usize = 4_096;
+pub(super) const FLAT_ROWS: usize = 4_096;
 /// With fewer passing rows than this, comparing their vectors is as fast as comparing codes first.
 const FLAT_PASSING: usize = 128;
 /// If fewer than this share of the rows pass, inverted lists mostly hold rows that do not.

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     aligned::Aligned,
     error::BuildError,
+    file::as_bytes,
     hnsw::quantizer::Quantizer,
     kernel::{codes::PAD, prefetch, prefetch_line},
     rows::FloatRows,
@@ -126,6 +127,10 @@ impl RowDistances for CodeDistances<'_> {
     fn prefetch(&self, row: u32) {
         prefetch(self.codes.padded(row));
         prefetch_line(&self.codes.sums[row as usize]);
+    }
+
+    fn bytes(&self, row: u32) -> &[u8] {
+        as_bytes(self.codes.of(row))
     }
 
     fn by_inner_product(&self) -> bool {

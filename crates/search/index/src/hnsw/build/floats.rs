@@ -5,6 +5,7 @@ use rayon::prelude::*;
 use super::graph::{PREFETCH_AHEAD, RowDistances};
 use crate::{
     error::BuildError,
+    file::as_bytes,
     kernel::{dense, ordered, prefetch},
     rows::FloatRows,
     search::Cancel,
@@ -59,6 +60,10 @@ impl RowDistances for FloatDistances<'_> {
 
     fn prefetch(&self, row: u32) {
         prefetch(self.floats.of(row));
+    }
+
+    fn bytes(&self, row: u32) -> &[u8] {
+        as_bytes(self.floats.of(row))
     }
 
     fn by_inner_product(&self) -> bool {

@@ -12,6 +12,7 @@ use rayon::prelude::*;
 
 use super::{
     HnswParams,
+    copies::Copies,
     level::Level,
     neighbours::{Chooser, Chosen, Link},
     progress::BuildProgress,
@@ -40,6 +41,8 @@ pub(super) trait RowDistances: Sync {
     fn distances(&self, from: u32, to: &[u32], out: &mut Vec<f32>);
     /// Prefetches what a distance to this row will read.
     fn prefetch(&self, row: u32);
+    /// What distances to this row are computed from.
+    fn bytes(&self, row: u32) -> &[u8];
     /// Whether the distances are negative inner products. Otherwise they are squared Euclidean.
     fn by_inner_product(&self) -> bool;
 
@@ -65,11 +68,12 @@ pub(super) struct Graph<'a, D> {
     pub(super) params: HnswParams,
     /// Graphs over some of the rows.
     pub(super) old: &'a OldGraphs<'a>,
+    copies: &'a Copies,
     /// Number of rows that searches of the current batch can find.
     inserted: usize,
     /// Rows in the order in which they are inserted.
     order: Vec<u32>,
-    /// The place of each row in `order`.
+    /// The place of each row in `order`. Past its end for rows that are not inserted.
     place: Vec<u32>,
     /// The levels from the base up.
     levels: Vec<Level>,
@@ -84,39 +88,49 @@ pub(super) fn build_graph<D: RowDistances>(
     rows: usize,
     params: HnswParams,
     old: &OldGraphs<'_>,
+    copies: &Copies,
     progress: &BuildProgress,
     cancel: &Cancel,
 ) -> Result<BuiltGraph, BuildError> {
     if rows == 0 {
         return Ok(BuiltGraph::default());
     }
-    let mut graph = Graph::new(distances, rows, params, old);
+    let mut graph = Graph::new(distances, rows, params, old, copies);
     graph.keep_old_links(cancel)?;
-    progress.add(1);
-    while graph.inserted < rows {
+    progress.add(1 + rows - graph.order.len());
+    while graph.inserted < graph.order.len() {
         let batch = (graph.inserted / BATCH_SHARE).clamp(1, BATCH_MAX);
-        let end = (graph.inserted + batch).min(rows);
+        let end = (graph.inserted + batch).min(graph.order.len());
         graph.insert(graph.inserted..end, cancel)?;
         progress.add(end - graph.inserted);
         graph.inserted = end;
     }
     graph.prune(cancel)?;
-    Ok(graph.finish())
+    let mut built = graph.finish();
+    copies.link(&mut built);
+    Ok(built)
 }
 
 impl<'a, D: RowDistances> Graph<'a, D> {
-    fn new(distances: &'a D, rows: usize, params: HnswParams, old: &'a OldGraphs<'a>) -> Self {
+    fn new(
+        distances: &'a D,
+        rows: usize,
+        params: HnswParams,
+        old: &'a OldGraphs<'a>,
+        copies: &'a Copies,
+    ) -> Self {
         let mut order = shuffled(rows);
+        order.retain(|&row| copies.inserted(row) == Some(row));
         // The entry must lead to the rows that keep their links.
         if let Some(kept) = order.iter().position(|&row| old.keeps(row)) {
             order.swap(0, kept);
         }
-        let mut place = vec![0; rows];
+        let mut place = vec![u32::MAX; rows];
         for (at, &row) in (0_u32..).zip(&order) {
             place[row as usize] = at;
         }
         let mut levels = vec![Level::new(rows, 2 * params.m)];
-        let mut rows_above = rows / params.m;
+        let mut rows_above = order.len() / params.m;
         while rows_above > 1 {
             levels.push(Level::new(rows_above, params.m));
             rows_above /= params.m;
@@ -125,6 +139,7 @@ impl<'a, D: RowDistances> Graph<'a, D> {
             distances,
             params,
             old,
+            copies,
             inserted: 1,
             order,
             place,
@@ -140,7 +155,7 @@ impl<'a, D: RowDistances> Graph<'a, D> {
 
     /// Number of rows, inserted or not.
     pub(super) fn rows(&self) -> usize {
-        self.order.len()
+        self.place.len()
     }
 
     /// The number of links of a new row, and of a row whose list was full. At the base, a list has 2 M at most. With 1.5 M,
@@ -191,14 +206,25 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         (self.place[row as usize] as usize) < self.inserted || self.old.keeps(row)
     }
 
+    /// Replaces the content of `out` by the rows of this graph that stand for the old neighbours of a row.
+    pub(super) fn old_neighbours(&self, row: u32, out: &mut Vec<u32>) {
+        self.old.neighbours(row, out);
+        for neighbour in out.iter_mut() {
+            *neighbour = self.copies.inserted(*neighbour).unwrap_or(row);
+        }
+        out.retain(|&neighbour| neighbour != row);
+        out.sort_unstable();
+        out.dedup();
+    }
+
     /// Stores the base links of the rows that keep them.
     fn keep_old_links(&mut self, cancel: &Cancel) -> Result<(), BuildError> {
-        let rows = self.order.len();
+        let rows = self.rows();
         for start in (0..rows).step_by(BATCH_MAX) {
             let (distances, old, width) = (self.distances, self.old, self.levels[0].width());
             let keep = |(chooser, neighbours): &mut (Chooser, Vec<u32>), row| {
                 cancel.check()?;
-                old.neighbours(row, neighbours);
+                self.old_neighbours(row, neighbours);
                 let links = neighbours.iter().map(|&neighbour| Link {
                     distance: distances.distance(row, neighbour),
                     row: neighbour,
@@ -209,7 +235,7 @@ impl<'a, D: RowDistances> Graph<'a, D> {
             };
             let kept: Vec<(u32, Chosen)> = (start as u32..(start + BATCH_MAX).min(rows) as u32)
                 .into_par_iter()
-                .filter(|&row| old.keeps(row))
+                .filter(|&row| old.keeps(row) && self.copies.inserted(row) == Some(row))
                 .map_init(Default::default, keep)
                 .collect::<Result<_, _>>()?;
             for (row, links) in kept {
@@ -342,7 +368,7 @@ impl<'a, D: RowDistances> Graph<'a, D> {
 
     /// The levels and links of each row.
     fn finish(self) -> BuiltGraph {
-        let rows = 0..self.order.len() as u32;
+        let rows = 0..self.rows() as u32;
         let levels: Vec<u8> = rows
             .clone()
             .map(|row| self.level_of(self.place[row as usize] as usize) as u8)

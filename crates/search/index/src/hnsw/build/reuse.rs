@@ -127,7 +127,7 @@ impl<'a> OldGraphs<'a> {
     }
 
     /// Replaces the content of `out` by the old neighbours of a row. Instead of a neighbour that is gone, its own
-    /// neighbours are there.
+    /// neighbours are there, so rows may occur twice, and the row itself too.
     pub(super) fn neighbours(&self, row: u32, out: &mut Vec<u32>) {
         out.clear();
         let Some(&place) = self.places.get(row as usize) else {
@@ -145,8 +145,6 @@ impl<'a> OldGraphs<'a> {
                 out.push(old.rows[node as usize]);
             }
         }
-        out.sort_unstable();
-        out.dedup();
-        out.retain(|&neighbour| neighbour != GONE && neighbour != row);
+        out.retain(|&neighbour| neighbour != GONE);
     }
 }

@@ -24,6 +24,44 @@ const TRIAL_KEPT: usize = 30;
 const TRIAL_RECALL: f64 = 0.97;
 /// Norms count as similar up to this standard deviation, relative to their mean.
 const NORM_VARIATION_MAX: f64 = 0.12;
+/// Size of the sample that shows whether the hits by inner product are near a query.
+const NEARNESS_ROWS: usize = 2_000;
+/// Minimum share of those hits that must be among the nearest rows.
+const NEAR_HITS_MIN: f64 = 0.85;
+
+/// Whether Euclidean distances build a good graph for searches by inner product.
+pub(super) fn euclidean_graph_serves(
+    rows: &FloatRows<'_>,
+    cancel: &Cancel,
+) -> Result<bool, BuildError> {
+    Ok(norms_are_similar(rows, cancel)? && hits_are_near(rows, cancel)?)
+}
+
+/// Whether, in a sample of the rows, those with the largest inner products with a row are also near it.
+///
+/// Similar norms do not ensure that. If all rows are far from the origin, norms that differ by a
+/// thousandth may decide the order, and the hits lie at the edge of a Euclidean graph.
+fn hits_are_near(rows: &FloatRows<'_>, cancel: &Cancel) -> Result<bool, BuildError> {
+    let step = rows.len().div_ceil(NEARNESS_ROWS).max(1);
+    let sample = rows.len().div_ceil(step);
+    if sample <= TRIAL_KEPT {
+        return Ok(true);
+    }
+    let mut queries: Vec<_> = (0..rows.len())
+        .step_by(step * (sample / TRIAL_QUERIES).max(1))
+        .map(|at| (at, rows.to_vec(at), Vec::with_capacity(sample)))
+        .collect();
+    let mut row = vec![0.0; rows.dim()];
+    for i in (0..rows.len()).step_by(step) {
+        cancel.check()?;
+        rows.read(i, &mut row);
+        for (_, query, distances) in queries.iter_mut().filter(|query| query.0 != i) {
+            distances.push((dense::l2_f32(query, &row), -dense::dot_f32(query, &row)));
+        }
+    }
+    let found: usize = queries.iter_mut().map(|query| found(&mut query.2)).sum();
+    Ok(found as f64 >= (queries.len() * TRIAL_NEIGHBOURS) as f64 * NEAR_HITS_MIN)
+}
 
 /// Whether a sample of the rows has similar norms.
 ///
@@ -33,7 +71,7 @@ const NORM_VARIATION_MAX: f64 = 0.12;
 /// 0.993 instead of 0.982, and for the hits after the first 100 it is 0.996 instead of 0.973. If
 /// norms vary more, the rows with the largest norms are the hits of every query. From a variation
 /// of 0.14 on, a graph that is built by inner products leads to them in fewer steps.
-pub(super) fn norms_are_similar(rows: &FloatRows<'_>, cancel: &Cancel) -> Result<bool, BuildError> {
+fn norms_are_similar(rows: &FloatRows<'_>, cancel: &Cancel) -> Result<bool, BuildError> {
     let step = rows.len().div_ceil(TRIAL_ROWS).max(1);
     let mut row = vec![0.0; rows.dim()];
     let (mut count, mut sum, mut squares) = (0.0, 0.0, 0.0);
@@ -125,22 +163,20 @@ fn neighbours_found(
             query.distances.push((coded, exact));
         }
     }
-    Ok(queries.iter_mut().map(TrialQuery::found).sum())
+    Ok(queries
+        .iter_mut()
+        .map(|query| found(&mut query.distances))
+        .sum())
 }
 
-impl TrialQuery {
-    /// How many of the exact neighbours are among the nearest rows by codes. Compared by distance, because rows at the
-    /// same distance are equally good.
-    fn found(&mut self) -> usize {
-        let by_exact = |a: &(f32, f32), b: &(f32, f32)| a.1.total_cmp(&b.1);
-        let (_, last, _) = self
-            .distances
-            .select_nth_unstable_by(TRIAL_NEIGHBOURS - 1, by_exact);
-        let farthest = last.1;
-        self.distances
-            .select_nth_unstable_by(TRIAL_KEPT - 1, |a, b| a.0.total_cmp(&b.0));
-        let kept = self.distances[..TRIAL_KEPT].iter();
-        let found = kept.filter(|(_, exact)| *exact <= farthest).count();
-        found.min(TRIAL_NEIGHBOURS)
-    }
+/// How many of the exact neighbours are among the nearest rows by another distance. Each row has that distance, and the
+/// exact one. Compared by distance, because rows at the same distance are equally good.
+fn found(distances: &mut [(f32, f32)]) -> usize {
+    let by_exact = |a: &(f32, f32), b: &(f32, f32)| a.1.total_cmp(&b.1);
+    let (_, last, _) = distances.select_nth_unstable_by(TRIAL_NEIGHBOURS - 1, by_exact);
+    let farthest = last.1;
+    distances.select_nth_unstable_by(TRIAL_KEPT - 1, |a, b| a.0.total_cmp(&b.0));
+    let kept = distances[..TRIAL_KEPT].iter();
+    let found = kept.filter(|(_, exact)| *exact <= farthest).count();
+    found.min(TRIAL_NEIGHBOURS)
 }

@@ -89,7 +89,7 @@ impl Searcher {
 
     /// Puts those old neighbours of the row into the pool that are in the graph. Returns whether there are any.
     fn start_at_old_neighbours<D: RowDistances>(&mut self, graph: &Graph<'_, D>, row: u32) -> bool {
-        graph.old.neighbours(row, &mut self.fresh);
+        graph.old_neighbours(row, &mut self.fresh);
         self.fresh.retain(|&neighbour| graph.is_in_base(neighbour));
         graph
             .distances

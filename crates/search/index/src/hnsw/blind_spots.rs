@@ -1,0 +1,145 @@
+//! The nodes that a walk can miss however near they are: near-duplicates and outliers.
+//!
+//! Rows with almost the same codes all link to the same few of their group, which have no space to link
+//! back. And the codes of a row that was clipped say little about it. Both kinds are found in the opened
+//! index, so files need not list them.
+
+use holdfast_types::Metric;
+
+use super::{
+    index::{Codes, HnswIndex},
+    quantizer::OUTLIER_FACTOR,
+    walk::Links,
+};
+use crate::{
+    kernel::{floats, prefetch_line, with_wide_vectors},
+    rows::FloatRows,
+    vectors::VectorData,
+};
+
+/// The codes of near-duplicates differ by at most this mean square. From there on, rounding is small
+/// compared with the differences, and links are as good as those between other rows.
+const MEAN_SQUARE_MAX: usize = 8;
+/// Number of a node's links to near-duplicates that are kept, each in both directions.
+const LINKS_KEPT: usize = 4;
+/// The stored forms of the codes -127 and 127, which clipped values get.
+const CLIPPED: [u8; 2] = [1, 255];
+
+/// What a search must look at beside the nodes that its walk finds.
+pub(super) struct BlindSpots {
+    /// With `links`, the links between near-duplicates. Empty if there are none.
+    offsets: Vec<u32>,
+    links: Vec<u32>,
+    outliers: Vec<u32>,
+}
+
+impl BlindSpots {
+    /// Reads all codes, and the vectors of rows that may have been clipped. Without codes, it reads all
+    /// vectors, and only equal ones count as near-duplicates.
+    pub(super) fn find(index: &HnswIndex, data: &VectorData<'_>) -> Self {
+        let Some(codes) = index.codes() else {
+            let row = |node: u32| data.row_bytes(index.order()[node as usize] as usize);
+            return Self::new(index, |a, b| row(a) == row(b), Vec::new());
+        };
+        let (all, stride) = (codes.codes.get(), codes.stride);
+        let row = |node: u32| &all[node as usize * stride..][..stride];
+        let limit = MEAN_SQUARE_MAX * index.dim();
+        let are_near = |a, b| differ_by_at_most(row(a), row(b), limit);
+        Self::new(index, are_near, outliers(index, codes, data))
+    }
+
+    fn new(index: &HnswIndex, are_near: impl Fn(u32, u32) -> bool, outliers: Vec<u32>) -> Self {
+        let mut pairs: Vec<(u32, u32)> = Vec::new();
+        for node in 0..index.len() as u32 {
+            let links = index.base().of(node as usize);
+            // The first link leads to the nearest row. By inner products, that may be a longer one.
+            if index.metric() == Metric::Ip || links.first().is_some_and(|&to| are_near(node, to)) {
+                let near = links.iter().filter(|&&to| are_near(node, to));
+                pairs.extend(near.take(LINKS_KEPT).map(|&to| (node, to)));
+            }
+        }
+        // Offsets have 32 bits.
+        pairs.truncate(u32::MAX as usize / 2);
+        let mut offsets = vec![0_u32; if pairs.is_empty() { 0 } else { index.len() + 1 }];
+        let both_ways = || pairs.iter().flat_map(|&(a, b)| [(a, b), (b, a)]);
+        for (from, _) in both_ways() {
+            offsets[from as usize] += 1;
+        }
+        // Each offset is first the end of its list, and moves to the start while that is filled.
+        for i in 1..offsets.len() {
+            offsets[i] += offsets[i - 1];
+        }
+        let mut links = vec![0; 2 * pairs.len()];
+        for (from, to) in both_ways() {
+            offsets[from as usize] -= 1;
+            links[offsets[from as usize] as usize] = to;
+        }
+        Self {
+            offsets,
+            links,
+            outliers,
+        }
+    }
+
+    /// Some near-duplicates of a node. Theirs lead to the rest of the group.
+    #[inline]
+    pub(super) fn near_duplicates(&self, node: u32) -> &[u32] {
+        if self.offsets.is_empty() {
+            return &[];
+        }
+        let (offsets, links) = (&self.offsets[..], &self.links[..]);
+        Links { offsets, links }.of(node as usize)
+    }
+
+    /// Prefetches what [`Self::near_duplicates`] reads first.
+    #[inline]
+    pub(super) fn prefetch(&self, node: u32) {
+        if let Some(offset) = self.offsets.get(node as usize) {
+            prefetch_line(offset);
+        }
+    }
+
+    /// The nodes with a value far outside of the range of codes.
+    pub(super) fn outliers(&self) -> &[u32] {
+        &self.outliers
+    }
+}
+
+/// Whether the squared distance between two rows of stored codes is at most `limit`. For most rows, the
+/// first few codes tell.
+fn differ_by_at_most(a: &[u8], b: &[u8], limit: usize) -> bool {
+    let mut sum = 0;
+    let mut parts = a.as_chunks::<16>().0.iter().zip(b.as_chunks::<16>().0);
+    parts.all(|(a, b)| {
+        let differences = a.iter().zip(b).map(|(&a, &b)| u16::from(a.abs_diff(b)));
+        sum += differences.map(|d| u32::from(d * d)).sum::<u32>() as usize;
+        sum <= limit
+    })
+}
+
+fn outliers(index: &HnswIndex, codes: &Codes, data: &VectorData<'_>) -> Vec<u32> {
+    let Some(rows) = FloatRows::new(*data, index.metric()) else {
+        return Vec::new();
+    };
+    let limit = OUTLIER_FACTOR * 127.0 * codes.scale;
+    let mut row = vec![0.0; index.dim()];
+    let mut found = Vec::new();
+    for (node, stored) in (0_u32..).zip(codes.codes.get().chunks_exact(codes.stride)) {
+        let clipped = with_wide_vectors(
+            #[inline(always)]
+            || {
+                let [low, high] = CLIPPED;
+                let at_limit = stored.iter().map(|&code| (code == low) | (code == high));
+                at_limit.fold(false, |a, b| a | b)
+            },
+        );
+        if clipped {
+            rows.read(index.order()[node as usize] as usize, &mut row);
+            floats::centre(&mut row, codes.mean.get());
+            if floats::largest(&row) > limit {
+                found.push(node);
+            }
+        }
+    }
+    found
+}

@@ -1,0 +1,207 @@
+//! Compares candidates exactly, until no further one can be a hit.
+//!
+//! The comparisons show how far codes are off. A node whose distance by codes is larger than the last
+//! hit's by more than twice that is no hit. All others are compared, however many they are.
+
+use std::ops::Bound;
+
+use super::{
+    blind_spots::BlindSpots,
+    search::Search,
+    visited::Visited,
+    walk::{Candidate, NodeDistance, scan},
+};
+use crate::{
+    kernel::{ordered, prefetch, prefetch_ends},
+    search::{Cancelled, DistanceRange, Neighbor, TopK},
+};
+
+/// Minimum number of exact comparisons that show how far codes are off.
+pub(super) const MARGIN_SAMPLE: usize = 8;
+/// Codes count as off by at least this number of standard deviations. Near-duplicates are all off by
+/// the same amount, which may be small by chance.
+const DEVIATIONS_MIN: f32 = 1.5;
+/// Minimum number of nodes at the end of a beam that show that it ends among rows which codes cannot
+/// tell apart.
+const CROWD_MIN: usize = 7;
+/// Number of vectors that are prefetched ahead of the one that is being compared.
+const ROWS_AHEAD: usize = 3;
+
+/// The hits among the nodes that have been compared.
+pub(super) struct Rescore<'a> {
+    search: &'a Search<'a>,
+    exact: &'a dyn Fn(usize) -> f32,
+    /// The distances that candidates have.
+    distance: &'a dyn NodeDistance,
+    blind_spots: &'a BlindSpots,
+    /// Without the upper bound, so that there is a last hit to measure from.
+    within: DistanceRange,
+    top: TopK,
+    /// The nodes that need no further look.
+    seen: Visited,
+    /// Nodes whose near-duplicates have not been looked at.
+    open: Vec<u32>,
+    /// The largest difference between a distance by codes and the exact one.
+    error: f32,
+    /// Number of candidates that codes did not rule out.
+    possible: usize,
+}
+
+impl<'a> Rescore<'a> {
+    /// Begins with the outliers, whose codes rule nothing out.
+    pub(super) fn new(
+        search: &'a Search<'a>,
+        exact: &'a dyn Fn(usize) -> f32,
+        distance: &'a dyn NodeDistance,
+    ) -> Result<Self, Cancelled> {
+        let index = search.index;
+        let mut rescore = Self {
+            search,
+            exact,
+            distance,
+            blind_spots: search.blind_spots,
+            within: DistanceRange {
+                from: search.within.from,
+                to: Bound::Unbounded,
+            },
+            top: TopK::new(search.k, index.len()),
+            seen: Visited::take(index.len()),
+            open: Vec::new(),
+            error: 0.0,
+            possible: 0,
+        };
+        for &node in rescore.blind_spots.outliers() {
+            search.cancel.check()?;
+            rescore.seen.insert(node);
+            if search.allows(node) {
+                rescore.compare(node);
+            }
+        }
+        Ok(rescore)
+    }
+
+    /// Compares what a walk or a scan has found, nearest first. Returns whether codes ruled out any.
+    pub(super) fn add(&mut self, nearest: &[Candidate]) -> Result<bool, Cancelled> {
+        let search = self.search;
+        let row = |c: &Candidate| {
+            let data_row = search.index.order()[c.node as usize];
+            search.data.row_bytes(data_row as usize)
+        };
+        // The addresses of all rows are translated at the same time, which otherwise takes longer than
+        // reading them.
+        let certain = search.k.max(MARGIN_SAMPLE);
+        for c in nearest.iter().take(certain + ROWS_AHEAD) {
+            prefetch_ends(row(c));
+            self.blind_spots.prefetch(c.node);
+        }
+        for ahead in nearest.iter().take(ROWS_AHEAD) {
+            prefetch(row(ahead));
+        }
+        if let Some(last) = nearest.get(search.k - 1).or(nearest.last()) {
+            let deviation = self.distance.deviation(last.distance);
+            self.error = self.error.max(DEVIATIONS_MIN * deviation);
+        }
+        for (i, &candidate) in nearest.iter().enumerate() {
+            if i >= certain && candidate.distance > self.bound(1.0) {
+                return Ok(true);
+            }
+            search.cancel.check()?;
+            if let Some(ahead) = nearest.get(i + ROWS_AHEAD) {
+                prefetch(row(ahead));
+            }
+            // An outlier has been compared, but it takes a place of the beam too.
+            self.possible += usize::from(self.seen.contains(candidate.node));
+            self.offer(candidate);
+        }
+        Ok(false)
+    }
+
+    /// Compares those of `nodes` that codes do not rule out. They are allowed.
+    pub(super) fn add_all(&mut self, nodes: &[u32]) -> Result<(), Cancelled> {
+        scan(nodes, self.distance, self.search.cancel, |candidate| {
+            if candidate.distance <= self.bound(1.0) {
+                self.offer(candidate);
+            }
+        })
+    }
+
+    /// Compares the near-duplicates of the nodes so far and of the walk's detours, and theirs, unless
+    /// codes rule them out.
+    pub(super) fn add_near_duplicates(&mut self) -> Result<(), Cancelled> {
+        for node in self.search.detours.take() {
+            self.look_at(node);
+        }
+        while let Some(from) = self.open.pop() {
+            self.search.cancel.check()?;
+            for &node in self.blind_spots.near_duplicates(from) {
+                self.look_at(node);
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks at a node that has near-duplicates.
+    fn look_at(&mut self, node: u32) {
+        if self.seen.contains(node) {
+            return;
+        }
+        let distance = self.distance.distance(node);
+        if distance <= self.bound(1.0) && self.search.allows(node) {
+            return self.offer(Candidate { distance, node });
+        }
+        self.seen.insert(node);
+        // No hit, but the only link to one may be among its own.
+        if distance <= self.bound(2.0) {
+            self.open.push(node);
+        }
+    }
+
+    /// Whether codes cannot tell a large part of a beam from the last hit. If they ruled out none of
+    /// it, more such nodes have dropped out.
+    pub(super) fn is_crowded(&self, nearest: &[Candidate]) -> bool {
+        let from = self.bound(-1.0);
+        let near_last = nearest.iter().rev().take_while(|c| c.distance >= from);
+        near_last.count() >= CROWD_MIN.max(nearest.len() / 3)
+    }
+
+    /// Number of candidates that codes could not tell from the hits.
+    pub(super) fn unclear(&self) -> usize {
+        self.possible.saturating_sub(self.search.k)
+    }
+
+    /// The hits, nearest first.
+    pub(super) fn into_hits(self) -> Vec<Neighbor> {
+        let mut hits = self.top.into_sorted();
+        hits.retain(|hit| self.search.within.contains(hit.distance));
+        hits
+    }
+
+    /// The distance of the last hit, plus this number of margins for the error of codes.
+    fn bound(&self, margins: f32) -> f32 {
+        let last = self.top.farthest().unwrap_or(f32::INFINITY);
+        ordered(last + margins * 2.0 * self.error)
+    }
+
+    /// Compares an allowed node, unless it has been seen.
+    fn offer(&mut self, Candidate { distance, node }: Candidate) {
+        if !self.seen.insert(node) {
+            return;
+        }
+        self.possible += 1;
+        self.error = self.error.max((self.compare(node) - distance).abs());
+        if !self.blind_spots.near_duplicates(node).is_empty() {
+            self.open.push(node);
+        }
+    }
+
+    fn compare(&mut self, node: u32) -> f32 {
+        let index = self.search.index;
+        let data_row = index.order()[node as usize];
+        let distance = (self.exact)(data_row as usize);
+        if self.within.contains(distance) {
+            let row = index.segment_row(data_row);
+            self.top.offer(Neighbor { row, distance });
+        }
+        distance
+    }
+}

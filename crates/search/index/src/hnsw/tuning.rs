@@ -1,0 +1,187 @@
+//! What searches for a sample of its own rows show about an index. They are made once, after it is opened.
+
+use std::cell::{Cell, RefCell};
+
+use holdfast_types::Metric;
+
+use super::{
+    block_walk::{NearestPool, walk_blocks},
+    distances::CodeDistances,
+    index::HnswIndex,
+    walk::{Candidate, NodeDistance, nearest},
+};
+use crate::{
+    kernel::{dense, floats, ordered},
+    rows::FloatRows,
+    search::{Cancel, Cancelled},
+    vectors::VectorData,
+};
+
+/// Number of rows that serve as queries.
+const QUERIES: usize = 96;
+/// Number of hits of each.
+const HITS: usize = 10;
+/// Beam width of the walks that are judged.
+const NARROW: usize = 16;
+/// Beam width of the walk that they are judged by.
+const WIDE: usize = 96;
+/// Up to this share of missed hits, a graph with more links would find less than 0.02 more.
+const MISSED_MAX: f64 = 0.035;
+/// Blocks are used unless their walks miss this share of the hits more than those over links.
+const BLOCKS_LOSS_MAX: f64 = 0.025;
+/// A query is far from the rows if the squared distance to its first hit is this many times that of a
+/// typical link.
+const FAR_FACTOR: f32 = 4.0;
+
+/// How searches adapt to the rows of an index.
+pub(super) struct Tuning {
+    metric: Metric,
+    /// The beam width at which walks miss about [`MISSED_MAX`].
+    enough: usize,
+    /// Whether the estimates of the fast layout can guide a walk. They cannot in clusters that are far
+    /// from the mean, or among rows of very different lengths.
+    pub(super) blocks_serve: bool,
+    /// The distance of a first hit from which a query is far. For inner products, a query of unit length.
+    far: f32,
+}
+
+impl Tuning {
+    pub(super) fn measure(index: &HnswIndex, data: &VectorData<'_>) -> Self {
+        let metric = index.metric();
+        let rows = FloatRows::new(*data, metric).filter(|_| index.len() > WIDE);
+        let measured = rows.and_then(|rows| Self::of_sample(index, &rows).ok());
+        measured.unwrap_or(Self {
+            metric,
+            enough: 0,
+            blocks_serve: true,
+            far: f32::INFINITY,
+        })
+    }
+
+    fn of_sample(index: &HnswIndex, rows: &FloatRows<'_>) -> Result<Self, Cancelled> {
+        let metric = index.metric();
+        let row = |node: u32| rows.to_vec(index.order()[node as usize] as usize);
+        let (mut by_links, mut by_blocks) = (0, 0);
+        let (mut links, mut length) = (Vec::new(), 0.0);
+        for i in 0..QUERIES {
+            let node = ((2 * i + 1) * index.len() / (2 * QUERIES)) as u32;
+            let query = row(node);
+            let missed = missed_by_walks(index, rows, node, &query)?;
+            by_links += missed.0;
+            by_blocks += missed.1;
+            let neighbours = index.base().of(node as usize).iter();
+            links.extend(neighbours.map(|&to| dense::l2_f32(&query, &row(to))));
+            length += floats::dot(&query, &query).sqrt() / QUERIES as f32;
+        }
+        links.sort_unstable_by(f32::total_cmp);
+        let far = FAR_FACTOR * links.get(links.len() / 2).unwrap_or(&f32::INFINITY);
+        let share = |missed: usize| missed as f64 / (QUERIES * HITS) as f64;
+        Ok(Self {
+            metric,
+            // The share that is missed falls at least as fast as the beam grows.
+            enough: (NARROW as f64 * share(by_links) / MISSED_MAX) as usize,
+            blocks_serve: share(by_blocks) <= share(by_links) + BLOCKS_LOSS_MAX,
+            far: match metric {
+                Metric::L2 => far,
+                Metric::Cosine => far / 2.0 - 1.0,
+                _ => far / (2.0 * length) - length,
+            },
+        })
+    }
+
+    /// The beam width for `ef`.
+    ///
+    /// Our graphs have fewer links than those of other engines, so a walk with the same beam compares
+    /// fewer rows. Where that costs recall, the beam is up to a third wider.
+    pub(super) fn width(&self, ef: usize) -> usize {
+        ef.max(ef.saturating_add(ef / 3).min(self.enough))
+    }
+
+    /// Whether the query is far from all rows, by the distance of its first hit. Links lead to rows
+    /// that are near each other, which the hits of such a query are not.
+    pub(super) fn is_far(&self, query: &[f32], first: f32) -> bool {
+        match self.metric {
+            Metric::Ip => first > self.far * floats::dot(query, query).sqrt(),
+            _ => first > self.far,
+        }
+    }
+}
+
+/// How many of the nearest rows to a node are missed by a narrow walk over links, and by one over blocks.
+fn missed_by_walks(
+    index: &HnswIndex,
+    rows: &FloatRows<'_>,
+    node: u32,
+    query: &[f32],
+) -> Result<(usize, usize), Cancelled> {
+    let (count, cancel) = (Cell::new(0), &Cancel::new());
+    let by_codes = CodeDistances::new(index, query, &count);
+    let by_rows = RowDistances {
+        order: index.order(),
+        rows,
+        query,
+        row: RefCell::new(vec![0.0; query.len()]),
+    };
+    let distance = &Without {
+        node,
+        distance: match &by_codes {
+            Some(by_codes) => by_codes,
+            None => &by_rows,
+        },
+    };
+    let start = index.start(distance);
+    let wide = nearest(index.base(), start, WIDE, distance, cancel)?;
+    let last = wide.get(HITS - 1).map_or(f32::INFINITY, |c| c.distance);
+    let missed = |found: &[Candidate]| {
+        let hits = found.iter().take(HITS).filter(|c| c.distance <= last);
+        HITS - hits.count()
+    };
+    let by_links = missed(&nearest(index.base(), start, NARROW, distance, cancel)?);
+    let (Some(neighbours), Some(codes)) = (index.neighbours(), index.codes()) else {
+        return Ok((by_links, 0));
+    };
+    let query = neighbours.query(query, codes.mean.get(), index.metric());
+    let (blocks, pool) = (neighbours.blocks(), NearestPool::new(NARROW));
+    let found = walk_blocks(blocks, start, pool, usize::MAX, &query, distance, cancel)?;
+    Ok((by_links, missed(&found.unwrap_or_default())))
+}
+
+/// Distances as if a node were not in the graph: its own links would lead straight to its hits.
+struct Without<'a> {
+    node: u32,
+    distance: &'a dyn NodeDistance,
+}
+
+impl NodeDistance for Without<'_> {
+    fn distance(&self, node: u32) -> f32 {
+        match node == self.node {
+            true => f32::INFINITY,
+            false => self.distance.distance(node),
+        }
+    }
+
+    fn prefetch(&self, node: u32) {
+        self.distance.prefetch(node);
+    }
+}
+
+/// Distances from one of the rows, in an index without codes.
+struct RowDistances<'a> {
+    order: &'a [u32],
+    rows: &'a FloatRows<'a>,
+    query: &'a [f32],
+    row: RefCell<Vec<f32>>,
+}
+
+impl NodeDistance for RowDistances<'_> {
+    fn distance(&self, node: u32) -> f32 {
+        let row = &mut *self.row.borrow_mut();
+        self.rows.read(self.order[node as usize] as usize, row);
+        ordered(match self.rows.metric() {
+            Metric::L2 => dense::l2_f32(self.query, row),
+            _ => -dense::dot_f32(self.query, row),
+        })
+    }
+
+    fn prefetch(&self, _node: u32) {}
+}

@@ -1,0 +1,159 @@
+//! Recall on awkward distributions, for all metrics and both layouts: never more than 0.02 below that of
+//! `hnsw_rs` at the same `ef`, and complete with a large one.
+
+mod distributions;
+mod reference;
+
+use std::ops::Bound;
+
+use holdfast_index::{
+    AllowedRows, Cancel, DistanceRange, HnswIndex, HnswParams, Neighbor, QueryVector, VectorData,
+    build_hnsw, flat_search, lay_out_fast,
+};
+use holdfast_types::Metric;
+
+use self::{
+    distributions::{Set, Source},
+    reference::Reference,
+};
+
+/// How much lower than that of `hnsw_rs` recall may be.
+const LOSS_MAX: f64 = 0.02;
+
+struct Size {
+    seed: u64,
+    rows: usize,
+    dim: usize,
+    ef_construction: usize,
+    /// The number of hits, and `ef`.
+    searches: &'static [(usize, usize)],
+}
+
+const SMALL: Size = Size {
+    seed: 2,
+    rows: 2_000,
+    dim: 32,
+    ef_construction: 64,
+    searches: &[(10, 16), (10, 64), (40, 40)],
+};
+
+const LARGE: Size = Size {
+    seed: 3,
+    rows: 8_000,
+    dim: 64,
+    ef_construction: 100,
+    searches: &[(10, 16), (10, 64), (10, 200), (100, 100)],
+};
+
+/// For each query, the exact `k` hits and the rows that tie with the last one.
+fn exact_hits(set: &Set, data: &VectorData<'_>, metric: Metric, k: usize) -> Vec<Vec<Neighbor>> {
+    let hits = |query: &Vec<f32>| {
+        let (query, all) = (QueryVector::F32(query.clone()), AllowedRows::All);
+        let search = |k, to| {
+            let from = Bound::Unbounded;
+            let within = DistanceRange { from, to };
+            flat_search(data, &query, metric, all, k, &within, &Cancel::new()).expect("no cancel")
+        };
+        let hits = search(k + 1, Bound::Unbounded);
+        match hits[k].distance == hits[k - 1].distance {
+            true => search(data.len(), Bound::Included(hits[k].distance)),
+            false => hits,
+        }
+    };
+    set.queries.iter().map(hits).collect()
+}
+
+/// Rows at the same distance are equally good.
+fn recall(
+    set: &Set,
+    exact: &[Vec<Neighbor>],
+    k: usize,
+    search: impl Fn(&[f32]) -> Vec<u32>,
+) -> f64 {
+    let mut found = 0;
+    for (query, exact) in set.queries.iter().zip(exact) {
+        let rows = search(query);
+        let right = exact
+            .iter()
+            .take_while(|hit| hit.distance <= exact[k - 1].distance);
+        found += right.filter(|hit| rows.contains(&hit.row)).count();
+    }
+    found as f64 / (k * set.queries.len()) as f64
+}
+
+/// Describes each search of this set whose recall is too low.
+fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
+    let (dim, values, cancel) = (size.dim, set.rows.concat(), &Cancel::new());
+    let data = &VectorData::F32 { dim, data: &values };
+    let params = HnswParams {
+        m: 16,
+        ef_construction: size.ef_construction,
+    };
+    let compact = build_hnsw(data, None, metric, params, cancel).expect("valid parameters");
+    let fast = lay_out_fast(compact.clone(), data, cancel).expect("the same vectors");
+    let indexes = [compact, fast].map(|file| HnswIndex::open(file.into()).expect("a valid file"));
+    let reference = Reference::build(&set.rows, metric, params);
+    let most = size.searches.iter().map(|&(k, _)| k).max().unwrap_or(1);
+    let exact = exact_hits(set, data, metric, most);
+
+    let beside_reference = size.searches.iter().map(|&(k, ef)| {
+        let theirs = recall(set, &exact, k, |query| reference.search(query, k, ef));
+        (k, ef, theirs - LOSS_MAX)
+    });
+    // From these widths on, codes are scanned, and then vectors.
+    let scans = [(10, size.rows / 16, 0.998), (10, size.rows / 4, 1.0)];
+    let mut shortfalls = Vec::new();
+    for (k, ef, least) in beside_reference.chain(scans) {
+        for index in &indexes {
+            let ours = recall(set, &exact, k, |query| {
+                let (query, all) = (QueryVector::F32(query.to_vec()), AllowedRows::All);
+                let hits = index.search(data, &query, k, ef, all, &DistanceRange::ALL, cancel);
+                hits.expect("no cancel").iter().map(|hit| hit.row).collect()
+            });
+            if ours < least {
+                let layout = index.layout();
+                shortfalls.push(format!(
+                    "{layout:?}, {k} hits, ef {ef}: {ours:.3} < {least:.3}"
+                ));
+            }
+        }
+    }
+    shortfalls
+}
+
+fn check(metrics: &[Metric], size: &Size) {
+    let mut failures = Vec::new();
+    for (name, distribution) in distributions::ALL {
+        let set = distribution(&mut Source::new(size.seed, size.dim), size.rows);
+        for &metric in metrics {
+            let found = shortfalls(&set, metric, size);
+            failures.extend(
+                found
+                    .iter()
+                    .map(|text| format!("{name} by {metric}, {text}")),
+            );
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn by_euclidean_distance() {
+    check(&[Metric::L2], &SMALL);
+}
+
+#[test]
+fn by_inner_product() {
+    check(&[Metric::Ip], &SMALL);
+}
+
+#[test]
+fn by_cosine() {
+    check(&[Metric::Cosine], &SMALL);
+}
+
+#[test]
+#[ignore = "takes minutes: cargo test -p holdfast-index --test awkward -- --ignored"]
+fn with_more_rows_and_dimensions() {
+    check(&[Metric::L2, Metric::Ip, Metric::Cosine], &LARGE);
+}
