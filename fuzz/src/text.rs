@@ -60,6 +60,13 @@ pub fn analyzer(input: &[u8]) {
     }
     let frequencies = term_frequencies(&analyzer, text);
     assert!(frequencies.is_sorted_by(|a, b| a.0 < b.0));
+    if let Ok(phrase) = TextQuery::phrase(&analyzer, text, 1) {
+        let mut builder = TextIndexBuilder::new();
+        builder.add(0, &analyzer, text);
+        let index = TextIndex::open(builder.finish(1).into()).expect("it was just written");
+        let found = index.rows(&phrase).contains(0);
+        assert_eq!(found, phrase.matches(&analyzer, text));
+    }
     let mut terms = HighlightTerms::default();
     terms.add(&analyzer, text);
     let style = HighlightStyle::default();

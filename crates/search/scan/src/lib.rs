@@ -5,7 +5,6 @@
 //!
 //! | module         | what it knows                                                              |
 //! |----------------|----------------------------------------------------------------------------|
-//! | [`cancel`]     | ends work that nobody waits for                                            |
 //! | [`readable`]   | the reads that a segment answers                                           |
 //! | [`best_hits`]  | the best hits so far                                                       |
 //! | [`fan_out`]    | runs reads over many segments, and merges their results                    |
@@ -15,7 +14,6 @@
 //! | [`segment_size`] | how large a segment may be within the memory budget                      |
 
 mod best_hits;
-mod cancel;
 mod fan_out;
 mod index_kind;
 mod open;
@@ -23,9 +21,9 @@ mod query;
 mod readable;
 mod segment_size;
 
-pub use cancel::CancelOnDrop;
 pub use fan_out::{count, fetch, search, term_statistics};
 pub use holdfast_index::{Cancel, GraphBuilder};
+pub use holdfast_segment::CancelOnDrop;
 pub use index_kind::{index_build, index_kind_name};
 pub use open::{
     IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,

@@ -22,8 +22,6 @@ use crate::{
 
 /// Documents read between two checks of the cancel flag.
 const DOCUMENTS_PER_POLL: usize = 1_024;
-/// Texts divided into terms between two checks of the cancel flag.
-const TEXTS_PER_POLL: usize = 64;
 
 /// How a graph is built. Other kinds of index ignore this.
 #[derive(Clone, Debug, Default)]
@@ -167,18 +165,16 @@ fn build_text(
     field: FieldId,
     cancel: &Cancel,
 ) -> Result<Vec<u8>, BuildError> {
-    let analyzer = text::analyzer(schema, field).map_err(|e| column_error(&e))?;
+    let analyzer = text::analyzer(schema, field, cancel).map_err(|e| column_error(&e))?;
     let mut builder = TextIndexBuilder::new();
     for (base, batch) in segment.batches() {
         let column = column(&batch, schema, field).map_err(|e| column_error(&e))?;
         let texts: &StringArray = downcast(&*column).map_err(|e| column_error(&e))?;
         for row in 0..texts.len() {
-            if row % TEXTS_PER_POLL == 0 {
-                cancel.check()?;
-            }
             if texts.is_valid(row) {
                 builder.add((base + row) as u32, &analyzer, texts.value(row));
             }
+            cancel.check()?;
         }
     }
     Ok(builder.finish(segment.len()))

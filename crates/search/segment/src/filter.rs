@@ -58,7 +58,7 @@ pub fn eval(
     schema: &CollectionSchema,
 ) -> Result<Truth, SegmentError> {
     let selected = truth::full(batch.num_rows());
-    let texts = TextMatches::prepare(predicate, schema, |_| None)?;
+    let texts = TextMatches::prepare(predicate, schema, &Cancel::new(), |_| None)?;
     let rows = Slice {
         batch,
         schema,

@@ -6,12 +6,13 @@
 use std::sync::Arc;
 
 use arrow_array::{Array, ArrayRef, StringArray, builder::BinaryBuilder, cast::AsArray};
+use holdfast_index::Cancel;
 use holdfast_text::{FieldAnalyzer, term_frequencies};
 use holdfast_types::{
     CollectionSchema, DataType, FieldId, FieldSchema, FunctionKind, FunctionSchema,
 };
 
-use crate::{SegmentError, fields, vectors::VectorColumn, write::Source};
+use crate::{SegmentError, cancellable, fields, vectors::VectorColumn, write::Source};
 
 /// Rows whose output is computed at a time, so that it fits into a column: their texts have at most 256 MiB.
 const STEP_ROWS: usize = 4_096;
@@ -51,6 +52,7 @@ pub fn function_output(
     schema: &CollectionSchema,
     column: impl Fn(FieldId) -> Option<ArrayRef>,
     bytes_max: usize,
+    cancel: &Cancel,
 ) -> Result<ArrayRef, SegmentError> {
     let missing = || SegmentError::Internal(format!("function {} has no input", function.name));
     let field = schema.field_by_id(function.input).ok_or_else(missing)?;
@@ -69,11 +71,14 @@ pub fn function_output(
         if texts.is_valid(i) {
             let names = names.as_ref().filter(|names| names.is_valid(i));
             let analyzer = analyzers.for_name(names.map(|names| names.value(i)));
-            for (term, frequency) in term_frequencies(analyzer, texts.value(i)) {
+            for (term, frequency) in
+                term_frequencies(&cancellable(analyzer, cancel), texts.value(i))
+            {
                 row.extend_from_slice(&term.to_le_bytes());
                 row.extend_from_slice(&frequency.to_le_bytes());
             }
         }
+        cancel.check()?;
         bytes += row.len();
         if bytes > bytes_max {
             return Err(SegmentError::Invalid(format!(
@@ -87,7 +92,11 @@ pub fn function_output(
 }
 
 /// Computes the outputs of functions that some rows lack, because they are older than the function.
-pub(crate) fn complete(schema: &CollectionSchema, source: &mut Source) -> Result<(), SegmentError> {
+pub(crate) fn complete(
+    schema: &CollectionSchema,
+    source: &mut Source,
+    cancel: &Cancel,
+) -> Result<(), SegmentError> {
     for function in schema.functions_of(FunctionKind::Bm25) {
         let place = schema.vectors().position(|f| f.id == function.output);
         let field = schema.field_by_id(function.output);
@@ -106,7 +115,7 @@ pub(crate) fn complete(schema: &CollectionSchema, source: &mut Source) -> Result
         let computed = steps.map(|(base, batch)| {
             let column = |id| fields::column(&batch, schema, id).ok();
             // The offsets of an Arrow column have 32 bits.
-            let output = function_output(function, schema, column, i32::MAX as usize)?;
+            let output = function_output(function, schema, column, i32::MAX as usize, cancel)?;
             Ok((base, VectorColumn::from_rows(field, &output)?))
         });
         *parts = computed.collect::<Result<_, SegmentError>>()?;

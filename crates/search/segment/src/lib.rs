@@ -19,6 +19,7 @@
 //! | [`key_set`]                  | the keys of a stored segment, without its rows            |
 //! | [`past_deletes`]             | the deletes of a stored segment at an earlier time        |
 //! | [`query_vector`]             | reads a stored vector as a query vector                   |
+//! | `cancel`                     | ends work that nobody waits for                           |
 //! | `file`                       | the file formats; files are verified before they are read |
 //! | `write`                      | writes rows as the files of a segment                     |
 //! | `grouping`                   | grouping searches                                         |
@@ -30,6 +31,7 @@
 //! | `sparse_column`              | the columns of sparse vectors                             |
 
 pub mod build;
+mod cancel;
 pub mod error;
 pub mod explain;
 mod fields;
@@ -61,6 +63,7 @@ mod vectors;
 mod write;
 
 pub use build::{GraphOptions, MergeSource, build_index, build_merged_index};
+pub use cancel::{CancelOnDrop, cancellable};
 pub use error::{DamagedSegment, SegmentError};
 pub use explain::{Explanation, Method, SearchWork};
 pub use filter::eval;

@@ -76,7 +76,7 @@ pub fn merge(
     });
     let sources = segments
         .iter()
-        .map(|segment| source(segment, schema))
+        .map(|segment| source(segment, schema, cancel))
         .collect::<Result<Vec<_>, _>>()?;
     let files = write::write(schema, &sources, &source_rows, cancel)?;
     let mut new_rows: Vec<_> = segments.iter().map(|s| vec![None; s.len()]).collect();
@@ -90,7 +90,11 @@ pub fn merge(
     })
 }
 
-fn source(segment: &SealedSegment, schema: &CollectionSchema) -> Result<Source, SegmentError> {
+fn source(
+    segment: &SealedSegment,
+    schema: &CollectionSchema,
+    cancel: &Cancel,
+) -> Result<Source, SegmentError> {
     let vectors = schema
         .vectors()
         .map(|field| {
@@ -107,6 +111,6 @@ fn source(segment: &SealedSegment, schema: &CollectionSchema) -> Result<Source, 
         batches: segment.batches(),
         vectors,
     };
-    functions::complete(schema, &mut source)?;
+    functions::complete(schema, &mut source, cancel)?;
     Ok(source)
 }

@@ -2,33 +2,30 @@
 
 use std::{fmt, sync::Arc};
 
+use holdfast_types::limits::MAX_VARCHAR_LENGTH;
+
 use crate::{
+    Token, Version,
     chain::{Chain, Tokenizer},
     definition,
+    field::ONE,
     params::InvalidAnalyzer,
     recent::Recent,
+    stop::Stop,
+    token::{Extent, Kind, Numbering},
+    unicode::Composed,
+    version,
 };
-
-/// A token of a text.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Token {
-    /// The term, as the filters left it.
-    pub text: String,
-    /// Where the word starts in the text, in bytes.
-    pub start: u32,
-    /// Where the word ends in the text, in bytes.
-    pub end: u32,
-    /// The place of the word: its number in the text, or that of its first character for tokenizers
-    /// whose words can overlap. Filters that drop tokens leave gaps.
-    pub position: u32,
-    /// How many places the word takes.
-    pub position_length: u32,
-}
 
 /// Turns texts into tokens: a tokenizer followed by filters. Cheap to clone, and used by any number
 /// of threads at once.
 #[derive(Clone)]
-pub struct Analyzer(Arc<Chain>);
+pub struct Analyzer {
+    chain: Arc<Chain>,
+    version: Version,
+    numbering: Numbering,
+    pub(crate) stop: Stop,
+}
 
 impl fmt::Debug for Analyzer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,33 +34,129 @@ impl fmt::Debug for Analyzer {
 }
 
 impl Analyzer {
-    /// The analyzer that the JSON text of `analyzer_params` describes. An empty text and `{}`
+    /// The analyzer that a new field gets for the JSON text of `analyzer_params`. An empty text and `{}`
     /// describe the standard analyzer. Asking again for a recent definition costs a look-up.
     ///
     /// # Errors
     /// The definition is not valid, asks for what is not supported, or exceeds a limit.
     pub fn new(params: &str) -> Result<Self, InvalidAnalyzer> {
-        static RECENT: Recent<Analyzer> = Recent::new();
-        RECENT.get(params, || definition::read(params, "analyzer_params"))
+        Self::stored(&version::wrap(Some(params)))
     }
 
-    pub(crate) fn from_chain(chain: Chain) -> Self {
-        Self(Arc::new(chain))
+    /// The analyzer of a stored definition.
+    pub(crate) fn stored(definition: &str) -> Result<Self, InvalidAnalyzer> {
+        static RECENT: Recent<Analyzer> = Recent::new();
+        RECENT.get(definition, || definition::read(definition, ONE))
+    }
+
+    pub(crate) fn from_chain(chain: Chain, version: Version) -> Self {
+        let numbering = match version > Version::One && chain.traits().has_extents {
+            true => Numbering::Extents,
+            false => Numbering::Positions,
+        };
+        Self {
+            chain: Arc::new(chain),
+            version,
+            numbering,
+            stop: Stop::default(),
+        }
+    }
+
+    /// The same analyzer, which gives up soon after `cancelled` becomes true. So do the queries that are made with
+    /// it. Results are then incomplete: the caller has to ask `cancelled` afterwards, and discard them.
+    #[must_use]
+    pub fn until(&self, cancelled: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self {
+            stop: Stop::when(cancelled),
+            ..self.clone()
+        }
+    }
+
+    /// The rules by which it works.
+    #[must_use]
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
+    /// The most bytes that a text should have, if there is such a limit. One pass of a regular expression over a term
+    /// cannot be interrupted, so an analyzer with one is not for longer texts than fields have.
+    #[must_use]
+    pub fn text_bytes_max(&self) -> Option<usize> {
+        let has_expression = self.chain.traits().has_expression;
+        has_expression.then_some(MAX_VARCHAR_LENGTH as usize)
     }
 
     /// All tokens of a text, in the order in which the chain finds them.
     #[must_use]
     pub fn tokens(&self, text: &str) -> Vec<Token> {
         let mut tokens = Vec::new();
-        self.0
-            .tokenize(text, &mut |token| tokens.push(token.clone()));
+        self.analyze(text, |token| tokens.push(token.clone()));
         tokens
     }
 
     /// Calls `each` with the term and the position of every token, without allocating for each.
     pub fn for_each_token(&self, text: &str, mut each: impl FnMut(&str, u32)) {
-        self.0
-            .tokenize(text, &mut |token| each(&token.text, token.position));
+        self.analyze(text, |token| each(&token.text, token.position));
+    }
+
+    /// Calls `each` with the term of every token, and the number that a text index stores for it.
+    pub(crate) fn for_each_occurrence(&self, text: &str, mut each: impl FnMut(&str, u32)) {
+        self.analyze(text, |token| {
+            each(&token.text, self.numbering.number(Extent::of(token)));
+        });
+    }
+
+    pub(crate) fn numbering(&self) -> Numbering {
+        self.numbering
+    }
+
+    /// Calls `each` with every token.
+    pub(crate) fn analyze(&self, text: &str, mut each: impl FnMut(&Token)) {
+        if self.version == Version::One {
+            self.chain
+                .tokenize(text, &self.stop, &mut |token| each(token));
+            return;
+        }
+        let composed = Composed::new(text);
+        // Tokenizers count words only. Which symbols take a place as well is known here, after all filters.
+        let (mut symbols, mut symbol_start) = (0_u32, None);
+        let mut finish = |token: &mut Token| {
+            let found = (token.start, token.end, token.position);
+            if symbol_start.is_some_and(|start| start != token.start) {
+                symbols += 1;
+            }
+            symbol_start = (token.kind == Kind::Symbol).then_some(token.start);
+            token.position = token.position.saturating_add(symbols);
+            (token.start, token.end) = composed.in_original(token.start, token.end);
+            each(token);
+            // The chain may pass it again, with another term.
+            (token.start, token.end, token.position) = found;
+        };
+        self.chain.tokenize(&composed.text, &self.stop, &mut finish);
+    }
+
+    /// Calls `each` with the tokens that a query means: without spaces and punctuation, unless it has nothing else.
+    pub(crate) fn analyze_query(&self, text: &str, mut each: impl FnMut(&Token)) {
+        let (mut has_words, mut has_others) = (false, false);
+        self.analyze(text, |token| match token.kind.takes_place() {
+            true => {
+                has_words = true;
+                each(token);
+            }
+            false => has_others = true,
+        });
+        if has_others && !has_words {
+            let mut has_punctuation = false;
+            self.analyze(text, |token| {
+                if token.kind == Kind::Punctuation {
+                    has_punctuation = true;
+                    each(token);
+                }
+            });
+            if !has_punctuation {
+                self.analyze(text, each);
+            }
+        }
     }
 }
 

@@ -1,22 +1,57 @@
 //! A tokenizer and the filters after it.
 
-use crate::Token;
+use std::ops::Range;
+
+use crate::{
+    Token,
+    filters::{Expression, Synonyms},
+    stop::Stop,
+    token::{Form, Kind},
+};
+
+/// Takes tokens. It may change the term, because the token is used again.
+pub(crate) type Each<'a> = &'a mut dyn FnMut(&mut Token);
 
 /// Divides texts into tokens.
 pub(crate) trait Tokenizer: Send + Sync {
-    /// Calls `each` with every token of `text`. It may change the token, which is used again.
-    fn tokenize(&self, text: &str, each: &mut dyn FnMut(&mut Token));
+    /// Calls `each` with every token of `text`. One that can take long looks at `stop`.
+    fn tokenize(&self, text: &str, stop: &Stop, each: Each<'_>);
+
+    fn traits(&self) -> Traits {
+        Traits::default()
+    }
+}
+
+/// What can happen to a text in a chain, or in the chains within it.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Traits {
+    /// Whether a token can be a part of a word, or several words.
+    pub(crate) has_extents: bool,
+    pub(crate) has_expression: bool,
+    /// How many `pinyin` filters a term can pass.
+    pub(crate) pinyin_filters: usize,
 }
 
 /// Changes a term, or returns false to drop its token.
 type Edit = dyn Fn(&mut String) -> bool + Send + Sync;
 /// Adds the terms that take the place of one, or returns false to leave it.
-type Replace = dyn Fn(&str, &mut Vec<String>) -> bool + Send + Sync;
+type Divide = dyn Fn(&str, &mut Vec<Derived>) -> bool + Send + Sync;
+
+/// A term that was made of another.
+pub(crate) struct Derived {
+    pub(crate) term: String,
+    /// The characters of the other that it stands for.
+    pub(crate) characters: Range<usize>,
+    pub(crate) form: Form,
+}
 
 /// What happens to each token.
 pub(crate) enum Filter {
     Edit(Box<Edit>),
-    Replace(Box<Replace>),
+    Expression(Box<Expression>),
+    Compounds(Box<Divide>),
+    Pinyin(Box<Divide>),
+    Synonyms(Box<Synonyms>),
 }
 
 impl Filter {
@@ -53,36 +88,109 @@ impl Chain {
         self.filters.push(filter);
         self
     }
-}
 
-impl Tokenizer for Chain {
-    fn tokenize(&self, text: &str, each: &mut dyn FnMut(&mut Token)) {
-        self.tokenizer
-            .tokenize(text, &mut |token| pass(&self.filters, token, each));
+    /// The tokens of a word of a definition, in a chain that has no synonyms yet.
+    pub(crate) fn tokens_of_definition(&self, text: &str) -> Vec<Token> {
+        let mut tokens = Vec::new();
+        let mut keep = |token: &mut Token| tokens.push(token.clone());
+        let mut filter = |token: &mut Token| pass(&self.filters, token, None, &mut keep);
+        self.tokenizer.tokenize(text, &Stop::default(), &mut filter);
+        tokens
     }
 }
 
-/// Passes a token through the filters, and what is left of it to `each`.
-fn pass(filters: &[Filter], token: &mut Token, each: &mut dyn FnMut(&mut Token)) {
+impl Tokenizer for Chain {
+    fn tokenize(&self, text: &str, stop: &Stop, each: Each<'_>) {
+        let mut filters = self.filters.iter().enumerate();
+        let with_sequences = filters.find_map(|(at, filter)| match filter {
+            Filter::Synonyms(synonyms) if synonyms.has_sequences() => Some((at, synonyms)),
+            _ => None,
+        });
+        let Some((at, synonyms)) = with_sequences else {
+            let mut filter = |token: &mut Token| pass(&self.filters, token, Some(stop), each);
+            self.tokenizer.tokenize(text, stop, &mut filter);
+            return;
+        };
+        // Synonyms of several words have to look ahead.
+        let mut tokens = Vec::new();
+        let mut keep = |token: &mut Token| tokens.push(token.clone());
+        let mut filter =
+            |token: &mut Token| pass(&self.filters[..at], token, Some(stop), &mut keep);
+        self.tokenizer.tokenize(text, stop, &mut filter);
+        let mut next = 0;
+        while next < tokens.len() && !stop.is_set() {
+            let (mut len, mut stays) = (1, true);
+            if let Some((mut whole, found, sequence)) = synonyms.sequence_at(&tokens[next..]) {
+                let later = &self.filters[at + 1..];
+                replace(
+                    synonyms,
+                    &sequence.terms,
+                    later,
+                    &mut whole,
+                    Some(stop),
+                    each,
+                );
+                (len, stays) = (found, sequence.stays);
+            }
+            for token in tokens[next..next + len].iter_mut().filter(|_| stays) {
+                pass(&self.filters[at..], token, Some(stop), each);
+            }
+            next += len;
+        }
+    }
+
+    fn traits(&self) -> Traits {
+        let mut traits = self.tokenizer.traits();
+        for filter in &self.filters {
+            match filter {
+                Filter::Edit(_) => {}
+                Filter::Expression(_) => traits.has_expression = true,
+                Filter::Compounds(_) => traits.has_extents = true,
+                Filter::Pinyin(_) => {
+                    traits.has_extents = true;
+                    traits.pinyin_filters += 1;
+                }
+                Filter::Synonyms(synonyms) => traits.has_extents |= synonyms.has_sequences(),
+            }
+        }
+        traits
+    }
+}
+
+/// Passes a token through the filters, and what is left of it to `each`. While a definition is read there is no `stop`,
+/// and regular expressions, which could take long, keep all terms.
+pub(crate) fn pass(filters: &[Filter], token: &mut Token, stop: Option<&Stop>, each: Each<'_>) {
+    if stop.is_some_and(Stop::is_set) {
+        return;
+    }
     for (i, filter) in filters.iter().enumerate() {
         // A filter can leave nothing of a term. None makes something of nothing, but `pinyin` makes several
         // nothings of it, and many of these filters would never end.
         if token.text.is_empty() {
             return;
         }
+        let later = &filters[i + 1..];
         match filter {
             Filter::Edit(edit) => {
                 if !edit(&mut token.text) {
                     return;
                 }
             }
-            Filter::Replace(replace) => {
+            Filter::Expression(expression) => {
+                if stop.is_some_and(|stop| !expression.keeps(&token.text, stop)) {
+                    return;
+                }
+            }
+            Filter::Compounds(divide) | Filter::Pinyin(divide) => {
                 let mut terms = Vec::new();
-                if replace(&token.text, &mut terms) {
-                    for term in terms {
-                        token.text = term;
-                        pass(&filters[i + 1..], token, each);
-                    }
+                if divide(&token.text, &mut terms) {
+                    derive(terms, later, token, stop, each);
+                    return;
+                }
+            }
+            Filter::Synonyms(synonyms) => {
+                if let Some(terms) = synonyms.of(&token.text) {
+                    replace(synonyms, terms, later, token, stop, each);
                     return;
                 }
             }
@@ -90,5 +198,43 @@ fn pass(filters: &[Filter], token: &mut Token, each: &mut dyn FnMut(&mut Token))
     }
     if !token.text.is_empty() {
         each(token);
+    }
+}
+
+/// Passes on the terms that were made of a token.
+fn derive(
+    terms: Vec<Derived>,
+    later: &[Filter],
+    token: &mut Token,
+    stop: Option<&Stop>,
+    each: Each<'_>,
+) {
+    let (part, form, len) = (token.part, token.form, token.text.chars().count());
+    for derived in terms {
+        token.text = derived.term;
+        token.part = part.narrowed(derived.characters.start, derived.characters.end, len);
+        token.form = form.max(derived.form);
+        pass(later, token, stop, each);
+    }
+    (token.part, token.form) = (part, form);
+}
+
+/// Passes on the synonyms of a token.
+fn replace(
+    synonyms: &Synonyms,
+    terms: &[usize],
+    later: &[Filter],
+    token: &mut Token,
+    stop: Option<&Stop>,
+    each: Each<'_>,
+) {
+    // Punctuation that has a synonym, as in `& => and`, is read like a word.
+    if !token.kind.takes_place() {
+        token.kind = Kind::Symbol;
+    }
+    for &term in terms {
+        let entry = synonyms.entry(term);
+        token.text.clone_from(&entry.text);
+        pass(if entry.is_final { &[] } else { later }, token, stop, each);
     }
 }

@@ -4,13 +4,16 @@ use rust_stemmers::Algorithm;
 use serde_json::Value;
 
 use crate::{
-    Analyzer,
-    chain::Chain,
+    Analyzer, Version,
+    chain::{Chain, Tokenizer},
     filters::{
-        self, arabic_letters, ascii_digits, has_han_or_alphanumeric, lowercase, stem, stop_words,
+        self, arabic_letters, arabic_vowels, ascii_digits, has_han_or_alphanumeric, lowercase,
+        stem, stop_words,
     },
     params::{InvalidAnalyzer, Param, Params},
     tokenizers::{self, Chinese, DEFAULT_DICTIONARY},
+    unicode,
+    version::{self, Rules},
 };
 
 /// What is counted, how much of it there may be, and its name.
@@ -20,6 +23,8 @@ type Limit = (fn(&Value) -> bool, usize, &'static str);
 const DEFINITION_BYTES_MAX: usize = 256 << 10;
 /// Maximum filters in a chain.
 const FILTERS_MAX: usize = 32;
+/// Maximum `pinyin` filters that a term passes. Each adds the sounds of all characters again.
+const PINYIN_FILTERS_MAX: usize = 2;
 /// What can take a thousand times as much memory as its description: how to recognise it, how many a
 /// definition may have, and what it is called.
 const LIMITED: [Limit; 3] = [
@@ -31,14 +36,18 @@ const LIMITED: [Limit; 3] = [
     (Value::is_object, 400, "objects"),
 ];
 
-/// The JSON value of a definition.
-pub(crate) fn json(text: &str, path: &str) -> Result<Value, InvalidAnalyzer> {
+/// The JSON value of a definition, and its rules: with the version that it names, if it does.
+pub(crate) fn json(
+    text: &str,
+    path: &str,
+    mut rules: Rules,
+) -> Result<(Value, Rules), InvalidAnalyzer> {
     if text.len() > DEFINITION_BYTES_MAX {
         let found = text.len();
         let problem = format!("has {found} bytes, and at most {DEFINITION_BYTES_MAX} are allowed");
         return Err(InvalidAnalyzer::new(path, problem));
     }
-    let value = serde_json::from_str(text)
+    let mut value: Value = serde_json::from_str(text)
         .map_err(|e| InvalidAnalyzer::new(path, format!("is not JSON: {e}")))?;
     for (counts, max, what) in LIMITED {
         let found = count(&value, counts);
@@ -47,7 +56,32 @@ pub(crate) fn json(text: &str, path: &str) -> Result<Value, InvalidAnalyzer> {
             return Err(InvalidAnalyzer::new(path, problem));
         }
     }
-    Ok(value)
+    let entries = value.as_object_mut();
+    if let Some(named) = entries.and_then(|entries| entries.shift_remove("version")) {
+        let version = named.as_u64().and_then(Version::from_number);
+        rules.version = version.ok_or_else(|| {
+            let problem = format!("must be a number from 1 to {}", Version::NEWEST as u64);
+            InvalidAnalyzer::new(&format!("{path}.version"), problem)
+        })?;
+    }
+    if !rules.is_first() {
+        compose(&mut value, false);
+    }
+    Ok((value, rules))
+}
+
+/// Composes what is compared with texts, as these are: the items of lists, and regular expressions.
+fn compose(value: &mut Value, is_compared: bool) {
+    match value {
+        Value::String(text) if is_compared => unicode::compose(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| compose(item, true)),
+        Value::Object(entries) => {
+            for (key, value) in entries {
+                compose(value, key == "expr");
+            }
+        }
+        _ => {}
+    }
 }
 
 fn is_extended_dictionary(value: &Value) -> bool {
@@ -69,23 +103,26 @@ fn count(value: &Value, counts: fn(&Value) -> bool) -> usize {
     inside + usize::from(counts(value))
 }
 
-/// The analyzer that the JSON text at `path` describes.
-pub(crate) fn read(text: &str, path: &str) -> Result<Analyzer, InvalidAnalyzer> {
+/// The analyzer that the stored text at `path` describes.
+pub(crate) fn read(stored: &str, path: &str) -> Result<Analyzer, InvalidAnalyzer> {
+    let (text, rules) = version::read(stored, path)?;
     if text.trim().is_empty() {
-        return Ok(Analyzer::from_chain(standard()));
+        return Ok(Analyzer::from_chain(standard(rules), rules.version));
     }
-    let value = json(text, path)?;
+    let (value, rules) = json(text, path, rules)?;
     let definition = Param {
         path: path.to_owned(),
         value: &value,
+        rules,
     };
-    chain(&definition.object()?).map(Analyzer::from_chain)
+    let chain = chain(&definition.object()?)?;
+    Ok(Analyzer::from_chain(chain, rules.version))
 }
 
 /// The chain that an object describes.
 pub(crate) fn chain(params: &Params<'_>) -> Result<Chain, InvalidAnalyzer> {
     if params.is_empty() {
-        return Ok(standard());
+        return Ok(standard(params.rules));
     }
     if let Some(name) = params.get("type") {
         return built_in(params, &name);
@@ -113,33 +150,51 @@ pub(crate) fn chain(params: &Params<'_>) -> Result<Chain, InvalidAnalyzer> {
                 )
             })?;
         }
-        chain.filters.push(filters::read(filter)?);
+        let next = filters::read(filter, &chain)?;
+        chain.filters.push(next);
+        if params.rules.limits_cost && chain.traits().pinyin_filters > PINYIN_FILTERS_MAX {
+            let problem =
+                format!("at most {PINYIN_FILTERS_MAX} `pinyin` filters may follow each other");
+            return Err(filter.invalid(problem));
+        }
+    }
+    if params.rules.limits_cost {
+        filters::check_terms_of_synonyms(&chain.filters)
+            .map_err(|(at, problem)| list[at].invalid(problem))?;
     }
     Ok(chain)
 }
 
 /// The standard analyzer.
-fn standard() -> Chain {
-    tokenizers::standard().then(lowercase())
+fn standard(rules: Rules) -> Chain {
+    tokenizers::standard(rules).then(lowercase(rules))
 }
 
 /// An analyzer with a name. Each may have further stop words.
 fn built_in(params: &Params<'_>, name: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
+    let rules = params.rules;
     let chain = match name.text()? {
-        "standard" => standard(),
-        "english" => standard()
+        "standard" => standard(rules),
+        "english" => standard(rules)
             .then(stem(Algorithm::English))
-            .then(stop_words(&["_english_"])),
-        "chinese" => Chain::new(Chinese::default()).then(has_han_or_alphanumeric()),
-        "arabic" => standard()
+            .then(stop_words(&["_english_"], rules)),
+        "chinese" => Chain::new(Chinese::new(rules)).then(has_han_or_alphanumeric()),
+        "arabic" if rules.is_first() => standard(rules)
             .then(ascii_digits())
             .then(arabic_letters())
-            .then(stop_words(&["_arabic_"]))
+            .then(stop_words(&["_arabic_"], rules))
             .then(stem(Algorithm::Arabic)),
-        "thai" => tokenizers::thai()
-            .then(lowercase())
+        // With its letters normalized, the word for "on" is the name Ali.
+        "arabic" => standard(rules)
             .then(ascii_digits())
-            .then(stop_words(&["_thai_"])),
+            .then(arabic_vowels())
+            .then(stop_words(&["_arabic_"], rules))
+            .then(arabic_letters())
+            .then(stem(Algorithm::Arabic)),
+        "thai" => tokenizers::thai(rules)
+            .then(lowercase(rules))
+            .then(ascii_digits())
+            .then(stop_words(&["_thai_"], rules)),
         other => {
             let problem = format!(
                 "there is no analyzer `{other}`; possible are standard, english, chinese, arabic and \
@@ -150,7 +205,7 @@ fn built_in(params: &Params<'_>, name: &Param<'_>) -> Result<Chain, InvalidAnaly
     };
     params.only(&["type", "stop_words"])?;
     match params.get("stop_words") {
-        Some(words) => Ok(chain.then(stop_words(&words.words()?))),
+        Some(words) => Ok(chain.then(filters::read_stop_words(&words)?)),
         None => Ok(chain),
     }
 }

@@ -8,12 +8,13 @@ use crate::{
     Analyzer, definition,
     params::{InvalidAnalyzer, Param},
     recent::Recent,
+    version,
 };
 
 /// Type parameter with the definition of the only analyzer.
-const ONE: &str = "analyzer_params";
+pub(crate) const ONE: &str = "analyzer_params";
 /// Type parameter with the definitions of several.
-const SEVERAL: &str = "multi_analyzer_params";
+pub(crate) const SEVERAL: &str = "multi_analyzer_params";
 /// The analyzer of rows whose value names none.
 const DEFAULT: &str = "default";
 
@@ -39,7 +40,7 @@ struct Names {
 }
 
 impl FieldAnalyzer {
-    /// The analyzers that the type parameters of a field describe, without any the standard one.
+    /// The analyzers that the stored type parameters of a field describe, without any the standard one.
     ///
     /// # Errors
     /// As [`Analyzer::new`]; and both parameters were given, or `multi_analyzer_params` is not
@@ -54,8 +55,8 @@ impl FieldAnalyzer {
                 SEVERAL,
                 format!("cannot be used together with {ONE}"),
             )),
-            (one, None) => Analyzer::new(one.unwrap_or_default()).map(Self::One),
-            (None, Some(several)) => MultiAnalyzer::new(several).map(Self::Several),
+            (one, None) => Analyzer::stored(one.unwrap_or_default()).map(Self::One),
+            (None, Some(several)) => MultiAnalyzer::stored(several).map(Self::Several),
         }
     }
 
@@ -82,20 +83,19 @@ impl FieldAnalyzer {
 }
 
 impl MultiAnalyzer {
-    /// The analyzers that the JSON text of `multi_analyzer_params` describes.
-    ///
-    /// # Errors
-    /// As [`FieldAnalyzer::of`].
-    pub fn new(params: &str) -> Result<Self, InvalidAnalyzer> {
+    /// The analyzers that the stored text of `multi_analyzer_params` describes.
+    fn stored(params: &str) -> Result<Self, InvalidAnalyzer> {
         static RECENT: Recent<MultiAnalyzer> = Recent::new();
         RECENT.get(params, || Self::read(params))
     }
 
     fn read(params: &str) -> Result<Self, InvalidAnalyzer> {
-        let value = definition::json(params, SEVERAL)?;
+        let (sent, rules) = version::read(params, SEVERAL)?;
+        let (value, rules) = definition::json(sent, SEVERAL, rules)?;
         let all = Param {
             path: SEVERAL.to_owned(),
             value: &value,
+            rules,
         };
         let params = all.object()?;
         params.only(&["analyzers", "by_field", "alias"])?;
@@ -104,7 +104,7 @@ impl MultiAnalyzer {
         let mut analyzers = HashMap::new();
         for (name, definition) in definitions.object()?.entries() {
             let chain = definition::chain(&definition.object()?)?;
-            analyzers.insert(name.to_owned(), Analyzer::from_chain(chain));
+            analyzers.insert(name.to_owned(), Analyzer::from_chain(chain, rules.version));
         }
         let Some(default) = analyzers.get(DEFAULT).cloned() else {
             let problem = "`default` is missing: the analyzer of rows that name no other";

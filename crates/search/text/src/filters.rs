@@ -3,43 +3,37 @@
 //! | module       | what it contains                                           |
 //! |--------------|------------------------------------------------------------|
 //! | `characters` | filters that look at characters                            |
+//! | `expression` | terms that match a regular expression                      |
 //! | `stems`      | words to their stems                                       |
 //! | `stop_words` | lists of words to be dropped                               |
 //! | `synonyms`   | rules that replace words, or add others                    |
 //! | `parts`      | compound words to their parts, Chinese words to their sounds |
 
 mod characters;
+mod expression;
 mod parts;
 mod stems;
 mod stop_words;
 mod synonyms;
 
-use fancy_regex::RegexBuilder;
-
 pub(crate) use self::{
-    characters::{arabic_letters, ascii_digits, has_han_or_alphanumeric, lowercase},
+    characters::{
+        arabic_letters, arabic_vowels, ascii_digits, has_han_or_alphanumeric,
+        is_punctuation_or_space, lowercase,
+    },
+    expression::Expression,
     stems::stem,
-    stop_words::stop_words,
+    stop_words::{read as read_stop_words, stop_words},
+    synonyms::{Synonyms, check_terms as check_terms_of_synonyms},
 };
 use crate::{
-    chain::Filter,
+    chain::{Chain, Filter},
     definition::named,
     params::{InvalidAnalyzer, Param, Params},
 };
 
-/// Maximum length of a regular expression in bytes. Groups that call each other are compiled by recursion,
-/// which must not use up the stack, and each part between two that look around is compiled for itself.
-const EXPRESSION_LEN_MAX: usize = 1_000;
-/// Maximum size of a compiled part of a regular expression in bytes.
-const EXPRESSION_BYTES_MAX: usize = 1 << 20;
-/// Maximum steps of a compiled expression. One that calls its own groups, as `(a|b\g<1>\g<1>\g<1>)` does,
-/// would have billions.
-const EXPRESSION_STEPS_MAX: usize = 1_000;
-/// How often looking around may start over for one term. A term that needs more stays.
-const ATTEMPTS_MAX: usize = 1_000;
-
-/// The filter that `param` describes.
-pub(crate) fn read(param: &Param<'_>) -> Result<Filter, InvalidAnalyzer> {
+/// The filter that `param` describes, for the end of a chain.
+pub(crate) fn read(param: &Param<'_>, chain: &Chain) -> Result<Filter, InvalidAnalyzer> {
     let (name, params) = named(param)?;
     let Some(known) = parameters(name) else {
         return Err(param.invalid(format!(
@@ -56,8 +50,8 @@ pub(crate) fn read(param: &Param<'_>) -> Result<Filter, InvalidAnalyzer> {
         params.as_ref().ok_or_else(|| param.invalid(problem))
     };
     Ok(match name {
-        "lowercase" => lowercase(),
-        "asciifolding" => characters::ascii_letters(),
+        "lowercase" => lowercase(param.rules),
+        "asciifolding" => characters::ascii_letters(param.rules),
         "alphanumonly" => Filter::keep(|term| term.bytes().all(|b| b.is_ascii_alphanumeric())),
         "cnalphanumonly" => has_han_or_alphanumeric(),
         "cncharonly" => Filter::keep(|term| term.chars().any(characters::is_han)),
@@ -65,12 +59,12 @@ pub(crate) fn read(param: &Param<'_>) -> Result<Filter, InvalidAnalyzer> {
         "arabic_normalization" => arabic_letters(),
         "removepunct" => without_punctuation(params.as_ref())?,
         "pinyin" => parts::pinyin(params.as_ref())?,
-        "stop" => stop_words(&needed()?.required("stop_words")?.words()?),
+        "stop" => read_stop_words(&needed()?.required("stop_words")?)?,
         "length" => length(needed()?)?,
         "stemmer" => stem(stems::algorithm(needed()?)?),
         "decompounder" => parts::compounds(needed()?)?,
-        "synonym" => synonyms::read(needed()?)?,
-        _ => matching(needed()?)?,
+        "synonym" => synonyms::read(needed()?, chain)?,
+        _ => expression::read(needed()?)?,
     })
 }
 
@@ -120,28 +114,4 @@ fn length(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> {
     let bytes = max.value.as_u64();
     let bytes = bytes.ok_or_else(|| max.invalid("must be a number of bytes, 0 or more"))?;
     Ok(Filter::keep(move |term| term.len() as u64 <= bytes))
-}
-
-/// Keeps the terms that match a regular expression.
-fn matching(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> {
-    let expression = params.required("expr")?;
-    let text = expression.text()?;
-    if text.len() > EXPRESSION_LEN_MAX {
-        let found = text.len();
-        let problem = format!("has {found} bytes, and at most {EXPRESSION_LEN_MAX} are allowed");
-        return Err(expression.invalid(problem));
-    }
-    let regex = RegexBuilder::new(text)
-        .backtrack_limit(ATTEMPTS_MAX)
-        .delegate_size_limit(EXPRESSION_BYTES_MAX)
-        .delegate_dfa_size_limit(EXPRESSION_BYTES_MAX)
-        .max_prog_size(EXPRESSION_STEPS_MAX)
-        .build()
-        .map_err(|e| {
-            let limit = format!("is not valid, or takes more than {EXPRESSION_BYTES_MAX} bytes");
-            expression.invalid(format!("{limit}: {e}"))
-        })?;
-    Ok(Filter::keep(move |term| {
-        regex.is_match(term).unwrap_or(true)
-    }))
 }

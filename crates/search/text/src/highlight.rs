@@ -1,8 +1,8 @@
 //! Fragments of a text with the terms of a query marked, as Milvus cuts them.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, convert::Infallible};
 
-use crate::Analyzer;
+use crate::{Analyzer, Version, unicode::is_mark};
 
 /// How fragments are cut and marked. The default is that of Milvus.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,9 +39,9 @@ pub struct HighlightTerms(HashSet<String>);
 impl HighlightTerms {
     /// Adds the terms of a query.
     pub fn add(&mut self, analyzer: &Analyzer, query: &str) {
-        analyzer.for_each_token(query, |term, _| {
-            if !self.0.contains(term) {
-                self.0.insert(term.to_owned());
+        analyzer.analyze_query(query, |token| {
+            if !self.0.contains(&token.text) {
+                self.0.insert(token.text.clone());
             }
         });
     }
@@ -54,6 +54,22 @@ impl HighlightTerms {
         text: &str,
         style: &HighlightStyle,
     ) -> Vec<String> {
+        let Ok(fragments) = self.try_fragments(analyzer, text, style, |_| Ok::<(), Infallible>(()));
+        fragments
+    }
+
+    /// The same, but `admit` is told the bytes of each fragment before it is made: tags and fragments that overlap
+    /// can take a thousand times as much memory as their text.
+    ///
+    /// # Errors
+    /// That of `admit`.
+    pub fn try_fragments<E>(
+        &self,
+        analyzer: &Analyzer,
+        text: &str,
+        style: &HighlightStyle,
+        mut admit: impl FnMut(usize) -> Result<(), E>,
+    ) -> Result<Vec<String>, E> {
         let words = self.words(analyzer, text);
         let mut fragments: Vec<Fragment<'_>> = Vec::new();
         for (at, &(start, end)) in words.iter().enumerate() {
@@ -65,24 +81,32 @@ impl HighlightTerms {
             if fragments.len() == style.fragments_max {
                 break;
             }
-            let from = back(text, start, style.fragment_offset);
+            let mut from = back(text, start, style.fragment_offset);
+            let mut to = forward(text, from, style.fragment_size);
+            // A character keeps its marks.
+            if analyzer.version() > Version::One {
+                from = start - text[from..start].trim_start_matches(is_mark).len();
+                to = text.len() - text[to..].trim_start_matches(is_mark).len();
+            }
             fragments.push(Fragment {
                 start: from,
-                end: forward(text, from, style.fragment_size).max(end),
+                end: to.max(end),
                 words: &words[at..=at],
             });
         }
-        fragments.iter().map(|f| f.mark(text, style)).collect()
+        let mark = |f: &Fragment<'_>| admit(f.bytes(style)).map(|()| f.mark(text, style));
+        fragments.iter().map(mark).collect()
     }
 
     /// Where the text has the terms, in bytes: ascending, and words that touch as one.
     fn words(&self, analyzer: &Analyzer, text: &str) -> Vec<(usize, usize)> {
-        let mut words: Vec<(usize, usize)> = analyzer
-            .tokens(text)
-            .into_iter()
-            .filter(|token| self.0.contains(&token.text))
-            .map(|token| (token.start as usize, token.end as usize))
-            .collect();
+        let mut words: Vec<(usize, usize)> = Vec::new();
+        analyzer.analyze(text, |token| {
+            let word = (token.start as usize, token.end as usize);
+            if self.0.contains(&token.text) && words.last() != Some(&word) {
+                words.push(word);
+            }
+        });
         words.sort_unstable();
         words.dedup_by(|next, last| {
             let touches = next.0 <= last.1;
@@ -102,8 +126,14 @@ struct Fragment<'a> {
 }
 
 impl Fragment<'_> {
+    fn bytes(&self, style: &HighlightStyle) -> usize {
+        let both = |i| [in_turn(&style.pre_tags, i), in_turn(&style.post_tags, i)];
+        let tags = (0..self.words.len()).flat_map(both).flatten();
+        self.end - self.start + tags.map(str::len).sum::<usize>()
+    }
+
     fn mark(&self, text: &str, style: &HighlightStyle) -> String {
-        let mut marked = String::with_capacity(self.end - self.start + 16 * self.words.len());
+        let mut marked = String::with_capacity(self.bytes(style));
         let mut at = self.start;
         for (i, &(start, end)) in self.words.iter().enumerate() {
             marked.push_str(&text[at..start]);
@@ -189,6 +219,15 @@ mod tests {
             &["{Größe} äöü [größe], und viel später noch einmal: GRÖSSE {größe}"],
         );
         check("größe", text, &style(0, 100, 0), &[]);
+    }
+
+    #[test]
+    fn a_fragment_is_admitted_before_it_is_made() {
+        let analyzer = Analyzer::new("").unwrap();
+        let mut terms = HighlightTerms::default();
+        terms.add(&analyzer, "a");
+        let refused = terms.try_fragments(&analyzer, "a b a", &HighlightStyle::default(), Err);
+        assert_eq!(refused, Err("<em>a</em> b <em>a</em>".len()));
     }
 
     #[test]

@@ -28,7 +28,10 @@ use self::{
     format::Layout,
     rows::{Cursor, Rows},
 };
-use crate::matching::{Condition, Place, TextQuery, spread};
+use crate::{
+    matching::{Condition, Phrase, TextQuery, Word},
+    stop::Stop,
+};
 
 /// Answers text queries over the rows of a segment.
 #[derive(Clone, Debug)]
@@ -59,44 +62,50 @@ impl TextIndex {
     /// The rows whose text satisfies the query.
     #[must_use]
     pub fn rows(&self, query: &TextQuery) -> RoaringBitmap {
-        let terms = query.terms.iter().map(|term| self.find(term));
+        let terms = query.terms.list().into_iter();
+        let terms: Vec<Option<Rows<'_>>> = terms.map(|term| self.find(term)).collect();
         let mut rows = match &query.condition {
             Condition::AnyOf { words, minimum } => {
-                let found = terms.zip(words);
-                let found: Vec<(Rows<'_>, usize)> = found
-                    .filter_map(|(rows, &words)| Some((rows?, words)))
-                    .collect();
-                self.with_at_least(&found, *minimum)
+                self.with_at_least(&terms, words, *minimum, &query.stop)
             }
-            Condition::Phrase { places, slop } => match terms.collect::<Option<Vec<_>>>() {
-                Some(terms) if !terms.is_empty() => with_phrase(&terms, places, *slop),
-                _ => RoaringBitmap::new(),
-            },
+            Condition::Phrase { phrase, slop } => with_phrase(&terms, phrase, *slop, &query.stop),
         };
         // Only a page of a mapped file that was lost after the check can lead further.
         rows.remove_range(self.layout.rows..);
         rows
     }
 
-    /// Rows with at least `minimum` words, where each list stands for a number of words.
-    fn with_at_least(&self, lists: &[(Rows<'_>, usize)], minimum: usize) -> RoaringBitmap {
-        let all = lists.iter().map(|(_, words)| words).sum::<usize>();
+    /// Rows with at least `minimum` words.
+    fn with_at_least(
+        &self,
+        terms: &[Option<Rows<'_>>],
+        words: &[Word],
+        minimum: usize,
+        stop: &Stop,
+    ) -> RoaringBitmap {
+        let occurs = |word: &&Word| word.terms.iter().any(|&term| terms[term].is_some());
+        let words: Vec<&Word> = words.iter().filter(occurs).collect();
+        let all = words.iter().map(|word| word.times).sum::<usize>();
         if all < minimum {
             return RoaringBitmap::new();
         }
-        if lists.iter().all(|&(_, words)| words >= minimum) {
-            let each = lists.iter().map(|(rows, _)| rows.bitmap());
+        let rows_of = |word: &&Word| {
+            let lists = word.terms.iter().filter_map(|&term| terms[term]);
+            let each = lists.map(|rows| rows.bitmap());
+            each.reduce(|a, b| a | b).unwrap_or_default()
+        };
+        let each = words.iter().take_while(|_| !stop.is_set()).map(rows_of);
+        if words.iter().all(|word| word.times >= minimum) {
             return each.reduce(|a, b| a | b).unwrap_or_default();
         }
         if all == minimum {
-            let each = lists.iter().map(|(rows, _)| rows.bitmap());
             return each.reduce(|a, b| a & b).unwrap_or_default();
         }
         let mut found = vec![0_usize; self.len()];
-        for (rows, words) in lists {
-            for row in rows.iter() {
+        for (rows, word) in each.zip(&words) {
+            for row in rows {
                 if let Some(found) = found.get_mut(row as usize) {
-                    *found += words;
+                    *found += word.times;
                 }
             }
         }
@@ -107,17 +116,27 @@ impl TextIndex {
     }
 }
 
-/// Rows with all terms, where their positions form the phrase.
-fn with_phrase(terms: &[Rows<'_>], places: &[Place], slop: u32) -> RoaringBitmap {
+/// Rows with the terms that a phrase needs, where their positions form it.
+fn with_phrase(
+    terms: &[Option<Rows<'_>>],
+    phrase: &Phrase,
+    slop: u32,
+    stop: &Stop,
+) -> RoaringBitmap {
     let mut matches = RoaringBitmap::new();
-    let mut cursors: Vec<Cursor<'_>> = terms.iter().map(Rows::cursor).collect();
+    let needs = phrase.needs();
+    let cursors = terms.iter().map(|rows| rows.as_ref().map(Rows::cursor));
+    let mut cursors: Vec<Option<Cursor<'_>>> = cursors.collect();
     let mut positions = vec![Vec::new(); terms.len()];
     let mut row = 0;
-    // Each term goes to the row or past it. When none went past it, the row has all of them.
-    'rows: loop {
+    // Each set of terms goes to the row or past it. When none went past it, the row has a term of each.
+    'rows: while !needs.is_empty() && !stop.is_set() {
         let mut agree = true;
-        for cursor in &mut cursors {
-            let Some(found) = cursor.seek(row) else {
+        for terms in &needs {
+            let each = terms
+                .iter()
+                .filter_map(|&term| cursors[term].as_mut()?.seek(row));
+            let Some(found) = each.min() else {
                 break 'rows;
             };
             agree &= found == row;
@@ -127,10 +146,14 @@ fn with_phrase(terms: &[Rows<'_>], places: &[Place], slop: u32) -> RoaringBitmap
             continue;
         }
         for (cursor, positions) in cursors.iter_mut().zip(&mut positions) {
-            cursor.positions(positions);
+            positions.clear();
+            if let Some(cursor) = cursor
+                && cursor.seek(row) == Some(row)
+            {
+                cursor.positions(positions);
+            }
         }
-        let lists: Vec<&[u32]> = positions.iter().map(Vec::as_slice).collect();
-        if spread(places, &lists, slop).is_some_and(|spread| spread <= slop) {
+        if phrase.is_within(&positions, slop, stop) {
             matches.insert(row);
         }
         let Some(next) = row.checked_add(1) else {

@@ -8,6 +8,10 @@
 //! | [`matching`]   | text queries, and whether a text satisfies one                     |
 //! | [`inverted`]   | from terms to rows and positions: the text index of a segment      |
 //! | [`highlight`]  | fragments of a text with the terms of a query marked               |
+//! | [`version`]    | the versions of the rules, and how a field keeps its own           |
+//! | `token`        | tokens, and where they stand among the words of their text         |
+//! | `unicode`      | combining marks, and the composed form of texts                    |
+//! | `stop`         | ends work that nobody waits for                                    |
 //! | `definition`   | `analyzer_params` to a chain of a tokenizer and filters            |
 //! | `chain`        | a tokenizer and the filters after it                               |
 //! | `params`       | the values in a JSON definition, each with its path                |
@@ -25,10 +29,16 @@ pub mod inverted;
 pub mod matching;
 mod params;
 mod recent;
+mod stop;
 pub mod terms;
+mod token;
 mod tokenizers;
+mod unicode;
+pub mod version;
 
-pub use analyzer::{Analyzer, Token};
+pub use analyzer::Analyzer;
 pub use field::{FieldAnalyzer, MultiAnalyzer};
 pub use params::InvalidAnalyzer;
 pub use terms::{term_frequencies, term_id};
+pub use token::Token;
+pub use version::Version;

@@ -1,42 +1,69 @@
 //! Text queries, and whether a text satisfies one. Exact: this is what an index has to agree with.
+//!
+//! | module   | what it contains                                                        |
+//! |----------|-------------------------------------------------------------------------|
+//! | `phrase` | what a phrase consists of                                               |
+//! | `slop`   | whether the occurrences of its terms in a text are close enough for it  |
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap},
-};
+mod phrase;
+mod slop;
 
-use crate::Analyzer;
+use std::collections::{BTreeMap, BTreeSet};
+
+use ahash::HashMap;
+
+pub(crate) use self::phrase::Phrase;
+use crate::{Analyzer, Version, stop::Stop};
 
 /// Maximum words of a phrase. Comparing takes time with their number times that of their places.
 pub const PHRASE_WORDS_MAX: usize = 256;
 
 /// What a text has to contain.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct TextQuery {
-    /// The terms, ascending, each once.
-    pub(crate) terms: Vec<String>,
+    /// The terms, each with its number. These begin with 0.
+    pub(crate) terms: Terms,
     pub(crate) condition: Condition,
+    pub(crate) stop: Stop,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The terms of a query. They are numbered as they come.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Terms(HashMap<String, usize>);
+
+impl Terms {
+    fn number(&mut self, term: &str) -> usize {
+        let next = self.0.len();
+        match self.0.get(term) {
+            Some(&known) => known,
+            None => *self.0.entry(term.to_owned()).or_insert(next),
+        }
+    }
+
+    /// The terms in the order of their numbers.
+    pub(crate) fn list(&self) -> Vec<&str> {
+        let mut list = vec![""; self.0.len()];
+        for (term, &number) in &self.0 {
+            list[number] = term;
+        }
+        list
+    }
+}
+
+#[derive(Clone, Debug)]
 pub(crate) enum Condition {
     /// At least `minimum` words of the query.
-    AnyOf {
-        /// How many words of the query are this term, for each term.
-        words: Vec<usize>,
-        minimum: usize,
-    },
+    AnyOf { words: Vec<Word>, minimum: usize },
     /// All words, in places that differ from those in the query by at most `slop`.
-    Phrase { places: Vec<Place>, slop: u32 },
+    Phrase { phrase: Phrase, slop: u32 },
 }
 
-/// A word of a phrase.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
-    /// Position among the terms of the query.
-    pub(crate) term: usize,
-    /// How far before the end of the phrase it is.
-    pub(crate) before_end: u32,
+/// A word of a query. A text has it if it has one of its terms.
+#[derive(Clone, Debug)]
+pub(crate) struct Word {
+    pub(crate) terms: Vec<usize>,
+    /// How often the query has it.
+    pub(crate) times: usize,
 }
 
 /// The phrase is too long to be compared.
@@ -46,154 +73,134 @@ pub struct PhraseTooLong(pub usize);
 
 impl TextQuery {
     /// Texts with at least `minimum` of the words in `text`; 0 counts as 1. A word that `text` has
-    /// twice counts twice. Without any word, no text satisfies the query.
+    /// twice counts twice, and one with several terms once. Without any word, no text satisfies the query.
     #[must_use]
     pub fn any_of(analyzer: &Analyzer, text: &str, minimum: u32) -> Self {
-        // Each term once, because a text can repeat a word with many synonyms.
-        let mut all: BTreeMap<String, usize> = BTreeMap::new();
-        analyzer.for_each_token(text, |term, _| match all.get_mut(term) {
-            Some(words) => *words += 1,
-            None => {
-                all.insert(term.to_owned(), 1);
+        let mut terms = Terms::default();
+        let mut times: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
+        let mut by_position: BTreeMap<u32, BTreeSet<usize>> = BTreeMap::new();
+        let mut of_several = Vec::new();
+        analyzer.analyze_query(text, |token| {
+            let term = terms.number(&token.text);
+            if analyzer.version() == Version::One || !token.kind.takes_place() {
+                *times.entry(vec![term]).or_default() += 1;
+            } else if token.position_length > 1 {
+                of_several.push((token.position..token.position + token.position_length, term));
+            } else {
+                by_position.entry(token.position).or_default().insert(term);
             }
         });
-        let (terms, words) = all.into_iter().unzip();
-        let minimum = minimum.max(1) as usize;
+        // A synonym of several words stands for each of them. If they have terms too, these tell which are stop words.
+        for (positions, term) in of_several {
+            by_position.entry(positions.start).or_default();
+            let has_terms = by_position.range(positions.clone()).count() > 1;
+            for position in positions {
+                if !has_terms || by_position.contains_key(&position) {
+                    by_position.entry(position).or_default().insert(term);
+                }
+            }
+        }
+        for word in by_position.into_values() {
+            *times.entry(word.into_iter().collect()).or_default() += 1;
+        }
+        let words = times
+            .into_iter()
+            .map(|(terms, times)| Word { terms, times });
         Self {
             terms,
-            condition: Condition::AnyOf { words, minimum },
+            condition: Condition::AnyOf {
+                words: words.collect(),
+                minimum: minimum.max(1) as usize,
+            },
+            stop: analyzer.stop.clone(),
         }
     }
 
     /// Texts with the words of `text` in the same order, next to each other except for `slop` places.
-    /// With [`phrase_slop`] it is the same as a result of at most `slop`, except that without any word
+    /// With [`Self::slop_of`] it is the same as a result of at most `slop`, except that without any word
     /// no text satisfies the query.
     ///
     /// # Errors
     /// `text` has more than [`PHRASE_WORDS_MAX`] words.
     pub fn phrase(analyzer: &Analyzer, text: &str, slop: u32) -> Result<Self, PhraseTooLong> {
-        let mut words = Vec::new();
-        analyzer.for_each_token(text, |term, position| {
-            words.push((term.to_owned(), position));
-        });
-        if words.len() > PHRASE_WORDS_MAX {
-            return Err(PhraseTooLong(words.len()));
-        }
-        let end = words.iter().map(|&(_, position)| position).max();
-        let end = end.unwrap_or_default();
-        let mut terms: Vec<String> = words.iter().map(|(term, _)| term.clone()).collect();
-        terms.sort_unstable();
-        terms.dedup();
-        let place = |(term, position): &(String, u32)| Place {
-            term: terms.partition_point(|known| known < term),
-            before_end: end - position,
-        };
-        let places = words.iter().map(place).collect();
+        let mut terms = Terms::default();
+        let phrase = Phrase::read(analyzer, text, &mut terms)?;
         Ok(Self {
             terms,
-            condition: Condition::Phrase { places, slop },
+            condition: Condition::Phrase { phrase, slop },
+            stop: analyzer.stop.clone(),
         })
     }
 
     /// Whether a text satisfies the query.
     #[must_use]
     pub fn matches(&self, analyzer: &Analyzer, text: &str) -> bool {
-        if self.terms.is_empty() {
+        if self.terms.0.is_empty() {
             return false;
         }
         match &self.condition {
             Condition::AnyOf { words, minimum } => {
-                let mut missing = words.clone();
-                let mut found = 0;
-                self.for_each_term(analyzer, text, |term, _| {
-                    found += std::mem::take(&mut missing[term]);
-                });
-                found >= *minimum
+                let mut has = vec![false; self.terms.0.len()];
+                self.for_each_term(analyzer, text, |term, _| has[term] = true);
+                let found = words.iter().filter(|w| w.terms.iter().any(|&t| has[t]));
+                found.map(|word| word.times).sum::<usize>() >= *minimum
             }
-            Condition::Phrase { places, slop } => {
-                let positions = self.positions(analyzer, text);
-                let lists: Vec<&[u32]> = positions.iter().map(Vec::as_slice).collect();
-                spread(places, &lists, *slop).is_some_and(|spread| spread <= *slop)
+            Condition::Phrase { phrase, slop } => {
+                phrase.is_within(&self.occurrences(analyzer, text), *slop, &self.stop)
             }
         }
+    }
+
+    /// The smallest slop with which a text contains this phrase, or `None` if it lacks one of its words, or if the
+    /// query is no phrase. An empty phrase is contained in every text.
+    #[must_use]
+    pub fn slop_of(&self, analyzer: &Analyzer, text: &str) -> Option<u32> {
+        let Condition::Phrase { phrase, .. } = &self.condition else {
+            return None;
+        };
+        if self.terms.0.is_empty() {
+            return Some(0);
+        }
+        let occurrences = self.occurrences(analyzer, text);
+        let is_enough = |slop| phrase.is_within(&occurrences, slop, &self.stop);
+        if !is_enough(u32::MAX) {
+            return None;
+        }
+        let (mut low, mut high) = (0, 0_u32);
+        while high < u32::MAX && !is_enough(high) {
+            (low, high) = (high + 1, high.saturating_mul(2).max(1));
+        }
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match is_enough(middle) {
+                true => high = middle,
+                false => low = middle + 1,
+            }
+        }
+        Some(high)
     }
 
     /// Calls `each` for the tokens that are terms of the query.
     fn for_each_term(&self, analyzer: &Analyzer, text: &str, mut each: impl FnMut(usize, u32)) {
-        analyzer.for_each_token(text, |term, position| {
-            if let Ok(term) = self
-                .terms
-                .binary_search_by(|known| known.as_str().cmp(term))
-            {
-                each(term, position);
+        analyzer.for_each_occurrence(text, |term, occurrence| {
+            if let Some(&term) = self.terms.0.get(term) {
+                each(term, occurrence);
             }
         });
     }
 
-    /// Where a text has each term, ascending.
-    fn positions(&self, analyzer: &Analyzer, text: &str) -> Vec<Vec<u32>> {
-        let mut positions = vec![Vec::new(); self.terms.len()];
-        self.for_each_term(analyzer, text, |term, position| {
-            positions[term].push(position);
+    /// Where a text has each term, as a text index has it.
+    fn occurrences(&self, analyzer: &Analyzer, text: &str) -> Vec<Vec<u32>> {
+        let mut lists = vec![Vec::new(); self.terms.0.len()];
+        self.for_each_term(analyzer, text, |term, occurrence| {
+            lists[term].push(occurrence);
         });
-        // Tokenizers whose words overlap do not always go forward.
-        positions.iter_mut().for_each(|list| list.sort_unstable());
-        positions
-    }
-}
-
-/// The smallest slop with which `text` contains the phrase `query`, or `None` if it lacks one of its
-/// words. An empty phrase is contained in every text.
-///
-/// # Errors
-/// `query` has more than [`PHRASE_WORDS_MAX`] words.
-pub fn phrase_slop(
-    analyzer: &Analyzer,
-    query: &str,
-    text: &str,
-) -> Result<Option<u32>, PhraseTooLong> {
-    let query = TextQuery::phrase(analyzer, query, 0)?;
-    let Condition::Phrase { places, .. } = &query.condition else {
-        return Ok(None);
-    };
-    let positions = query.positions(analyzer, text);
-    let lists: Vec<&[u32]> = positions.iter().map(Vec::as_slice).collect();
-    Ok(spread(places, &lists, 0))
-}
-
-/// How far the words of a phrase are from their places in the best match: the smallest difference
-/// between the largest and the smallest shift, or `None` if a word does not occur. `positions` has the
-/// ascending positions of each term. The search ends at the first result that is `enough` or less.
-pub(crate) fn spread(places: &[Place], positions: &[&[u32]], enough: u32) -> Option<u32> {
-    // One occurrence of each word is chosen at a time. Moving any but the first one forward can only
-    // increase the difference.
-    let shifted = |place: usize, at: usize| {
-        let Place { term, before_end } = places[place];
-        let position = *positions[term].get(at)?;
-        Some(u64::from(position) + u64::from(before_end))
-    };
-    let mut chosen = BinaryHeap::with_capacity(places.len());
-    let mut last = 0;
-    for place in 0..places.len() {
-        let shift = shifted(place, 0)?;
-        last = last.max(shift);
-        chosen.push(Reverse((shift, place, 0)));
-    }
-    let mut best = u64::MAX;
-    while let Some(Reverse((first, place, at))) = chosen.pop() {
-        best = best.min(last - first);
-        if best <= u64::from(enough) {
-            break;
+        for list in &mut lists {
+            // Tokenizers whose words overlap do not always go forward.
+            list.sort_unstable();
+            list.dedup();
         }
-        let Some(next) = shifted(place, at + 1) else {
-            break;
-        };
-        last = last.max(next);
-        chosen.push(Reverse((next, place, at + 1)));
-    }
-    match places.is_empty() {
-        true => Some(0),
-        false => Some(u32::try_from(best).unwrap_or(u32::MAX)),
+        lists
     }
 }
 

@@ -2,6 +2,11 @@
 
 use serde_json::{Map, Value};
 
+use crate::version::Rules;
+
+/// Maximum size in bytes of a word that is looked for at every character of a text.
+const KNOWN_WORD_BYTES_MAX: usize = 255;
+
 /// Why a definition of an analyzer is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {problem}")]
@@ -26,6 +31,7 @@ impl InvalidAnalyzer {
 pub(crate) struct Param<'a> {
     pub(crate) path: String,
     pub(crate) value: &'a Value,
+    pub(crate) rules: Rules,
 }
 
 impl<'a> Param<'a> {
@@ -65,6 +71,7 @@ impl<'a> Param<'a> {
         let item = |(i, value)| Param {
             path: format!("{}[{i}]", self.path),
             value,
+            rules: self.rules,
         };
         Ok(items.iter().enumerate().map(item).collect())
     }
@@ -78,6 +85,39 @@ impl<'a> Param<'a> {
         self.list()?.iter().map(word).collect()
     }
 
+    /// The words of a dictionary.
+    pub(crate) fn known_words(&self) -> Result<Vec<&'a str>, InvalidAnalyzer> {
+        let words = self.words()?;
+        let too_long = words.iter().position(|w| w.len() > KNOWN_WORD_BYTES_MAX);
+        match too_long.filter(|_| self.rules.limits_cost) {
+            None => Ok(words),
+            Some(at) => Err(InvalidAnalyzer::new(
+                &format!("{}[{at}]", self.path),
+                format!("a word has at most {KNOWN_WORD_BYTES_MAX} bytes"),
+            )),
+        }
+    }
+
+    /// Refuses items such as `_klingon_`, which look like the name of a list and would be taken for a word.
+    pub(crate) fn only_lists(
+        &self,
+        exists: impl Fn(&str) -> bool,
+        remedy: &str,
+    ) -> Result<(), InvalidAnalyzer> {
+        let is_name = |word: &str| {
+            let name = word.strip_prefix('_').and_then(|w| w.strip_suffix('_'));
+            let is_letters = |w: &str| w.len() > 1 && w.bytes().all(|b| b.is_ascii_alphabetic());
+            name.is_some_and(|name| name.split('_').all(is_letters))
+        };
+        for item in self.list()? {
+            let word = item.text()?;
+            if !self.rules.is_first() && is_name(word) && !exists(word) {
+                return Err(item.invalid(format!("the server has no list `{word}`; {remedy}")));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn object(&self) -> Result<Params<'a>, InvalidAnalyzer> {
         let entries = self
             .value
@@ -86,6 +126,7 @@ impl<'a> Param<'a> {
         Ok(Params {
             path: self.path.clone(),
             entries,
+            rules: self.rules,
         })
     }
 }
@@ -95,6 +136,7 @@ impl<'a> Param<'a> {
 pub(crate) struct Params<'a> {
     pub(crate) path: String,
     entries: &'a Map<String, Value>,
+    pub(crate) rules: Rules,
 }
 
 impl<'a> Params<'a> {
@@ -107,6 +149,7 @@ impl<'a> Params<'a> {
         Some(Param {
             path: format!("{}.{key}", self.path),
             value,
+            rules: self.rules,
         })
     }
 
@@ -122,7 +165,8 @@ impl<'a> Params<'a> {
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&'a str, Param<'a>)> {
         self.entries.iter().map(|(key, value)| {
             let path = format!("{}.{key}", self.path);
-            (key.as_str(), Param { path, value })
+            let rules = self.rules;
+            (key.as_str(), Param { path, value, rules })
         })
     }
 

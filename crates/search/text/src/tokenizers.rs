@@ -10,20 +10,22 @@ mod dictionaries;
 mod languages;
 mod runs;
 
+use std::ops::Range;
+
+pub(crate) use self::dictionaries::{Chinese, DEFAULT_DICTIONARY};
 use self::{
-    dictionaries::{AnyLanguage, Thai},
+    dictionaries::AnyLanguage,
     languages::ByLanguage,
-    runs::Between,
-};
-pub(crate) use self::{
-    dictionaries::{Chinese, DEFAULT_DICTIONARY},
-    runs::Runs,
+    runs::{Between, Runs, Words},
 };
 use crate::{
     Token,
-    chain::Chain,
+    chain::{Chain, Each},
     definition::named,
     params::{InvalidAnalyzer, Param},
+    token::{Form, Kind, Part},
+    unicode::{compose, is_typographic},
+    version::Rules,
 };
 
 /// A chain that starts with this tokenizer.
@@ -36,14 +38,18 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
     if let ("standard" | "whitespace" | "icu" | "thai", Some(params)) = (name, &params) {
         params.only(&["type"])?;
     }
+    let rules = param.rules;
     Ok(match name {
-        "standard" => standard(),
-        "whitespace" => Chain::new(Runs(|c: char| !c.is_ascii_whitespace())),
-        "icu" => Chain::new(AnyLanguage),
-        "thai" => thai(),
+        "standard" => standard(rules),
+        "whitespace" => Chain::new(Runs(|c: char| !c.is_ascii_whitespace(), rules)),
+        "icu" => Chain::new(AnyLanguage {
+            only_words: false,
+            rules,
+        }),
+        "thai" => thai(rules),
         "jieba" => Chain::new(match &params {
             Some(params) => Chinese::read(params)?,
-            None => Chinese::default(),
+            None => Chinese::new(rules),
         }),
         "char_group" => Chain::new(Between::read(needed()?)?),
         "language_identifier" => Chain::new(ByLanguage::read(needed()?)?),
@@ -68,34 +74,80 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
 }
 
 /// Letters and digits that stand together.
-pub(crate) fn standard() -> Chain {
-    Chain::new(Runs(char::is_alphanumeric))
+pub(crate) fn standard(rules: Rules) -> Chain {
+    match rules.is_first() {
+        true => Chain::new(Runs(char::is_alphanumeric, rules)),
+        false => Chain::new(Words(rules)),
+    }
 }
 
 /// Thai words.
-pub(crate) fn thai() -> Chain {
-    Chain::new(Thai)
+pub(crate) fn thai(rules: Rules) -> Chain {
+    Chain::new(AnyLanguage {
+        only_words: true,
+        rules,
+    })
 }
 
-/// Where a word is, in bytes, and its place: see [`Token`].
-struct Word {
-    start: usize,
-    end: usize,
+/// Makes tokens of the pieces of a text, and counts its words.
+struct Output<'a> {
+    text: &'a str,
+    rules: Rules,
+    each: Each<'a>,
+    token: Token,
+    /// The number of the next word.
     position: usize,
-    position_length: usize,
 }
 
-impl Word {
-    /// Makes `token` this word of `text`, and passes it on.
-    fn pass(&self, text: &str, token: &mut Token, each: &mut dyn FnMut(&mut Token)) {
-        // Everything fits, because a text has at most 64 KiB.
+impl<'a> Output<'a> {
+    fn new(text: &'a str, rules: Rules, each: Each<'a>) -> Self {
+        Self {
+            text,
+            rules,
+            each,
+            token: Token::default(),
+            position: 0,
+        }
+    }
+
+    /// Passes on the next piece. In the first version each is a word.
+    fn next(&mut self, bytes: Range<usize>, kind: impl FnOnce(&str) -> Kind) {
+        let kind = match self.rules.is_first() {
+            true => Kind::Word,
+            false => kind(&self.text[bytes.clone()]),
+        };
+        self.set(bytes, kind, self.position, 1);
+        (self.each)(&mut self.token);
+        self.position += usize::from(kind == Kind::Word);
+    }
+
+    /// Passes on a word within the next one.
+    fn within(&mut self, bytes: Range<usize>, part: Part) {
+        self.set(bytes, Kind::Word, self.position, 1);
+        (self.token.part, self.token.form) = (part, Form::Within);
+        (self.each)(&mut self.token);
+    }
+
+    /// Passes on a piece whose places are those of its characters, as in the first version.
+    fn at_characters(&mut self, bytes: Range<usize>, characters: Range<usize>) {
+        self.set(bytes, Kind::Word, characters.start, characters.len());
+        (self.each)(&mut self.token);
+    }
+
+    fn set(&mut self, bytes: Range<usize>, kind: Kind, position: usize, position_length: usize) {
+        // Everything fits, because a text has at most 1 MiB.
         let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        token.text.clear();
-        token.text.push_str(&text[self.start..self.end]);
-        token.start = small(self.start);
-        token.end = small(self.end);
-        token.position = small(self.position);
-        token.position_length = small(self.position_length);
-        each(token);
+        let token = &mut self.token;
+        (token.start, token.end) = (small(bytes.start), small(bytes.end));
+        (token.position, token.position_length) = (small(position), small(position_length));
+        (token.kind, token.part, token.form) = (kind, Part::default(), Form::Written);
+        let term = &mut token.text;
+        term.clear();
+        term.push_str(&self.text[bytes]);
+        let is_cleaned = !self.rules.is_first() && kind == Kind::Word;
+        if is_cleaned && !term.is_ascii() && term.contains(is_typographic) {
+            term.retain(|c| !is_typographic(c));
+            compose(term);
+        }
     }
 }

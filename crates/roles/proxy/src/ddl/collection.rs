@@ -15,8 +15,9 @@ use holdfast_proto::{
     },
     schema, status,
 };
+use holdfast_text::version;
 use holdfast_types::{
-    Code, Failure,
+    Code, CollectionSchema, Failure,
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
 
@@ -42,7 +43,49 @@ pub(crate) async fn create(
     request: milvus::CreateCollectionRequest,
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    let schema = schema::to_domain(&schema::decode(&request.schema)?)?;
+    let sent = schema::to_domain(&schema::decode(&request.schema)?)?;
+    let mut schema = sent.clone();
+    schema.fields.iter_mut().for_each(version::assign);
+    let refused = match create_with(proxy, name.clone(), schema.clone(), &request).await {
+        Err(refused) if refused.code == Code::InvalidArgument => refused,
+        created => return created,
+    };
+    // The same definitions may be there with an earlier version of their analyzers.
+    let existing = proxy
+        .snapshot()
+        .resolve(&name.database, &name.collection)
+        .map(|meta| Arc::clone(&meta.schema));
+    match existing {
+        Ok(stored) if *stored != schema && has_fields_of(&stored, &sent) => {
+            let mut schema = sent;
+            for (field, stored) in schema.fields.iter_mut().zip(&stored.fields) {
+                field.type_params.clone_from(&stored.type_params);
+            }
+            create_with(proxy, name, schema, &request).await
+        }
+        _ => Err(refused),
+    }
+}
+
+/// Whether a schema has analyzers, and was made of the fields that a client sends.
+fn has_fields_of(stored: &CollectionSchema, sent: &CollectionSchema) -> bool {
+    sent.fields.iter().any(|field| field.enables_analyzer())
+        && as_sent(stored).fields.starts_with(&sent.fields)
+}
+
+/// A schema as its client sent it: without the versions that its analyzers were given.
+fn as_sent(stored: &CollectionSchema) -> CollectionSchema {
+    let mut schema = stored.clone();
+    schema.fields.iter_mut().for_each(version::hide);
+    schema
+}
+
+async fn create_with(
+    proxy: &Proxy,
+    name: CollectionName,
+    schema: CollectionSchema,
+    request: &milvus::CreateCollectionRequest,
+) -> Result<Status, Failure> {
     let checked = schema.clone();
     // This may load dictionaries.
     proxy.pool.run(move || functions::check(&checked)).await??;
@@ -171,7 +214,7 @@ fn description(
 ) -> milvus::DescribeCollectionResponse {
     milvus::DescribeCollectionResponse {
         status: Some(status::ok()),
-        schema: Some(schema::to_wire(&meta.schema, &meta.name)),
+        schema: Some(schema::to_wire(&as_sent(&meta.schema), &meta.name)),
         collection_id: meta.id.0,
         virtual_channel_names: channel::virtual_names(meta),
         physical_channel_names: channel::physical_names(meta),

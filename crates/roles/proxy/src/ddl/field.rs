@@ -15,6 +15,7 @@ use holdfast_proto::{
     },
     schema, status,
 };
+use holdfast_text::version;
 use holdfast_types::{Code, CollectionSchema, Failure, FieldId};
 use prost::Message;
 
@@ -46,7 +47,8 @@ async fn add_field(
     field: &wire::FieldSchema,
 ) -> Result<(), Failure> {
     // The coordinator assigns the id.
-    let field = schema::field_to_domain(field, FieldId(0))?;
+    let mut field = schema::field_to_domain(field, FieldId(0))?;
+    version::assign(&mut field);
     let snapshot = proxy.snapshot();
     let meta = snapshot.resolve(&name.database, &name.collection)?;
     if field.enables_analyzer() {

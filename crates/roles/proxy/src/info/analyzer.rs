@@ -2,8 +2,10 @@
 
 use holdfast_proto::{milvus::milvus, status};
 use holdfast_runtime::MemoryKind;
-use holdfast_text::{Analyzer, FieldAnalyzer, matching, term_id};
-use holdfast_types::{Coded, Failure};
+use holdfast_segment::{CancelOnDrop, cancellable};
+use holdfast_text::{Analyzer, FieldAnalyzer, matching::TextQuery, term_id};
+use holdfast_types::{Coded, Failure, limits::MAX_VARCHAR_LENGTH};
+use serde::Deserialize;
 
 use crate::{Proxy, resolve, session::Caller};
 
@@ -26,29 +28,49 @@ pub(crate) async fn run(
     let texts = texts(&request.placeholder)?;
     let size = check_size(texts.iter().map(String::len))?;
     let analyzers = Analyzers::of(proxy, caller, &request, texts.len()).await?;
+    for (at, text) in texts.iter().enumerate() {
+        if let Some(max) = analyzers.of_text(at).text_bytes_max()
+            && text.len() > max
+        {
+            return Err(Failure::invalid(format!(
+                "placeholder[{at}]: the text has {} bytes, and an analyzer with a regular expression takes at most {max}, as a field does",
+                text.len()
+            )));
+        }
+    }
     let memory = proxy.budget.try_reserve(MemoryKind::Query, size);
     let _memory = memory.map_err(|over| over.to_failure().within("placeholder"))?;
     let (with_detail, with_hash) = (request.with_detail, request.with_hash);
+    // The flag is set only when nobody takes the results any more.
+    let waiting = CancelOnDrop::new();
+    let cancel = waiting.flag();
     let results = proxy.pool.run(move || -> Result<Vec<_>, Failure> {
+        let analyzer = |at: usize| cancellable(analyzers.of_text(at), &cancel);
+        let texts = texts.iter().enumerate();
+        let texts = texts.take_while(|_| !cancel.is_cancelled());
         let mut bytes = 0;
-        for (at, text) in texts.iter().enumerate() {
-            let analyzer = analyzers.of_text(at);
-            analyzer.for_each_token(text, |term, _| bytes += TERM_BYTES + term.len() as u64);
+        for (at, text) in texts.clone() {
+            analyzer(at).for_each_token(text, |term, _| bytes += TERM_BYTES + term.len() as u64);
             if bytes > TERMS_BYTES_MAX {
                 return Err(Failure::invalid(
                     "the texts have too many terms for one answer: send fewer at a time",
                 ));
             }
         }
-        let texts = texts.iter().enumerate();
-        let results =
-            texts.map(|(at, text)| analyze(analyzers.of_text(at), text, with_detail, with_hash));
+        let results = texts.map(|(at, text)| analyze(&analyzer(at), text, with_detail, with_hash));
         Ok(results.collect())
     });
     Ok(milvus::RunAnalyzerResponse {
         status: Some(status::ok()),
         results: results.await??,
     })
+}
+
+/// Parameters beside a field, which ask whether it has this version.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AskedVersion {
+    version: u64,
 }
 
 /// The analyzers that a request asks for.
@@ -69,7 +91,8 @@ impl Analyzers {
             let params = request.analyzer_params.clone();
             return analyzer(proxy, params).await.map(Self::One);
         }
-        if !request.analyzer_params.is_empty() {
+        let asked = serde_json::from_str::<AskedVersion>(&request.analyzer_params).ok();
+        if !request.analyzer_params.is_empty() && asked.is_none() {
             return Err(Failure::invalid(
                 "analyzer_params: give either parameters or a collection with a field, not both",
             ));
@@ -87,8 +110,17 @@ impl Analyzers {
                 "field_name: field {name} does not enable an analyzer"
             )));
         }
-        let analyzer = FieldAnalyzer::of(field)
-            .map_err(|e| Failure::internal(format!("field {name}: {e}")))?;
+        let field = field.clone();
+        // This may load dictionaries.
+        let analyzer = proxy.pool.run(move || FieldAnalyzer::of(&field)).await?;
+        let analyzer = analyzer.map_err(|e| Failure::internal(format!("field {name}: {e}")))?;
+        let version = analyzer.for_name(None).version() as u64;
+        if let Some(asked) = asked.filter(|asked| asked.version != version) {
+            return Err(Failure::invalid(format!(
+                "analyzer_params.version: the analyzer of field {name} has version {version}, not {}",
+                asked.version
+            )));
+        }
         match request.analyzer_names.as_slice() {
             _ if analyzer.by_field().is_none() => Ok(Self::One(analyzer.for_name(None).clone())),
             [] => Err(Failure::invalid(format!(
@@ -175,14 +207,27 @@ pub(crate) async fn phrase_slop(
         data_texts,
     } = request;
     let lengths = data_texts.iter().chain([&query_text]).map(String::len);
-    check_size(lengths)?;
+    check_size(lengths.clone())?;
+    if let Some(found) = lengths
+        .max()
+        .filter(|&len| len > MAX_VARCHAR_LENGTH as usize)
+    {
+        return Err(Failure::invalid(format!(
+            "a text has {found} bytes, and at most {MAX_VARCHAR_LENGTH} are allowed, as in a field"
+        )));
+    }
     let analyzer = analyzer(proxy, analyzer_params).await?;
-    let slops = match query_text.is_empty() {
+    let slops: Vec<Option<u32>> = match query_text.is_empty() {
         true => Vec::new(),
         false => {
+            let waiting = CancelOnDrop::new();
+            let cancel = waiting.flag();
             let compute = move || {
-                let slop = |text: &String| matching::phrase_slop(&analyzer, &query_text, text);
-                data_texts.iter().map(slop).collect::<Result<Vec<_>, _>>()
+                let analyzer = cancellable(&analyzer, &cancel);
+                TextQuery::phrase(&analyzer, &query_text, 0).map(|phrase| {
+                    let texts = data_texts.iter().take_while(|_| !cancel.is_cancelled());
+                    texts.map(|text| phrase.slop_of(&analyzer, text)).collect()
+                })
             };
             let slops = proxy.pool.run(compute).await?;
             slops.map_err(|e| Failure::invalid(format!("query_text: {e}")))?

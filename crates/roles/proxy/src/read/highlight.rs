@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::{Array, RecordBatch, StringArray};
+use holdfast_index::Cancel;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::{
@@ -10,12 +11,12 @@ use holdfast_proto::{
     milvus::common::{self, HighlightData, HighlightResult, HighlightType},
 };
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_segment::{RowRef, analyzers};
+use holdfast_segment::{CancelOnDrop, RowRef, SegmentError, analyzers, cancellable};
 use holdfast_text::{
     Analyzer, FieldAnalyzer,
     highlight::{HighlightStyle, HighlightTerms},
 };
-use holdfast_types::{Failure, FieldId};
+use holdfast_types::{Failure, FieldId, limits::MAX_VARCHAR_LENGTH};
 use serde::Deserialize;
 
 use crate::{
@@ -86,6 +87,13 @@ impl Highlighter {
                     format_args!("type {:?} is not \"TextMatch\"", query.r#type),
                 ));
             }
+            if query.text.len() > MAX_VARCHAR_LENGTH as usize {
+                let found = query.text.len();
+                let problem = format!(
+                    "a text has {found} bytes, and at most {MAX_VARCHAR_LENGTH} are allowed"
+                );
+                return Err(params.invalid("highlight_query", problem));
+            }
             let field = meta.schema.field(&query.field).ok_or_else(|| {
                 let problem = format!("there is no field {:?}", query.field);
                 params.invalid("highlight_query", problem)
@@ -120,6 +128,7 @@ impl Highlighter {
             .collect();
         let mut memory = proxy.budget.charge(MemoryKind::Query, 0);
         let mut results = Vec::with_capacity(self.fields.len());
+        let waiting = CancelOnDrop::new();
         for field in &self.fields {
             let read: Vec<FieldId> = std::iter::once(field.id)
                 .chain(field.analyzer_field)
@@ -131,9 +140,10 @@ impl Highlighter {
                 let queries = queries[datas.len()..datas.len() + batch.num_rows()].to_vec();
                 let (budget, bytes_max) =
                     (Arc::clone(&proxy.budget), proxy.options.answer_bytes_max);
+                let cancel = waiting.flag();
                 let marked = proxy.pool.run(move || {
                     // Tags and overlapping fragments can make a row much longer than its text, so each
-                    // is counted before the next is made.
+                    // fragment is counted before it is made.
                     let count = |bytes: usize| -> Result<(), Failure> {
                         memory.merge(budget.try_reserve(MemoryKind::Query, bytes as u64)?);
                         let bytes = usize::try_from(memory.bytes()).unwrap_or(usize::MAX);
@@ -142,7 +152,7 @@ impl Highlighter {
                             false => Ok(()),
                         }
                     };
-                    let marked = field.mark(&batch, &queries, &style, count);
+                    let marked = field.mark(&batch, &queries, &style, &cancel, count);
                     marked.map(|marked| (marked, memory))
                 });
                 let (marked, counted) = marked.await??;
@@ -229,12 +239,13 @@ fn style(params: &Params) -> Result<HighlightStyle, Failure> {
 
 impl Highlighted {
     /// The fragments of each row. `queries` has the number of the query that found it. `count` is told
-    /// the size of each row's fragments, and may refuse more.
+    /// the size of each fragment, and may refuse it.
     fn mark(
         &self,
         batch: &RecordBatch,
         queries: &[usize],
         style: &HighlightStyle,
+        cancel: &Cancel,
         mut count: impl FnMut(usize) -> Result<(), Failure>,
     ) -> Result<Vec<HighlightData>, Failure> {
         let texts = strings(batch, self.id)?;
@@ -245,16 +256,18 @@ impl Highlighted {
         for (row, query) in queries.iter().enumerate() {
             let name = names.filter(|names| names.is_valid(row));
             let analyzer = self.analyzer.for_name(name.map(|names| names.value(row)));
+            let analyzer = &cancellable(analyzer, cancel);
             // Rows with analyzers of their own have terms of their own.
             if names.is_some() || wanted.as_ref().is_none_or(|(of, _)| of != query) {
                 wanted = Some((*query, self.terms(analyzer, *query)));
             }
             let mut fragments = Vec::new();
             if let Some((_, terms)) = wanted.as_ref().filter(|_| texts.is_valid(row)) {
-                fragments = terms.fragments(analyzer, texts.value(row), style);
+                let admit = |bytes: usize| count(bytes + FRAGMENT_BYTES);
+                let made = terms.try_fragments(analyzer, texts.value(row), style, admit);
+                fragments = made.map_err(|failure| failure.within("highlighter"))?;
             }
-            let bytes = fragments.iter().map(|f| f.len() + FRAGMENT_BYTES).sum();
-            count(bytes).map_err(|failure| failure.within("highlighter"))?;
+            cancel.check().map_err(SegmentError::from)?;
             marked.push(HighlightData {
                 fragments,
                 scores: Vec::new(),

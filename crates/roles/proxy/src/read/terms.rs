@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_index::{QueryVector, SparseScoring};
 use holdfast_meta::CollectionMeta;
-use holdfast_segment::{SearchSpec, TermSpec, TermStatistics};
+use holdfast_segment::{CancelOnDrop, SearchSpec, TermSpec, TermStatistics, cancellable};
 use holdfast_text::{FieldAnalyzer, term_frequencies};
 use holdfast_types::{Failure, FieldSchema, Timestamp};
 
@@ -40,12 +40,15 @@ pub(crate) async fn analyze(
     let input = input
         .ok_or_else(|| Failure::internal(format!("field {}: no function fills it", field.name)))?;
     let (input, name, texts) = (input.clone(), analyzer.clone(), Arc::clone(texts));
+    // The flag is set only when nobody takes the terms any more.
+    let waiting = CancelOnDrop::new();
+    let cancel = waiting.flag();
     let terms = move || {
         // The first call may have to load a dictionary.
         let analyzers = FieldAnalyzer::of(&input)
             .map_err(|e| Failure::invalid(format!("field {}: {e}", input.name)))?;
-        let analyzer = analyzers.for_name(name.as_deref());
-        let texts = texts.iter();
+        let analyzer = &cancellable(analyzers.for_name(name.as_deref()), &cancel);
+        let texts = texts.iter().take_while(|_| !cancel.is_cancelled());
         let terms = texts.map(|text| QueryVector::Sparse(term_frequencies(analyzer, text)));
         Ok::<Arc<[QueryVector]>, Failure>(terms.collect())
     };

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use arrow_array::{Array, ArrayRef};
+use holdfast_index::Cancel;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_segment::{analyzers, function_output};
 use holdfast_types::{Coded, CollectionSchema, Failure, FieldId, FunctionKind};
@@ -56,10 +57,11 @@ pub(crate) fn reserve(
 pub(crate) fn add_outputs(
     schema: &CollectionSchema,
     columns: &mut HashMap<FieldId, ArrayRef>,
+    cancel: &Cancel,
 ) -> Result<(), Failure> {
     for function in schema.functions_of(FunctionKind::Bm25) {
         let column = |id| columns.get(&id).cloned();
-        let output = function_output(function, schema, column, ROWS_BYTES_MAX)?;
+        let output = function_output(function, schema, column, ROWS_BYTES_MAX, cancel)?;
         columns.insert(function.output, output);
     }
     Ok(())

@@ -10,6 +10,7 @@ use holdfast_proto::{
     status,
 };
 use holdfast_runtime::Reservation;
+use holdfast_segment::CancelOnDrop;
 use holdfast_types::{Failure, PkList, Timestamp};
 
 use crate::{
@@ -110,7 +111,9 @@ pub(crate) async fn prepare(
         embedding::add_vectors(proxy, &meta.schema, given, Extent::Rows, new.effort).await?;
     let owned_meta = Arc::clone(meta);
     let bytes = given.batch_bytes(&meta.schema);
-    let work = move || router.parts(&owned_meta, given.into_batch(&owned_meta.schema)?);
+    let waiting = CancelOnDrop::new();
+    let cancel = waiting.flag();
+    let work = move || router.parts(&owned_meta, given.into_batch(&owned_meta.schema, &cancel)?);
     let parts = proxy.pool.run_sized(bytes, work).await??;
     Ok(Ready {
         parts: match new.effort {

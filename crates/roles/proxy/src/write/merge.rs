@@ -7,6 +7,7 @@ use arrow_array::{
 };
 use arrow_schema::ArrowError;
 use arrow_select::{concat::concat, take::take};
+use holdfast_index::Cancel;
 use holdfast_proto::field_data::absent_column;
 use holdfast_types::{
     CollectionSchema, Failure, FieldId, FieldSchema, Pk, PkList, columns, limits::MAX_JSON_BYTES,
@@ -48,6 +49,7 @@ pub(crate) fn merge(
     changes: &Changes<'_>,
     stored: &RecordBatch,
     stored_keys: &PkList,
+    cancel: &Cancel,
 ) -> Result<MergedRows, Failure> {
     let places: HashMap<Pk, usize> = stored_keys.iter().zip(0..).collect();
     let old: Vec<Option<usize>> = changes
@@ -57,7 +59,7 @@ pub(crate) fn merge(
         .collect();
     let inserted = old.iter().position(Option::is_none);
     let new_keys = changes.new_keys.map(PkList::to_array);
-    let rows = rows::batch(schema, |field| {
+    let rows = rows::batch(schema, cancel, |field| {
         if let (true, Some(keys)) = (field.is_primary, &new_keys) {
             return Ok(keys.clone());
         }

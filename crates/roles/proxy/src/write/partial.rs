@@ -12,6 +12,7 @@ use std::{
 
 use arrow_array::RecordBatch;
 use futures::future::{join_all, try_join_all};
+use holdfast_index::Cancel;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
     read::Guarantee,
@@ -19,7 +20,7 @@ use holdfast_node_api::{
 };
 use holdfast_proto::milvus::milvus;
 use holdfast_runtime::MemoryKind;
-use holdfast_segment::QuerySpec;
+use holdfast_segment::{CancelOnDrop, QuerySpec};
 use holdfast_types::{
     ChannelId, Code, Coded, Failure, FieldId, PartitionId, Pk, PkList, Timestamp,
 };
@@ -172,9 +173,11 @@ async fn prepare(
     ))?;
     let read_at = before.at;
     let (meta, partial) = (Arc::clone(meta), Arc::clone(partial));
+    let waiting = CancelOnDrop::new();
+    let cancel = waiting.flag();
     let (parts, found) = proxy
         .pool
-        .run(move || changes(&meta, &partial, before))
+        .run(move || changes(&meta, &partial, before, &cancel))
         .await??;
     Ok(Attempt {
         parts,
@@ -300,6 +303,7 @@ fn changes(
     meta: &CollectionMeta,
     partial: &PartialUpsert,
     before: StoredRows,
+    cancel: &Cancel,
 ) -> Result<(Vec<WritePart>, usize), Failure> {
     let stored_keys = keys_in(&before.rows, &meta.schema)?;
     let what = Changes {
@@ -308,7 +312,7 @@ fn changes(
         new_keys: partial.new_keys.as_ref(),
         array_ops: &partial.array_ops,
     };
-    let MergedRows { rows, old } = merge(&meta.schema, &what, &before.rows, &stored_keys)?;
+    let MergedRows { rows, old } = merge(&meta.schema, &what, &before.rows, &stored_keys, cancel)?;
     let parts = match (&partial.router, before.partitions) {
         (RowRouter::One(default), Some(stored)) => {
             let row_partitions = old

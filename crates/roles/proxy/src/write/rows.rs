@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
+use holdfast_index::Cancel;
 use holdfast_proto::{field_data, milvus::schema::FieldData};
 use holdfast_types::{
     CollectionSchema, Failure, FieldId, FieldSchema, FunctionKind, PkList, Value, columns,
@@ -140,7 +141,11 @@ impl RequestColumns {
     /// compute theirs.
     ///
     /// Call it on the CPU pool.
-    pub(crate) fn into_batch(mut self, schema: &CollectionSchema) -> Result<RecordBatch, Failure> {
+    pub(crate) fn into_batch(
+        mut self,
+        schema: &CollectionSchema,
+        cancel: &Cancel,
+    ) -> Result<RecordBatch, Failure> {
         let absent = schema
             .fields
             .iter()
@@ -154,13 +159,14 @@ impl RequestColumns {
             let column = field_data::absent_column(field, self.rows)?;
             self.add(field.id, column)?;
         }
-        batch(schema, |field| Ok(self.columns[&field.id].clone()))
+        batch(schema, cancel, |field| Ok(self.columns[&field.id].clone()))
     }
 }
 
 /// Whole rows from one column per field. BM25 functions compute the fields that are not asked for.
 pub(crate) fn batch(
     schema: &CollectionSchema,
+    cancel: &Cancel,
     mut column: impl FnMut(&FieldSchema) -> Result<ArrayRef, Failure>,
 ) -> Result<RecordBatch, Failure> {
     let given = schema.fields.iter();
@@ -168,7 +174,7 @@ pub(crate) fn batch(
     let mut columns = given
         .map(|field| Ok((field.id, column(field)?)))
         .collect::<Result<HashMap<_, _>, Failure>>()?;
-    functions::add_outputs(schema, &mut columns)?;
+    functions::add_outputs(schema, &mut columns, cancel)?;
     let all = schema.fields.iter().map(|field| columns[&field.id].clone());
     let all = all.collect();
     RecordBatch::try_new(columns::row_schema(schema), all)

@@ -5,12 +5,14 @@ use std::{
     sync::Arc,
 };
 
+use holdfast_index::Cancel;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::write::WritePart;
 use holdfast_proto::milvus::{
     milvus,
     schema::{FieldData, FieldPartialUpdateOp, field_partial_update_op::OpType},
 };
+use holdfast_segment::CancelOnDrop;
 use holdfast_types::{DataType, Failure, FieldId, PkList};
 
 use crate::{
@@ -90,7 +92,9 @@ pub(crate) async fn upsert(
         router,
     };
     let owned_meta = Arc::clone(&meta);
-    let work = move || replacement.parts(&owned_meta);
+    let waiting = CancelOnDrop::new();
+    let cancel = waiting.flag();
+    let work = move || replacement.parts(&owned_meta, &cancel);
     let (parts, keys) = proxy.pool.run_sized(bytes, work).await??;
     let ts = send(proxy, &meta, parts, None).await?;
     let count = i64::from(rows);
@@ -113,7 +117,11 @@ struct Replacement {
 
 impl Replacement {
     /// The write, and the keys of the new rows.
-    fn parts(self, meta: &CollectionMeta) -> Result<(Vec<WritePart>, PkList), Failure> {
+    fn parts(
+        self,
+        meta: &CollectionMeta,
+        cancel: &Cancel,
+    ) -> Result<(Vec<WritePart>, PkList), Failure> {
         let Self {
             given,
             keys,
@@ -122,12 +130,12 @@ impl Replacement {
         } = self;
         let Some(new) = new_keys else {
             // A new row supersedes the older one with the same key, so nothing needs to be deleted.
-            let parts = router.parts(meta, given.into_batch(&meta.schema)?)?;
+            let parts = router.parts(meta, given.into_batch(&meta.schema, cancel)?)?;
             return Ok((parts, keys));
         };
         let batch = given
             .with_keys(&meta.schema, &new)
-            .into_batch(&meta.schema)?;
+            .into_batch(&meta.schema, cancel)?;
         let mut parts = router.parts(meta, batch)?;
         parts.extend(delete_parts(meta, &keys)?);
         Ok((parts, new))

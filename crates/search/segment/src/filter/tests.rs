@@ -160,7 +160,7 @@ fn check_tree(predicate: &Predicate, text: &str, expect: &str) {
     // alone, among many.
     let copies = vec![batch.clone(); 40];
     let many = arrow_select::concat::concat_batches(batch.schema_ref(), &copies).unwrap();
-    let texts = TextMatches::prepare(predicate, &schema, |_| None).unwrap();
+    let texts = TextMatches::prepare(predicate, &schema, &Cancel::new(), |_| None).unwrap();
     for row in 0..6 {
         let mut selected = vec![0_u64; many.num_rows().div_ceil(64)];
         let at = 120 + row;

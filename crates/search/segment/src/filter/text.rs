@@ -5,12 +5,13 @@ use std::collections::HashMap;
 
 use arrow_array::{Array, StringArray};
 use holdfast_expr::{FieldAccess, MatchMode, Predicate};
+use holdfast_index::Cancel;
 use holdfast_text::{Analyzer, FieldAnalyzer, matching::TextQuery};
 use holdfast_types::{CollectionSchema, FieldId};
 use roaring::RoaringBitmap;
 
 use super::{Evaluation, Truth};
-use crate::{SegmentError, fields::downcast};
+use crate::{SegmentError, cancellable, fields::downcast};
 
 /// Conditions of one filter that are answered by an index before their rows are looked at. Each
 /// holds a bit per row of the segment meanwhile. Further ones are answered row by row.
@@ -40,6 +41,7 @@ impl<'p> TextMatches<'p> {
     pub(crate) fn prepare(
         predicate: &'p Predicate,
         schema: &CollectionSchema,
+        cancel: &Cancel,
         by_index: impl Fn(&Predicate) -> Option<RoaringBitmap>,
     ) -> Result<Self, SegmentError> {
         let mut conditions = Vec::new();
@@ -57,11 +59,12 @@ impl<'p> TextMatches<'p> {
             let matcher = match rows.flatten() {
                 Some(rows) => Matcher::Indexed(rows),
                 None => {
-                    let analyzer = analyzer(schema, access.field)?;
+                    let analyzer = analyzer(schema, access.field, cancel)?;
                     let query = text_query(&analyzer, text, *mode)?;
                     Matcher::Analyzed(analyzer, query)
                 }
             };
+            cancel.check()?;
             matches.insert(key, matcher);
         }
         Ok(Self(matches))
@@ -74,17 +77,18 @@ impl<'p> TextMatches<'p> {
     }
 }
 
-/// The analyzer of a field with `enable_match`.
+/// The analyzer of a field with `enable_match`. It gives up when the flag is set.
 pub(crate) fn analyzer(
     schema: &CollectionSchema,
     field: FieldId,
+    cancel: &Cancel,
 ) -> Result<Analyzer, SegmentError> {
     let field = schema
         .field_by_id(field)
         .ok_or(SegmentError::UnknownField(field))?;
     let analyzer = FieldAnalyzer::of(field)
         .map_err(|e| SegmentError::Invalid(format!("field {}: {e}", field.name)))?;
-    Ok(analyzer.for_name(None).clone())
+    Ok(cancellable(analyzer.for_name(None), cancel))
 }
 
 /// What a condition looks for, as terms.

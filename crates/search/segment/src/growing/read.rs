@@ -314,7 +314,7 @@ impl GrowingSegment {
     ) -> Result<AllowedChunks, SegmentError> {
         let schema = self.read_schema.get();
         let texts = match filter {
-            Some(filter) => TextMatches::prepare(filter, &schema, |_| None)?,
+            Some(filter) => TextMatches::prepare(filter, &schema, cancel, |_| None)?,
             None => TextMatches::default(),
         };
         let mut allowed = Vec::with_capacity(chunks.len());

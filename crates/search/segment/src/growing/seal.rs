@@ -159,7 +159,7 @@ impl GrowingSegment {
             .map(|chunk| (chunk.base(), chunk.scalars().clone()))
             .collect();
         let mut source = Source { batches, vectors };
-        functions::complete(&self.schema, &mut source)?;
+        functions::complete(&self.schema, &mut source, cancel)?;
         let bytes: usize = chunks.iter().map(|chunk| chunk.bytes()).sum();
         Ok(SealPlan {
             schema: Arc::clone(&self.schema),

@@ -72,7 +72,7 @@ impl SealedSegment {
         cancel: &Cancel,
     ) -> Result<TextMatches<'p>, SegmentError> {
         let schema = self.core.read_schema.get();
-        TextMatches::prepare(filter, &schema, |condition| {
+        TextMatches::prepare(filter, &schema, cancel, |condition| {
             self.eval_by_index(condition, cancel)
         })
     }

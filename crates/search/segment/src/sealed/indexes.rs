@@ -268,9 +268,9 @@ impl SealedSegment {
                 let mut indexes = self.indexes.iter();
                 let index = indexes.find_map(|index| index.text_index(access.field))?;
                 let schema = self.core.read_schema.get();
-                let analyzer = text::analyzer(&schema, access.field).ok()?;
+                let analyzer = text::analyzer(&schema, access.field, cancel).ok()?;
                 let query = text::text_query(&analyzer, text, *mode).ok()?;
-                Some(index.rows(&query))
+                Some(index.rows(&query)).filter(|_| !cancel.is_cancelled())
             }
             Predicate::In { .. } | Predicate::Like { .. } | Predicate::Exists { .. } => None,
         }

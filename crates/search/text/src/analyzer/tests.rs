@@ -1,5 +1,7 @@
 //! Tests of what every analyzer has to do with every text.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use proptest::prelude::*;
 
 use super::*;
@@ -88,4 +90,69 @@ fn an_analyzer_serves_many_threads() {
             });
         }
     });
+}
+
+/// An analyzer whose caller loses interest after it was asked a hundred times, and how often it was asked.
+fn impatient(definition: &str) -> (Analyzer, Arc<AtomicUsize>) {
+    let asked = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&asked);
+    let analyzer = Analyzer::new(definition).unwrap();
+    let analyzer = analyzer.until(move || counter.fetch_add(1, Ordering::Relaxed) >= 100);
+    (analyzer, asked)
+}
+
+#[test]
+fn an_expression_is_interrupted_within_a_term() {
+    // For each character, it looks at all that follow.
+    let (analyzer, asked) = impatient(
+        r#"{"tokenizer": "standard", "filter": [{"type": "regex", "expr": "^(?:(?=.*b)a)*b"}]}"#,
+    );
+    assert_eq!(analyzer.tokens(&format!("{}b", "a".repeat(5_000))), []);
+    assert_eq!(asked.load(Ordering::Relaxed), 101);
+    assert_eq!(analyzer.until(|| false).tokens("aab").len(), 1);
+}
+
+#[test]
+fn a_text_without_spaces_is_given_up() {
+    let (analyzer, asked) = impatient(r#"{"tokenizer": "icu"}"#);
+    assert!(analyzer.tokens(&"中文".repeat(5_000)).len() <= 100);
+    assert!(asked.load(Ordering::Relaxed) <= 102);
+}
+
+#[test]
+fn definitions_whose_work_cannot_be_interrupted_are_refused() {
+    let long = "a".repeat(256);
+    let synonyms: Vec<String> = (90..93).map(|len| "a".repeat(len)).collect();
+    let synonyms = synonyms.join(",");
+    let parts = r#"{"type": "decompounder", "word_list": ["a"]}"#;
+    let large = r"(?=\\w{9})".repeat(50);
+    for (filter, problem) in [
+        (
+            format!(r#"{{"type": "regex", "expr": "{large}"}}"#),
+            "more than 167772 bytes",
+        ),
+        (
+            r#"{"type": "regex", "expr": "(?:(?:(?=a)|b){900}){900}"}"#.to_owned(),
+            "2000 items",
+        ),
+        (
+            r#"{"type": "regex", "expr": "[ab]*a[ab]{5000}c"}"#.to_owned(),
+            "2000 items",
+        ),
+        (
+            format!(r#"{{"type": "decompounder", "word_list": ["{long}"]}}"#),
+            "255 bytes",
+        ),
+        (
+            format!(r#"{{"type": "synonym", "synonyms": ["x => {synonyms}"]}}, {parts}"#),
+            "256 terms",
+        ),
+    ] {
+        let definition = format!(r#"{{"tokenizer": "standard", "filter": [{filter}]}}"#);
+        let refused = Analyzer::new(&definition).unwrap_err();
+        assert!(refused.problem.contains(problem), "{refused}");
+    }
+    // A field that has such a definition goes on working.
+    let words = format!(r#"{{"tokenizer": {{"type": "jieba", "dict": ["{long}"]}}}}"#);
+    assert!(Analyzer::new(&words).is_err() && Analyzer::stored(&words).is_ok());
 }

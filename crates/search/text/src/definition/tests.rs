@@ -7,9 +7,12 @@ use crate::Analyzer;
 
 #[track_caller]
 fn check(params: &str, text: &str, expect: &[&str]) {
-    let analyzer = Analyzer::new(params).unwrap();
-    let terms: Vec<String> = analyzer.tokens(text).into_iter().map(|t| t.text).collect();
-    assert_eq!(terms, expect);
+    // Without a version, a stored definition has the first.
+    for analyzer in [Analyzer::stored(params), Analyzer::new(params)] {
+        let tokens = analyzer.unwrap().tokens(text);
+        let terms: Vec<String> = tokens.into_iter().map(|t| t.text).collect();
+        assert_eq!(terms, expect);
+    }
 }
 
 #[track_caller]
@@ -325,7 +328,13 @@ fn very_long_words_are_not_stemmed() {
 #[test]
 fn empty_sounds_are_not_multiplied() {
     let pinyin = r#"{"type": "pinyin", "keep_joined_full_pinyin": true, "keep_separate_first_letter": true}"#;
-    filter(&[pinyin; 32].join(","), "a", &["a"]);
+    let filters = [pinyin; 32].join(",");
+    let params = format!(r#"{{"tokenizer": "standard", "filter": [{filters}]}}"#);
+    assert_eq!(Analyzer::stored(&params).unwrap().tokens("a").len(), 1);
+    refused(
+        &params,
+        "analyzer_params.filter[2]: at most 2 `pinyin` filters may follow each other",
+    );
 }
 
 #[test]

@@ -5,13 +5,28 @@ use std::sync::LazyLock;
 use deunicode::deunicode_char;
 use regex::Regex;
 
-use crate::chain::Filter;
+use crate::{
+    chain::Filter,
+    unicode::{compose, is_mark},
+    version::Rules,
+};
 
 /// Writes letters small, one by one: a sigma at the end of a word is the same as elsewhere.
-pub(crate) fn lowercase() -> Filter {
-    Filter::change(|term| match term.is_ascii() {
-        true => term.make_ascii_lowercase(),
-        false => *term = term.chars().flat_map(char::to_lowercase).collect(),
+pub(crate) fn lowercase(rules: Rules) -> Filter {
+    Filter::change(move |term| {
+        if term.is_ascii() {
+            term.make_ascii_lowercase();
+        } else if rules.is_first() {
+            *term = term.chars().flat_map(char::to_lowercase).collect();
+        } else {
+            // Only `İ` becomes two characters: `i`, and a mark for the dot that `i` has anyway.
+            *term = term
+                .chars()
+                .filter_map(|c| c.to_lowercase().next())
+                .collect();
+            // Some letters have a composed form only when they are small.
+            compose(term);
+        }
     })
 }
 
@@ -31,9 +46,19 @@ pub(crate) fn arabic_letters() -> Filter {
     Filter::change(normalize_arabic)
 }
 
-/// Replaces Latin letters, digits and quotation marks by those of ASCII.
-pub(super) fn ascii_letters() -> Filter {
-    Filter::change(|term| {
+/// Removes the signs for vowels from Arabic words, and the line that lengthens them.
+pub(crate) fn arabic_vowels() -> Filter {
+    Filter::change(|term| term.retain(|c| !is_arabic_sign(c) && c != '\u{0670}'))
+}
+
+fn is_arabic_sign(c: char) -> bool {
+    matches!(c, '\u{0640}' | '\u{064b}'..='\u{065f}')
+}
+
+/// Replaces Latin letters, digits and quotation marks by those of ASCII, and removes their marks. In other scripts,
+/// marks are vowels or make other letters.
+pub(super) fn ascii_letters(rules: Rules) -> Filter {
+    Filter::change(move |term| {
         if term.is_ascii() {
             return;
         }
@@ -41,11 +66,16 @@ pub(super) fn ascii_letters() -> Filter {
         for c in term.chars() {
             match deunicode_char(c).filter(|ascii| has_ascii_form(c) && !ascii.is_empty()) {
                 Some(ascii) => folded.push_str(ascii),
+                None if !rules.is_first() && is_mark(c) && ends_in_ascii(&folded) => {}
                 None => folded.push(c),
             }
         }
         *term = folded;
     })
+}
+
+fn ends_in_ascii(text: &str) -> bool {
+    text.as_bytes().last().is_some_and(u8::is_ascii)
 }
 
 /// Whether a character is a variant of some in ASCII, and not one of another script or a symbol.
@@ -76,11 +106,12 @@ pub(super) fn is_han(c: char) -> bool {
     }
 }
 
-pub(super) fn is_punctuation_or_space(c: char) -> bool {
+pub(crate) fn is_punctuation_or_space(c: char) -> bool {
     static PUNCTUATION: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"[\p{Punctuation}\s]").expect("the class exists"));
     match c {
         'a'..='z' | 'A'..='Z' | '0'..='9' | '\u{4e00}'..='\u{9fff}' => false,
+        ' ' | ',' | '.' | '，' | '。' => true,
         _ => is_in(&PUNCTUATION, c),
     }
 }
@@ -120,7 +151,7 @@ pub(super) fn normalize_arabic(term: &mut String) {
         'آ' | 'أ' | 'إ' => Some('ا'),
         'ة' => Some('ه'),
         'ى' => Some('ي'),
-        '\u{0640}' | '\u{064b}'..='\u{065f}' => None,
+        sign if is_arabic_sign(sign) => None,
         other => Some(other),
     };
     *term = term.chars().filter_map(normal).collect();

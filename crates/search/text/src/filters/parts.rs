@@ -4,14 +4,15 @@ use aho_corasick::{AhoCorasick, MatchKind};
 use pinyin::ToPinyin;
 
 use crate::{
-    chain::Filter,
+    chain::{Derived, Filter},
     params::{InvalidAnalyzer, Params},
+    token::Form,
 };
 
 /// Divides words that consist of known ones.
 pub(super) fn compounds(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> {
     let list = params.required("word_list")?;
-    let words = list.words()?;
+    let words = list.known_words()?;
     if words.is_empty() {
         return Err(list.invalid("must not be empty"));
     }
@@ -19,14 +20,20 @@ pub(super) fn compounds(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> 
         .match_kind(MatchKind::LeftmostLongest)
         .build(words)
         .map_err(|e| list.invalid(e.to_string()))?;
-    Ok(Filter::Replace(Box::new(move |term, parts| {
-        let mut end = 0;
+    Ok(Filter::Compounds(Box::new(move |term, parts| {
+        let (mut end, mut characters) = (0, 0..0);
         for part in known.find_iter(term) {
             if part.start() != end {
                 break;
             }
             end = part.end();
-            parts.push(term[part.range()].to_owned());
+            let part = &term[part.range()];
+            characters = characters.end..characters.end + part.chars().count();
+            parts.push(Derived {
+                term: part.to_owned(),
+                characters: characters.clone(),
+                form: Form::Written,
+            });
         }
         let complete = end == term.len();
         if !complete {
@@ -43,19 +50,33 @@ pub(super) fn pinyin(params: Option<&Params<'_>>) -> Result<Filter, InvalidAnaly
     let syllables = flag("keep_full_pinyin", true)?;
     let joined = flag("keep_joined_full_pinyin", false)?;
     let initials = flag("keep_separate_first_letter", false)?;
-    Ok(Filter::Replace(Box::new(move |term, terms| {
+    Ok(Filter::Pinyin(Box::new(move |term, terms| {
         let sounds = || term.to_pinyin().flatten();
+        let len = term.chars().count();
+        let mut add = |term: String, characters, form| {
+            terms.push(Derived {
+                term,
+                characters,
+                form,
+            });
+        };
         if original {
-            terms.push(term.to_owned());
+            add(term.to_owned(), 0..len, Form::Written);
         }
         if syllables {
-            terms.extend(sounds().map(|sound| sound.plain().to_owned()));
+            for (at, sound) in term.to_pinyin().enumerate() {
+                if let Some(sound) = sound {
+                    add(sound.plain().to_owned(), at..at + 1, Form::Syllable);
+                }
+            }
         }
         if joined {
-            terms.push(sounds().map(|sound| sound.plain()).collect());
+            let all = sounds().map(|sound| sound.plain());
+            add(all.collect(), 0..len, Form::Sound);
         }
         if initials {
-            terms.push(sounds().map(|sound| sound.first_letter()).collect());
+            let all = sounds().map(|sound| sound.first_letter());
+            add(all.collect(), 0..len, Form::Initials);
         }
         true
     })))

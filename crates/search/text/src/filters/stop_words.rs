@@ -1,10 +1,16 @@
 //! Lists of words to be dropped.
 
+mod corrections;
+
 use ahash::HashSet;
 use stop_words::lookup;
 
 use super::characters::normalize_arabic;
-use crate::chain::Filter;
+use crate::{
+    chain::Filter,
+    params::{InvalidAnalyzer, Param},
+    version::Rules,
+};
 
 /// The list of Lucene and Milvus, shorter than those of others.
 const ENGLISH: [&str; 33] = [
@@ -13,19 +19,35 @@ const ENGLISH: [&str; 33] = [
     "they", "this", "to", "was", "will", "with",
 ];
 
+/// Drops the words of a parameter.
+pub(crate) fn read(words: &Param<'_>) -> Result<Filter, InvalidAnalyzer> {
+    words.only_lists(
+        |name| list(name).is_some(),
+        "possible are _arabic_, _chinese_, _danish_, _dutch_, _english_, _finnish_, _french_, _german_, \
+         _hungarian_, _italian_, _norwegian_, _portuguese_, _russian_, _spanish_, _swedish_ and _thai_",
+    )?;
+    Ok(stop_words(&words.words()?, words.rules))
+}
+
 /// Drops these words. Names such as `_english_` stand for lists of frequent words.
-pub(crate) fn stop_words(words: &[&str]) -> Filter {
+pub(crate) fn stop_words(words: &[&str], rules: Rules) -> Filter {
     let mut dropped: HashSet<String> = HashSet::default();
-    for word in words {
-        let list = list(word).unwrap_or(std::slice::from_ref(word));
+    for word in words.iter().copied().collect::<HashSet<&str>>() {
+        let list = match list(word) {
+            None => vec![word],
+            Some(list) if rules.is_first() => list.to_vec(),
+            Some(list) => corrections::apply(word, list),
+        };
         dropped.extend(list.iter().map(|&word| word.to_owned()));
-        if *word == "_arabic_" {
-            // The Arabic analyzer compares them with words whose letters are normalized.
-            dropped.extend(list.iter().map(|&word| {
+        if word == "_arabic_" {
+            // Many texts, and all after `arabic_normalization`, have these spellings.
+            let normalized = list.iter().map(|&word| {
                 let mut normal = word.to_owned();
                 normalize_arabic(&mut normal);
                 normal
-            }));
+            });
+            let is_other_word = |word: &str| corrections::ARABIC_HOMOGRAPHS.contains(&word);
+            dropped.extend(normalized.filter(|word| rules.is_first() || !is_other_word(word)));
         }
     }
     Filter::keep(move |term| !dropped.contains(term))

@@ -1,56 +1,239 @@
 //! Rules that replace words, or add others.
 
-use ahash::HashMap;
+use std::fmt::Write;
+
+use ahash::{HashMap, HashSet};
 
 use crate::{
-    chain::Filter,
+    Token,
+    chain::{Chain, Filter, pass},
     params::{InvalidAnalyzer, Params},
+    token::{Form, Kind, Part},
 };
 
 /// Maximum words that stand for one. Each becomes a token wherever the word occurs.
 const SYNONYMS_MAX: usize = 32;
 /// Maximum size of such a word in bytes.
 const SYNONYM_BYTES_MAX: usize = 100;
+/// Maximum terms that later filters make of the synonyms of a word.
+const TERMS_MAX: usize = 256;
+
+/// The rules of a filter.
+#[derive(Default)]
+pub(crate) struct Synonyms {
+    entries: Vec<Entry>,
+    /// Positions in `entries`.
+    by_text: HashMap<String, usize>,
+    /// The entries that the chain divides into several words, by the [`key`] of their tokens. The beginnings of keys
+    /// are there too, with nothing.
+    sequences: HashMap<String, Option<Sequence>>,
+}
+
+/// A word of a rule.
+pub(crate) struct Entry {
+    pub(crate) text: String,
+    /// Whether later filters leave it alone: they are made for single words, and it has spaces.
+    pub(crate) is_final: bool,
+    /// The entries that take its place. Without any, it stays.
+    synonyms: Vec<usize>,
+}
+
+/// What happens to several words that are an entry.
+#[derive(Default)]
+pub(crate) struct Sequence {
+    /// The entries that become a term for all of the words.
+    pub(crate) terms: Vec<usize>,
+    /// Whether the words stay terms as well.
+    pub(crate) stays: bool,
+}
 
 /// A rule `a, b` makes words synonyms, and `a, b => c, d` replaces the left ones by the right ones.
 /// With `expand`, the words themselves stay as well; without it, the first of `a, b` stands for all.
-pub(super) fn read(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> {
+/// `chain` is what comes before the filter.
+pub(super) fn read(params: &Params<'_>, chain: &Chain) -> Result<Filter, InvalidAnalyzer> {
     let expand = params.flag("expand", true)?;
-    let mut synonyms: HashMap<String, Vec<String>> = HashMap::default();
-    for rule in params.required("synonyms")?.list()? {
-        let (words, replacement) = parse(rule.text()?).map_err(|e| rule.invalid(e))?;
-        let standing_for = match &replacement {
-            Some(replacement) => &replacement[..],
-            None if expand => &words[..],
-            None => &words[..words.len().min(1)],
-        };
-        if standing_for
-            .iter()
-            .any(|word| word.len() > SYNONYM_BYTES_MAX)
-        {
-            let problem = format!("has a synonym of more than {SYNONYM_BYTES_MAX} bytes");
-            return Err(rule.invalid(problem));
+    let rules = params.required("synonyms")?;
+    let mut synonyms = Synonyms::default();
+    for rule in rules.list()? {
+        let added = synonyms.add_rule(rule.text()?, expand);
+        added.map_err(|problem| rule.invalid(problem))?;
+    }
+    if !params.rules.is_first() {
+        for entry in 0..synonyms.entries.len() {
+            let added = synonyms.add_sequence(entry, chain);
+            added.map_err(|problem| rules.invalid(problem))?;
         }
-        for word in &words {
-            let known = synonyms.entry(word.clone()).or_default();
-            let itself = expand.then_some(word);
-            for synonym in itself.into_iter().chain(standing_for) {
-                if !known.contains(synonym) {
-                    known.push(synonym.clone());
-                }
-                if known.len() > SYNONYMS_MAX {
-                    let problem = format!("`{word}` has more than {SYNONYMS_MAX} synonyms");
-                    return Err(rule.invalid(problem));
-                }
+    }
+    Ok(Filter::Synonyms(Box::new(synonyms)))
+}
+
+/// Checks that later filters do not divide synonyms into too many terms. Else returns which filter has them, and why.
+pub(crate) fn check_terms(filters: &[Filter]) -> Result<(), (usize, String)> {
+    for (at, filter) in filters.iter().enumerate() {
+        let Filter::Synonyms(synonyms) = filter else {
+            continue;
+        };
+        let count = |entry: &Entry| {
+            let mut token = Token {
+                text: entry.text.clone(),
+                ..Token::default()
+            };
+            let mut terms = 0_usize;
+            pass(&filters[at + 1..], &mut token, None, &mut |_| terms += 1);
+            terms
+        };
+        let mut counts = vec![None; synonyms.entries.len()];
+        for entry in &synonyms.entries {
+            let each = entry.synonyms.iter();
+            let each = each.map(|&i| *counts[i].get_or_insert_with(|| count(&synonyms.entries[i])));
+            if each.sum::<usize>() > TERMS_MAX {
+                let word = &entry.text;
+                let problem = format!(
+                    "later filters make more than {TERMS_MAX} terms of the synonyms of `{word}`"
+                );
+                return Err((at, problem));
             }
         }
     }
-    synonyms.retain(|_, synonyms| !synonyms.is_empty());
-    Ok(Filter::Replace(Box::new(move |term, terms| {
-        let found = synonyms.get(term);
-        terms.extend(found.into_iter().flatten().cloned());
-        found.is_some()
-    })))
+    Ok(())
+}
+
+impl Synonyms {
+    fn add_rule(&mut self, rule: &str, expand: bool) -> Result<(), String> {
+        let (words, replacement) = parse(rule)?;
+        let words = self.add_entries(words);
+        let standing_for = match replacement {
+            Some(replacement) => self.add_entries(replacement),
+            None if expand => words.clone(),
+            None => words[..words.len().min(1)].to_vec(),
+        };
+        let mut lens = standing_for.iter().map(|&i| self.entries[i].text.len());
+        if lens.any(|len| len > SYNONYM_BYTES_MAX) {
+            return Err(format!(
+                "has a synonym of more than {SYNONYM_BYTES_MAX} bytes"
+            ));
+        }
+        for word in words {
+            let Entry { text, synonyms, .. } = &mut self.entries[word];
+            let itself = expand.then_some(&word);
+            extend(synonyms, itself.into_iter().chain(&standing_for), text)?;
+        }
+        Ok(())
+    }
+
+    /// The entries of some words, each once.
+    fn add_entries(&mut self, words: Vec<String>) -> Vec<usize> {
+        let mut seen = HashSet::default();
+        let entries = words.into_iter().map(|word| {
+            *self.by_text.entry(word).or_insert_with_key(|word| {
+                self.entries.push(Entry {
+                    text: word.clone(),
+                    is_final: false,
+                    synonyms: Vec::new(),
+                });
+                self.entries.len() - 1
+            })
+        });
+        entries.filter(|entry| seen.insert(*entry)).collect()
+    }
+
+    /// Has an entry looked for as several words, if the chain divides it.
+    fn add_sequence(&mut self, at: usize, chain: &Chain) -> Result<(), String> {
+        let entry = &mut self.entries[at];
+        if entry.text.len() > SYNONYM_BYTES_MAX {
+            return Ok(());
+        }
+        let mut tokens = chain.tokens_of_definition(&entry.text);
+        tokens.retain(is_compared);
+        let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else {
+            return Ok(());
+        };
+        // Symbols get their places later, so how many a sequence with them takes is not known here.
+        let has_symbols = tokens.iter().any(|token| token.kind == Kind::Symbol);
+        let ends_are_words = first.kind == Kind::Word && last.kind == Kind::Word;
+        if has_symbols || !ends_are_words || first.position == last.position {
+            return Ok(());
+        }
+        entry.is_final = entry.text.contains(char::is_whitespace);
+        let mut all = String::new();
+        for token in &tokens {
+            key(&mut all, first, token);
+            self.sequences.entry(all.clone()).or_default();
+        }
+        let sequence = self.sequences.entry(all).or_default();
+        let sequence = sequence.get_or_insert_default();
+        // One that only takes the place of others is a term where a text has it, so that they find it.
+        let terms = match entry.synonyms.is_empty() {
+            true => std::slice::from_ref(&at),
+            false => &entry.synonyms[..],
+        };
+        sequence.stays |= terms.contains(&at);
+        extend(&mut sequence.terms, terms, &entry.text)
+    }
+
+    pub(crate) fn entry(&self, at: usize) -> &Entry {
+        &self.entries[at]
+    }
+
+    /// The entries that take the place of a term.
+    pub(crate) fn of(&self, term: &str) -> Option<&[usize]> {
+        let synonyms = &self.entries[*self.by_text.get(term)?].synonyms;
+        (!synonyms.is_empty()).then_some(&synonyms[..])
+    }
+
+    pub(crate) fn has_sequences(&self) -> bool {
+        !self.sequences.is_empty()
+    }
+
+    /// The longest sequence with which `tokens` begin: a token for all its words, and how many tokens it has.
+    pub(crate) fn sequence_at(&self, tokens: &[Token]) -> Option<(Token, usize, &Sequence)> {
+        let first = tokens.first().filter(|first| is_compared(first))?;
+        let (mut all, mut longest) = (String::new(), None);
+        for (at, token) in tokens.iter().enumerate().filter(|(_, t)| is_compared(t)) {
+            key(&mut all, first, token);
+            match self.sequences.get(&all) {
+                None => break,
+                Some(None) => {}
+                Some(Some(sequence)) => longest = Some((at, sequence)),
+            }
+        }
+        let (at, sequence) = longest?;
+        let whole = Token {
+            end: tokens[at].end,
+            position_length: tokens[at].position - first.position + 1,
+            part: Part::default(),
+            ..first.clone()
+        };
+        Some((whole, at + 1, sequence))
+    }
+}
+
+/// Adds the synonyms of a word that it does not have yet.
+fn extend<'a>(
+    known: &mut Vec<usize>,
+    synonyms: impl IntoIterator<Item = &'a usize>,
+    word: &str,
+) -> Result<(), String> {
+    for synonym in synonyms {
+        if !known.contains(synonym) {
+            known.push(*synonym);
+        }
+        if known.len() > SYNONYMS_MAX {
+            return Err(format!("`{word}` has more than {SYNONYMS_MAX} synonyms"));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a token of a text has to be in a sequence too.
+fn is_compared(token: &Token) -> bool {
+    token.kind != Kind::Space && token.form == Form::Written
+}
+
+/// Appends a token to the key of a sequence. Gaps that stop words left are part of it.
+fn key(key: &mut String, first: &Token, token: &Token) {
+    let (place, term) = (token.position - first.position, &token.text);
+    write!(key, "{place} {} {term}", term.len()).expect("a string takes all text");
 }
 
 /// The words of a rule, and what they are replaced by. A backslash before a space, a comma, `=>` or a

@@ -49,7 +49,7 @@ impl TextIndexBuilder {
             ..
         } = self;
         tokens.clear();
-        analyzer.for_each_token(text, |term, position| {
+        analyzer.for_each_occurrence(text, |term, position| {
             let term = match terms.get(term) {
                 Some(&known) => known,
                 None => {

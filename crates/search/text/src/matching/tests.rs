@@ -2,7 +2,14 @@
 
 use proptest::prelude::*;
 
-use super::*;
+use super::{
+    slop::{Slot, fits},
+    *,
+};
+
+fn phrase_slop(analyzer: &Analyzer, query: &str, text: &str) -> Result<Option<u32>, PhraseTooLong> {
+    Ok(TextQuery::phrase(analyzer, query, 0)?.slop_of(analyzer, text))
+}
 
 fn standard() -> Analyzer {
     Analyzer::new("{}").unwrap()
@@ -63,39 +70,44 @@ fn the_empty_phrase_is_in_every_text_but_finds_none() {
 fn long_phrases_are_refused() {
     let words = "word ".repeat(PHRASE_WORDS_MAX + 1);
     let refused = PhraseTooLong(PHRASE_WORDS_MAX + 1);
-    assert_eq!(TextQuery::phrase(&standard(), &words, 0), Err(refused));
     assert_eq!(phrase_slop(&standard(), &words, ""), Err(refused));
 }
 
-/// The definition, without any cleverness: tries all choices of one occurrence for each word.
-fn spread_of_all_choices(places: &[Place], positions: &[&[u32]]) -> Option<u32> {
-    fn choose(places: &[Place], positions: &[&[u32]], smallest: u32, largest: u32) -> Option<u32> {
-        let Some((place, rest)) = places.split_first() else {
-            return Some(largest - smallest);
-        };
-        let shifts = positions[place.term].iter().map(|p| p + place.before_end);
-        shifts
-            .filter_map(|s| choose(rest, positions, smallest.min(s), largest.max(s)))
-            .min()
-    }
-    match places.is_empty() {
-        true => Some(0),
-        false => choose(places, positions, u32::MAX, 0),
-    }
+/// The definition, without any cleverness: tries all choices of one position for each word.
+fn slop_of_all_choices(slots: &[Slot<'_>], distinct: bool, chosen: &mut Vec<u32>) -> Option<u32> {
+    let Some((positions, _)) = slots.get(chosen.len()) else {
+        let shifts = chosen.iter().zip(slots).map(|(p, slot)| p + 100 - slot.1);
+        return Some(shifts.clone().max()? - shifts.min()?);
+    };
+    let each = positions.iter().filter_map(|position| {
+        if distinct && chosen.contains(position) {
+            return None;
+        }
+        chosen.push(*position);
+        let slop = slop_of_all_choices(slots, distinct, chosen);
+        chosen.pop();
+        slop
+    });
+    each.min()
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(2_000))]
+
     #[test]
     fn the_best_choice_is_found(
-        positions in prop::collection::vec(prop::collection::btree_set(0_u32..20, 0..5), 1..4),
-        places in prop::collection::vec((0_usize..3, 0_u32..5), 0..5),
+        positions in prop::collection::vec(prop::collection::btree_set(0_u32..9, 0..6), 1..4),
+        words in prop::collection::vec((0_usize..3, 1_u32..3), 1..6),
+        distinct: bool,
     ) {
         let positions: Vec<Vec<u32>> = positions.into_iter().map(|set| set.into_iter().collect()).collect();
-        let lists: Vec<&[u32]> = positions.iter().map(Vec::as_slice).collect();
-        let places: Vec<Place> = places
-            .into_iter()
-            .map(|(term, before_end)| Place { term: term % lists.len(), before_end })
-            .collect();
-        prop_assert_eq!(spread(&places, &lists, 0), spread_of_all_choices(&places, &lists));
+        let mut offset = 0;
+        let slot = |(term, further): (usize, u32)| {
+            offset += further;
+            (&positions[term % positions.len()][..], offset)
+        };
+        let slots: Vec<Slot<'_>> = words.into_iter().map(slot).collect();
+        let found = (0..25).find(|&slop| fits(&slots, slop, distinct, &Stop::default()));
+        prop_assert_eq!(found, slop_of_all_choices(&slots, distinct, &mut Vec::new()));
     }
 }

@@ -1,14 +1,18 @@
-//! Words that are not separated, by the dictionaries of jieba and ICU. A position is the number of a
-//! character.
+//! Words that are not separated, by the dictionaries of jieba and ICU.
+
+use std::ops::Range;
 
 use icu_segmenter::{WordSegmenter, options::WordBreakInvariantOptions};
 use jieba_rs::{Jieba, TokenizeMode};
 
-use super::Word;
+use super::Output;
 use crate::{
-    Token,
-    chain::Tokenizer,
+    chain::{Each, Tokenizer, Traits},
     params::{InvalidAnalyzer, Params},
+    stop::Stop,
+    token::{Kind, Part},
+    unicode::{is_joiner, is_mark},
+    version::Rules,
 };
 
 /// Stands for the words that jieba knows, in a list of words.
@@ -20,25 +24,30 @@ pub(crate) struct Chinese {
     mode: TokenizeMode,
     /// Whether words that are in no dictionary are guessed.
     guess: bool,
+    rules: Rules,
 }
 
-impl Default for Chinese {
-    fn default() -> Self {
+impl Chinese {
+    pub(crate) fn new(rules: Rules) -> Self {
         Self {
             // Shares the dictionary of the process.
             jieba: Jieba::new(),
             mode: TokenizeMode::Search,
             guess: true,
+            rules,
         }
     }
-}
 
-impl Chinese {
     pub(super) fn read(params: &Params<'_>) -> Result<Self, InvalidAnalyzer> {
         params.only(&["type", "dict", "mode", "hmm"])?;
-        let mut chinese = Self::default();
+        let mut chinese = Self::new(params.rules);
         if let Some(dictionary) = params.get("dict") {
-            chinese.jieba = with_words(&dictionary.words()?);
+            dictionary.only_lists(
+                |name| name == DEFAULT_DICTIONARY,
+                "`_default_` stands for the words of jieba, in simplified characters, and the tokenizer `icu` \
+                 knows traditional ones too",
+            )?;
+            chinese.jieba = with_words(&dictionary.known_words()?);
         }
         if let Some(mode) = params.get("mode") {
             chinese.mode = match mode.text()? {
@@ -64,58 +73,121 @@ fn with_words(words: &[&str]) -> Jieba {
 }
 
 impl Tokenizer for Chinese {
-    fn tokenize(&self, text: &str, each: &mut dyn FnMut(&mut Token)) {
-        let mut token = Token::default();
-        for found in self.jieba.tokenize(text, self.mode, self.guess) {
-            let word = Word {
-                start: found.byte_start,
-                end: found.byte_end,
-                position: found.start,
-                position_length: found.end - found.start,
-            };
-            word.pass(text, &mut token, each);
+    fn tokenize(&self, text: &str, _: &Stop, each: Each<'_>) {
+        let mut output = Output::new(text, self.rules, each);
+        let found = self.jieba.tokenize(text, self.mode, self.guess);
+        if self.rules.is_first() {
+            for found in found {
+                output.at_characters(found.byte_start..found.byte_end, found.start..found.end);
+            }
+            return;
+        }
+        for word in words(text, &found) {
+            let Range { start, end } = word.characters;
+            for within in &found[word.found] {
+                let (from, to) = (within.start - start, within.end - start);
+                // What jieba cut off an alphabetic word is not a word within it.
+                let is_cut = is_within_word(text, within.byte_start)
+                    || is_within_word(text, within.byte_end);
+                if self.traits().has_extents && to - from < end - start && !is_cut {
+                    // Nothing stands between the halves of `well-known`.
+                    let connector =
+                        text[within.byte_end..word.bytes.end].starts_with(['-', '.', '_']);
+                    let to = to + usize::from(connector);
+                    let part = Part::default().narrowed(from, to, end - start);
+                    output.within(within.byte_start..within.byte_end, part);
+                }
+            }
+            output.next(word.bytes, Kind::of_any);
+        }
+    }
+
+    fn traits(&self) -> Traits {
+        Traits {
+            has_extents: matches!(self.mode, TokenizeMode::Search),
+            ..Traits::default()
         }
     }
 }
 
-/// Words by the rules of Unicode, and by dictionaries where words are not separated. Spaces and
-/// punctuation are tokens too.
-pub(super) struct AnyLanguage;
+/// A word, a space or a sign.
+struct Word {
+    bytes: Range<usize>,
+    characters: Range<usize>,
+    /// What jieba found in it.
+    found: Range<usize>,
+}
+
+/// The words of a text. In its search mode, jieba lists the words within a word before it.
+fn words(text: &str, found: &[jieba_rs::Token<'_>]) -> Vec<Word> {
+    let mut words: Vec<Word> = Vec::with_capacity(found.len());
+    for (at, token) in found.iter().enumerate().rev() {
+        match words.last_mut() {
+            Some(word)
+                if token.byte_end > word.bytes.start || is_within_word(text, token.byte_end) =>
+            {
+                word.bytes.start = word.bytes.start.min(token.byte_start);
+                word.characters.start = word.characters.start.min(token.start);
+                word.found.start = at;
+            }
+            _ => words.push(Word {
+                bytes: token.byte_start..token.byte_end,
+                characters: token.start..token.end,
+                found: at..at + 1,
+            }),
+        }
+    }
+    words.reverse();
+    words
+}
+
+/// Whether jieba should not have cut at this offset. It knows no alphabet but that of English, and makes a word of each
+/// other letter and each mark.
+fn is_within_word(text: &str, at: usize) -> bool {
+    let (Some(before), Some(after)) = (text[..at].chars().next_back(), text[at..].chars().next())
+    else {
+        return false;
+    };
+    // From Thai on, few scripts have spaces between their words.
+    let is_spelled = |c: char| {
+        let has_spaces =
+            matches!(c, '\0'..='\u{dff}' | '\u{10a0}'..='\u{10ff}' | '\u{1e00}'..='\u{1fff}');
+        (has_spaces && (c.is_alphanumeric() || is_mark(c))) || is_joiner(c)
+    };
+    let are_english = before.is_ascii() && after.is_ascii();
+    (is_mark(after) && !before.is_whitespace())
+        || (!are_english && is_spelled(before) && is_spelled(after))
+}
+
+/// Words by the rules of Unicode, and by dictionaries where words are not separated.
+pub(super) struct AnyLanguage {
+    /// Else spaces and punctuation are tokens too.
+    pub(super) only_words: bool,
+    pub(super) rules: Rules,
+}
 
 impl Tokenizer for AnyLanguage {
-    fn tokenize(&self, text: &str, each: &mut dyn FnMut(&mut Token)) {
-        pieces(text, |_| true, each);
-    }
-}
-
-/// Thai words, without spaces and punctuation.
-pub(super) struct Thai;
-
-impl Tokenizer for Thai {
-    fn tokenize(&self, text: &str, each: &mut dyn FnMut(&mut Token)) {
-        pieces(text, |piece| piece.chars().any(char::is_alphanumeric), each);
-    }
-}
-
-/// The pieces into which ICU divides a text, if they are words.
-fn pieces(text: &str, is_word: impl Fn(&str) -> bool, each: &mut dyn FnMut(&mut Token)) {
-    // The neural networks that ICU has for Thai are a hundred times slower than its dictionary.
-    let segmenter = WordSegmenter::new_dictionary(WordBreakInvariantOptions::default());
-    let mut token = Token::default();
-    let (mut start, mut position) = (0, 0);
-    for end in segmenter.segment_str(text).filter(|&end| end > 0) {
-        let piece = &text[start..end];
-        let position_length = piece.chars().count();
-        if is_word(piece) {
-            let word = Word {
-                start,
-                end,
-                position,
-                position_length,
-            };
-            word.pass(text, &mut token, each);
+    fn tokenize(&self, text: &str, stop: &Stop, each: Each<'_>) {
+        // The neural networks that ICU has for Thai are a hundred times slower than its dictionary.
+        let segmenter = WordSegmenter::new_dictionary(WordBreakInvariantOptions::default());
+        let mut output = Output::new(text, self.rules, each);
+        let (mut start, mut characters) = (0, 0..0);
+        for end in segmenter.segment_str(text).filter(|&end| end > 0) {
+            // ICU takes time with the square of the words between two spaces.
+            if stop.is_set() {
+                return;
+            }
+            let piece = &text[start..end];
+            let is_wanted = !self.only_words || piece.chars().any(char::is_alphanumeric);
+            if self.rules.is_first() {
+                characters = characters.end..characters.end + piece.chars().count();
+                if is_wanted {
+                    output.at_characters(start..end, characters.clone());
+                }
+            } else if is_wanted {
+                output.next(start..end, Kind::of_any);
+            }
+            start = end;
         }
-        start = end;
-        position += position_length;
     }
 }

@@ -6,10 +6,10 @@ use std::collections::HashMap;
 use whatlang::detect;
 
 use crate::{
-    Token,
-    chain::{Chain, Tokenizer},
+    chain::{Chain, Each, Tokenizer, Traits},
     definition,
     params::{InvalidAnalyzer, Param, Params},
+    stop::Stop,
 };
 
 /// The analyzer for texts in other languages.
@@ -90,7 +90,16 @@ fn confidence(identifier: &Param<'_>) -> Result<f64, InvalidAnalyzer> {
 }
 
 impl Tokenizer for ByLanguage {
-    fn tokenize(&self, text: &str, each: &mut dyn FnMut(&mut Token)) {
-        self.analyzers[self.choose(text)].tokenize(text, each);
+    fn tokenize(&self, text: &str, stop: &Stop, each: Each<'_>) {
+        self.analyzers[self.choose(text)].tokenize(text, stop, each);
+    }
+
+    fn traits(&self) -> Traits {
+        let each = self.analyzers.iter().map(Chain::traits);
+        each.fold(Traits::default(), |a, b| Traits {
+            has_extents: a.has_extents || b.has_extents,
+            has_expression: a.has_expression || b.has_expression,
+            pinyin_filters: a.pinyin_filters.max(b.pinyin_filters),
+        })
     }
 }

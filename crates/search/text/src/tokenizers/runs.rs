@@ -2,41 +2,52 @@
 
 use regex::Regex;
 
-use super::Word;
+use super::Output;
 use crate::{
-    Token,
-    chain::Tokenizer,
+    chain::{Each, Tokenizer},
     params::{InvalidAnalyzer, Param, Params},
+    stop::Stop,
+    token::Kind,
+    unicode::{is_joiner, is_mark},
+    version::Rules,
 };
 
 /// Characters that stand together and of which the function holds.
-pub(crate) struct Runs<F>(pub(crate) F);
+pub(super) struct Runs<F>(pub(super) F, pub(super) Rules);
 
 impl<F: Fn(char) -> bool + Send + Sync> Tokenizer for Runs<F> {
-    fn tokenize(&self, text: &str, each: &mut dyn FnMut(&mut Token)) {
-        let mut token = Token::default();
-        let mut rest = text;
-        for position in 0.. {
-            let Some(start) = rest.find(&self.0) else {
-                break;
-            };
-            let word = &rest[start..];
-            let len = word.find(|c| !(self.0)(c)).unwrap_or(word.len());
-            rest = &word[len..];
-            let end = text.len() - rest.len();
-            let word = Word {
-                start: end - len,
-                end,
-                position,
-                position_length: 1,
-            };
-            word.pass(text, &mut token, each);
+    fn tokenize(&self, text: &str, _: &Stop, each: Each<'_>) {
+        let mut output = Output::new(text, self.1, each);
+        let mut end = 0;
+        while let Some(skipped) = text[end..].find(&self.0) {
+            let start = end + skipped;
+            let len = text[start..].find(|c| !(self.0)(c));
+            end = len.map_or(text.len(), |len| start + len);
+            output.next(start..end, Kind::of_delimited);
+        }
+    }
+}
+
+/// Letters and digits that stand together, with their marks and the joiners between them.
+pub(super) struct Words(pub(super) Rules);
+
+impl Tokenizer for Words {
+    fn tokenize(&self, text: &str, _: &Stop, each: Each<'_>) {
+        let mut output = Output::new(text, self.0, each);
+        let mut end = 0;
+        while let Some(skipped) = text[end..].find(char::is_alphanumeric) {
+            let start = end + skipped;
+            let len =
+                text[start..].find(|c: char| !(c.is_alphanumeric() || is_mark(c) || is_joiner(c)));
+            end = len.map_or(text.len(), |len| start + len);
+            let word = text[start..end].trim_end_matches(is_joiner);
+            output.next(start..start + word.len(), |_| Kind::Word);
         }
     }
 }
 
 /// What is between characters of some groups.
-pub(super) struct Between(Regex);
+pub(super) struct Between(Regex, Rules);
 
 impl Between {
     pub(super) fn read(params: &Params<'_>) -> Result<Self, InvalidAnalyzer> {
@@ -51,7 +62,7 @@ impl Between {
         }
         let words = Regex::new(&format!("[^{class}]+"));
         words
-            .map(Self)
+            .map(|words| Self(words, params.rules))
             .map_err(|e| delimiters.invalid(e.to_string()))
     }
 }
@@ -83,16 +94,17 @@ fn delimiter(item: &Param<'_>) -> Result<String, InvalidAnalyzer> {
 }
 
 impl Tokenizer for Between {
-    fn tokenize(&self, text: &str, each: &mut dyn FnMut(&mut Token)) {
-        let mut token = Token::default();
-        for (position, found) in self.0.find_iter(text).enumerate() {
-            let word = Word {
-                start: found.start(),
-                end: found.end(),
-                position,
-                position_length: 1,
+    fn tokenize(&self, text: &str, _: &Stop, each: Each<'_>) {
+        let mut output = Output::new(text, self.1, each);
+        for found in self.0.find_iter(text) {
+            // Marks at the beginning belong to the delimiter.
+            let word = match self.1.is_first() {
+                true => found.as_str(),
+                false => found.as_str().trim_start_matches(is_mark),
             };
-            word.pass(text, &mut token, each);
+            if !word.is_empty() {
+                output.next(found.end() - word.len()..found.end(), Kind::of_delimited);
+            }
         }
     }
 }

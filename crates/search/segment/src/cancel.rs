@@ -1,6 +1,7 @@
 //! Ends work that nobody waits for.
 
 use holdfast_index::Cancel;
+use holdfast_text::Analyzer;
 
 /// Cancels work when it is dropped, for example because the future that waits for the result is
 /// dropped. That has no effect on work that is done.
@@ -25,4 +26,11 @@ impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.cancel();
     }
+}
+
+/// The same analyzer, which gives up when the flag is set. Check the flag before its results are used.
+#[must_use]
+pub fn cancellable(analyzer: &Analyzer, cancel: &Cancel) -> Analyzer {
+    let cancel = cancel.clone();
+    analyzer.until(move || cancel.is_cancelled())
 }

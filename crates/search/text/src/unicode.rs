@@ -1,0 +1,120 @@
+//! Combining marks, and the composed form (NFC) in which texts are analyzed.
+
+use std::{borrow::Cow, ops::Range};
+
+use icu_normalizer::ComposingNormalizerBorrowed;
+use icu_properties::{
+    CodePointMapData,
+    props::{GeneralCategory, GeneralCategoryGroup},
+};
+
+/// Whether a character is written over, under or beside the one before it. The frame that makes an emoji of a digit
+/// does not count.
+pub(crate) fn is_mark(c: char) -> bool {
+    let category = || CodePointMapData::<GeneralCategory>::new().get(c);
+    c >= '\u{300}' && c != '\u{20e3}' && GeneralCategoryGroup::Mark.contains(category())
+}
+
+/// Whether a character only says how the letters around it are joined, or where a line may end between them.
+pub(crate) fn is_joiner(c: char) -> bool {
+    matches!(c, '\u{ad}' | '\u{200c}' | '\u{200d}' | '\u{2060}')
+}
+
+/// Whether a character is no part of the spelling of a word: a soft hyphen, a word joiner, or a selector of a glyph.
+pub(crate) fn is_typographic(c: char) -> bool {
+    matches!(c, '\u{ad}' | '\u{2060}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}')
+}
+
+/// The composed form of a text.
+pub(crate) fn composed(text: &str) -> Cow<'_, str> {
+    match text.is_ascii() || text.chars().all(is_always_composed) {
+        true => Cow::Borrowed(text),
+        false => ComposingNormalizerBorrowed::new_nfc().normalize(text),
+    }
+}
+
+/// Replaces a text by its composed form.
+pub(crate) fn compose(text: &mut String) {
+    if let Cow::Owned(changed) = composed(text) {
+        *text = changed;
+    }
+}
+
+/// A shortcut for the most frequent characters.
+fn is_always_composed(c: char) -> bool {
+    matches!(c, '\0'..='\u{2ff}' | '\u{3000}'..='\u{3029}' | '\u{4e00}'..='\u{9fff}' | '！'..='～')
+}
+
+/// Whether composing can change a character together with the one before it: marks, and the vowels of Korean and of
+/// Kirat Rai.
+fn can_combine(c: char) -> bool {
+    is_mark(c) || matches!(c, '\u{1160}'..='\u{11ff}' | '\u{16d67}' | '\u{16d68}')
+}
+
+/// A text in composed form, which knows the offsets of the original.
+pub(crate) struct Composed<'a> {
+    pub(crate) text: Cow<'a, str>,
+    /// What differs, ascending: its bytes in `text`, and in the original.
+    changes: Vec<(Range<usize>, Range<usize>)>,
+}
+
+impl<'a> Composed<'a> {
+    pub(crate) fn new(original: &'a str) -> Self {
+        let mut changes = Vec::new();
+        if composed(original) == original {
+            let text = Cow::Borrowed(original);
+            return Self { text, changes };
+        }
+        let mut text = String::with_capacity(original.len());
+        let starts = original.char_indices().filter(|&(_, c)| !can_combine(c));
+        let mut start = 0;
+        for end in starts.map(|(at, _)| at).chain([original.len()]) {
+            let (piece, at) = (&original[start..end], text.len());
+            text.push_str(&composed(piece));
+            if text[at..] != *piece {
+                changes.push((at..text.len(), start..end));
+            }
+            start = end;
+        }
+        let text = Cow::Owned(text);
+        Self { text, changes }
+    }
+
+    /// Where these bytes of the composed text are in the original. A changed character is not divided.
+    pub(crate) fn in_original(&self, start: u32, end: u32) -> (u32, u32) {
+        let original = |at: u32, is_end: bool| {
+            let before = self
+                .changes
+                .partition_point(|(here, _)| here.start < at as usize);
+            let Some((here, there)) = self.changes[..before].last() else {
+                return at;
+            };
+            let offset = match (at as usize).checked_sub(here.end) {
+                Some(after) => there.end + after,
+                None if is_end => there.end,
+                None => there.start,
+            };
+            u32::try_from(offset).unwrap_or(u32::MAX)
+        };
+        (original(start, false), original(end, true))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use icu_normalizer::DecomposingNormalizerBorrowed;
+
+    use super::*;
+
+    #[test]
+    fn composing_by_pieces_is_composing_the_whole() {
+        let nfc = ComposingNormalizerBorrowed::new_nfc();
+        let all: String = ('\0'..='\u{1ffff}').collect();
+        let decomposed = DecomposingNormalizerBorrowed::new_nfd().normalize(&all);
+        for text in [&all, &*decomposed] {
+            assert!(Composed::new(text).text == nfc.normalize(text));
+        }
+        let shortcut: String = all.chars().filter(|&c| is_always_composed(c)).collect();
+        assert!(nfc.is_normalized(&shortcut));
+    }
+}
