@@ -196,6 +196,30 @@ groups:
           summary: "{{ $value }} jobs of type {{ $labels.job }} are waiting. Searches are slower until they are done."
           runbook: docs/runbook.md#jobs-fail-or-pile-up
 
+      - alert: HoldfastClockSkew
+        expr: max by (instance) (abs(holdfast_clock_skew_seconds)) > 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs by {{ $value | humanizeDuration }} from the time that Holdfast keeps."
+          runbook: docs/runbook.md#a-clock-is-wrong
+
+      - alert: HoldfastTimeIsWrong
+        expr: max by (instance) (abs(holdfast_clock_time_seconds - timestamp(holdfast_clock_time_seconds))) > 30
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "The time of {{ $labels.instance }} differs by {{ $value | humanizeDuration }} from that of Prometheus."
+          runbook: docs/runbook.md#a-clock-is-wrong
+
+      - alert: HoldfastTimestampsAhead
+        expr: max by (instance) (holdfast_stream_timestamp_lead_seconds) > 60
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Timestamps of {{ $labels.instance }} are {{ $value | humanizeDuration }} ahead. New rows expire that much later."
+          runbook: docs/runbook.md#a-clock-is-wrong
+
       - alert: HoldfastCertificateExpires
         expr: min by (instance, section) (holdfast_tls_certificate_expiry_timestamp_seconds) - time() < 7 * 86400
         labels: {severity: ticket}

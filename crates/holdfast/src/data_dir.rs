@@ -118,6 +118,11 @@ impl DataDir {
         self.root.join("cluster")
     }
 
+    /// The time of the process, for its next start.
+    pub(crate) fn clock(&self) -> PathBuf {
+        self.root.join("clock")
+    }
+
     /// Local logs of a standalone server.
     pub(crate) fn wal(&self) -> PathBuf {
         self.root.join("wal")

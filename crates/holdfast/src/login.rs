@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, sync::Arc};
 use anyhow::Context;
 use holdfast_access::{Gate, Options};
 use holdfast_meta::MetaStore;
-use holdfast_runtime::SystemClock;
+use holdfast_runtime::Clock;
 
 /// Reads users and roles. If clients must log in and this process serves them, it gives
 /// `root` its first password. A generated one is printed to standard output, and never again.
@@ -13,8 +13,9 @@ pub(crate) async fn open(
     store: Arc<dyn MetaStore>,
     options: &Options,
     serves_clients: bool,
+    clock: Arc<dyn Clock>,
 ) -> anyhow::Result<Arc<Gate>> {
-    let gate = Gate::open(store, options, Arc::new(SystemClock::new())).await?;
+    let gate = Gate::open(store, options, clock).await?;
     if serves_clients {
         if !options.enabled && gate.access().had_logins() {
             tracing::warn!(

@@ -8,6 +8,7 @@
 //! | [`config`]          | settings: defaults, then a file, then the environment, then flags |
 //! | [`data_dir`]        | the data directory and its lock                                   |
 //! | [`machine`]         | memory and cores that this process may use                        |
+//! | [`timekeeping`]     | the time of this process, whatever the machine's clock does       |
 //! | [`allocator`]       | returns freed memory to the system                                |
 //! | [`store`]           | the object store: a local folder or a bucket                      |
 //! | [`serving`]         | the roles of a standalone server, and the public gRPC server      |
@@ -47,6 +48,7 @@ mod serving;
 mod standalone;
 mod store;
 mod supervision;
+mod timekeeping;
 mod transport;
 mod unread_body;
 

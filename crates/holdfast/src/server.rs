@@ -57,6 +57,7 @@ use crate::{
     standalone::{DRAIN_MAX, bind, run_metrics_upkeep},
     store::StoreKind,
     supervision::{TERMINATE, report_ready, stop_signal},
+    timekeeping,
     transport::Transport,
 };
 use config::ServerConfig;
@@ -198,7 +199,14 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
         let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
         let cluster = cluster_id(&*meta).await.context("etcd")?;
         let serves = public.as_ref().map(TcpListener::local_addr).transpose()?;
-        let gate = login::open(Arc::clone(&meta), &config.auth, serves.is_some()).await?;
+        let clock = timekeeping::open(&data.clock());
+        let gate = login::open(
+            Arc::clone(&meta),
+            &config.auth,
+            serves.is_some(),
+            clock.clone(),
+        )
+        .await?;
         endpoints.set_gate(&gate, &audit.log());
         // Before this process does anything that other processes notice.
         let replaces = match &rpc {
@@ -237,6 +245,7 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
             cluster,
             replaces,
             quorum,
+            clock,
             gate,
             audit: audit.log(),
             open_to_all: serves.and_then(|address| login::open_to_all(&config.auth, address)),

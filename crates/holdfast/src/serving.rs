@@ -13,7 +13,7 @@ use holdfast_node_api::{Coordinator, QueryNode, StreamNode};
 use holdfast_proxy::{Proxy, audit::AuditLog};
 use holdfast_query_node::QueryNodeService;
 use holdfast_row_files::Files;
-use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Shutdown, SystemClock, trace_context};
+use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Shutdown, trace_context};
 use holdfast_storage::{Manifests, Store};
 use holdfast_stream_node::StreamNodeService;
 use holdfast_tls::Listener;
@@ -49,8 +49,12 @@ pub(crate) struct Resources {
 }
 
 impl Resources {
-    /// For both arguments, 0 stands for the default that suits the machine.
-    pub(crate) fn open(cpu_threads: usize, memory_budget: Size) -> anyhow::Result<Self> {
+    /// For threads and memory, 0 stands for the default that suits the machine.
+    pub(crate) fn open(
+        clock: Arc<dyn Clock>,
+        cpu_threads: usize,
+        memory_budget: Size,
+    ) -> anyhow::Result<Self> {
         let threads = match cpu_threads {
             0 => machine::cores(),
             threads => threads,
@@ -62,7 +66,7 @@ impl Resources {
         // It ends with the process.
         drop(tokio::spawn(allocator::watch(Arc::clone(&budget))));
         Ok(Self {
-            clock: Arc::new(SystemClock::new()),
+            clock,
             pool: CpuPool::new(threads)?,
             budget,
         })

@@ -26,6 +26,7 @@ use crate::{
     login, process_metrics,
     serving::{self, Backends, Resources, Roles, Settings},
     supervision::{end_of_input, report_ready, stop_signal},
+    timekeeping,
     transport::Transport,
 };
 
@@ -127,12 +128,16 @@ async fn open(
     audit: AuditLog,
     shutdown: &Shutdown,
 ) -> anyhow::Result<(Roles, Reservation)> {
-    let resources = Resources::open(config.cpu_threads, config.memory_budget)?;
+    let clock = timekeeping::open(&data.clock());
+    timekeeping::keep(Arc::clone(&clock), data.clock(), None, shutdown).await;
+    let watched = Arc::clone(&clock);
+    endpoints.set_warnings(move || timekeeping::skew_warning(&*watched).into_iter().collect());
+    let resources = Resources::open(clock.clone(), config.cpu_threads, config.memory_budget)?;
     let store = config.store.connect(&data.objects(), data.cache()).await;
     let store = Arc::new(store.context("store")?);
     let mirrored = metadata::open(config, data, &store).await?;
     let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
-    let gate = login::open(Arc::clone(&meta), &config.auth, true).await?;
+    let gate = login::open(Arc::clone(&meta), &config.auth, true, clock).await?;
     crate::backups::warn_of_unknown_logins(config);
     endpoints.set_gate(&gate, &audit);
     let (wal_options, log_memory) =

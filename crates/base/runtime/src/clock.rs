@@ -9,13 +9,37 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
-/// A source of time.
+/// A source of time. The provided methods are those of a clock that is taken at its word; a server
+/// has a [`SteadyClock`](crate::SteadyClock).
 pub trait Clock: Send + Sync + fmt::Debug {
     /// Wall-clock milliseconds since the Unix epoch. May jump forwards or backwards.
     fn unix_ms(&self) -> u64;
 
     /// Time since a fixed moment. Never goes back.
     fn monotonic(&self) -> Duration;
+
+    /// What the machine's own clock shows, and so the dates of its files.
+    fn machine_ms(&self) -> u64 {
+        self.unix_ms()
+    }
+
+    /// The earliest that it may be now. A date up to this one has passed.
+    fn earliest_ms(&self) -> u64 {
+        self.unix_ms()
+    }
+
+    /// What was dated at or before this is at least `age` old, even if the time has jumped since.
+    /// Whatever expires is compared with this.
+    fn unix_ms_ago(&self, age: Duration) -> u64 {
+        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        self.unix_ms().saturating_sub(age)
+    }
+
+    /// Whether data may be deleted by [`Self::unix_ms_ago`]. Soon after a start, that rests on
+    /// nothing but a clock which may have been wrong all along.
+    fn is_proven(&self, _age: Duration) -> bool {
+        true
+    }
 }
 
 /// The machine's clock.

@@ -3,6 +3,7 @@
 //! | module            | what it knows                                                        |
 //! |-------------------|----------------------------------------------------------------------|
 //! | [`clock`]         | time as an input: [`Clock`], [`SystemClock`], [`ManualClock`]        |
+//! | [`steady_clock`]  | the time of a server, which does not jump with the machine's clock   |
 //! | [`hlc`]           | the hybrid logical clock, which makes timestamps and never goes back |
 //! | [`cpu_pool`]      | the threads that compute, apart from the async threads               |
 //! | [`blocking`]      | long computations on an async thread                                 |
@@ -22,6 +23,7 @@ pub mod hlc;
 pub mod memory;
 pub mod secret;
 pub mod shutdown;
+pub mod steady_clock;
 pub mod telemetry;
 pub mod trace_context;
 pub mod traces;
@@ -32,4 +34,5 @@ pub use hlc::Hlc;
 pub use memory::{MemoryBudget, MemoryKind, OverBudget, Reservation};
 pub use secret::Secret;
 pub use shutdown::Shutdown;
+pub use steady_clock::SteadyClock;
 pub use telemetry::{LogFormat, TelemetryError};

@@ -156,6 +156,12 @@ impl Gate {
         &self.access
     }
 
+    /// The clock by which API keys expire.
+    #[must_use]
+    pub fn clock(&self) -> &dyn Clock {
+        &*self.clock
+    }
+
     /// Whether clients must log in.
     #[must_use]
     pub fn is_closed(&self) -> bool {
@@ -252,14 +258,16 @@ impl Gate {
     #[must_use]
     pub fn is_operator(&self, authorization: &str) -> bool {
         let secret = self.access.directory().operator_secret();
-        secret.is_some_and(|secret| operator::verify(secret, authorization, self.clock.unix_ms()))
+        // `ctl` goes by the clock of its machine, which is often this one.
+        let mut times = [self.clock.unix_ms(), self.clock.machine_ms()].into_iter();
+        secret.is_some_and(|secret| times.any(|now| operator::verify(secret, authorization, now)))
     }
 
     fn check_key(&self, key: &Secret) -> Result<Arc<Account>, Refused> {
         let hash = blake3::hash(key.reveal().as_bytes());
         let directory = self.access.directory();
         let found = directory.key(hash.as_bytes());
-        let valid = found.filter(|(_, expires)| self.clock.unix_ms() < *expires);
+        let valid = found.filter(|(_, expires)| self.clock.earliest_ms() < *expires);
         valid
             .map(|(account, _)| Arc::clone(account))
             .ok_or(Refused::WrongKey)

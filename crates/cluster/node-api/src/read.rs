@@ -22,6 +22,9 @@ pub enum Guarantee {
     Strong,
     /// Every write with a timestamp up to this one; later ones may be seen.
     AtLeast(Timestamp),
+    /// The same for a timestamp that this cluster has issued. It is accepted even if it is ahead of
+    /// the clock, and so are all up to it from then on.
+    Issued(Timestamp),
     /// The state at exactly this timestamp: for the later pages of an iterator.
     Exactly(Timestamp),
 }

@@ -178,10 +178,10 @@ pub trait StreamNode: Send + Sync {
     /// `CollectionNotFound`.
     async fn fresh_segments(&self, shards: Shards) -> Result<Vec<FreshSegment>, Failure>;
 
-    /// A point in a channel at or after `ts`.
+    /// A point in a channel at or after `ts`, which is trusted like [`Guarantee::Issued`].
     ///
     /// # Errors
-    /// `InvalidArgument` for a timestamp too far in the future.
+    /// `InvalidArgument` for a timestamp that no clock can have issued.
     async fn channel_point(&self, _: ChannelId, _: Timestamp) -> Result<ChannelPoint, Failure> {
         Err(no_backups())
     }

@@ -13,9 +13,11 @@
 //! | `hits`          | the hits of a search                                      |
 //! | `explained`     | hits with the work of each segment                        |
 //! | `backup`        | backups, and the shards in them                           |
+//! | `clock`         | the reading of a clock                                    |
 //! | `stream_node`, `query_node`, `worker`, `coordinator` | messages of one role only |
 
 mod backup;
+mod clock;
 mod coordinator;
 mod explained;
 mod filter;
@@ -31,7 +33,7 @@ mod worker;
 use holdfast_proto::internal::node as pb;
 use holdfast_types::{CollectionId, Failure, Timestamp};
 
-pub(crate) use self::explained::ExplainedHits;
+pub(crate) use self::{clock::ReadClock, explained::ExplainedHits};
 
 /// A type that is sent as a protobuf message.
 pub(crate) trait WireMessage: Sized {

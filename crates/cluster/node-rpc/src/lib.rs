@@ -9,6 +9,7 @@
 //! | [`remote`]      | the client                                                        |
 //! | [`services`]    | the server                                                        |
 //! | `stream_node`, `query_node`, `coordinator`, `worker` | client and server for one role |
+//! | `clock`         | client and server of the call that compares clocks                |
 //! | `codec`         | domain types as protobuf messages                                 |
 //! | `handshake`     | protocol version, cluster and caller                              |
 //! | `catalog_sync`  | keeps the catalogs of caller and called node in step              |
@@ -21,6 +22,7 @@
 pub mod remote;
 pub mod services;
 
+mod clock;
 mod coordinator;
 mod query_node;
 mod stream_node;

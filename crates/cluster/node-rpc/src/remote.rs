@@ -9,7 +9,7 @@ use std::{
 
 use holdfast_meta::Catalog;
 use holdfast_node_api::{Coordinator, NodeClients, QueryNode, StreamNode, Worker};
-use holdfast_runtime::{blocking::SHORT_MESSAGE_BYTES_MAX, trace_context};
+use holdfast_runtime::{blocking::SHORT_MESSAGE_BYTES_MAX, steady_clock::Reading, trace_context};
 use holdfast_tls::Connector;
 use holdfast_types::{Code, Failure};
 use holdfast_wal_protocol::messages::ClusterId;
@@ -94,6 +94,14 @@ impl RemoteNodes {
     #[must_use]
     pub fn with_connector(self, connector: Connector) -> Self {
         Self { connector, ..self }
+    }
+
+    /// Reads the clock of the process at this address.
+    ///
+    /// # Errors
+    /// `Unavailable` if it does not answer, or is of a version that does not know the call.
+    pub async fn clock(&self, address: &str) -> Result<Reading, Failure> {
+        crate::clock::read(&self.peer(address)).await
     }
 
     fn peer(&self, address: &str) -> Arc<Peer> {

@@ -5,10 +5,11 @@ use std::{future::Future, sync::Arc};
 use holdfast_meta::Catalog;
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
 use holdfast_proto::internal::node::{
-    coordinator_server::CoordinatorServer, query_node_server::QueryNodeServer,
-    stream_node_server::StreamNodeServer, worker_server::WorkerServer,
+    clock_server::ClockServer, coordinator_server::CoordinatorServer,
+    query_node_server::QueryNodeServer, stream_node_server::StreamNodeServer,
+    worker_server::WorkerServer,
 };
-use holdfast_runtime::trace_context;
+use holdfast_runtime::{SteadyClock, trace_context};
 use holdfast_types::Failure;
 use holdfast_wal_protocol::messages::ClusterId;
 use prost::Message;
@@ -17,6 +18,7 @@ use tracing::Instrument;
 
 use crate::{
     catalog_sync::CatalogSync,
+    clock::ClockService,
     codec::WireMessage,
     failure::to_status,
     handshake::{self, Handshake},
@@ -38,6 +40,8 @@ pub struct Services {
     pub coordinator: Option<Arc<dyn Coordinator>>,
     /// The worker.
     pub worker: Option<Arc<dyn Worker>>,
+    /// The clock, for others to compare theirs with.
+    pub clock: Option<Arc<SteadyClock>>,
 }
 
 /// The settings of a server for clients that use [`crate::RemoteNodes`]. If the server is given
@@ -66,6 +70,7 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
         query_node,
         coordinator,
         worker,
+        clock,
     } = services;
     let gate = Arc::new(Gate {
         cluster,
@@ -87,6 +92,9 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
     serve!(query_node as QueryNodeServer);
     serve!(coordinator as CoordinatorServer);
     serve!(worker as WorkerServer);
+    if let Some(clock) = clock {
+        routes.add_service(ClockServer::new(ClockService { clock, cluster }));
+    }
     routes.routes()
 }
 

@@ -15,6 +15,7 @@ use holdfast_node_api::{
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
     write::WriteRequest,
 };
+use holdfast_runtime::steady_clock::Reading;
 use holdfast_segment::Rows;
 use holdfast_types::{
     ChannelId, CollectionId, FieldSchema, ManifestVersion, PartitionId, Timestamp,
@@ -94,4 +95,5 @@ pub const DECODERS: &[fn(&[u8]) -> bool] = &[
     read::<BackupTask>,
     read::<BackupJobRequest>,
     read::<BackupJob>,
+    read::<Reading>,
 ];

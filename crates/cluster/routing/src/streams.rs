@@ -320,7 +320,7 @@ impl StreamNode for StreamRouter {
         } else if points.len() > 1 {
             // Brings all owners to one timestamp, so that nothing at or before it can still appear
             // anywhere.
-            points = self.points(&wanted, Guarantee::AtLeast(ts)).await?;
+            points = self.points(&wanted, Guarantee::Issued(ts)).await?;
         }
         let mut shards: Vec<_> = points.into_iter().flat_map(|point| point.shards).collect();
         shards.sort_unstable_by_key(|point| point.shard);

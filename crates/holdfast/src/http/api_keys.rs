@@ -9,7 +9,6 @@ use axum::{
 };
 use holdfast_access::{Access, Account, Directory, Principal, credentials::Credentials};
 use holdfast_proxy::audit::{Class, Event};
-use holdfast_runtime::{Clock, SystemClock};
 use holdfast_types::{Code, Failure};
 use serde::{Deserialize, Serialize};
 
@@ -101,7 +100,7 @@ pub(super) async fn create(
         record(DENIED);
         return Err(only_admins());
     }
-    let now = SystemClock::new().unix_ms();
+    let now = opened.gate.clock().unix_ms();
     let expires = now + u64::try_from(expires_in.as_millis()).unwrap_or(u64::MAX / 2);
     let access: &Access = opened.gate.access();
     let made = access.create_key(&name, &description, expires, now).await;

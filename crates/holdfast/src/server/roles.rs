@@ -19,7 +19,7 @@ use holdfast_quorum_wal::{QuorumWal, TcpConnect};
 use holdfast_routing::{
     CoordinatorRouter, LocalCoordinator, QueryRouter, RetryTimeout, StreamRouter, WorkerRouter,
 };
-use holdfast_runtime::{Clock, MemoryBudget, MemoryKind, Reservation, Shutdown};
+use holdfast_runtime::{Clock, MemoryBudget, MemoryKind, Reservation, Shutdown, SteadyClock};
 use holdfast_storage::{
     Manifests, Mirror, MirroredStore, Store,
     mirror::{AttachError, MirrorError},
@@ -55,6 +55,7 @@ use crate::{
     rebuild::disks,
     serving::{self, Resources, model_servers},
     store::{Claimant, StoreKind},
+    timekeeping::{self, Peers},
 };
 
 /// Key of a number that increases with every start of any worker. Names of the worker's objects
@@ -97,6 +98,7 @@ pub(super) struct Process<'p> {
     /// The previous start that this one replaces, from [`take_name`](super::node_name::take_name).
     pub(super) replaces: Option<u64>,
     pub(super) quorum: watch::Receiver<Option<WriteQuorum>>,
+    pub(super) clock: Arc<SteadyClock>,
     pub(super) gate: Arc<Gate>,
     pub(super) audit: AuditLog,
     /// The address of the public API if it is open to everybody who reaches it.
@@ -150,7 +152,7 @@ impl Process<'_> {
             clock,
             pool,
             budget,
-        } = Resources::open(config.cpu_threads, config.memory_budget)?;
+        } = Resources::open(self.clock.clone(), config.cpu_threads, config.memory_budget)?;
         let meta: Arc<dyn MetaStore> = Arc::new(self.mirrored.clone());
         let now = Timestamp::from_unix_ms(clock.unix_ms());
         let catalog = Catalog::open(Arc::clone(&meta), now).await?;
@@ -160,6 +162,20 @@ impl Process<'_> {
         let owners = Owners::follow(Arc::clone(&meta), shutdown).await?;
         let active = CoordinatorWatch::follow(Arc::clone(&meta), shutdown).await?;
         let overrides = OverridesWatch::follow(Arc::clone(&meta), shutdown).await?;
+        let peers = Peers {
+            me: Arc::clone(&me.node),
+            members: members.clone(),
+            remote: RemoteNodes::new(cluster, config.node.as_str(), Arc::clone(&catalog))
+                .with_connector(self.connector.clone()),
+        };
+        // Before any role reads the clock.
+        timekeeping::keep(
+            Arc::clone(&self.clock),
+            self.data.clock(),
+            Some(peers),
+            shutdown,
+        )
+        .await;
 
         let local = Arc::new(LocalServices::default());
         let reach: Arc<dyn NodeClients> = Arc::new(LocalFirst {
@@ -202,7 +218,10 @@ impl Process<'_> {
         let (wal, log_memory) = self.wal(&meta, incarnation, &budget).await?;
         let channels: Vec<ChannelId> = (0..config.channels).map(ChannelId).collect();
 
-        let mut services = Services::default();
+        let mut services = Services {
+            clock: Some(Arc::clone(&self.clock)),
+            ..Services::default()
+        };
         let mut stream_node = None;
         if me.has(MemberRole::StreamNode) {
             let components = holdfast_stream_node::Components {
@@ -663,6 +682,15 @@ impl Roles {
     /// Lists problems elsewhere that this process notices although it can do its own work.
     pub(super) fn warnings(&self) -> impl Fn() -> Vec<String> + Send + Sync + 'static {
         let requirements = self.requirements.clone();
-        move || requirements.warnings()
+        let clock = self.services.clock.clone();
+        move || {
+            let mut warnings = requirements.warnings();
+            warnings.extend(
+                clock
+                    .as_deref()
+                    .and_then(|clock| timekeeping::skew_warning(clock)),
+            );
+            warnings
+        }
     }
 }

@@ -9,6 +9,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_meta::ProtectedTimestamp;
+use holdfast_runtime::Clock;
 use holdfast_types::{CollectionId, Failure, Timestamp};
 
 use crate::{CoordinatorService, Options, metrics};
@@ -40,14 +41,13 @@ impl DeadRows {
     }
 }
 
-/// Returns what may be dropped at `now_ms`, and the notes of abandoned iterators.
+/// Returns what may be dropped now, and the notes of abandoned iterators.
 fn evaluate(
     options: &Options,
-    now_ms: u64,
+    clock: &dyn Clock,
     notes: Vec<ProtectedTimestamp>,
 ) -> (DeadRows, Vec<ProtectedTimestamp>) {
-    let ago =
-        |age: Duration| now_ms.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+    let ago = |age: Duration| clock.unix_ms_ago(age);
     let oldest = Timestamp::from_unix_ms(ago(options.iterator_age_max));
     let renewed_after = ago(options.iterator_pause_max).saturating_sub(RENEWAL_MAX_MS);
     let (in_use, abandoned) = notes
@@ -72,7 +72,7 @@ impl CoordinatorService {
     pub(crate) async fn dead_rows(&self) -> Result<DeadRows, Failure> {
         let notes = self.parts.catalog.protected().await?;
         let now_ms = self.wall_clock().unix_ms();
-        let (dead_rows, abandoned) = evaluate(&self.options, now_ms, notes);
+        let (dead_rows, abandoned) = evaluate(&self.options, &*self.parts.clock, notes);
         let kept = Duration::from_millis(now_ms.saturating_sub(dead_rows.kept_from().unix_ms()));
         metrics::dead_rows_kept(kept.as_secs_f64());
         for note in &abandoned {
@@ -93,6 +93,7 @@ mod tests {
     use std::sync::Arc;
 
     use holdfast_meta::{Catalog, MemoryStore};
+    use holdfast_runtime::ManualClock;
 
     use super::*;
 
@@ -114,7 +115,7 @@ mod tests {
             catalog.protect(id, at, last).await.unwrap();
         }
         let notes = catalog.protected().await.unwrap();
-        let (dead_rows, abandoned) = evaluate(options, NOW, notes);
+        let (dead_rows, abandoned) = evaluate(options, &ManualClock::new(NOW), notes);
         let other = dead_rows.droppable(CollectionId(8));
         let retention = options.dead_rows_retention.as_millis();
         assert_eq!(u128::from(NOW - other.unix_ms()), retention);

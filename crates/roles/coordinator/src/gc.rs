@@ -24,9 +24,13 @@ impl CoordinatorService {
                 tracing::error!(error = %failure, "it is unknown what the backups in the server's own store need, so no unreachable objects are deleted; delete the backup if it is damaged");
                 continue;
             }
+            // Neither a step of the time nor a machine whose clock is behind makes an object older.
+            let (clock, grace) = (&self.parts.clock, self.options.gc_grace);
+            let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+            let unix_ms = clock.unix_ms_ago(grace).saturating_add(grace_ms);
             let now = Now {
-                unix_ms: self.parts.clock.unix_ms(),
-                monotonic: self.parts.clock.monotonic(),
+                unix_ms: unix_ms.min(clock.machine_ms()),
+                monotonic: clock.monotonic(),
             };
             tokio::select! {
                 () = shutdown.triggered() => return,

@@ -156,7 +156,7 @@ impl CoordinatorService {
     ) -> Vec<PlannedMerge> {
         let limits = Limits {
             drop_deleted_before: dead_rows.droppable(meta.id),
-            expired_before: properties::expired_before(&meta.properties, self.wall_clock()),
+            expired_before: properties::expired_before(&meta.properties, &*self.parts.clock),
             size_max: holdfast_scan::segment_size_max(
                 meta,
                 self.parts.budget.total(),

@@ -9,6 +9,7 @@ mod known;
 use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_meta::{CollectionMeta, DatabaseMeta, NameOf, check_name};
+use holdfast_runtime::Clock;
 use holdfast_types::{Failure, Timestamp};
 
 pub(crate) use known::{check_collection, check_database, check_field};
@@ -116,15 +117,17 @@ pub(crate) fn check_bool(key: &str, value: &str) -> Result<(), Failure> {
     }
 }
 
-/// Rows written at or before this have exceeded the collection's time to live; `None` if it has
-/// none.
+/// Rows written at or before this have exceeded the collection's time to live and may be deleted.
+/// `None` if it has none, or while the clock can't be trusted with that.
 pub(crate) fn expired_before(
     properties: &BTreeMap<String, String>,
-    now: Timestamp,
+    clock: &dyn Clock,
 ) -> Option<Timestamp> {
     let seconds: u64 = properties.get(TTL)?.parse().ok().filter(|&s| s > 0)?;
-    let ttl = u64::try_from(Duration::from_secs(seconds).as_millis()).unwrap_or(u64::MAX);
-    Some(Timestamp::from_unix_ms(now.unix_ms().saturating_sub(ttl)))
+    let ttl = Duration::from_secs(seconds);
+    clock
+        .is_proven(ttl)
+        .then(|| Timestamp::from_unix_ms(clock.unix_ms_ago(ttl)))
 }
 
 /// Parses a consistency level, given by name or number. Returns its wire number.
@@ -139,7 +142,24 @@ pub(crate) fn consistency(value: &str) -> Result<i32, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use holdfast_runtime::{ManualClock, SteadyClock};
+
     use super::*;
+
+    #[test]
+    fn no_row_is_deleted_by_a_clock_that_may_have_been_wrong_from_the_start() {
+        let machine = ManualClock::new(100_000);
+        let clock = SteadyClock::new(Arc::new(machine.clone()));
+        let properties = BTreeMap::from([(TTL.to_owned(), "60".to_owned())]);
+        machine.advance(Duration::from_secs(59));
+        assert_eq!(expired_before(&properties, &clock), None);
+        machine.advance(Duration::from_secs(1));
+        machine.set(9_000_000);
+        let at_the_start = Timestamp::from_unix_ms(100_000);
+        assert_eq!(expired_before(&properties, &clock), Some(at_the_start));
+    }
 
     #[test]
     fn a_time_to_live_is_a_number_of_seconds_up_to_a_century() {
@@ -157,7 +177,7 @@ mod tests {
 
     #[test]
     fn rows_expire_after_their_time_to_live() {
-        let now = Timestamp::from_unix_ms(100_000);
+        let now = &ManualClock::new(100_000);
         let with =
             |ttl: &str| expired_before(&BTreeMap::from([(TTL.to_owned(), ttl.to_owned())]), now);
         assert_eq!(with("60"), Some(Timestamp::from_unix_ms(40_000)));

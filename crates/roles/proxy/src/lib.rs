@@ -17,6 +17,7 @@
 //! | [`audit`]   | who did what                                                                   |
 //! | [`session`] | the caller, and the calls that open a connection                               |
 //! | [`resolve`] | finds collections, partitions and fields by name; checks that calls share      |
+//! | [`timestamps`] | the timestamps that this cluster has issued                                 |
 //! | [`ddl`]     | collections, fields, partitions, aliases, databases, indexes, load and release |
 //! | [`write`]   | insert, upsert, delete                                                         |
 //! | [`read`]    | search, hybrid search, query, iterators                                        |
@@ -46,6 +47,7 @@ mod reply;
 mod resolve;
 mod service;
 mod session;
+mod timestamps;
 mod write;
 
 pub use grpc::{BUILT, UNBUILT};

@@ -1,6 +1,6 @@
 //! Finds collections, partitions and fields by name; checks that calls share.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use holdfast_meta::{
     CollectionMeta, NameOf, check_name, collection_name_not_found, database_not_found,
@@ -160,17 +160,22 @@ pub(crate) fn field<'a>(meta: &'a CollectionMeta, name: &str) -> Result<&'a Fiel
 
 /// Rows written at or before this timestamp have outlived the collection's TTL.
 pub(crate) fn expired_before(proxy: &Proxy, meta: &CollectionMeta) -> Option<Timestamp> {
-    expired_at(proxy.clock.unix_ms(), meta)
+    Some(Timestamp::from_unix_ms(proxy.clock.unix_ms_ago(ttl(meta)?)))
 }
 
-/// The same at another time.
-pub(crate) fn expired_at(unix_ms: u64, meta: &CollectionMeta) -> Option<Timestamp> {
-    let seconds: u64 = meta
-        .properties
-        .get(TTL_PROPERTY)?
-        .parse()
-        .ok()
-        .filter(|&s| s > 0)?;
-    let ms = unix_ms.saturating_sub(seconds.saturating_mul(1_000));
-    Some(Timestamp::from_unix_ms(ms))
+/// The same at the timestamp of a view, so that it is the same for every read of that view. `None`
+/// also if the timestamp is ahead of the time, because rows that live would count as expired.
+pub(crate) fn expired_at(proxy: &Proxy, ts: Timestamp, meta: &CollectionMeta) -> Option<Timestamp> {
+    /// Timestamps are this far ahead although all clocks are right.
+    const LEAD_MS: u64 = 10_000;
+    let ttl = ttl(meta)?;
+    let ms = ts
+        .unix_ms()
+        .saturating_sub(ttl.as_secs().saturating_mul(1_000));
+    (ms <= proxy.clock.unix_ms_ago(ttl) + LEAD_MS).then(|| Timestamp::from_unix_ms(ms))
+}
+
+fn ttl(meta: &CollectionMeta) -> Option<Duration> {
+    let seconds = meta.properties.get(TTL_PROPERTY)?.parse().ok()?;
+    (seconds > 0).then(|| Duration::from_secs(seconds))
 }

@@ -170,13 +170,14 @@ pub(crate) async fn check_health(
     })
 }
 
-/// The current time as a timestamp.
+/// The current time as a timestamp, or that of the newest write if it is later.
 pub(crate) async fn alloc_timestamp(
     proxy: &Proxy,
     _caller: &Caller,
     _request: milvus::AllocTimestampRequest,
 ) -> Result<milvus::AllocTimestampResponse, Failure> {
-    let Timestamp(timestamp) = proxy.coordinator.timestamp().await?;
+    let now = proxy.coordinator.timestamp().await?;
+    let Timestamp(timestamp) = now.max(crate::timestamps::newest(proxy, Timestamp::MAX).await);
     Ok(milvus::AllocTimestampResponse {
         status: Some(status::ok()),
         timestamp,

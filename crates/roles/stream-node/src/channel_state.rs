@@ -97,7 +97,7 @@ impl ChannelState {
 
     /// The position up to which the log is not needed to recognise repeated requests.
     pub(crate) fn not_needed_for_retries(&self, applied: Lsn) -> Lsn {
-        let now = self.node.hlc.now();
+        let now = self.node.components.clock.monotonic();
         let first = self.requests().first_retryable(now);
         // If more of the log than this would be needed, its last part has to do: requests that are
         // repeated soon are in there.

@@ -33,6 +33,11 @@ pub(crate) fn applied(channel: u32, lsn: u64) {
     gauge!("holdfast_stream_applied_lsn", "channel" => channel.to_string()).set(lsn as f64);
 }
 
+/// How far the timestamps of this node are ahead of its time.
+pub(crate) fn timestamp_lead(ms: u64) {
+    gauge!("holdfast_stream_timestamp_lead_seconds").set(ms as f64 / 1_000.0);
+}
+
 /// Number of log records that a start read.
 pub(crate) fn replayed(channel: u32, records: u64) {
     gauge!("holdfast_stream_replayed_records", "channel" => channel.to_string())

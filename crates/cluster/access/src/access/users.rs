@@ -172,7 +172,8 @@ impl Access {
     }
 
     /// Makes an API key that logs in as this user until it `expires`, in Unix milliseconds. Removes
-    /// the user's expired ones.
+    /// the user's expired ones only to make room, because the clock that calls them expired may be
+    /// wrong.
     ///
     /// # Errors
     /// `InvalidArgument` if the user does not exist, `QuotaExceeded` if it has many keys; any error
@@ -195,7 +196,9 @@ impl Access {
         };
         self.change::<User>(user, |old| {
             let mut changed = existing(old, user)?;
-            changed.keys.retain(|key| key.expires > now);
+            if changed.keys.len() >= KEYS_MAX {
+                changed.keys.retain(|key| key.expires > now);
+            }
             if changed.keys.len() >= KEYS_MAX {
                 return Err(Failure::new(
                     Code::QuotaExceeded,

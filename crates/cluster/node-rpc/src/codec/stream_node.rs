@@ -127,22 +127,29 @@ impl WireMessage for (Shards, Guarantee) {
     fn into_wire(self) -> Result<pb::ReadPointRequest, Failure> {
         use pb::read_point_request::Guarantee as Wire;
         let (shards, guarantee) = self;
+        let is_issued = matches!(guarantee, Guarantee::Issued(_));
         let guarantee = match guarantee {
             Guarantee::Strong => Wire::Strong(pb::Done {}),
-            Guarantee::AtLeast(ts) => Wire::AtLeast(ts.0),
+            Guarantee::AtLeast(ts) | Guarantee::Issued(ts) => Wire::AtLeast(ts.0),
             Guarantee::Exactly(ts) => Wire::Exactly(ts.0),
         };
         Ok(pb::ReadPointRequest {
             shards: Some(shards.into_wire()?),
             guarantee: Some(guarantee),
+            is_issued,
         })
     }
 
     fn from_wire(wire: pb::ReadPointRequest) -> Result<Self, Malformed> {
         use pb::read_point_request::Guarantee as Wire;
-        let pb::ReadPointRequest { shards, guarantee } = wire;
+        let pb::ReadPointRequest {
+            shards,
+            guarantee,
+            is_issued,
+        } = wire;
         let guarantee = match present("guarantee", guarantee)? {
             Wire::Strong(pb::Done {}) => Guarantee::Strong,
+            Wire::AtLeast(ts) if is_issued => Guarantee::Issued(Timestamp(ts)),
             Wire::AtLeast(ts) => Guarantee::AtLeast(Timestamp(ts)),
             Wire::Exactly(ts) => Guarantee::Exactly(Timestamp(ts)),
         };

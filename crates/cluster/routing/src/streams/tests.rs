@@ -94,7 +94,7 @@ impl StreamNode for Node {
         self.check(&shards)?;
         let mut state = self.state.lock();
         state.points.push(guarantee);
-        if let Guarantee::AtLeast(ts) = guarantee {
+        if let Guarantee::AtLeast(ts) | Guarantee::Issued(ts) = guarantee {
             state.applied = state.applied.max(ts.0);
         }
         let point = |shard: &u32| ShardPoint {
@@ -391,7 +391,7 @@ async fn a_read_point_of_several_owners_has_one_timestamp() {
     assert_eq!(point.ts, Timestamp(9));
     let shards: Vec<_> = point.shards.iter().map(|p| (p.shard, p.lsn.0)).collect();
     assert_eq!(shards, [(0, 9), (1, 9), (2, 9)]);
-    let both = [Guarantee::Strong, Guarantee::AtLeast(Timestamp(9))];
+    let both = [Guarantee::Strong, Guarantee::Issued(Timestamp(9))];
     assert_eq!(world.a.state.lock().points, both);
 }
 

@@ -13,7 +13,7 @@ use holdfast_meta::{
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, Lsn, Timestamp,
+    ChannelId, CollectionId, Failure, Lsn, Timestamp,
     backup::{BackupReport, BackupScope, Logins, Restore, RestoredCollection},
     limits::MAX_NAME_LENGTH,
 };
@@ -187,14 +187,7 @@ impl CoordinatorService {
     ) -> Result<HashMap<ChannelId, Lsn>, Failure> {
         let mut points = HashMap::new();
         for channel in &self.parts.channels {
-            let point = self.parts.streams.channel_point(*channel, ts).await;
-            let point = point.map_err(|failure| match failure.code {
-                Code::InvalidArgument => Failure::invalid(format!(
-                    "the backup is from {}, which is later than the clock of this server: correct the clock, or wait",
-                    ts.to_utc()
-                )),
-                _ => failure,
-            })?;
+            let point = self.parts.streams.channel_point(*channel, ts).await?;
             points.insert(*channel, point.lsn);
         }
         self.hlc.observe(ts);

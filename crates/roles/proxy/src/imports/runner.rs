@@ -82,7 +82,7 @@ impl Runner {
     async fn look(&mut self) -> Result<(), Failure> {
         let catalog = &self.proxy.catalog;
         let (imports, revision) = catalog.imports().await?;
-        let keep = self.proxy.files.options().keep.as_millis();
+        let keep = self.proxy.files.options().keep;
         let ended = imports.iter().filter(|found| found.import.has_ended());
         let mut too_many = ended.count().saturating_sub(ENDED_MAX);
         // If processes have ended again and again, the import that ends them is found by itself.
@@ -97,8 +97,8 @@ impl Runner {
         for stored in imports {
             let import = &stored.import;
             if let Some(ended_ms) = import.ended_ms {
-                let age = self.proxy.clock.unix_ms().saturating_sub(ended_ms);
-                if u128::from(age) > keep || too_many > 0 {
+                let clock = &self.proxy.clock;
+                if (ended_ms < clock.unix_ms_ago(keep) && clock.is_proven(keep)) || too_many > 0 {
                     catalog.forget_import(&stored).await?;
                     too_many = too_many.saturating_sub(1);
                 }

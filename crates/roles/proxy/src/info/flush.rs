@@ -25,10 +25,10 @@ use crate::{
     ddl::{channel, collection::known_collections},
     resolve,
     session::Caller,
+    timestamps,
 };
 
-/// The owner of a channel may give timestamps that are this far ahead of the proxy's clock. One
-/// further in the future did not come from a flush.
+/// A timestamp that is no further ahead of the proxy's clock counts as issued, without asking.
 const CLOCK_LEAD_MS: u64 = 1_000;
 
 /// Flushes collections, and waits until that is done.
@@ -245,7 +245,10 @@ async fn is_flushed_in(
     wanted: &HashSet<SegmentId>,
     flush_ts: Timestamp,
 ) -> Result<bool, Failure> {
-    let now_ms = proxy.clock.unix_ms();
+    let mut now_ms = proxy.clock.unix_ms();
+    if flush_ts.unix_ms() > now_ms + CLOCK_LEAD_MS && timestamps::is_issued(proxy, flush_ts).await {
+        now_ms = flush_ts.unix_ms();
+    }
     let fresh = proxy.streams.fresh_segments(meta.id.into()).await?;
     Ok(is_flushed(now_ms, &fresh, wanted, flush_ts))
 }

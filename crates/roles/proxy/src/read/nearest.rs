@@ -80,7 +80,7 @@ impl Compared {
             // A page of an iterator begins at a score of the page before. So rows that expire in between must not
             // change the scores.
             let counted_after = match plan.is_iterator {
-                true => resolve::expired_at(view.ts.unix_ms(), &view.meta),
+                true => resolve::expired_at(proxy, view.ts, &view.meta),
                 false => ttl,
             };
             terms::weigh(proxy, view, &mut spec, counted_after).await?;

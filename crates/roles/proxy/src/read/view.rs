@@ -7,8 +7,8 @@ use holdfast_meta::{CollectionMeta, collection_not_loaded};
 use holdfast_node_api::{
     placement::SegmentFilter,
     read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadView, ShardView,
-        TermStatistics,
+        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, ReadView,
+        ShardView, TermStatistics,
     },
 };
 use holdfast_runtime::trace_context::child_span;
@@ -19,7 +19,7 @@ use holdfast_segment::{
 use holdfast_types::{Code, Failure, FieldId, ManifestVersion, PartitionId, Timestamp};
 use tracing::Instrument;
 
-use crate::{Proxy, read::protect::protect};
+use crate::{Proxy, read::protect::protect, timestamps};
 
 /// A state of a collection that can be read any number of times.
 #[derive(Clone, Debug)]
@@ -109,9 +109,7 @@ pub(crate) async fn choose(
     if let Guarantee::Exactly(ts) = guarantee {
         protect(proxy, meta.id, ts).await;
     }
-    let point = proxy
-        .streams
-        .read_point(meta.id.into(), guarantee)
+    let point = read_point(proxy, meta, guarantee)
         .instrument(child_span("stream-node: read point"))
         .await?;
     // After the point: it may show rows in partitions that this process had not heard of before.
@@ -155,6 +153,28 @@ pub(crate) async fn choose(
             partitions,
         },
     })
+}
+
+/// A point that satisfies `guarantee`. An owner refuses a timestamp that is ahead of its own and of
+/// its clock, until it is told that another role has issued it.
+async fn read_point(
+    proxy: &Proxy,
+    meta: &CollectionMeta,
+    guarantee: Guarantee,
+) -> Result<ReadPoint, Failure> {
+    let ask = |guarantee| proxy.streams.read_point(meta.id.into(), guarantee);
+    let refusal = match ask(guarantee).await {
+        Err(failure) if failure.code == Code::InvalidArgument => failure,
+        answer => return answer,
+    };
+    let (Guarantee::AtLeast(ts) | Guarantee::Exactly(ts)) = guarantee else {
+        return Err(refusal);
+    };
+    if !timestamps::is_issued(proxy, ts).await {
+        return Err(refusal);
+    }
+    ask(Guarantee::Issued(ts)).await?;
+    ask(guarantee).await
 }
 
 /// Counts how often a read starts over because its view is no longer served.

@@ -13,6 +13,10 @@ use holdfast_wal::AppendError;
 
 use super::{Applied, Channel, StopReason};
 
+/// The year 3084. Timestamps must be able to rise for good, so this node never continues from a
+/// later one.
+const ISSUED_MAX: Timestamp = Timestamp(u64::MAX / 2);
+
 impl Channel {
     /// Returns a point that satisfies `guarantee`. For an exact guarantee the timestamp of the
     /// point is that of the guarantee or higher, and no record will get such a timestamp or a lower
@@ -26,26 +30,22 @@ impl Channel {
                 self.confirm_ownership().await?;
                 return Ok(self.applied());
             }
-            Guarantee::AtLeast(ts) | Guarantee::Exactly(ts) => ts,
+            Guarantee::AtLeast(ts) | Guarantee::Issued(ts) | Guarantee::Exactly(ts) => ts,
         };
         let now = self.applied();
         if now.ts >= wanted {
             return Ok(now);
         }
-        let horizon = self.node.components.clock.unix_ms()
-            + u64::try_from(self.node.options.future_read_max.as_millis()).unwrap_or(u64::MAX);
-        if wanted.unix_ms() > horizon {
-            return Err(Failure::invalid(format!(
-                "guarantee_timestamp: {wanted} is {} ms ahead of the server's clock",
-                wanted
-                    .unix_ms()
-                    .saturating_sub(self.node.components.clock.unix_ms())
-            )));
+        match guarantee {
+            Guarantee::Issued(_) => self.accept_issued(wanted)?,
+            _ => self.check_not_in_future(wanted)?,
         }
         match guarantee {
             // A later owner starts above the covered timestamp, so none of its records is missing.
             Guarantee::Exactly(_) => self.cover(wanted).await?,
-            Guarantee::AtLeast(_) | Guarantee::Strong => self.confirm_ownership().await?,
+            Guarantee::AtLeast(_) | Guarantee::Issued(_) | Guarantee::Strong => {
+                self.confirm_ownership().await?;
+            }
         }
         self.close_timestamp(wanted).await?;
         if let Guarantee::Exactly(_) = guarantee {
@@ -56,6 +56,38 @@ impl Channel {
             });
         }
         Ok(self.applied())
+    }
+
+    /// Like [`Self::read_point`] at exactly `ts`, for a timestamp that a cluster has issued.
+    pub(crate) async fn issued_point(self: &Arc<Self>, ts: Timestamp) -> Result<Applied, Failure> {
+        self.accept_issued(ts)?;
+        self.read_point(Guarantee::Exactly(ts)).await
+    }
+
+    fn accept_issued(&self, ts: Timestamp) -> Result<(), Failure> {
+        if ts > ISSUED_MAX {
+            return Err(Failure::invalid(format!(
+                "timestamp {ts} is {}, which is no plausible time",
+                ts.to_utc()
+            )));
+        }
+        self.node.hlc.observe(ts);
+        Ok(())
+    }
+
+    /// A read moves all later timestamps above its own. So a client may name only one that this
+    /// node has reached, or that its clock is about to reach.
+    fn check_not_in_future(&self, ts: Timestamp) -> Result<(), Failure> {
+        let clock = &self.node.components.clock;
+        let ahead = ts.unix_ms().saturating_sub(clock.unix_ms());
+        if ts <= self.node.hlc.last()
+            || u128::from(ahead) <= self.node.options.future_read_max.as_millis()
+        {
+            return Ok(());
+        }
+        Err(Failure::invalid(format!(
+            "guarantee_timestamp: {ts} is {ahead} ms ahead of the server's clock"
+        )))
     }
 
     /// Makes sure that this node was still the owner at some moment after this call began. So every

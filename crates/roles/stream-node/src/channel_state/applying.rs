@@ -164,7 +164,8 @@ impl ChannelState {
         if let Record::Write(write) = record
             && let Some(request) = write.request
         {
-            self.requests().note(request, lsn, write.ts);
+            let now = self.node.components.clock.monotonic();
+            self.requests().note(request, lsn, write.ts, now);
         }
     }
 

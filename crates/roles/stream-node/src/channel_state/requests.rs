@@ -3,6 +3,9 @@
 //! The answers follow from the log, so a later owner has them too. An owner that starts from a
 //! checkpoint reads them from the log: the checkpoint and the trimming of the log stay behind for
 //! [`RETRY_MAX`], but never by more than [`RETRY_LOG_BYTES`].
+//!
+//! The age of an answer is the monotonic time since this process applied its record. Timestamps
+//! can't tell it: they leap or stand still when a clock was wrong.
 
 use std::{
     collections::{HashMap, VecDeque, hash_map::Entry},
@@ -36,8 +39,8 @@ const ANSWER_BYTES: usize = 80;
 #[derive(Debug)]
 pub(crate) struct RecentRequests {
     answers: HashMap<RequestId, Timestamp>,
-    /// The same in log order.
-    order: VecDeque<(Lsn, Timestamp, RequestId)>,
+    /// The same in log order, with the monotonic time at which each was noted, in milliseconds.
+    order: VecDeque<(Lsn, u64, RequestId)>,
     memory: Reservation,
 }
 
@@ -51,25 +54,25 @@ impl RecentRequests {
     }
 
     /// Remembers a request that is in the log, and forgets old ones.
-    pub(crate) fn note(&mut self, request: RequestId, lsn: Lsn, ts: Timestamp) {
+    pub(crate) fn note(&mut self, request: RequestId, lsn: Lsn, ts: Timestamp, now: Duration) {
         let Entry::Vacant(new) = self.answers.entry(request) else {
             return;
         };
         new.insert(ts);
-        let (few_since, many_since) = (before(ts, REMEMBER), before(ts, RETRY_MAX));
+        let (few_since, many_since) = (before(now, REMEMBER), before(now, RETRY_MAX));
         // Make space before adding an entry, which could double the queue's memory.
         while let Some((_, at, request)) = self.order.front() {
             let since = match self.order.len() < FEW {
                 true => few_since,
                 false => many_since,
             };
-            if self.order.len() < ANSWERS_MAX && at.unix_ms() >= since {
+            if self.order.len() < ANSWERS_MAX && *at >= since {
                 break;
             }
             self.answers.remove(request);
             self.order.pop_front();
         }
-        self.order.push_back((lsn, ts, request));
+        self.order.push_back((lsn, millis(now), request));
         let half = self.order.capacity() / 2;
         if half / 2 > self.order.len().max(FEW) {
             self.order.shrink_to(half);
@@ -88,18 +91,19 @@ impl RecentRequests {
     }
 
     /// The first record with a request that may still be sent again at `now`.
-    pub(crate) fn first_retryable(&self, now: Timestamp) -> Option<Lsn> {
+    pub(crate) fn first_retryable(&self, now: Duration) -> Option<Lsn> {
         let oldest = before(now, RETRY_MAX);
-        let first = self
-            .order
-            .partition_point(|(_, at, _)| at.unix_ms() < oldest);
+        let first = self.order.partition_point(|(_, at, _)| *at < oldest);
         self.order.get(first).map(|(lsn, ..)| *lsn)
     }
 }
 
-fn before(ts: Timestamp, by: Duration) -> u64 {
-    let by = u64::try_from(by.as_millis()).expect("minutes");
-    ts.unix_ms().saturating_sub(by)
+fn before(now: Duration, by: Duration) -> u64 {
+    millis(now.saturating_sub(by))
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -110,20 +114,33 @@ mod tests {
         Timestamp::from_unix_ms(1_000_000 + seconds * 1_000)
     }
 
+    fn after(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn a_leap_of_the_timestamps_forgets_no_answer() {
+        let mut requests = RecentRequests::new(&MemoryBudget::new(1 << 30));
+        requests.note((1, 1), Lsn(1), at(0), after(100));
+        requests.note((1, 2), Lsn(2), at(86_400), after(101));
+        assert_eq!(requests.answer((1, 1)), Some(at(0)));
+        assert_eq!(requests.first_retryable(after(102)), Some(Lsn(1)));
+    }
+
     #[test]
     fn answers_are_remembered_for_a_while() {
         let budget = MemoryBudget::new(1 << 30);
         let mut requests = RecentRequests::new(&budget);
         for second in 0..700 {
-            requests.note((1, second), Lsn(second + 1), at(second));
+            requests.note((1, second), Lsn(second + 1), at(second), after(second));
         }
-        requests.note((1, 650), Lsn(900), at(699));
+        requests.note((1, 650), Lsn(900), at(699), after(699));
         assert_eq!(requests.answer((1, 650)), Some(at(650)));
         assert_eq!(requests.answer((2, 650)), None);
         assert_eq!(requests.answer((1, 98)), None);
         assert_eq!(requests.answer((1, 99)), Some(at(99)));
-        assert_eq!(requests.first_retryable(at(699)), Some(Lsn(640)));
-        assert_eq!(requests.first_retryable(at(760)), None);
+        assert_eq!(requests.first_retryable(after(699)), Some(Lsn(640)));
+        assert_eq!(requests.first_retryable(after(760)), None);
         assert!(budget.used(MemoryKind::Wal) >= 600 * ANSWER_BYTES as u64);
     }
 
@@ -133,13 +150,13 @@ mod tests {
         let mut requests = RecentRequests::new(&budget);
         let many = 2 << 20;
         for n in 0..=many {
-            requests.note((1, n), Lsn(n + 1), at(n * 59 / many));
+            requests.note((1, n), Lsn(n + 1), at(n * 59 / many), after(n * 59 / many));
         }
         assert_eq!(requests.answer((1, 0)), None);
         assert_eq!(requests.answer((1, 1)), Some(at(0)));
         let used = budget.used(MemoryKind::Wal);
         assert_eq!(used, many * ANSWER_BYTES as u64);
-        requests.note((2, 0), Lsn(many + 2), at(200));
+        requests.note((2, 0), Lsn(many + 2), at(200), after(200));
         assert!(requests.order.len() <= FEW);
         assert!(budget.used(MemoryKind::Wal) < used);
     }

@@ -35,7 +35,8 @@ async fn the_end_of_a_long_log_is_kept_for_repeated_requests() {
     for n in 1..=3 * fit {
         state.logged(Lsn(n), RECORD);
         let ts = state.node.hlc.next();
-        state.requests().note((1, n), Lsn(n), ts);
+        let now = state.node.components.clock.monotonic();
+        state.requests().note((1, n), Lsn(n), ts, now);
         let kept = n - state.not_needed_for_retries(Lsn(n)).0;
         assert!((n.min(fit - 1)..=fit).contains(&kept), "{kept} of {n}");
     }

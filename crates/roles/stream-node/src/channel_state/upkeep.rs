@@ -148,6 +148,8 @@ impl ChannelState {
     pub(crate) fn run_maintenance(&self, applied: Lsn) -> Lsn {
         let node = &self.node;
         let (now, linger) = (node.components.clock.monotonic(), node.options.linger);
+        let wall_ms = node.components.clock.unix_ms();
+        crate::metrics::timestamp_lead(node.hlc.last().unix_ms().saturating_sub(wall_ms));
         // When memory is short, segments that linger only for older reads go first.
         let budget = &node.components.budget;
         let (used, room) = (

@@ -36,8 +36,7 @@ impl Flusher {
         let Some(retention) = components.dead_rows_retention.filter(|_| has_dead_rows) else {
             return Timestamp::ZERO;
         };
-        let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
-        let retained = Timestamp::from_unix_ms(self.clock().unix_ms().saturating_sub(retention_ms));
+        let retained = Timestamp::from_unix_ms(self.clock().unix_ms_ago(retention));
         match components.catalog.protected().await {
             Ok(notes) => notes
                 .iter()

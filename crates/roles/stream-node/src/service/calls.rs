@@ -297,7 +297,7 @@ impl StreamNode for StreamNodeService {
         let owned = self.owned_channel(id)?;
         let mut point = owned.channel.read_point(Guarantee::Strong).await?;
         if point.ts < ts {
-            point = owned.channel.read_point(Guarantee::Exactly(ts)).await?;
+            point = owned.channel.issued_point(ts).await?;
         }
         Ok(ChannelPoint {
             lsn: point.lsn,
@@ -308,7 +308,7 @@ impl StreamNode for StreamNodeService {
     async fn export(&self, shards: Shards, at: Timestamp) -> Result<Vec<ExportedShard>, Failure> {
         let meta = self.meta(shards.collection, |_| true).await?;
         for owned in self.channels_of(&meta, &shards)? {
-            owned.channel.read_point(Guarantee::Exactly(at)).await?;
+            owned.channel.issued_point(at).await?;
         }
         let mut exported = Vec::new();
         for (index, id) in Self::requested(&meta, &shards) {

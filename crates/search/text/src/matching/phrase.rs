@@ -131,13 +131,16 @@ impl Phrase {
     }
 }
 
+/// The numbers of the terms that have each extent.
+type TermsByExtent = BTreeMap<Extent, BTreeSet<usize>>;
+
 /// The tokens of a phrase.
 #[derive(Default)]
 struct Found {
     words: usize,
     last_position: Option<u32>,
     /// For the first and last word of each token: the most exact form, and its terms.
-    terms: BTreeMap<(u32, u32), (Form, BTreeMap<Extent, BTreeSet<usize>>)>,
+    terms: BTreeMap<(u32, u32), (Form, TermsByExtent)>,
     /// The position, whether it touches the word before, and the term.
     punctuation: BTreeSet<(u32, bool, usize)>,
     /// Where the last word ends in the text, with the punctuation that touches it.

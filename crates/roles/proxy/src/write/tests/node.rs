@@ -176,7 +176,9 @@ impl StreamNode for Node {
         state.points.push(guarantee);
         let ts = match guarantee {
             Guarantee::Exactly(ts) => ts,
-            Guarantee::Strong | Guarantee::AtLeast(_) => Timestamp(state.last_timestamp << 18),
+            Guarantee::Strong | Guarantee::AtLeast(_) | Guarantee::Issued(_) => {
+                Timestamp(state.last_timestamp << 18)
+            }
         };
         let none = ManifestVersion::default();
         let shards = (0u32..)

@@ -1,0 +1,47 @@
+//! Client and server of the call with which processes compare their clocks.
+//!
+//! Its answer does not wait for a catalog, because the time that the call takes limits how well
+//! clocks can be compared.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_proto::internal::node::{self as pb, clock_client::ClockClient, clock_server};
+use holdfast_runtime::{SteadyClock, steady_clock::Reading};
+use holdfast_types::Failure;
+use holdfast_wal_protocol::messages::ClusterId;
+use tonic::{Request, Response, Status, metadata::MetadataMap};
+
+use crate::{
+    codec::{ReadClock, WireMessage},
+    connection::{CallConnection, origin},
+    failure::to_status,
+    handshake::Handshake,
+    remote::{Effect, Peer},
+};
+
+pub(crate) async fn read(peer: &Peer) -> Result<Reading, Failure> {
+    let send = |connection: CallConnection, request| async move {
+        let mut client = ClockClient::with_origin(connection, origin());
+        client.read(request).await
+    };
+    peer.call(Effect::Reads, ReadClock, send).await
+}
+
+pub(crate) struct ClockService {
+    pub(crate) clock: Arc<SteadyClock>,
+    pub(crate) cluster: ClusterId,
+}
+
+#[async_trait]
+impl clock_server::Clock for ClockService {
+    async fn read(
+        &self,
+        request: Request<pb::ClockRequest>,
+    ) -> Result<Response<pb::ClockReading>, Status> {
+        Handshake::check(request.metadata(), self.cluster)
+            .and_then(|_| self.clock.reading().into_wire())
+            .map(Response::new)
+            .map_err(|failure| to_status(failure, MetadataMap::new()))
+    }
+}
