@@ -1,5 +1,7 @@
 //! Whatever was stored is read back intact or refused, and only complete segments can be stored.
 
+mod plain_bucket;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -57,6 +57,9 @@ struct Action {
 
 /// Asks the bucket what its rules do to objects in these folders below the prefix. If it does not show
 /// its rules, it may still say when it will delete the object `sample`.
+///
+/// # Errors
+/// The bucket says neither.
 pub async fn read(
     options: &Options,
     credentials: &Credentials,
