@@ -8,7 +8,7 @@ use holdfast_types::Metric;
 
 use super::{
     index::{Codes, HnswIndex},
-    quantizer::OUTLIER_FACTOR,
+    quantizer::{OUTLIER_FACTOR, OUTLIERS_MAX},
     walk::Links,
 };
 use crate::{
@@ -20,8 +20,11 @@ use crate::{
 /// The codes of near-duplicates differ by at most this mean square. From there on, rounding is small
 /// compared with the differences, and links are as good as those between other rows.
 const MEAN_SQUARE_MAX: usize = 8;
-/// Number of a node's links to near-duplicates that are kept, each in both directions.
-const LINKS_KEPT: usize = 4;
+/// Number of a node's links to near-duplicates that are kept, each in both directions: the first half
+/// of these, and the last. The first ones may all lead to rows with the same codes as its own.
+pub(super) const LINKS_KEPT: usize = 4;
+/// Clipping matters from an error of one step for this number of dimensions.
+const DIMENSIONS_PER_STEP: f32 = 6.0;
 /// The stored forms of the codes -127 and 127, which clipped values get.
 const CLIPPED: [u8; 2] = [1, 255];
 
@@ -54,8 +57,9 @@ impl BlindSpots {
             let links = index.base().of(node as usize);
             // The first link leads to the nearest row. By inner products, that may be a longer one.
             if index.metric() == Metric::Ip || links.first().is_some_and(|&to| are_near(node, to)) {
-                let near = links.iter().filter(|&&to| are_near(node, to));
-                pairs.extend(near.take(LINKS_KEPT).map(|&to| (node, to)));
+                let mut near = links.iter().filter(|&&to| are_near(node, to));
+                pairs.extend(near.by_ref().take(LINKS_KEPT / 2).map(|&to| (node, to)));
+                pairs.extend(near.rev().take(LINKS_KEPT / 2).map(|&to| (node, to)));
             }
         }
         // Offsets have 32 bits.
@@ -99,7 +103,7 @@ impl BlindSpots {
         }
     }
 
-    /// The nodes with a value far outside of the range of codes.
+    /// The nodes with values outside of the range of codes.
     pub(super) fn outliers(&self) -> &[u32] {
         &self.outliers
     }
@@ -117,13 +121,14 @@ fn differ_by_at_most(a: &[u8], b: &[u8], limit: usize) -> bool {
     })
 }
 
+/// All nodes with a value far outside of the range of codes. While they are few, also the worst of the
+/// others that were clipped.
 fn outliers(index: &HnswIndex, codes: &Codes, data: &VectorData<'_>) -> Vec<u32> {
     let Some(rows) = FloatRows::new(*data, index.metric()) else {
         return Vec::new();
     };
-    let limit = OUTLIER_FACTOR * 127.0 * codes.scale;
     let mut row = vec![0.0; index.dim()];
-    let mut found = Vec::new();
+    let (mut far, mut others) = (Vec::new(), Vec::new());
     for (node, stored) in (0_u32..).zip(codes.codes.get().chunks_exact(codes.stride)) {
         let clipped = with_wide_vectors(
             #[inline(always)]
@@ -133,13 +138,21 @@ fn outliers(index: &HnswIndex, codes: &Codes, data: &VectorData<'_>) -> Vec<u32>
                 at_limit.fold(false, |a, b| a | b)
             },
         );
-        if clipped {
-            rows.read(index.order()[node as usize] as usize, &mut row);
-            floats::centre(&mut row, codes.mean.get());
-            if floats::largest(&row) > limit {
-                found.push(node);
-            }
+        if !clipped {
+            continue;
+        }
+        rows.read(index.order()[node as usize] as usize, &mut row);
+        floats::centre(&mut row, codes.mean.get());
+        let lost = |x: f32, _| (x.abs() / codes.scale - 127.0).max(0.0).powi(2);
+        let error = floats::sum_of(&row, &row, lost).sqrt();
+        if floats::largest(&row) > OUTLIER_FACTOR * 127.0 * codes.scale {
+            far.push(node);
+        } else if error > index.dim() as f32 / DIMENSIONS_PER_STEP {
+            others.push((error, node));
         }
     }
-    found
+    others.sort_by(|a, b| b.0.total_cmp(&a.0));
+    others.truncate(OUTLIERS_MAX.saturating_sub(far.len()));
+    far.extend(others.iter().map(|&(_, node)| node));
+    far
 }

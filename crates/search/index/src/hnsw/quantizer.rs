@@ -19,7 +19,7 @@ const QUANTILE: f64 = 0.9999;
 /// A row is an outlier if one of its values is more than this many times the largest that codes cover.
 pub(super) const OUTLIER_FACTOR: f32 = 1.5;
 /// The scale is large enough to leave about this number of outliers at most. Every search compares them.
-const OUTLIERS_MAX: usize = 64;
+pub(super) const OUTLIERS_MAX: usize = 64;
 /// Approximate number of values in the sample that determines mean and scale.
 const SAMPLE: usize = 1 << 20;
 

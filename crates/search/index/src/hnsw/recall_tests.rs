@@ -35,7 +35,7 @@ fn check(data: VectorData<'_>, queries: impl Iterator<Item = QueryVector>, k: us
         let what = format!("{} x {} by {metric}", data.data_type(), data.dim());
         let (mut found, mut walks) = ([0; 2], 0);
         // With a wider beam, a scan would be as cheap.
-        let ef = 40.min(data.len() / 17);
+        let ef = 40.min(data.len() / 24);
         for query in &queries {
             let exact =
                 flat_search(&data, query, metric, allow, data.len(), within, cancel).unwrap();
@@ -44,8 +44,10 @@ fn check(data: VectorData<'_>, queries: impl Iterator<Item = QueryVector>, k: us
                     .search_explained(&data, query, k, ef, allow, within, cancel)
                     .unwrap();
                 assert!(hits.iter().all(|hit| exact.contains(hit)), "{what}");
+                // In these cases codes rule out too little.
                 let overflows = exact[data.len() - 1].distance.abs() >= 1e30;
-                walks += usize::from(stats.method == SearchMethod::Graph || overflows);
+                let ties = exact[data.len() / 4].distance == exact[0].distance;
+                walks += usize::from(stats.method == SearchMethod::Graph || overflows || ties);
                 *found += hits
                     .iter()
                     .filter(|hit| hit.distance <= exact[k - 1].distance)
@@ -112,7 +114,7 @@ fn one_dimension() {
 
 #[test]
 fn the_most_dimensions() {
-    check_f32(140, 32_768, 1.0, 2);
+    check_f32(180, 32_768, 1.0, 2);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 use std::ops::Bound;
 
 use super::{
-    blind_spots::BlindSpots,
+    blind_spots::{BlindSpots, LINKS_KEPT},
     search::Search,
     visited::Visited,
     walk::{Candidate, NodeDistance, scan},
@@ -133,14 +133,20 @@ impl<'a> Rescore<'a> {
         }
         while let Some(from) = self.open.pop() {
             self.search.cancel.check()?;
-            for &node in self.blind_spots.near_duplicates(from) {
+            let near_duplicates = self.blind_spots.near_duplicates(from);
+            // In a larger group, not all links to other members have been kept.
+            let links = match near_duplicates.len() < LINKS_KEPT {
+                true => &[],
+                false => self.search.index.base().of(from as usize),
+            };
+            for &node in near_duplicates.iter().chain(links) {
                 self.look_at(node);
             }
         }
         Ok(())
     }
 
-    /// Looks at a node that has near-duplicates.
+    /// Compares a node if it can be a hit, and notes it if its near-duplicates can.
     fn look_at(&mut self, node: u32) {
         if self.seen.contains(node) {
             return;

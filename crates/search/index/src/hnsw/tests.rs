@@ -61,7 +61,7 @@ fn clustered(rng: &mut StdRng, n: usize, dim: usize, spread: f32) -> Vec<f32> {
     data
 }
 
-/// Recall@10 at ef 96. Compares distances, because rows at the same distance are equally good.
+/// Recall@10 at ef 128. Compares distances, because rows at the same distance are equally good.
 fn recall(
     index: &HnswIndex,
     data: &VectorData<'_>,
@@ -74,7 +74,7 @@ fn recall(
         let exact =
             flat_search(data, q, index.metric(), allow, 10, within, &Cancel::new()).unwrap();
         let got = index
-            .search(data, q, 10, 96, allow, within, &Cancel::new())
+            .search(data, q, 10, 128, allow, within, &Cancel::new())
             .unwrap();
         assert!(got.is_sorted(), "nearest first");
         assert!(

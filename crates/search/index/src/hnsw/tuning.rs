@@ -26,7 +26,7 @@ const NARROW: usize = 16;
 /// Beam width of the walk that they are judged by.
 const WIDE: usize = 96;
 /// Up to this share of missed hits, a graph with more links would find less than 0.02 more.
-const MISSED_MAX: f64 = 0.035;
+const MISSED_MAX: f64 = 0.05;
 /// Blocks are used unless their walks miss this share of the hits more than those over links.
 const BLOCKS_LOSS_MAX: f64 = 0.025;
 /// A query is far from the rows if the squared distance to its first hit is this many times that of a

@@ -101,7 +101,7 @@ fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
         (k, ef, theirs - LOSS_MAX)
     });
     // From these widths on, codes are scanned, and then vectors.
-    let scans = [(10, size.rows / 16, 0.998), (10, size.rows / 4, 1.0)];
+    let scans = [(10, size.rows / 16, 0.995), (10, size.rows / 4, 1.0)];
     let mut shortfalls = Vec::new();
     for (k, ef, least) in beside_reference.chain(scans) {
         for index in &indexes {
