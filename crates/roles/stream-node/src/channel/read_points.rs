@@ -34,6 +34,13 @@ impl Channel {
         };
         let now = self.applied();
         if now.ts >= wanted {
+            // Bounded staleness asks for a time. A timestamp that is ahead does not show that this
+            // node has been the owner until then.
+            let names_a_time = matches!(guarantee, Guarantee::AtLeast(ts) if ts.unix_ms() > 0);
+            if names_a_time && self.lead_ms(now.ts).is_some() {
+                self.confirm_ownership().await?;
+                return Ok(self.applied());
+            }
             return Ok(now);
         }
         match guarantee {
@@ -78,16 +85,19 @@ impl Channel {
     /// A read moves all later timestamps above its own. So a client may name only one that this
     /// node has reached, or that its clock is about to reach.
     fn check_not_in_future(&self, ts: Timestamp) -> Result<(), Failure> {
-        let clock = &self.node.components.clock;
-        let ahead = ts.unix_ms().saturating_sub(clock.unix_ms());
-        if ts <= self.node.hlc.last()
-            || u128::from(ahead) <= self.node.options.future_read_max.as_millis()
-        {
-            return Ok(());
+        match self.lead_ms(ts) {
+            Some(lead) if ts > self.node.hlc.last() => Err(Failure::invalid(format!(
+                "guarantee_timestamp: {ts} is {lead} ms ahead of the server's clock"
+            ))),
+            _ => Ok(()),
         }
-        Err(Failure::invalid(format!(
-            "guarantee_timestamp: {ts} is {ahead} ms ahead of the server's clock"
-        )))
+    }
+
+    /// How far `ts` is ahead of the clock, if that is more than `future_read_max`.
+    fn lead_ms(&self, ts: Timestamp) -> Option<u64> {
+        let now_ms = self.node.components.clock.unix_ms();
+        let lead = ts.unix_ms().saturating_sub(now_ms);
+        (u128::from(lead) > self.node.options.future_read_max.as_millis()).then_some(lead)
     }
 
     /// Makes sure that this node was still the owner at some moment after this call began. So every

@@ -6,8 +6,11 @@ use arrow_array::{Int64Array, RecordBatch};
 use arrow_ipc::writer::StreamWriter;
 use bytes::Bytes;
 use futures::StreamExt;
-use holdfast_node_api::write::{EncodedRows, WritePart, WriteRequest};
-use holdfast_types::{Code, CollectionId, Lsn, PartitionId, PkList, columns};
+use holdfast_node_api::{
+    read::Guarantee,
+    write::{EncodedRows, WritePart, WriteRequest},
+};
+use holdfast_types::{Code, CollectionId, Lsn, PartitionId, PkList, Timestamp, columns};
 
 use crate::{
     take_over::{Opened, take_over},
@@ -57,6 +60,28 @@ async fn a_logged_write_that_no_read_sees_is_not_acknowledged_when_it_is_repeate
     assert_eq!(first.code, Code::OutcomeUnknown, "{first}");
     let second = opened.channel.write(request).await.unwrap_err();
     assert_eq!(second.code, Code::Unavailable, "{second}");
+}
+
+#[tokio::test]
+async fn a_timestamp_that_is_ahead_is_accepted_once_it_was_issued() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(&dir).await;
+    let request = request(collection(&node, "c").await, 0);
+    let opened = take_over(CHANNEL, &node, &mut None).await.ok().unwrap();
+    let channel = opened.channel;
+    let now_ms = node.components.clock.unix_ms();
+    let ahead = Timestamp::from_unix_ms(now_ms + 86_400_000);
+    let point = async |guarantee| channel.read_point(guarantee).await.map_err(|f| f.code);
+    for made_up in [Guarantee::AtLeast(ahead), Guarantee::Issued(Timestamp::MAX)] {
+        assert_eq!(point(made_up).await, Err(Code::InvalidArgument));
+    }
+    point(Guarantee::Issued(ahead)).await.unwrap();
+    point(Guarantee::Exactly(ahead)).await.unwrap();
+    assert!(channel.write(request).await.unwrap().ts > ahead);
+    // A replaced owner does not answer bounded reads for as long as its timestamps are ahead.
+    let _successor = take_over(CHANNEL, &node, &mut None).await.ok().unwrap();
+    let bounded = Guarantee::AtLeast(Timestamp::from_unix_ms(now_ms));
+    assert_eq!(point(bounded).await, Err(Code::NotOwner));
 }
 
 /// If the log held other bytes, the rows would have been encoded a second time.
