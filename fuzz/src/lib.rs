@@ -12,6 +12,7 @@
 //! | [`stored`]    | `manifest_decode`, `pointer_decode`, `delete_log`, `catalog_decode`          |
 //! | [`wire`]      | `proto_field_data`, `placeholder`, `proto_schema`, `proto_template`          |
 //! | [`node`]      | `node_request`, `log_node`                                                   |
+//! | [`import`]    | `import_text`, `import_numpy`, `import_parquet`                              |
 //! | [`edits`]     | an input as a file: raw, or a valid file with changes                        |
 //! | [`checksums`] | making the checksums of a changed file right, so that deeper code is reached |
 //! | [`caught`]    | panics that are caught where foreign code is called                          |
@@ -21,6 +22,7 @@ pub mod caught;
 pub mod checksums;
 pub mod edits;
 pub mod filter;
+pub mod import;
 pub mod index;
 pub mod journal;
 pub mod log;

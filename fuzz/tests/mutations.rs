@@ -239,6 +239,9 @@ targets! {
     index_scalar: Form::Edits { head: 1 }, fuzz::index::scalar;
     text_index: Form::Edits { head: 0 }, fuzz::text::index;
     text_analyzer: Form::Text, fuzz::text::analyzer;
+    import_text: Form::Text, fuzz::import::text;
+    import_numpy: Form::Bytes, fuzz::import::numpy;
+    import_parquet: Form::Bytes, fuzz::import::parquet;
     manifest_decode: Form::Edits { head: 0 }, fuzz::stored::manifest;
     pointer_decode: Form::Edits { head: 0 }, fuzz::stored::pointer;
     delete_log: Form::Edits { head: 1 }, fuzz::stored::delete_log;

@@ -186,7 +186,7 @@ def test_only_files_of_the_folder_can_be_imported(imports, start_server):
         with refused(PARAMETER, "file"):
             start("c", name)
     with refused(UNSUPPORTED, "can be imported"):
-        start("c", "vectors.npy")
+        start("c", "vectors.xlsx")
     assert utility.list_bulk_insert_tasks(collection_name="c", using="imports") == []
 
     other = MilvusClient(start_server(name="without").uri)

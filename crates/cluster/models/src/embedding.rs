@@ -128,16 +128,21 @@ impl EmbeddingModel {
         const NUMBER: usize = 24 + 4;
         /// A prompt stands before a text, and in the JSON of the request.
         const COPIES: usize = 2;
-        let prompt = match &self.protocol {
+        let prompt = self.prompt_bytes();
+        let at_once = texts.min(self.batch_max * CALLS_MAX);
+        (at_once as u64).saturating_mul((self.dim * NUMBER + prompt * COPIES) as u64)
+    }
+
+    /// Maximum length of what stands before each text.
+    pub(crate) fn prompt_bytes(&self) -> usize {
+        match &self.protocol {
             Protocol::OpenAi { .. } => 0,
             Protocol::Tei {
                 stored_prompt,
                 query_prompt,
                 ..
             } => stored_prompt.len().max(query_prompt.len()),
-        };
-        let at_once = texts.min(self.batch_max * CALLS_MAX);
-        (at_once as u64).saturating_mul((self.dim * NUMBER + prompt * COPIES) as u64)
+        }
     }
 }
 

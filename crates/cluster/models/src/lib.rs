@@ -10,12 +10,16 @@
 //! | [`options`]  | the settings                             |
 //! | `embedding`  | a model that turns texts into vectors    |
 //! | `servers`    | which server a model is on               |
+//! | `batches`    | the calls for the texts of a request     |
+//! | `retry`      | when a refused call is made again        |
 //! | `server`     | one server: address, key and HTTP client |
 //! | `protocol`   | what the servers are sent and answer     |
 
+mod batches;
 mod embedding;
 pub mod options;
 mod protocol;
+mod retry;
 mod server;
 mod servers;
 #[cfg(test)]
@@ -24,5 +28,6 @@ mod tests;
 pub use self::{
     embedding::{EmbeddingModel, Purpose},
     options::Options,
+    retry::Patience,
     servers::{Model, ModelServers, Provider},
 };

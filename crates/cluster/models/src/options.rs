@@ -35,6 +35,9 @@ pub struct Options {
     /// How long a call may take.
     #[serde(with = "humantime_serde")]
     pub timeout: Duration,
+    /// How long a write or a search waits out a server's rate limit without getting an answer.
+    #[serde(with = "humantime_serde")]
+    pub wait_max: Duration,
 }
 
 impl Default for Options {
@@ -45,6 +48,7 @@ impl Default for Options {
             openai_url: String::new(),
             tei_embedding_url: String::new(),
             timeout: Duration::from_secs(30),
+            wait_max: Duration::from_secs(120),
         }
     }
 }
@@ -80,6 +84,9 @@ impl Options {
         }
         if self.timeout < Duration::from_millis(100) {
             return Err(format!("timeout: {:?} is below 100ms", self.timeout));
+        }
+        if self.wait_max > Duration::from_secs(3_600) {
+            return Err(format!("wait_max: {:?} is above 1h", self.wait_max));
         }
         Ok(())
     }

@@ -9,6 +9,8 @@ use reqwest::{
     redirect::Policy,
 };
 
+use crate::retry::{Cause, Refusal, asked_pause};
+
 /// Maximum size of an answer in bytes.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// Maximum length of a server's complaint in a message, in characters.
@@ -60,7 +62,7 @@ impl Server {
     }
 
     /// Sends a request in JSON to a path below the address, and returns the answer.
-    pub(crate) async fn call(&self, path: &str, request: Vec<u8>) -> Result<Vec<u8>, Failure> {
+    pub(crate) async fn call(&self, path: &str, request: Vec<u8>) -> Result<Vec<u8>, Refusal> {
         let url = format!("{}{path}", self.url);
         let mut call = self
             .client
@@ -77,17 +79,20 @@ impl Server {
             })
         };
         let mut answer = call.send().await.map_err(unreachable)?;
-        let status = answer.status();
+        let (status, pause) = (answer.status(), asked_pause(answer.headers()));
         let mut body = Vec::new();
         while let Some(piece) = answer.chunk().await.map_err(unreachable)? {
             body.extend_from_slice(&piece);
             if body.len() > ANSWER_BYTES_MAX {
                 let problem = format!("its answer has more than {ANSWER_BYTES_MAX} bytes");
-                return Err(self.wrong(&problem));
+                return Err(self.wrong(&problem).into());
             }
         }
         if !status.is_success() {
-            return Err(self.refused(status, &body));
+            return Err(Refusal {
+                failure: self.refused(status, &body),
+                cause: cause(status, pause, &body),
+            });
         }
         Ok(body)
     }
@@ -109,7 +114,8 @@ impl Server {
         let excerpt = if is_secret || excerpt.trim().is_empty() {
             String::new()
         } else {
-            format!(": {}", excerpt.trim())
+            // In quotes, as all text that may be a user's.
+            format!(": {:?}", excerpt.trim())
         };
         Failure::new(
             code,
@@ -123,5 +129,23 @@ impl Server {
             Code::Unavailable,
             format!("model server {}: {problem}", self.url),
         )
+    }
+}
+
+/// Why a server answers so. OpenAI tells some causes only in the body.
+fn cause(status: StatusCode, pause: Option<Duration>, body: &[u8]) -> Cause {
+    let says = |words: &str| String::from_utf8_lossy(body).contains(words);
+    match status {
+        StatusCode::PAYLOAD_TOO_LARGE => Cause::TooLarge,
+        StatusCode::BAD_REQUEST if says("max_tokens_per_request") => Cause::TooLarge,
+        // The account has run out of money.
+        StatusCode::TOO_MANY_REQUESTS if says("insufficient_quota") => Cause::Other,
+        StatusCode::TOO_MANY_REQUESTS if says("Request too large") => Cause::TooLarge,
+        StatusCode::TOO_MANY_REQUESTS => Cause::RateLimit(pause),
+        StatusCode::SERVICE_UNAVAILABLE if pause.is_some() => Cause::RateLimit(pause),
+        StatusCode::INTERNAL_SERVER_ERROR
+        | StatusCode::BAD_GATEWAY
+        | StatusCode::SERVICE_UNAVAILABLE => Cause::OutOfOrder,
+        _ => Cause::Other,
     }
 }

@@ -1,13 +1,16 @@
 //! The servers that an operator configured, and the models on them.
 
-use futures::{StreamExt, TryStreamExt, stream};
+use std::time::Duration;
+
 use holdfast_runtime::CpuPool;
 use holdfast_types::{Code, Failure};
 
 use crate::{
+    batches::{answer_all, divide},
     embedding::{CALLS_MAX, EmbeddingModel, Protocol, Purpose},
     options::{self, Options},
     protocol,
+    retry::{Patience, Refusal},
     server::Server,
 };
 
@@ -38,6 +41,7 @@ pub struct ModelServers {
     tei: Option<Server>,
     openai: Option<Server>,
     tei_embedding: Option<Server>,
+    wait_max: Duration,
 }
 
 impl ModelServers {
@@ -61,10 +65,12 @@ impl ModelServers {
             tei: server(&options.tei_url, options::TEI_KEY)?,
             openai: server(&options.openai_url, options::OPENAI_KEY)?,
             tei_embedding: server(&options.tei_embedding_url, options::TEI_EMBEDDING_KEY)?,
+            wait_max: options.wait_max,
         })
     }
 
-    /// How relevant each text is for a query; larger is better.
+    /// How relevant each text is for a query; larger is better. A rate limit is waited out, for
+    /// `wait_max` of the settings or until the future is dropped.
     ///
     /// # Errors
     /// `Unsupported`: no server of this kind is configured. `Unavailable`: it does not answer, or is
@@ -76,14 +82,18 @@ impl ModelServers {
         texts: &[String],
     ) -> Result<Vec<f32>, Failure> {
         let server = self.server(model.provider)?;
-        let mut scores = Vec::with_capacity(texts.len());
-        for texts in texts.chunks(protocol::texts_max(model)) {
-            let request = protocol::rerank(model, query, texts).to_string();
+        let sizes = texts.iter().map(|text| text.len() + query.len());
+        let batches = divide(sizes.enumerate(), protocol::texts_max(model));
+        let call = |batch: Vec<usize>| async move {
+            let request = protocol::rerank(model, query, &pick(texts, &batch)).to_string();
             let answer = server.call(protocol::RERANK, request.into()).await?;
-            let found = protocol::scores(model.provider, &answer, texts.len());
-            scores.extend(found.map_err(|problem| server.wrong(&problem))?);
-        }
-        Ok(scores)
+            let found = protocol::scores(model.provider, &answer, batch.len());
+            found.map_err(|problem| Refusal::from(server.wrong(&problem)))
+        };
+        let mut scores = vec![None; texts.len()];
+        let done = answer_all(batches, 1, self.patience(), &mut scores, call).await;
+        done.map_err(for_client)?;
+        Ok(scores.into_iter().flatten().collect())
     }
 
     /// The vector of each text. Several calls run at the same time, each with a part of the texts.
@@ -97,16 +107,40 @@ impl ModelServers {
         texts: Vec<String>,
         purpose: Purpose,
     ) -> Result<Vec<Vec<f32>>, Failure> {
+        let mut vectors = vec![None; texts.len()];
+        let done = self.embed_missing(pool, model, &texts, purpose, self.patience(), &mut vectors);
+        done.await.map_err(for_client)?;
+        Ok(vectors.into_iter().flatten().collect())
+    }
+
+    /// Fills in the vectors that texts do not have yet. Those that have arrived stay if it fails.
+    ///
+    /// # Errors
+    /// As for [`Self::embed`], and `RateLimited` at the end of `patience`.
+    pub async fn embed_missing(
+        &self,
+        pool: &CpuPool,
+        model: &EmbeddingModel,
+        texts: &[String],
+        purpose: Purpose,
+        patience: Patience,
+        vectors: &mut [Option<Vec<f32>>],
+    ) -> Result<(), Failure> {
         let (server, path) = self.embedding_server(model)?;
-        let mut left = texts.into_iter();
-        let batches = std::iter::from_fn(|| {
-            let batch: Vec<String> = left.by_ref().take(model.batch_max).collect();
-            (!batch.is_empty()).then_some(batch)
-        });
-        let calls: Vec<_> = batches
-            .map(|texts| embed_batch(pool, server, path, model, texts, purpose))
-            .collect();
-        stream::iter(calls).buffered(CALLS_MAX).try_concat().await
+        let missing = (0..texts.len()).filter(|number| vectors[*number].is_none());
+        let sizes = missing.map(|number| (number, texts[number].len() + model.prompt_bytes()));
+        let batches = divide(sizes, model.batch_max);
+        let call = |batch: Vec<usize>| {
+            embed_batch(pool, server, path, model, pick(texts, &batch), purpose)
+        };
+        answer_all(batches, CALLS_MAX, patience, vectors, call).await
+    }
+
+    fn patience(&self) -> Patience {
+        Patience {
+            wait_max: self.wait_max,
+            deadline: None,
+        }
     }
 
     /// The server of a model, and the path that turns texts into vectors.
@@ -141,6 +175,19 @@ impl ModelServers {
     }
 }
 
+fn pick(texts: &[String], numbers: &[usize]) -> Vec<String> {
+    numbers.iter().map(|at| texts[*at].clone()).collect()
+}
+
+/// Clients repeat a request by themselves that fails as `RateLimited`, and would pay again for the texts
+/// that were answered.
+fn for_client(failure: Failure) -> Failure {
+    match failure.code {
+        Code::RateLimited => Failure::new(Code::Unavailable, failure.message),
+        _ => failure,
+    }
+}
+
 fn not_configured(setting: &str) -> Failure {
     Failure::new(
         Code::Unsupported,
@@ -167,23 +214,26 @@ async fn embed_batch(
     model: &EmbeddingModel,
     texts: Vec<String>,
     purpose: Purpose,
-) -> Result<Vec<Vec<f32>>, Failure> {
+) -> Result<Vec<Vec<f32>>, Refusal> {
     let count = texts.len();
     let asked = model.clone();
     let request = pool.run(move || protocol::embed(&asked, &texts, purpose));
     let request = request
-        .await?
+        .await
+        .map_err(Failure::from)?
         .map_err(|e| Failure::internal(format!("texts can't be written as JSON: {e}")))?;
     let answer = server.call(path, request).await?;
     let asked = model.clone();
     let vectors = pool.run(move || protocol::vectors(&asked, &answer, count));
-    let vectors = vectors.await?.map_err(|problem| server.wrong(&problem))?;
+    let vectors = vectors.await.map_err(Failure::from)?;
+    let vectors = vectors.map_err(|problem| server.wrong(&problem))?;
     match vectors.iter().find(|vector| vector.len() != model.dim) {
         None => Ok(vectors),
         Some(other) => Err(Failure::invalid(format!(
             "the model answers with vectors of {} dimensions, but the output field has {}",
             other.len(),
             model.dim
-        ))),
+        ))
+        .into()),
     }
 }

@@ -53,6 +53,7 @@ fn servers(vllm_url: &str, tei_url: &str) -> ModelServers {
         openai_url: vllm_url.to_owned(),
         tei_embedding_url: tei_url.to_owned(),
         timeout: Duration::from_secs(10),
+        wait_max: Duration::ZERO,
     };
     ModelServers::new(&options, |name| {
         [options::VLLM_KEY, options::OPENAI_KEY]
@@ -294,4 +295,48 @@ async fn vectors_that_do_not_fit_are_refused() {
     let call = servers.embed(&pool, &elsewhere, texts(1), Purpose::Store);
     let refused = call.await.unwrap_err();
     assert!(refused.message.contains("operator configured"), "{refused}");
+}
+
+#[tokio::test]
+async fn vectors_that_have_arrived_are_not_asked_for_again() {
+    // It takes two texts in a call, and never the text 5 with its first path.
+    let (url, seen) = serve(
+        |path, request| match request["inputs"].as_array().unwrap() {
+            texts if texts.len() > 2 => StatusCode::PAYLOAD_TOO_LARGE.into_response(),
+            texts if path == "/first/embed" && texts.contains(&json!("text 5")) => {
+                (StatusCode::TOO_MANY_REQUESTS, [(header::RETRY_AFTER, "90")]).into_response()
+            }
+            _ => answer_vectors("/embed", request),
+        },
+    )
+    .await;
+    let (pool, model) = (CpuPool::new(1).unwrap(), embedding(&[("provider", "tei")]));
+    let patience = Patience {
+        wait_max: Duration::from_secs(60),
+        deadline: None,
+    };
+    let (texts, mut vectors) = (texts(8), vec![None; 8]);
+    for (path, expect) in [("first", Err(Code::RateLimited)), ("second", Ok(()))] {
+        let servers = servers("", &format!("{url}/{path}"));
+        let call = servers.embed_missing(
+            &pool,
+            &model,
+            &texts,
+            Purpose::Store,
+            patience,
+            &mut vectors,
+        );
+        assert_eq!(call.await.map_err(|failure| failure.code), expect);
+    }
+    for (i, vector) in vectors.into_iter().enumerate() {
+        assert_eq!(vector.unwrap()[0], i as f32);
+    }
+    let calls = seen.lock();
+    let again = calls.iter().filter(|(path, ..)| path == "/second/embed");
+    let again = again.flat_map(|(.., body)| body["inputs"].as_array().unwrap());
+    assert!(
+        again
+            .into_iter()
+            .all(|text| text.as_str().unwrap() >= "text 4")
+    );
 }

@@ -92,7 +92,7 @@ const ROLE_FILES: [RoleFile; 6] = [
     },
     RoleFile {
         name: "coordinator",
-        tables: &["coordinator", "import", "worker"],
+        tables: &["coordinator", "models", "import", "worker"],
         excluded_prefixes: &[NO_LOG_NODE, NO_PUBLIC, NO_DELAY, "weight"],
     },
     RoleFile {

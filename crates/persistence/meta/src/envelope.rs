@@ -3,14 +3,14 @@
 //!
 //! | offset | size | meaning                                                             |
 //! |--------|------|---------------------------------------------------------------------|
-//! | 0      | 1    | format version, 1 or 2                                              |
+//! | 0      | 1    | format version, 1 to 3                                              |
 //! | 1      | 4    | CRC32C, little-endian, of the key, the version byte and the payload |
 //! | 5      | rest | payload                                                             |
 //!
 //! The checksum includes the key, so that a value that ended up under another key is refused too.
 //!
-//! Version 2 differs in nothing but its number. It says that the payload has something that programs
-//! would overlook that know only version 1, so that those refuse the value.
+//! Later versions differ in nothing but their number. It says that the payload has something that
+//! programs would overlook that know only earlier versions, so that those refuse the value.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -25,6 +25,8 @@ pub enum Version {
     V1 = 1,
     /// The payload is a collection with functions.
     V2 = 2,
+    /// The payload is an import with a text for null.
+    V3 = 3,
 }
 
 /// Wraps the payload of `key` in an envelope.
@@ -56,10 +58,10 @@ pub fn open(key: &str, value: &Bytes) -> Result<Bytes, MetaError> {
         ));
     };
     let [version, crc @ ..] = *header;
-    if ![Version::V1 as u8, Version::V2 as u8].contains(&version) {
+    if !(Version::V1 as u8..=Version::V3 as u8).contains(&version) {
         return Err(MetaError::damaged(
             key,
-            format!("value format {version} is not known, 1 and 2 are"),
+            format!("value format {version} is not known, 1 to 3 are"),
         ));
     }
     let (stored, computed) = (u32::from_le_bytes(crc), checksum(key, version, payload));

@@ -1,68 +1,139 @@
 //! Rows as lines of text with separators. The first line names the fields.
+//!
+//! | module    | what it knows                         |
+//! |-----------|---------------------------------------|
+//! | `records` | where lines and values end            |
+//! | `values`  | what the text of a value stands for   |
 
-use ::csv::{ErrorKind, ReaderBuilder, StringRecord};
-use holdfast_proto::{
-    milvus::schema::{DataType, FieldSchema},
-    schema::to_wire,
-};
-use holdfast_types::{CollectionSchema, Failure, schema::DYNAMIC_FIELD};
-use serde_json::{Value, value::RawValue};
+mod records;
+#[cfg(test)]
+mod tests;
+mod values;
+
+use std::io::{self, BufRead};
+
+use holdfast_proto::schema::to_wire;
+use holdfast_types::{CollectionSchema, DataType, Failure};
+use serde_json::Value;
 
 use crate::{
     json::RowsOfFile,
     memory::Memory,
+    names::{self, Target, can_be_null, shown},
     pieces::{Each, rows_max},
     place,
     source::Source,
     stream::Stream,
 };
+use records::{Cell, Record, Records};
+use values::Null;
+
+/// The separators that are found without an option.
+const USUAL_SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+
+/// How CSV files are written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CsvOptions {
+    /// What separates the values. With the default, a file may have another usual one.
+    pub separator: u8,
+    /// The text that stands for null.
+    pub null_key: String,
+}
+
+impl Default for CsvOptions {
+    fn default() -> Self {
+        Self {
+            separator: b',',
+            null_key: String::new(),
+        }
+    }
+}
+
+impl CsvOptions {
+    /// Whether a character can separate values.
+    #[must_use]
+    pub fn is_separator(byte: u8) -> bool {
+        byte.is_ascii() && !b"\"\r\n\0".contains(&byte)
+    }
+}
 
 /// Reads the rows of a file: see [`crate::read`].
 pub(crate) fn read(
     source: &Source,
-    separator: u8,
+    options: &CsvOptions,
     schema: &CollectionSchema,
     from: u64,
     memory: &mut Memory,
     each: Each<'_>,
 ) -> Result<u64, Failure> {
-    let (stream, end) = Stream::new(source, memory);
-    let rows_max = rows_max(schema);
-    let schema = to_wire(schema, "");
-    let mut rows = RowsOfFile::new(source, &schema, rows_max, from, each);
-    let mut reader = ReaderBuilder::new()
-        .delimiter(separator)
-        .from_reader(stream);
-    let unreadable = |error: ::csv::Error| {
-        let text = error.to_string();
-        match error.into_kind() {
-            ErrorKind::Io(error) => place::failure(source.name(), &error),
-            _ => Failure::invalid(format!("file {}: {text}", source.name())),
-        }
+    let unreadable = |error: io::Error| place::failure(source.name(), &error);
+    let wrong = |line: u64, problem: String| {
+        Failure::invalid(format!("file {}, line {line}: {problem}", source.name()))
     };
-    let names = reader.headers().map_err(unreadable)?.clone();
-    let kinds: Vec<Kind> = names
-        .iter()
-        .map(|name| Kind::of(schema.fields.iter().find(|field| field.name == name), name))
-        .collect();
-    let (mut line, mut row) = (StringRecord::new(), String::new());
-    while reader.read_record(&mut line).map_err(unreadable)? {
+    let (stream, end) = Stream::new(source, memory).map_err(unreadable)?;
+    let (mut records, separator) = open(stream, options.separator, schema).map_err(unreadable)?;
+    let mut first = Record::default();
+    if !records.read(&mut first).map_err(unreadable)? {
+        return Ok(0);
+    }
+    let header = first.cells().map_err(unreadable)?;
+    let names: Vec<&str> = header.iter().map(|cell| cell.text.trim()).collect();
+    let targets = names::targets(&names, schema, str::is_empty).map_err(|problem| {
+        let advice = match names.iter().any(|name| is_field(name, schema)) {
+            true => "",
+            false => ". Its first line must name the fields, with no title above it, and the option sep names what separates them",
+        };
+        wrong(first.line, format!("{problem}{advice}"))
+    })?;
+    // A file whose names have spaces after the separators has them before its values too.
+    records.skips_spaces = first.is_spaced;
+    let key = &*options.null_key;
+    let null = Null {
+        key,
+        quotes_make_text: names.len() > 1
+            && header.iter().all(|c| c.text.is_empty() || !c.is_quoted)
+            && !key.contains(['"', char::from(separator)]),
+    };
+    let keys = names.iter().map(|name| format!("{}:", Value::from(*name)));
+    let keys: Vec<String> = keys.collect();
+    let index_columns = names.iter().take_while(|name| name.is_empty()).count();
+    let needs_value = targets.iter().any(|target| needs_value(*target));
+
+    let wire = to_wire(schema, "");
+    let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), from, each);
+    let (mut record, mut row) = (Record::default(), String::new());
+    while records.read(&mut record).map_err(unreadable)? {
         end.reached();
+        let cells = record.cells().map_err(unreadable)?;
+        // Spreadsheets save the empty rows between and below others as bare separators.
+        let is_blank = |cell: &Cell| cell.text.trim().is_empty();
+        if (needs_value || cells.len() != names.len()) && cells.iter().all(is_blank) {
+            continue;
+        }
+        if cells.len() != names.len() {
+            let problem = format!(
+                "it has {} values, and the header names {} columns. Put values that contain {:?} in quotes",
+                cells.len(),
+                names.len(),
+                char::from(separator)
+            );
+            return Err(wrong(record.line, problem));
+        }
+        rows.line = Some(record.line);
         row.clear();
-        for ((name, kind), text) in names.iter().zip(&kinds).zip(&line) {
-            row.push(if row.is_empty() { '{' } else { ',' });
-            row.push_str(&Value::from(name).to_string());
-            row.push(':');
-            match kind {
-                Kind::Text { can_be_null: true } | Kind::Json if text.is_empty() => {
-                    row.push_str("null");
-                }
-                Kind::Text { .. } => row.push_str(&Value::from(text).to_string()),
-                Kind::Json => match serde_json::from_str::<&RawValue>(text) {
-                    Ok(value) => row.push_str(value.get()),
-                    Err(error) => return Err(rows.wrong_value(name, &error)),
-                },
+        row.push('{');
+        for (at, (cell, target)) in cells.iter().zip(&targets).enumerate() {
+            if *target == Target::Nothing {
+                let checked = check_unnamed(cell.text.trim(), at, at < index_columns);
+                checked.map_err(|problem| wrong(record.line, problem))?;
+                continue;
             }
+            if row.len() > 1 {
+                row.push(',');
+            }
+            row.push_str(&keys[at]);
+            let written = values::write(&mut row, *target, *cell, null);
+            written.map_err(|problem| rows.wrong_value(names[at], &problem))?;
         }
         row.push('}');
         rows.add(&row)?;
@@ -70,61 +141,74 @@ pub(crate) fn read(
     rows.finish()
 }
 
-/// How the values of a field are written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// As they are. Numbers and truth values may be written as text in JSON too.
-    Text { can_be_null: bool },
-    /// As JSON: lists and objects.
-    Json,
+/// Whether a line without any value can't be a row, because of this column.
+fn needs_value(target: Target<'_>) -> bool {
+    matches!(target, Target::Field(field)
+        if field.is_primary || !(can_be_null(field) || field.data_type == DataType::VarChar))
 }
 
-impl Kind {
-    fn of(field: Option<&FieldSchema>, name: &str) -> Self {
-        let Some(field) = field else {
-            // A column that is no field has dynamic keys, which are text.
-            return match name {
-                DYNAMIC_FIELD => Self::Json,
-                _ => Self::Text { can_be_null: true },
-            };
-        };
-        match field.data_type() {
-            DataType::VarChar | DataType::String => Self::Text {
-                can_be_null: field.nullable || field.default_value.is_some(),
-            },
-            DataType::Bool
-            | DataType::Int8
-            | DataType::Int16
-            | DataType::Int32
-            | DataType::Int64
-            | DataType::Float
-            | DataType::Double => Self::Text { can_be_null: true },
-            _ => Self::Json,
-        }
+/// A column without a name is left out if nothing is lost by that: it is empty, or it stands first and
+/// numbers the rows, as pandas and R write it.
+fn check_unnamed(text: &str, column: usize, is_first: bool) -> Result<(), String> {
+    match text.is_empty() || (is_first && text.parse::<u64>().is_ok()) {
+        true => Ok(()),
+        false => Err(format!(
+            "column {} has no name, but the value {}. Name it, or write the file without it: in pandas, index=False",
+            column + 1,
+            shown(text)
+        )),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use crate::testing::{check_refused, read_all};
+fn is_field(name: &str, schema: &CollectionSchema) -> bool {
+    let mut fields = schema.fields.iter();
+    fields.any(|field| field.name.eq_ignore_ascii_case(name.trim()))
+}
 
-    #[test]
-    fn lines_are_the_rows_that_json_would_have() {
-        let lines = "id,vector,text,flag\n1,\"[0.5, 2]\",\"a, \"\"b\"\"\",True\n2,\"[1, 2]\",,\n";
-        let rows = r#"[{"id": 1, "vector": [0.5, 2], "text": "a, \"b\"", "flag": true},
-            {"id": 2, "vector": [1, 2], "text": null, "flag": null}]"#;
-        let expect = read_all("rows.json", rows.as_bytes());
-        assert_eq!(read_all("rows.csv", lines.as_bytes()), expect);
+/// The records from the header on, and their separator.
+fn open<R: BufRead>(
+    mut text: R,
+    given: u8,
+    schema: &CollectionSchema,
+) -> io::Result<(Records<R>, u8)> {
+    let begin = text.fill_buf()?;
+    // A line such as `sep=;` tells Excel the separator.
+    let named = match *begin {
+        [
+            b's' | b'S',
+            b'e' | b'E',
+            b'p' | b'P',
+            b'=',
+            named,
+            b'\r' | b'\n',
+            ..,
+        ] => Some(named),
+        _ => None,
+    };
+    let named = named.filter(|named| CsvOptions::is_separator(*named));
+    let found = named.unwrap_or_else(|| best_separator(begin, given, schema));
+    if found != given && given != CsvOptions::default().separator {
+        return Err(io::Error::other(format!(
+            "the option sep is {:?}, but the file separates its values by {:?}",
+            char::from(given),
+            char::from(found)
+        )));
     }
+    if named.is_some() {
+        text.consume("sep=;".len());
+    }
+    Ok((Records::new(text, found), found))
+}
 
-    #[test]
-    fn a_wrong_line_is_refused_with_its_place() {
-        check_refused("a.csv", b"id,vector\n1,\"[1, 2]\"\n2\n", "file a.csv: ");
-        check_refused(
-            "a.csv",
-            b"id,vector\n1,\"[1], 2\"\n",
-            "row 0: field vector: ",
-        );
-        check_refused("a.csv", b"id,color\n1,red\n", "field color: ");
-    }
+/// The separator with which the header names the most fields. The given one wins a tie.
+fn best_separator(begin: &[u8], given: u8, schema: &CollectionSchema) -> u8 {
+    let fields_named = |separator: &u8| {
+        let mut header = Record::default();
+        let read = Records::new(begin, *separator).read(&mut header);
+        let cells = read.and_then(|_| header.cells()).unwrap_or_default();
+        let fields = cells.iter().filter(|cell| is_field(cell.text, schema));
+        fields.count()
+    };
+    let all = USUAL_SEPARATORS.into_iter().chain([given]);
+    all.max_by_key(fields_named).unwrap_or(given)
 }

@@ -49,19 +49,20 @@ impl Files {
         &self.options
     }
 
-    /// Opens a file by the name that a client gave. It may block.
+    /// Opens a file by the name that a client gave, for a collection of this database. It may block.
     ///
     /// # Errors
     /// `Unsupported` if the settings name no place, `InvalidArgument` for a file that is elsewhere,
     /// missing or too large, `Unavailable` if the place can't be reached.
-    pub fn open(&self, name: &str) -> Result<Source, Failure> {
+    pub fn open(&self, database: &str, name: &str) -> Result<Source, Failure> {
         if self.options.location.is_empty() {
             return Err(Failure::new(
                 Code::Unsupported,
                 "this server imports no files: its operator has to name their place in import.location",
             ));
         }
-        let source = (self.open)()?.open(name)?;
+        let within = self.options.by_database.then_some(database);
+        let source = (self.open)()?.open(name, within)?;
         let bytes_max = self.options.file_bytes_max;
         if source.bytes() > bytes_max {
             return Err(Failure::invalid(format!(
@@ -69,6 +70,6 @@ impl Files {
                 source.bytes()
             )));
         }
-        Ok(source)
+        Ok(source.unpacking_to(bytes_max))
     }
 }

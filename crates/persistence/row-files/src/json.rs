@@ -1,9 +1,15 @@
 //! Rows as JSON objects: in a list, or one on each line.
 
-use std::{fmt, io::BufReader};
+use std::{
+    fmt,
+    io::{self, BufRead, BufReader},
+};
 
 use holdfast_proto::{
-    json::rows::{JsonRows, RowForm},
+    json::{
+        read::each_member,
+        rows::{JsonRows, RowForm},
+    },
     milvus::schema,
     schema::to_wire,
 };
@@ -16,49 +22,57 @@ use serde_json::value::RawValue;
 
 use crate::{
     memory::Memory,
-    pieces::{Each, PIECE_BYTES, Piece, rows_max},
+    names::shown,
+    pieces::{Each, Form, PIECE_BYTES, Piece, rows_max},
     place,
     source::Source,
     stream::Stream,
+    text::Converted,
 };
 
-/// How the rows stand in a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Layout {
-    /// In a list, or in an object with the list under `rows`.
-    List,
-    /// One on each line.
-    Lines,
-}
+/// Ends the message for an object at the top of a `.json` file that is no row.
+const LAYOUTS: &str = "The file must have a list of rows, an object with that list under \"rows\", or a row on each line: in pandas, to_json(orient=\"records\")";
 
 /// Reads the rows of a file: see [`crate::read`].
 pub(crate) fn read(
     source: &Source,
-    layout: Layout,
+    form: Form,
     schema: &CollectionSchema,
     from: u64,
     memory: &mut Memory,
     each: Each<'_>,
 ) -> Result<u64, Failure> {
-    let (stream, end) = Stream::new(source, memory);
-    let rows_max = rows_max(schema);
-    let schema = to_wire(schema, "");
-    let mut rows = RowsOfFile::new(source, &schema, rows_max, from, each);
+    let failure = |error| place::failure(source.name(), &error);
+    let (mut stream, end) = Stream::new(source, memory).map_err(failure)?;
+    let has_lines = has_lines(stream.fill_buf().map_err(failure)?, form);
+    let wire = to_wire(schema, "");
+    let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), from, each);
     let mut refused = None;
-    let mut reader = serde_json::Deserializer::from_reader(BufReader::new(stream));
+    let text = BufReader::new(Converted::new(stream, nan_as_null()));
+    let mut reader = serde_json::Deserializer::from_reader(text);
+    let mut is_doubtful = has_lines && form == Form::Json;
     let mut add = |row: &RawValue| {
         end.reached();
-        rows.add(row.get())
+        if !std::mem::take(&mut is_doubtful) {
+            return rows.add(row.get());
+        }
+        let added = match names_a_field(row.get(), schema) {
+            true => rows.add(row.get()),
+            false => Err(rows.wrong(0, "it names no field of the collection")),
+        };
+        added.map_err(|failure| {
+            Failure::new(failure.code, format!("{}. {LAYOUTS}", failure.message))
+        })
     };
-    let done = match layout {
-        Layout::List => {
+    let done = match has_lines {
+        false => {
             let list = List {
                 add: &mut add,
                 refused: &mut refused,
             };
             reader.deserialize_any(list).and_then(|()| reader.end())
         }
-        Layout::Lines => reader
+        true => reader
             .into_iter::<Box<RawValue>>()
             .try_for_each(|row| keep(&mut refused, add(&row?))),
     };
@@ -69,10 +83,100 @@ pub(crate) fn read(
     }
 }
 
+/// Whether a text that begins so has one row after the other, and no list of them. Programs write
+/// both under either name.
+fn has_lines(begin: &[u8], form: Form) -> bool {
+    fn after<'t>(text: &'t [u8], word: &str) -> Option<&'t [u8]> {
+        text.trim_ascii_start().strip_prefix(word.as_bytes())
+    }
+    match (form, after(begin, "{")) {
+        (Form::Json, Some(members)) => {
+            let value = after(members, "\"rows\"").and_then(|rest| after(rest, ":"));
+            value.and_then(|value| after(value, "[")).is_none()
+        }
+        (Form::Json, None) => false,
+        _ => after(begin, "[").is_none(),
+    }
+}
+
+fn names_a_field(row: &str, schema: &CollectionSchema) -> bool {
+    let mut is_named = false;
+    let read = each_member::<serde_json::Error>(row, |key, _| {
+        is_named |= schema.field(&key).is_some();
+        Ok(())
+    });
+    read.is_ok() && is_named
+}
+
+/// Writes `null` for each `NaN` outside of strings. Python writes the gaps of a data frame so, although
+/// it is no JSON.
+fn nan_as_null() -> impl FnMut(&[u8], &mut Vec<u8>) -> io::Result<()> {
+    #[derive(Clone, Copy)]
+    enum After {
+        Other,
+        Text,
+        Backslash,
+        N,
+        Na,
+    }
+    let mut after = After::Other;
+    move |piece: &[u8], out: &mut Vec<u8>| {
+        for &byte in piece {
+            let written;
+            (after, written) = match (after, byte) {
+                (After::Other, b'"') | (After::Backslash, _) => (After::Text, byte),
+                (After::Other, b'N') => (After::N, b'n'),
+                (After::Other, _) | (After::Text, b'"') => (After::Other, byte),
+                (After::Text, b'\\') => (After::Backslash, byte),
+                (After::Text, _) => (After::Text, byte),
+                (After::N, b'a') => (After::Na, b'u'),
+                (After::Na, b'N') => {
+                    out.push(b'l');
+                    (After::Other, b'l')
+                }
+                // Any other word is as wrong as it was.
+                (After::N | After::Na, _) => (After::Other, b'N'),
+            };
+            out.push(written);
+        }
+        Ok(())
+    }
+}
+
 fn unreadable(name: &str, error: &serde_json::Error) -> Failure {
-    match error.io_error_kind() {
-        Some(kind) => place::failure(name, &std::io::Error::new(kind, error.to_string())),
-        None => Failure::invalid(format!("file {name}: it is not the JSON of rows: {error}")),
+    let advice = match error.io_error_kind() {
+        Some(kind) => return place::failure(name, &io::Error::new(kind, error.to_string())),
+        None if error.is_eof() => ". Its end is missing",
+        None if error.is_syntax() => {
+            ". JSON is UTF-8, and has no comments, single quotes, None, Infinity or commas before a closing bracket"
+        }
+        None => "",
+    };
+    Failure::invalid(format!(
+        "file {name}: it is not the JSON of rows: {error}{advice}"
+    ))
+}
+
+/// A list or an object that a file has as text.
+///
+/// # Errors
+/// The end of an error message.
+pub(crate) fn checked(text: &str) -> Result<&str, String> {
+    match serde_json::from_str::<&RawValue>(text) {
+        Ok(value) => Ok(value.get()),
+        Err(error) => Err(format!(
+            "{} is not JSON ({error}). Lists and objects have commas and double quotes, like [0.5, 1.5] or [\"a\"]: write them with json.dumps, those of NumPy after tolist()",
+            shown(text)
+        )),
+    }
+}
+
+/// A problem of a row as the end of an error message. That of a single field begins with a dot and its
+/// name.
+pub(crate) fn of_field(problem: String) -> String {
+    match problem.strip_prefix('.') {
+        Some(of_field) => format!("field {of_field}"),
+        None => problem,
     }
 }
 
@@ -84,6 +188,8 @@ pub(crate) struct RowsOfFile<'a> {
     from: u64,
     /// The number of the next row.
     next: u64,
+    /// The line in which the next row begins, if that is known.
+    pub(crate) line: Option<u64>,
     piece: JsonRows<'a>,
     rows: usize,
     /// Maximum rows of a piece.
@@ -104,6 +210,7 @@ impl<'a> RowsOfFile<'a> {
             schema,
             from,
             next: 0,
+            line: None,
             piece: JsonRows::new(schema, RowForm::File),
             rows: 0,
             rows_max,
@@ -118,14 +225,8 @@ impl<'a> RowsOfFile<'a> {
         if number < self.from {
             return Ok(());
         }
-        self.piece.add(self.rows, row).map_err(|problem| {
-            // A problem of a single field begins with a dot and its name.
-            let problem = match problem.strip_prefix('.') {
-                Some(of_field) => format!("field {of_field}"),
-                None => problem,
-            };
-            Failure::invalid(format!("file {}, row {number}: {problem}", self.name))
-        })?;
+        let added = self.piece.add(self.rows, row);
+        added.map_err(|problem| self.wrong(number, &of_field(problem)))?;
         self.rows += 1;
         if self.piece.bytes() >= PIECE_BYTES || self.rows == self.rows_max {
             self.end_piece()?;
@@ -134,11 +235,14 @@ impl<'a> RowsOfFile<'a> {
     }
 
     /// The failure of a value of the next row.
-    pub(crate) fn wrong_value(&self, field: &str, problem: &dyn fmt::Display) -> Failure {
-        Failure::invalid(format!(
-            "file {}, row {}: field {field}: {problem}",
-            self.name, self.next
-        ))
+    pub(crate) fn wrong_value(&self, field: &str, problem: &str) -> Failure {
+        self.wrong(self.next, &format!("field {field}: {problem}"))
+    }
+
+    fn wrong(&self, row: u64, problem: &str) -> Failure {
+        let line = self.line.map(|line| format!(", line {line}"));
+        let line = line.unwrap_or_default();
+        Failure::invalid(format!("file {}{line}, row {row}: {problem}", self.name))
     }
 
     /// Returns how many rows the file has.
@@ -240,6 +344,21 @@ mod tests {
         assert_eq!(read_all("named.json", named.as_bytes()), expect);
         let lines = ROWS.replace("}, {", "}\n{") + "\n";
         assert_eq!(read_all("lines.jsonl", lines.as_bytes()), expect);
+        assert_eq!(read_all("lines.json", lines.as_bytes()), expect);
+        let marked = format!("\u{feff} [{ROWS}]");
+        assert_eq!(read_all("list.jsonl", marked.as_bytes()), expect);
+    }
+
+    #[test]
+    fn nan_is_null_and_text_stays_text() {
+        let gap = r#"[{"id": 1, "text": "\"NaN\\", "flag": NaN}]"#;
+        let null = r#"[{"id": 1, "text": "\"\u004eaN\\", "flag": null}]"#;
+        let expect = read_all("a.json", null.as_bytes());
+        assert_eq!(read_all("a.json", gap.as_bytes()), expect);
+        for wrong in ["None", "Null", "Nall", "Infinity"] {
+            let rows = gap.replace("NaN}", &format!("{wrong}}}"));
+            check_refused("a.json", rows.as_bytes(), "no comments");
+        }
     }
 
     #[test]
@@ -251,6 +370,8 @@ mod tests {
         );
         check_refused("a.json", b"[{\"id\": 1}, {\"id\"", "file a.json: ");
         check_refused("a.json", b"{\"columns\": []}", "\"rows\"");
+        check_refused("a.json", br#"{"id": {"0": 1}}"#, "orient=");
+        check_refused("a.json", br#"[{"id": 4.00638E+12}]"#, "all its digits");
         check_refused("a.json", b"7", "a list of rows");
         check_refused("a.json", b"[1]", "row 0: ");
         check_refused(

@@ -10,11 +10,15 @@
 //! | [`place`]   | the folder or bucket that has them                                |
 //! | [`source`]  | a file, read from any position                                    |
 //! | [`memory`]  | the memory of one reader                                          |
-//! | [`stream`]  | a file from its beginning, with a limit on the size of a row      |
-//! | [`pieces`]  | divides rows into pieces                                          |
+//! | [`text`]    | the text of a file, decompressed and as UTF-8                     |
+//! | [`stream`]  | that text in chunks, with a limit on the size of a row            |
+//! | [`pieces`]  | the forms of files, and the pieces that their rows come in        |
+//! | [`names`]   | what the columns of a file are for                                |
 //! | [`json`]    | rows as JSON                                                      |
 //! | [`csv`]     | rows as text with separators                                      |
+//! | [`table`]   | columns that have types                                           |
 //! | [`parquet`] | Parquet files                                                     |
+//! | [`numpy`]   | NumPy files                                                       |
 //!
 //! Everything here blocks, so call it on a thread that may wait.
 
@@ -22,18 +26,23 @@ mod csv;
 mod files;
 mod json;
 mod memory;
+mod names;
+mod numpy;
 mod options;
 mod parquet;
 mod pieces;
 mod place;
 mod source;
 mod stream;
+mod table;
 #[cfg(test)]
 mod testing;
+mod text;
 
+pub use csv::CsvOptions;
 pub use files::Files;
 pub use memory::Memory;
 pub use options::Options;
-pub use pieces::{Form, Piece, read};
+pub use pieces::{Form, Piece, groups, name_of, read};
 pub use place::{NAME_BYTES_MAX, Place};
 pub use source::Source;

@@ -15,9 +15,11 @@ pub struct Options {
     /// Where clients may import files from: the full path of a folder on the server's machine, or
     /// `s3://bucket/prefix` at the endpoint of the object store's settings. Empty: nowhere.
     pub location: String,
+    /// Whether a database may import only the files in the folder of its name within `location`.
+    pub by_database: bool,
     /// Maximum number of files of an import.
     pub files_max: usize,
-    /// Maximum size of a file, in bytes.
+    /// Maximum size of a file, in bytes, also after it is decompressed.
     pub file_bytes_max: u64,
     /// Maximum number of imports that run or wait.
     pub unfinished_max: usize,
@@ -30,6 +32,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             location: String::new(),
+            by_database: false,
             files_max: FILES_MAX,
             file_bytes_max: 16 << 30,
             unfinished_max: 1_024,

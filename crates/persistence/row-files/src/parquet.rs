@@ -4,31 +4,41 @@
 //! |----------|---------------------------------------------------------------|
 //! | `footer` | the end of a file, which describes the rest                   |
 //! | `schema` | which columns a file has, and that they are not nested deeply |
-//! | `pages`  | reads pages, and reserves the memory that they need           |
-//! | `header` | the sizes in the header of a page                             |
-//! | `column` | columns of a file as those of an insert                       |
+//! | `pandas` | the index of a data frame                                     |
+//! | `pages`  | reads and verifies pages, and reserves their memory           |
+//! | `header` | the header of a page                                          |
+//! | `codec`  | decompresses pages within the size that their headers name    |
 
-mod column;
+mod codec;
 mod footer;
 mod header;
 mod pages;
+mod pandas;
 mod schema;
 
 use std::sync::Arc;
 
-use ::parquet::arrow::arrow_reader::{
-    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
+use ::parquet::{
+    arrow::arrow_reader::{
+        ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
+    },
+    basic::{ConvertedType, Type},
+    schema::types::SchemaDescriptor,
 };
-use arrow_array::{Array, RecordBatch, cast::AsArray};
+use arrow_array::{Array, ArrayRef, cast::AsArray};
 use arrow_schema::{ArrowError, DataType as Arrow, Field, Schema};
-use holdfast_types::{CollectionSchema, Failure, FieldSchema};
+use holdfast_types::{CollectionSchema, Failure};
 
 use crate::{
     memory::Memory,
-    pieces::{Each, PIECE_BYTES, Piece},
+    names::{self, Target, shown},
+    pieces::Each,
+    place,
     source::Source,
+    table::{Column, Table},
 };
 use pages::Pages;
+use pandas::RangeIndex;
 
 /// Rows that are decoded at a time.
 const BATCH_ROWS: usize = 1_024;
@@ -44,26 +54,44 @@ pub(crate) fn read(
     let damaged = |problem: &dyn std::fmt::Display| {
         Failure::invalid(format!("file {}: {problem}", source.name()))
     };
-    let metadata = Arc::new(footer::read(source, memory)?);
+    let metadata = footer::read(source, memory)?;
+    let rows = metadata.file_metadata().num_rows().unsigned_abs();
+    if rows == 0 {
+        return Ok(0);
+    }
+    let (pages, metadata) =
+        Pages::new(source, metadata, memory).map_err(|problem| damaged(&problem))?;
+    let metadata = Arc::new(metadata);
+    let described = metadata.file_metadata().schema_descr();
+    let index = RangeIndex::of(metadata.file_metadata());
+    let (columns, index) =
+        columns_of(described, index, schema).map_err(|problem| damaged(&problem))?;
+    let fixed = fixed_bytes(described, &columns).map_err(|problem| damaged(&problem))?;
+    let mut cover = |more| pages.cover_beside(fixed * BATCH_ROWS as u64 + more);
+    cover(0).map_err(|error| place::failure(source.name(), &error))?;
     // Types that other programs noted are ignored, so that there are few to convert.
     let plain = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), plain.clone());
     let found = found.map_err(|error| damaged(&error))?;
-    let fields = fields_of(found.schema(), schema).map_err(|problem| damaged(&problem))?;
     // Text stays in its pages. A short text that is repeated a million times takes no memory.
-    let options = plain.with_schema(Arc::new(with_views(found.schema())));
-    let rows = metadata.file_metadata().num_rows();
-    let rows = u64::try_from(rows).map_err(|_| damaged(&"its number of rows is negative"))?;
-    let pages = Pages::new(source, &metadata, memory).map_err(|problem| damaged(&problem))?;
+    let options = plain.with_schema(Arc::new(with_views(found.schema(), &columns)));
     let known = ArrowReaderMetadata::try_new(Arc::clone(&metadata), options);
     let known = known.map_err(|error| damaged(&error))?;
+    if known.schema().fields().len() != described.root_schema().get_fields().len() {
+        return Err(damaged(
+            &"it has a group without columns: write it without that",
+        ));
+    }
+    let table = Table::new(source.name(), columns, schema);
     let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(pages.clone(), known);
     // Batches begin at the same rows each time.
-    let (batch, mut skipped) = (from / BATCH_ROWS as u64, from % BATCH_ROWS as u64);
-    let mut next = batch * BATCH_ROWS as u64;
-    let offset = usize::try_from(next).map_err(|_| damaged(&"it has too many rows"))?;
-    let reader = builder.with_batch_size(BATCH_ROWS);
-    let reader = reader.with_offset(offset).build();
+    let mut next = from - from % BATCH_ROWS as u64;
+    let builder = builder.with_batch_size(BATCH_ROWS);
+    let reader = match usize::try_from(next).map_err(|_| damaged(&"it has too many rows"))? {
+        // With an offset, rows beyond the number in the description would not be noticed.
+        0 => builder.build(),
+        offset => builder.with_offset(offset).build(),
+    };
     let mut reader = reader.map_err(|error| pages.failure().unwrap_or_else(|| damaged(&error)))?;
     loop {
         pages.begin_batch();
@@ -71,125 +99,120 @@ pub(crate) fn read(
             break;
         };
         let batch = batch.map_err(|error| pages.failure().unwrap_or_else(|| damaged(&error)))?;
-        for (field, column) in fields.iter().zip(batch.columns()) {
+        for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
             check_text(column).map_err(|error| {
-                damaged(&format!(
-                    "rows from {next} on: field {}: {error}",
-                    field.name
-                ))
+                let name = field.name();
+                damaged(&format!("rows from {next} on: field {name}: {error}"))
             })?;
         }
-        let rest = usize::try_from(skipped).unwrap_or(0).min(batch.num_rows());
-        skipped -= rest as u64;
-        let rows = batch.slice(rest, batch.num_rows() - rest);
-        divide(source.name(), &fields, &rows, next + rest as u64, each)?;
-        next += batch.num_rows() as u64;
+        let end = next + batch.num_rows() as u64;
+        if end > rows {
+            return Err(damaged(&format_args!(
+                "it is damaged: it has more rows than the {rows} that its end says"
+            )));
+        }
+        let first = from.clamp(next, end);
+        let batch = batch.slice((first - next) as usize, (end - first) as usize);
+        let mut values = batch.columns().to_vec();
+        values.extend(index.as_ref().map(|index| index.column(first..end)));
+        table.divide(&values, first, &mut cover, each)?;
+        next = end;
     }
     if next < rows {
         return Err(damaged(&format_args!(
-            "it has {next} rows, and its end says {rows}"
+            "it is damaged: it has {next} rows, and its end says {rows}"
         )));
     }
     Ok(next)
 }
 
-/// The fields of the columns of a file.
-fn fields_of<'s>(
-    found: &Schema,
+/// The columns of a file. If the index is returned, it has the values of a field, and is the last one.
+fn columns_of<'s>(
+    described: &SchemaDescriptor,
+    index: Option<RangeIndex>,
     schema: &'s CollectionSchema,
-) -> Result<Vec<&'s FieldSchema>, String> {
-    let columns = found.fields().iter().map(|column| {
-        let name = column.name();
-        schema.field(name).ok_or_else(|| {
-            format!("column {name}: the collection has no such field, so write the file without it")
-        })
+) -> Result<(Vec<Column<'s>>, Option<RangeIndex>), String> {
+    let found = described.root_schema().get_fields();
+    let mut names: Vec<&str> = found.iter().map(|column| column.name()).collect();
+    let index = index.filter(|index| {
+        let is_field = schema.field(&index.name).is_some_and(|f| !f.auto_id);
+        is_field && !names.contains(&&*index.name)
     });
-    columns.collect()
+    names.extend(index.as_ref().map(|index| &*index.name));
+    let targets = names::targets(&names, schema, pandas::is_unnamed_index)?;
+    let columns = names.iter().zip(targets).enumerate();
+    let columns = columns.map(|(at, (name, target))| Column {
+        name: (*name).to_owned(),
+        target,
+        is_json: found
+            .get(at)
+            .is_some_and(|column| column.get_basic_info().converted_type() == ConvertedType::JSON),
+    });
+    let columns = columns.collect();
+    Ok((columns, index))
 }
 
-/// The same types, with text that is not copied out of its pages.
-fn with_views(schema: &Schema) -> Schema {
+/// The size of a row's vectors that are bytes of a fixed length. The decoder takes that much memory even
+/// for a null, so other values of a fixed length must be as short as numbers are.
+fn fixed_bytes(described: &SchemaDescriptor, columns: &[Column]) -> Result<u64, String> {
+    const NUMBER_BYTES_MAX: u64 = 32;
+    let mut bytes = 0;
+    for (at, leaf) in described.columns().iter().enumerate() {
+        let length = u64::from(leaf.type_length().unsigned_abs());
+        if leaf.physical_type() != Type::FIXED_LEN_BYTE_ARRAY || length <= NUMBER_BYTES_MAX {
+            continue;
+        }
+        let column = &columns[described.get_column_root_idx(at)];
+        if leaf.max_rep_level() > 0 || !is_dense_vector(column) {
+            return Err(format!(
+                "column {}: it has bytes of a fixed length, which only vectors can be: write it as text",
+                shown(&column.name)
+            ));
+        }
+        bytes += length;
+    }
+    Ok(bytes)
+}
+
+fn is_dense_vector(column: &Column) -> bool {
+    matches!(column.target, Target::Field(field) if field.data_type.is_dense_vector())
+}
+
+/// The same types, with text and bytes that are not copied out of their pages. Only vectors are bytes.
+fn with_views(schema: &Schema, columns: &[Column]) -> Schema {
     fn viewed(field: &Field) -> Field {
         let data_type = match field.data_type() {
             Arrow::Utf8 | Arrow::Binary => Arrow::Utf8View,
             Arrow::List(item) => Arrow::List(Arc::new(viewed(item))),
+            Arrow::Map(entry, is_sorted) => Arrow::Map(Arc::new(viewed(entry)), *is_sorted),
+            Arrow::Struct(members) => Arrow::Struct(members.iter().map(|m| viewed(m)).collect()),
             other => other.clone(),
         };
         field.clone().with_data_type(data_type)
     }
-    let fields = schema.fields().iter().map(|field| viewed(field));
+    let fields = schema.fields().iter().zip(columns);
+    let fields = fields.map(|(field, column)| match field.data_type() {
+        Arrow::Binary if is_dense_vector(column) => {
+            Field::clone(field).with_data_type(Arrow::BinaryView)
+        }
+        _ => viewed(field),
+    });
     Schema::new(fields.collect::<Vec<_>>())
 }
 
 /// Refuses bytes that are no text. The decoder looks only at columns that the file calls UTF-8, and
 /// trusts all others.
 fn check_text(column: &dyn Array) -> Result<(), ArrowError> {
+    let all = |columns: &[ArrayRef]| columns.iter().try_for_each(|column| check_text(column));
     match column.data_type() {
         Arrow::Utf8View => {
             let bytes = column.as_string_view().clone().to_binary_view();
             bytes.to_string_view().map(drop)
         }
         Arrow::List(_) => check_text(column.as_list::<i32>().values()),
+        Arrow::Map(..) => all(column.as_map().entries().columns()),
+        Arrow::Struct(_) => all(column.as_struct().columns()),
         _ => Ok(()),
-    }
-}
-
-/// Divides the rows of a batch into pieces.
-fn divide(
-    name: &str,
-    fields: &[&FieldSchema],
-    batch: &RecordBatch,
-    first: u64,
-    each: Each<'_>,
-) -> Result<(), Failure> {
-    let mut begin = 0;
-    while begin < batch.num_rows() {
-        let (mut end, mut bytes) = (begin, 0);
-        while end < batch.num_rows() && bytes < PIECE_BYTES {
-            let columns = batch.columns().iter();
-            bytes += columns
-                .map(|column| value_bytes(column, end))
-                .sum::<usize>();
-            end += 1;
-        }
-        let rows = batch.slice(begin, end - begin);
-        let first = first + begin as u64;
-        let columns = fields.iter().zip(rows.columns()).map(|(field, column)| {
-            column::convert(field, column).map_err(|column::WrongValue { row, problem }| {
-                let row = first + row as u64;
-                Failure::invalid(format!(
-                    "file {name}, row {row}: field {}: {problem}",
-                    field.name
-                ))
-            })
-        });
-        each(Piece {
-            first,
-            rows: u32::try_from(end - begin).expect("a batch has few rows"),
-            columns: columns.collect::<Result<_, _>>()?,
-        })?;
-        begin = end;
-    }
-    Ok(())
-}
-
-/// About how much memory a value takes.
-fn value_bytes(column: &dyn Array, row: usize) -> usize {
-    const NUMBER: usize = 8;
-    match column.data_type() {
-        Arrow::Utf8View => NUMBER + column.as_string_view().value(row).len(),
-        Arrow::List(item) => {
-            let offsets = column.as_list::<i32>().value_offsets();
-            let (begin, end) = (offsets[row] as usize, offsets[row + 1] as usize);
-            match item.data_type() {
-                Arrow::Utf8View => {
-                    let values = column.as_list::<i32>().values().as_string_view();
-                    (begin..end).map(|at| NUMBER + values.value(at).len()).sum()
-                }
-                item => (end - begin) * item.primitive_width().unwrap_or(NUMBER),
-            }
-        }
-        _ => NUMBER,
     }
 }
 

@@ -1,12 +1,18 @@
-//! Divides the rows of a file into pieces.
+//! The forms of files, and the pieces that their rows come in.
+
+use std::{collections::HashSet, ops::Range};
 
 use holdfast_proto::milvus::schema::FieldData;
 use holdfast_types::{CollectionSchema, Failure, FieldSchema, FunctionKind};
 
-use crate::{csv, json, memory::Memory, parquet, source::Source};
+use crate::{CsvOptions, csv, json, memory::Memory, numpy, parquet, source::Source};
 
 /// A piece ends when its values take this many bytes.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
+/// Maximum size of a row.
+pub(crate) const ROW_BYTES_MAX: u64 = 64 << 20;
+/// A row is in memory as it was read, as a piece, as columns and encoded.
+pub(crate) const ROW_COPIES: u64 = 4;
 /// Maximum rows of a piece.
 const PIECE_ROWS_MAX: usize = 16_384;
 /// Models add a vector to each row, however short its text is. Those of a piece take up to this many bytes.
@@ -37,34 +43,40 @@ pub struct Piece {
 pub enum Form {
     /// `.parquet`.
     Parquet,
-    /// `.json`: a list of rows, or an object with that list under `rows`.
+    /// `.json`: a list of rows, an object with that list under `rows`, or a row on each line.
     Json,
-    /// `.jsonl` or `.ndjson`: a row on each line.
+    /// `.jsonl` or `.ndjson`: a row on each line, or a list of rows.
     JsonLines,
-    /// `.csv`, with the names of the fields in its first line.
-    Csv {
-        /// What separates the values.
-        separator: u8,
-    },
+    /// `.csv`, `.tsv` or `.txt`, with the names of the fields in its first line.
+    Csv,
+    /// `.npy`: the values of one field.
+    NumPy,
 }
 
 impl Form {
-    /// The form of the file of this name.
+    /// The form of the file of this name, which may end with that of a compression.
     ///
     /// # Errors
     /// `Unsupported` for any other name.
-    pub fn of(name: &str, separator: u8) -> Result<Self, Failure> {
-        let end = name.rsplit_once('.').map_or("", |(_, end)| end);
-        Ok(match end.to_ascii_lowercase().as_str() {
+    pub fn of(name: &str) -> Result<Self, Failure> {
+        let lower = name.to_ascii_lowercase();
+        let mut ends = lower.rsplit('.').take(lower.matches('.').count());
+        let (end, is_packed) = match ends.next() {
+            Some("gz" | "gzip" | "zst" | "zstd") => (ends.next(), true),
+            end => (end, false),
+        };
+        Ok(match end.unwrap_or_default() {
+            // The manual of pandas calls a file with pages of gzip `df.parquet.gzip`.
             "parquet" => Self::Parquet,
             "json" => Self::Json,
             "jsonl" | "ndjson" => Self::JsonLines,
-            "csv" => Self::Csv { separator },
+            "csv" | "tsv" | "txt" => Self::Csv,
+            "npy" if !is_packed => Self::NumPy,
             _ => {
                 return Err(Failure::new(
                     holdfast_types::Code::Unsupported,
                     format!(
-                        "file {name}: only files whose names end with .parquet, .json, .jsonl or .csv can be imported"
+                        "file {name}: only files whose names end with .parquet, .npy, .json, .jsonl, .csv, .tsv or .txt can be imported, those of text also with .gz or .zst after that"
                     ),
                 ));
             }
@@ -72,28 +84,71 @@ impl Form {
     }
 }
 
+/// Divides the files of an import into those that have the same rows. A NumPy file shares them with
+/// its neighbours; if two of these are for the same field, with those in its folder.
+#[must_use]
+pub fn groups(names: &[&str]) -> Vec<Range<usize>> {
+    let is_column = |name: &str| Form::of(name) == Ok(Form::NumPy);
+    let mut groups: Vec<Range<usize>> = Vec::new();
+    let mut at = 0;
+    for run in names.chunk_by(|a, b| is_column(a) && is_column(b)) {
+        let all: HashSet<&str> = run.iter().map(|name| numpy::field_name(name)).collect();
+        let (mut fields, mut last_folder) = (HashSet::new(), "");
+        for name in run {
+            let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
+            let field = numpy::field_name(name);
+            let is_elsewhere = all.len() < run.len() && folder != last_folder;
+            if is_elsewhere || fields.contains(field) {
+                fields.clear();
+            }
+            match groups.last_mut() {
+                Some(group) if !fields.is_empty() => group.end += 1,
+                _ => groups.push(at..at + 1),
+            }
+            fields.insert(field);
+            (at, last_folder) = (at + 1, folder);
+        }
+    }
+    groups
+}
+
+/// What messages call a group of files.
+#[must_use]
+pub fn name_of(group: &[Source]) -> String {
+    match group {
+        [first, .., last] => format!("{} to {}", first.name(), last.name()),
+        _ => group.iter().map(Source::name).collect(),
+    }
+}
+
 /// Takes pieces one after the other. It ends the reading by returning a failure.
 pub(crate) type Each<'e> = &'e mut dyn FnMut(Piece) -> Result<(), Failure>;
 
-/// Reads the rows of a file from row `from` on, and calls `each` with all pieces in order. Returns
-/// how many rows the file has. Pieces have the same limits each time, if `from` is the end of one.
+/// Reads the rows of one of the [`groups`] from row `from` on, and calls `each` with all pieces in
+/// order. Returns how many rows there are. Pieces have the same limits each time, if `from` is the end
+/// of one.
 ///
 /// # Errors
 /// Those of `each`; `InvalidArgument` with the place for what can't be read; `Unavailable` or
 /// `QuotaExceeded` if it may be possible later.
 pub fn read(
-    source: &Source,
-    form: Form,
+    group: &[Source],
+    options: &CsvOptions,
     schema: &CollectionSchema,
     from: u64,
     memory: &mut Memory,
     each: &mut dyn FnMut(Piece) -> Result<(), Failure>,
 ) -> Result<u64, Failure> {
-    match form {
+    let Some(source) = group.first() else {
+        return Ok(0);
+    };
+    match Form::of(source.name())? {
         Form::Parquet => parquet::read(source, schema, from, memory, each),
-        Form::Json => json::read(source, json::Layout::List, schema, from, memory, each),
-        Form::JsonLines => json::read(source, json::Layout::Lines, schema, from, memory, each),
-        Form::Csv { separator } => csv::read(source, separator, schema, from, memory, each),
+        form @ (Form::Json | Form::JsonLines) => {
+            json::read(source, form, schema, from, memory, each)
+        }
+        Form::Csv => csv::read(source, options, schema, from, memory, each),
+        Form::NumPy => numpy::read(group, schema, from, memory, each),
     }
 }
 
@@ -102,6 +157,20 @@ mod tests {
     use holdfast_types::{FieldId, FunctionId, FunctionSchema};
 
     use super::*;
+
+    #[test]
+    fn numpy_files_of_the_same_rows_are_a_group() {
+        let sizes = |names: &str| -> Vec<usize> {
+            let names: Vec<&str> = names.split(' ').collect();
+            groups(&names).iter().map(Range::len).collect()
+        };
+        assert_eq!(sizes("a.csv a.csv 1/id.npy 2/v.npy b.json"), [1, 1, 2, 1]);
+        assert_eq!(sizes("1/id.npy 1/v.npy 2/n.npy 2/v.npy 2/id.npy"), [2, 3]);
+        assert_eq!(sizes("id.npy v.npy id.npy v.npy"), [2, 2]);
+        for other in ["csv", "a.gz", "a.npy.gz", "a.xlsx", "a.csv.zip"] {
+            assert!(Form::of(other).is_err(), "{other}");
+        }
+    }
 
     #[test]
     fn vectors_that_models_add_make_pieces_smaller() {

@@ -1,5 +1,7 @@
 //! The folder or bucket whose files may be imported.
 
+mod beneath;
+
 use std::{
     fs::File,
     io,
@@ -9,10 +11,7 @@ use std::{
 
 use holdfast_types::{Code, Failure};
 use object_store::{ObjectStore, path::Path as Location};
-use rustix::{
-    fs::{Mode, OFlags, ResolveFlags, open, openat2},
-    io::Errno,
-};
+use rustix::fs::{Mode, OFlags, open};
 
 use crate::source::Source;
 
@@ -37,12 +36,12 @@ pub enum Place {
 
 impl Place {
     /// Opens a file by the name that a client gave: a path in the folder or the bucket, or the whole
-    /// path.
+    /// path. With `within`, it must be in the folder of that name.
     ///
     /// # Errors
     /// `InvalidArgument` for a name that leads elsewhere and for a file that does not exist,
     /// `Unavailable` if the place can't be reached.
-    pub fn open(&self, name: &str) -> Result<Source, Failure> {
+    pub fn open(&self, name: &str, within: Option<&str>) -> Result<Source, Failure> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
             let shown: String = name.chars().take(64).collect();
             return Err(Failure::invalid(format!(
@@ -50,13 +49,13 @@ impl Place {
             )));
         }
         let opened = match self {
-            Self::Folder(folder) => open_file(folder, name),
+            Self::Folder(folder) => open_file(folder, name, within),
             Self::Bucket {
                 objects,
                 bucket,
                 prefix,
             } => {
-                let location = in_bucket(name, bucket, prefix)?;
+                let location = in_bucket(name, bucket, prefix, within)?;
                 Source::object(name, Arc::clone(objects), location)
             }
         };
@@ -82,7 +81,7 @@ pub(crate) fn failure(name: &str, error: &io::Error) -> Failure {
 }
 
 /// Opens a file below a folder. No `..` and no symbolic link leads out of it.
-fn open_file(folder: &Path, name: &str) -> io::Result<Source> {
+fn open_file(folder: &Path, name: &str, within: Option<&str>) -> io::Result<Source> {
     let path = Path::new(name);
     let path = match path.is_absolute() {
         true => path.strip_prefix(folder).map_err(|_| {
@@ -93,26 +92,31 @@ fn open_file(folder: &Path, name: &str) -> io::Result<Source> {
         })?,
         false => path,
     };
-    let folder = open(
-        folder,
-        OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
-        Mode::empty(),
-    )?;
+    let mut folder = open(folder, beneath::FOLDER, Mode::empty())?;
+    let mut path = path.strip_prefix(".").unwrap_or(path);
+    if let Some(within) = within {
+        let below = path.strip_prefix(within);
+        path = below.map_err(|_| io::Error::other(elsewhere(within)))?;
+        folder = beneath::open(&folder, Path::new(within), beneath::FOLDER)?;
+    }
     // `NONBLOCK`, because opening a pipe would wait for its other end.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    let opened = openat2(&folder, path, flags, Mode::empty(), resolve);
-    let file = opened.map_err(|error| match error {
-        Errno::XDEV => io::Error::other("it leads out of the folder"),
-        // Another attempt would not help.
-        Errno::LOOP | Errno::NAMETOOLONG => io::Error::other(error.to_string()),
-        error => error.into(),
-    })?;
-    Source::file(name, File::from(file))
+    Source::file(name, File::from(beneath::open(&folder, path, flags)?))
+}
+
+fn elsewhere(within: &str) -> String {
+    format!(
+        "this database may import only the files in the folder {within}/ of import.location (import.by_database)"
+    )
 }
 
 /// The object that a client means, below the prefix.
-fn in_bucket(name: &str, bucket: &str, prefix: &str) -> Result<Location, Failure> {
+fn in_bucket(
+    name: &str,
+    bucket: &str,
+    prefix: &str,
+    within: Option<&str>,
+) -> Result<Location, Failure> {
     let refused = |problem: String| Failure::invalid(format!("file {name}: {problem}"));
     let key = match name.strip_prefix("s3://") {
         None => name.trim_start_matches('/'),
@@ -132,7 +136,12 @@ fn in_bucket(name: &str, bucket: &str, prefix: &str) -> Result<Location, Failure
             "only files whose names begin with {prefix}/ may be imported from the bucket {bucket}"
         ))
     })?;
-    Location::parse(below).map_err(|error| refused(error.to_string()))
+    let location = Location::parse(below).map_err(|error| refused(error.to_string()))?;
+    let folder = location.as_ref().split_once('/').map(|(folder, _)| folder);
+    match within {
+        Some(within) if folder != Some(within) => Err(refused(elsewhere(within))),
+        _ => Ok(location),
+    }
 }
 
 #[cfg(test)]
@@ -151,16 +160,27 @@ mod tests {
         std::os::unix::fs::symlink("../secret", folder.join("outside")).unwrap();
         std::os::unix::fs::symlink(&root, folder.join("up")).unwrap();
         std::os::unix::fs::symlink("circle", folder.join("circle")).unwrap();
+        std::os::unix::fs::symlink("../a", folder.join("a/again")).unwrap();
+        std::os::unix::fs::symlink("..", folder.join("a/top")).unwrap();
         let place = Place::Folder(folder.clone());
         let whole = folder.join("a/rows.json");
-        for name in ["a/rows.json", "inside", whole.to_str().unwrap()] {
-            assert_eq!(place.open(name).unwrap().bytes(), 2, "{name}");
+        for name in [
+            "a/rows.json",
+            "inside",
+            "./a/again/top/a/../inside",
+            whole.to_str().unwrap(),
+        ] {
+            assert_eq!(place.open(name, None).unwrap().bytes(), 2, "{name}");
         }
         let (secret, long) = (root.join("secret"), "x".repeat(300));
         for name in [
             "../secret",
             "a/../../secret",
             "outside",
+            "a/top/../secret",
+            "a/top/outside",
+            "a/rows.json/../rows.json",
+            "a/..",
             "up/secret",
             "circle",
             long.as_str(),
@@ -171,14 +191,27 @@ mod tests {
             "",
             "a\0",
         ] {
-            let refused = place.open(name).unwrap_err();
+            let refused = place.open(name, None).unwrap_err();
             assert_eq!(refused.code, Code::InvalidArgument, "{name}: {refused}");
+        }
+
+        std::fs::create_dir(folder.join("ab")).unwrap();
+        std::os::unix::fs::symlink("../a/rows.json", folder.join("ab/link")).unwrap();
+        for name in ["a/rows.json", "./a/rows.json", whole.to_str().unwrap()] {
+            assert!(place.open(name, Some("a")).is_ok(), "{name}");
+            assert!(place.open(name, Some("ab")).is_err(), "{name}");
+        }
+        for name in ["ab/link", "ab/../a/rows.json"] {
+            assert!(place.open(name, None).is_ok(), "{name}");
+            assert!(place.open(name, Some("ab")).is_err(), "{name}");
+            assert!(place.open(name, Some("a")).is_err(), "{name}");
         }
     }
 
     #[test]
     fn only_objects_below_the_prefix_are_opened() {
-        let open = |name| in_bucket(name, "books", "live/imports").map(|found| found.to_string());
+        let open =
+            |name| in_bucket(name, "books", "live/imports", None).map(|found| found.to_string());
         for name in [
             "live/imports/a/1.parquet",
             "/live/imports/a/1.parquet",
@@ -194,6 +227,11 @@ mod tests {
             "s3://books",
         ] {
             assert!(open(name).is_err(), "{name}");
+        }
+        let is_open = |name| in_bucket(name, "books", "in", Some("a")).is_ok();
+        assert!(is_open("in/a/1.json"));
+        for name in ["in/a", "in/ab/1.json", "in/b/a/1.json", "in/a/../b/1.json"] {
+            assert!(!is_open(name), "{name}");
         }
     }
 }

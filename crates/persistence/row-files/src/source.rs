@@ -22,6 +22,8 @@ pub struct Source {
     /// Differs after a change of the file.
     version: Arc<str>,
     content: Content,
+    /// Maximum size of what it holds if it is compressed.
+    unpacked_bytes_max: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -49,6 +51,7 @@ impl Source {
             bytes: found.len(),
             version: version.into(),
             content: Content::File(Arc::new(file)),
+            unpacked_bytes_max: u64::MAX,
         })
     }
 
@@ -74,7 +77,20 @@ impl Source {
                 tag: found.e_tag,
                 runtime,
             },
+            unpacked_bytes_max: u64::MAX,
         })
+    }
+
+    /// The same file, which may hold this many bytes if it is compressed.
+    pub(crate) fn unpacking_to(self, unpacked_bytes_max: u64) -> Self {
+        Self {
+            unpacked_bytes_max,
+            ..self
+        }
+    }
+
+    pub(crate) fn unpacked_bytes_max(&self) -> u64 {
+        self.unpacked_bytes_max
     }
 
     /// The name that the client gave.

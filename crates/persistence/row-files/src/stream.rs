@@ -1,22 +1,18 @@
-//! A file from its beginning. No row may be larger than a limit, so that damaged files end with an
-//! error and not with the memory.
+//! The text of a file from its beginning. No row may be larger than a limit, so that damaged files end
+//! with an error and not with the memory.
 
 use std::{
     cell::Cell,
-    io::{self, Read},
+    io::{self, BufRead, Read},
     rc::Rc,
 };
 
-use bytes::{Buf, Bytes};
-
-use crate::{memory::Memory, source::Source};
-
-/// The file is read in pieces of this size.
-const CHUNK_BYTES: u64 = 1 << 20;
-/// Maximum size of a row as text.
-const ROW_BYTES_MAX: u64 = 64 << 20;
-/// A row is in memory as text, as a piece, as columns and encoded.
-const ROW_COPIES: u64 = 4;
+use crate::{
+    memory::Memory,
+    pieces::{ROW_BYTES_MAX, ROW_COPIES},
+    source::Source,
+    text::{CHUNK_BYTES, Text},
+};
 
 /// What a reader of rows tells the stream: that a row has ended.
 #[derive(Clone, Debug, Default)]
@@ -29,27 +25,29 @@ impl RowEnd {
     }
 }
 
-/// The bytes of a file in order.
+/// The text of a file in order, as UTF-8. Its buffer is filled with a whole chunk each time.
 pub(crate) struct Stream<'m> {
-    source: Source,
-    next: u64,
-    chunk: Bytes,
+    text: Text,
+    chunk: Vec<u8>,
+    /// Bytes of the chunk that were read.
+    used: usize,
     /// Bytes that were read since the last row ended.
     unfinished: RowEnd,
     memory: &'m mut Memory,
 }
 
 impl<'m> Stream<'m> {
-    pub(crate) fn new(source: &Source, memory: &'m mut Memory) -> (Self, RowEnd) {
+    pub(crate) fn new(source: &Source, memory: &'m mut Memory) -> io::Result<(Self, RowEnd)> {
+        memory.cover(CHUNK_BYTES)?;
         let unfinished = RowEnd::default();
         let stream = Self {
-            source: source.clone(),
-            next: 0,
-            chunk: Bytes::new(),
+            text: Text::open(source)?,
+            chunk: Vec::new(),
+            used: 0,
             unfinished: unfinished.clone(),
             memory,
         };
-        (stream, unfinished)
+        Ok((stream, unfinished))
     }
 
     fn fill(&mut self) -> io::Result<()> {
@@ -59,23 +57,34 @@ impl<'m> Stream<'m> {
                 "a row has more than {ROW_BYTES_MAX} bytes"
             )));
         }
-        self.memory.cover(CHUNK_BYTES + ROW_COPIES * unfinished)?;
-        let length = CHUNK_BYTES.min(self.source.bytes() - self.next);
-        let length = usize::try_from(length).expect("at most a chunk");
-        self.chunk = self.source.read_at(self.next, length)?;
-        self.next += length as u64;
+        let reading = self.text.memory_bytes + CHUNK_BYTES;
+        self.memory.cover(reading + ROW_COPIES * unfinished)?;
+        self.chunk.clear();
+        self.used = 0;
+        let mut next = self.text.reader.by_ref().take(CHUNK_BYTES);
+        let length = next.read_to_end(&mut self.chunk)?;
         self.unfinished.0.set(unfinished + length as u64);
         Ok(())
     }
 }
 
-impl Read for Stream<'_> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.chunk.is_empty() {
+impl BufRead for Stream<'_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.used == self.chunk.len() {
             self.fill()?;
         }
-        let length = out.len().min(self.chunk.len());
-        self.chunk.copy_to_slice(&mut out[..length]);
+        Ok(&self.chunk[self.used..])
+    }
+
+    fn consume(&mut self, length: usize) {
+        self.used += length;
+    }
+}
+
+impl Read for Stream<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let length = self.fill_buf()?.read(out)?;
+        self.consume(length);
         Ok(length)
     }
 }

@@ -3,9 +3,9 @@
 use holdfast_runtime::MemoryBudget;
 use holdfast_types::{CollectionSchema, DataType, Failure, FieldId, FieldSchema};
 
-use crate::{Form, Memory, Piece, Place, read};
+use crate::{CsvOptions, Memory, Piece, Place, read};
 
-/// `id`, `vector` with two dimensions, and `text`, `flag`, `json`, `tags` that can be null.
+/// `id`, and `vector` with two dimensions, `text`, `flag`, `json`, `tags`, which can be null.
 pub(crate) fn schema() -> CollectionSchema {
     let field = |id, name, data_type| FieldSchema::plain(FieldId(id), name, data_type);
     let nullable = |field| FieldSchema {
@@ -30,6 +30,7 @@ pub(crate) fn schema() -> CollectionSchema {
             },
             FieldSchema {
                 dim: Some(2),
+                nullable: true,
                 type_params: vec![("dim".to_owned(), "2".to_owned())],
                 ..field(101, "vector", DataType::FloatVector)
             },
@@ -44,26 +45,46 @@ pub(crate) fn schema() -> CollectionSchema {
     }
 }
 
+/// The same fields, and dynamic keys.
+pub(crate) fn dynamic_schema() -> CollectionSchema {
+    let mut schema = schema();
+    schema.fields.push(FieldSchema::dynamic(FieldId(200)));
+    schema.enable_dynamic_field = true;
+    schema
+}
+
+/// Reads a group of files, each with its name and content, from row `from` on.
+pub(crate) fn read_files(
+    files: &[(&str, &[u8])],
+    options: &CsvOptions,
+    schema: &CollectionSchema,
+    from: u64,
+) -> Result<(u64, Vec<Piece>), Failure> {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _entered = runtime.enter();
+    let dir = tempfile::tempdir().unwrap();
+    let place = Place::Folder(dir.path().canonicalize().unwrap());
+    let group = files.iter().map(|(name, content)| {
+        std::fs::write(dir.path().join(name), content).unwrap();
+        place.open(name, None).unwrap()
+    });
+    let group: Vec<_> = group.collect();
+    let budget = MemoryBudget::new(1 << 30);
+    let (mut memory, mut pieces) = (Memory::new(&budget), Vec::new());
+    let rows = read(&group, options, schema, from, &mut memory, &mut |piece| {
+        pieces.push(piece);
+        Ok(())
+    })?;
+    Ok((rows, pieces))
+}
+
 /// Reads a file of this name and content from row `from` on.
 pub(crate) fn read_from(
     name: &str,
     content: &[u8],
     from: u64,
 ) -> Result<(u64, Vec<Piece>), Failure> {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let _entered = runtime.enter();
-    let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join(name), content).unwrap();
-    let place = Place::Folder(dir.path().canonicalize().unwrap());
-    let budget = MemoryBudget::new(1 << 30);
-    let mut memory = Memory::new(&budget);
-    let (source, mut pieces) = (place.open(name)?, Vec::new());
-    let form = Form::of(name, b',')?;
-    let rows = read(&source, form, &schema(), from, &mut memory, &mut |piece| {
-        pieces.push(piece);
-        Ok(())
-    })?;
-    Ok((rows, pieces))
+    read_files(&[(name, content)], &CsvOptions::default(), &schema(), from)
 }
 
 /// All pieces of a file.

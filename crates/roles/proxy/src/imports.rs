@@ -3,6 +3,7 @@
 //! | module   | what it knows                                                          |
 //! |----------|------------------------------------------------------------------------|
 //! | `calls`  | starts imports, and tells how far they are                             |
+//! | `options` | what a client may choose                                               |
 //! | `runner` | which imports are carried out, and when one is tried again             |
 //! | `job`    | one import: checks all files, then writes their rows, piece by piece   |
 //! | `rows`   | the rows of a piece, from the checks of an insert to the log           |
@@ -13,6 +14,7 @@
 
 pub(crate) mod calls;
 mod job;
+mod options;
 mod rows;
 mod runner;
 
@@ -22,8 +24,8 @@ use holdfast_types::Failure;
 use crate::Proxy;
 
 /// Opens a file that may be imported, on a thread of its own, because it may wait for a disk or a bucket.
-async fn open(proxy: &Proxy, name: &str) -> Result<Source, Failure> {
-    let (files, name) = (proxy.files.clone(), name.to_owned());
-    let opened = tokio::task::spawn_blocking(move || files.open(&name)).await;
+async fn open(proxy: &Proxy, database: &str, name: &str) -> Result<Source, Failure> {
+    let (files, database, name) = (proxy.files.clone(), database.to_owned(), name.to_owned());
+    let opened = tokio::task::spawn_blocking(move || files.open(&database, &name)).await;
     opened.unwrap_or_else(|e| Err(Failure::internal(format!("opening a file: {e}"))))
 }

@@ -379,6 +379,8 @@ pub const ARROWS: &[(&str, &[&str])] = &[
             "holdfast-storage",
             "holdfast-node-rpc",
             "holdfast-log-node",
+            "holdfast-row-files",
+            "holdfast-runtime",
         ],
     ),
     (

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use holdfast_types::schema::DYNAMIC_FIELD;
 
-use super::{Problem, column::Column, read};
+use super::{Problem, column::Column, read, scalar};
 use crate::milvus::schema::{
-    CollectionSchema, DataType, FieldData, JsonArray, ScalarField, field_data::Field,
+    CollectionSchema, DataType, FieldData, FieldSchema, JsonArray, ScalarField, field_data::Field,
     scalar_field::Data,
 };
 
@@ -21,7 +21,8 @@ pub enum RowForm {
     Whole,
     /// All rows name the same fields, because those that are left out keep their values.
     Partial,
-    /// Like `Whole`. The dynamic keys may also be in an object under `$meta`, as files have them.
+    /// Like `Whole`. The dynamic keys may also be in an object under `$meta`, as files have them, and
+    /// what only looks like a primary key or like the name of a field is refused.
     File,
 }
 
@@ -29,6 +30,8 @@ pub enum RowForm {
 pub struct JsonRows<'s> {
     schema: &'s CollectionSchema,
     form: RowForm,
+    /// The name of the primary key, if the rows are those of a file.
+    checked_key: Option<&'s str>,
     /// Those that some row has, by name.
     columns: HashMap<&'s str, Column<'s>>,
     /// The dynamic keys of each row, as far as rows have some.
@@ -41,9 +44,12 @@ impl<'s> JsonRows<'s> {
     /// No rows.
     #[must_use]
     pub fn new(schema: &'s CollectionSchema, form: RowForm) -> Self {
+        let mut fields = schema.fields.iter();
+        let key = fields.find(|field| field.is_primary_key && form == RowForm::File);
         Self {
             schema,
             form,
+            checked_key: key.map(|field| &*field.name),
             columns: HashMap::new(),
             dynamic: Vec::new(),
             bytes: 0,
@@ -62,14 +68,27 @@ impl<'s> JsonRows<'s> {
     /// The end of an error message. It begins with a dot and the key that it is about, if there is one.
     pub fn add(&mut self, row: usize, value: &str) -> Result<(), String> {
         let mut dynamic = String::new();
+        // Fields, each with a key that resembles its name.
+        let mut resembled = HashMap::new();
         read::each_member::<Problem>(value, |key, value| {
             let within = |problem: String| format!(".{key}: {problem}");
+            if self.checked_key == Some(&*key) {
+                scalar::check_key(value).map_err(within)?;
+            }
             if let Some(added) = self.push(&key, row, value) {
                 self.bytes += added.map_err(within)?;
             } else if key != DYNAMIC_FIELD {
+                if self.form == RowForm::File
+                    && let Some(field) = resembling(self.schema, &key)
+                {
+                    resembled.insert(&*field.name, key.to_string());
+                }
                 self.check_dynamic().map_err(within)?;
                 add_member(&mut dynamic, &key, value);
             } else if self.form == RowForm::File {
+                if ["null", "\"\""].contains(&value) {
+                    return Ok(());
+                }
                 self.check_dynamic().map_err(within)?;
                 let object = read::plain(value)?;
                 read::each_member::<Problem>(&object, |key, value| {
@@ -85,6 +104,7 @@ impl<'s> JsonRows<'s> {
             Ok(())
         })
         .map_err(|Problem(text)| text)?;
+        check_resembled(value, resembled)?;
         if !dynamic.is_empty() {
             dynamic.push('}');
             self.bytes += ENTRY_BYTES * (row + 1 - self.dynamic.len()) + dynamic.len();
@@ -140,6 +160,34 @@ impl<'s> JsonRows<'s> {
             });
         }
         Ok(columns)
+    }
+}
+
+/// The field that rows fill whose name differs from `name` at most in letter case and in spaces around
+/// it.
+#[must_use]
+pub fn resembling<'s>(schema: &'s CollectionSchema, name: &str) -> Option<&'s FieldSchema> {
+    let mut filled = schema.fields.iter();
+    filled.find(|field| {
+        !field.auto_id && !field.is_function_output && field.name.eq_ignore_ascii_case(name.trim())
+    })
+}
+
+/// Refuses a row that leaves out a field and has a dynamic key of nearly its name.
+fn check_resembled(row: &str, mut resembled: HashMap<&str, String>) -> Result<(), String> {
+    if resembled.is_empty() {
+        return Ok(());
+    }
+    read::each_member::<Problem>(row, |key, _| {
+        resembled.remove(&*key);
+        Ok(())
+    })
+    .map_err(|Problem(text)| text)?;
+    match resembled.into_iter().min() {
+        None => Ok(()),
+        Some((field, key)) => Err(format!(
+            ".{field}: the row has {key:?} instead. Write the name as the collection has it, or put a dynamic key under {DYNAMIC_FIELD}"
+        )),
     }
 }
 

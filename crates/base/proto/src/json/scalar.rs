@@ -23,7 +23,11 @@ pub fn boolean(value: &str) -> Result<bool, String> {
     }
 }
 
-/// A whole number with all its digits. `1.0` and `1e3` are whole numbers too.
+/// From this power of ten on, spreadsheets save only the first digits of a number.
+const SHORTENED_EXPONENT_MIN: usize = 11;
+
+/// A whole number with all its digits. `1.0` and `1e3` are whole numbers too, but not the text that a
+/// spreadsheet makes of a long one.
 ///
 /// # Errors
 /// The end of an error message.
@@ -31,6 +35,10 @@ pub fn integer(value: &str) -> Result<i64, String> {
     let text = plain(value)?;
     if let Ok(number) = text.parse() {
         return Ok(number);
+    }
+    let is_long = |(_, exponent)| exponent >= SHORTENED_EXPONENT_MIN;
+    if value.starts_with('"') && rounded(&text).is_some_and(is_long) {
+        return Err(shortened(value));
     }
     match text.parse::<f64>() {
         Ok(number) if number.fract() == 0.0 && number.abs() < EXACT_MAX => {
@@ -40,6 +48,36 @@ pub fn integer(value: &str) -> Result<i64, String> {
         }
         _ => Err(unfit(value, "a whole number of 64 bits")),
     }
+}
+
+/// Refuses a primary key that a spreadsheet has rounded, be it a number or a text: several rows would
+/// have the same one, and replace each other.
+pub(super) fn check_key(value: &str) -> Result<(), String> {
+    match rounded(value.trim_matches('"')) {
+        Some((decimals, exponent)) if decimals > 0 || exponent >= SHORTENED_EXPONENT_MIN => {
+            Err(shortened(value))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The number of decimals and the exponent of a number like `4.00638E+12`, which does not show all
+/// digits before its point.
+fn rounded(text: &str) -> Option<(usize, usize)> {
+    let (digits, exponent) = text.strip_prefix('-').unwrap_or(text).split_once('+')?;
+    let digits = digits.strip_suffix(['E', 'e'])?;
+    let (first, decimals) = digits.split_once(['.', ',']).unwrap_or((digits, ""));
+    let mut all = first.bytes().chain(decimals.bytes());
+    let is_number = first.len() == 1 && all.all(|byte| byte.is_ascii_digit());
+    let exponent = exponent.parse().ok()?;
+    (is_number && decimals.len() < exponent).then_some((decimals.len(), exponent))
+}
+
+fn shortened(value: &str) -> String {
+    unfit(
+        value,
+        "written with all its digits. Spreadsheets round long numbers so: export it again from its source, with the column formatted as text",
+    )
 }
 
 /// A whole number of 32 bits.
@@ -145,6 +183,22 @@ mod tests {
             assert!(integer(wrong).is_err(), "{wrong}");
         }
         assert!(int32("3000000000").is_err());
+    }
+
+    #[test]
+    fn numbers_that_a_spreadsheet_rounded_are_refused() {
+        for rounded in ["\"4.00638E+12\"", "\"-1E+11\"", "\"4,00638E+12\""] {
+            assert!(integer(rounded).unwrap_err().contains("all its digits"));
+            assert!(check_key(rounded).is_err(), "{rounded}");
+        }
+        assert_eq!(integer("\"4.006381333931E+12\""), Ok(4_006_381_333_931));
+        assert_eq!(integer("\"1.5E+03\""), Ok(1_500));
+        // Programs write numbers of JSON so without loss.
+        assert_eq!(integer("1.7E+12"), Ok(1_700_000_000_000));
+        assert!(check_key("1.23E+05").is_err());
+        for key in ["7", "1e+05", "1.5E+01", "\"12e34\"", "\"c++\"", "\"ae+12\""] {
+            assert_eq!(check_key(key), Ok(()), "{key}");
+        }
     }
 
     #[test]

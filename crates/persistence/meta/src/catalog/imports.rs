@@ -42,6 +42,8 @@ pub struct Import {
     pub deadline_ms: Option<u64>,
     /// What separates the values of text files.
     pub separator: u8,
+    /// The text that stands for null in CSV files. Empty for an empty value.
+    pub null_key: String,
     /// How many processes have carried it out since it last got on. One that is stopped in order
     /// doesn't count.
     pub starts: u32,
@@ -59,7 +61,8 @@ pub struct ImportFile {
     pub version: String,
     /// Its size.
     pub bytes: u64,
-    /// Its rows. 0 until it was checked.
+    /// Its rows. 0 until it was checked. Of the files that each have a column of the same rows, the
+    /// first counts them.
     pub rows: u64,
     /// Whether rows bring their primary keys although the server generates them.
     pub has_keys: bool,
@@ -242,7 +245,21 @@ mod tests {
             ended_ms: Some(6),
             deadline_ms: None,
             separator: b',',
+            null_key: String::new(),
             starts: 2,
+        }
+    }
+
+    #[test]
+    fn only_an_import_with_a_null_key_needs_a_newer_reader() {
+        for (null_key, version) in [("", 1), ("NULL", 3)] {
+            let import = Import {
+                null_key: null_key.to_owned(),
+                ..import(9)
+            };
+            let value = codec::encode("k", &import).unwrap();
+            assert_eq!(value[0], version);
+            assert_eq!(codec::decode::<Import>("k", &value).unwrap(), import);
         }
     }
 

@@ -4,7 +4,10 @@ use holdfast_proto::persisted::catalog as pb;
 use holdfast_types::CollectionId;
 
 use super::{InvalidField, Stored, positive};
-use crate::catalog::imports::{Import, ImportFile, ImportState};
+use crate::{
+    catalog::imports::{Import, ImportFile, ImportState},
+    envelope::Version,
+};
 
 impl Stored for Import {
     type Wire = pb::Import;
@@ -25,6 +28,7 @@ impl Stored for Import {
             ended_ms,
             deadline_ms,
             separator,
+            null_key,
             starts,
         } = self;
         let (state, reason) = match state {
@@ -50,7 +54,15 @@ impl Stored for Import {
             ended_ms: ended_ms.unwrap_or(0),
             deadline_ms: deadline_ms.unwrap_or(0),
             separator: (*separator).into(),
+            null_key: null_key.clone(),
             starts: *starts,
+        }
+    }
+
+    fn version(&self) -> Version {
+        match self.null_key.is_empty() {
+            true => Version::V1,
+            false => Version::V3,
         }
     }
 
@@ -71,6 +83,7 @@ impl Stored for Import {
             ended_ms,
             deadline_ms,
             separator,
+            null_key,
             starts,
         } = wire;
         let state = match pb::ImportState::try_from(state) {
@@ -103,6 +116,7 @@ impl Stored for Import {
             separator: u8::try_from(separator).map_err(|_| {
                 InvalidField::new("separator", format!("{separator} is not a character"))
             })?,
+            null_key,
             starts,
         })
     }

@@ -25,7 +25,34 @@ pub(super) fn read(source: &Source, memory: &mut Memory) -> Result<ParquetMetaDa
     // With this schema, the decoder does not read the one in the file again.
     let options = ParquetMetaDataOptions::new().with_schema(schema);
     let read = ParquetMetaDataReader::decode_metadata_with_options(&description, Some(&options));
-    read.map_err(|error| damaged(error.to_string()))
+    let metadata = read.map_err(|error| damaged(error.to_string()))?;
+    check_rows(&metadata).map_err(damaged)?;
+    Ok(metadata)
+}
+
+/// Refuses a description whose numbers of rows differ. The decoder would go by the smallest.
+fn check_rows(metadata: &ParquetMetaData) -> Result<(), String> {
+    let mut in_groups = 0;
+    for (number, group) in metadata.row_groups().iter().enumerate() {
+        let rows = group.num_rows();
+        let mut single = group.columns().iter();
+        let differs = single.any(|column| {
+            column.column_descr().max_rep_level() == 0 && column.num_values() != rows
+        });
+        if differs || rows < 0 {
+            return Err(format!(
+                "it is damaged: row group {number} has {rows} rows, and one of its columns has not"
+            ));
+        }
+        in_groups += i128::from(rows);
+    }
+    let rows = metadata.file_metadata().num_rows();
+    match in_groups == i128::from(rows) {
+        true => Ok(()),
+        false => Err(format!(
+            "it is damaged: its row groups have {in_groups} rows, and its end says {rows}"
+        )),
+    }
 }
 
 fn description(source: &Source, memory: &mut Memory) -> io::Result<Bytes> {
@@ -38,7 +65,7 @@ fn description(source: &Source, memory: &mut Memory) -> io::Result<Bytes> {
     match &*tail {
         b"PAR1" => {}
         b"PARE" => return refused("it is encrypted: write it without encryption".to_owned()),
-        _ => return refused("it is no Parquet file, or its end is missing".to_owned()),
+        _ => return refused("it is no Parquet file, or its end is missing. If it is compressed as a whole, unpack it".to_owned()),
     }
     if length > DESCRIPTION_BYTES_MAX {
         return refused(format!(

@@ -1,64 +1,107 @@
-//! The sizes in the header of a page. They are known before the page is read, so that a damaged file
-//! can't ask for more memory than there is.
+//! The header of a page. Its sizes are known before the page is read, so that a damaged file can't ask
+//! for more memory than there is.
 //!
-//! A header is a Thrift message in the compact protocol. It begins with the type of the page and its
-//! sizes, and goes on with a message for that type, which begins with the number of values.
+//! A header is a Thrift message in the compact protocol. It begins with the type of the page, its sizes
+//! and its checksum, and goes on with a message for that type, which begins with the number of values.
 
 /// Types in the compact protocol.
+pub(super) const TRUE: u8 = 1;
+pub(super) const FALSE: u8 = 2;
 pub(super) const INT32: u8 = 5;
 pub(super) const STRUCT: u8 = 12;
 /// Fields of a header.
 const UNCOMPRESSED_BYTES: u8 = 2;
 const COMPRESSED_BYTES: u8 = 3;
+const CHECKSUM: u8 = 4;
 const INDEX_PAGE: u8 = 6;
 const DICTIONARY_PAGE: u8 = 7;
+const DATA_PAGE_V2: u8 = 8;
+/// Fields of the message for a page of the second version.
+const DEFINITION_BYTES: u8 = 5;
+const REPETITION_BYTES: u8 = 6;
+const IS_COMPRESSED: u8 = 7;
 /// For a value, the decoder needs a number, or the place of a text, and its level in lists.
 const VALUE_BYTES: u64 = 16;
 
-/// What a page needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PageSize {
+/// What a header says.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct PageHeader {
     pub(super) is_dictionary: bool,
-    /// Memory for the page and for all of its values, decoded.
-    pub(super) bytes: u64,
+    pub(super) uncompressed_bytes: usize,
+    pub(super) compressed_bytes: usize,
+    /// The CRC-32 of the page as it is stored, if the writer has noted it.
+    pub(super) checksum: Option<u32>,
+    pub(super) values: u64,
+    /// So many bytes at the beginning of the page are not compressed.
+    pub(super) level_bytes: usize,
+    /// Whether the others are, if its column is.
+    pub(super) is_compressed: bool,
 }
 
-/// Reads the sizes at the beginning of a header. `None` if it is not as all programs write it.
-pub(super) fn page_size(header: &[u8]) -> Option<PageSize> {
-    let mut rest = header.iter().copied();
-    let (mut field, mut bytes) = (0_u8, 0_u64);
-    loop {
-        let next = rest.next()?;
-        let (step, kind) = (next >> 4, next & 0x0f);
-        if step == 0 {
-            return None;
+impl PageHeader {
+    /// Reads the beginning of a header. `None` if it is not as all programs write it.
+    pub(super) fn read(header: &[u8]) -> Option<Self> {
+        let mut rest = header.iter().copied();
+        let mut read = Self {
+            is_compressed: true,
+            ..Self::default()
+        };
+        let mut field = 0;
+        loop {
+            match (next_field(&mut rest, &mut field)?, field) {
+                (INT32, UNCOMPRESSED_BYTES) => read.uncompressed_bytes = length(&mut rest)?,
+                (INT32, COMPRESSED_BYTES) => read.compressed_bytes = length(&mut rest)?,
+                (INT32, CHECKSUM) => {
+                    let written = u32::try_from(int32(&mut rest)?).ok()?;
+                    read.checksum = Some((written >> 1) ^ (written & 1).wrapping_neg());
+                }
+                (INT32, _) => {
+                    int32(&mut rest)?;
+                }
+                // Such a page is skipped.
+                (STRUCT, INDEX_PAGE) => return Some(read),
+                (STRUCT, _) if rest.next()? == (1 << 4) | INT32 => break,
+                _ => return None,
+            }
         }
-        field = field.checked_add(step)?;
-        match kind {
-            INT32 => {
-                // A checksum may be negative.
-                let number = int32(&mut rest)?;
-                if [UNCOMPRESSED_BYTES, COMPRESSED_BYTES].contains(&field) {
-                    bytes += size(number)?;
+        read.is_dictionary = field == DICTIONARY_PAGE;
+        read.values = size(int32(&mut rest)?)?;
+        if field != DATA_PAGE_V2 {
+            return Some(read);
+        }
+        field = 1;
+        loop {
+            match (next_field(&mut rest, &mut field)?, field) {
+                (INT32, DEFINITION_BYTES | REPETITION_BYTES) => {
+                    read.level_bytes += length(&mut rest)?;
+                }
+                (INT32, _) => {
+                    int32(&mut rest)?;
+                }
+                (kind, _) => {
+                    read.is_compressed = (kind, field) != (FALSE, IS_COMPRESSED);
+                    return Some(read);
                 }
             }
-            // Such a page is skipped.
-            STRUCT if field == INDEX_PAGE => {
-                return Some(PageSize {
-                    is_dictionary: false,
-                    bytes,
-                });
-            }
-            STRUCT if rest.next()? == (1 << 4) | INT32 => {
-                let values = size(int32(&mut rest)?)?;
-                return Some(PageSize {
-                    is_dictionary: field == DICTIONARY_PAGE,
-                    bytes: bytes + VALUE_BYTES * values,
-                });
-            }
-            _ => return None,
         }
     }
+
+    /// Memory for the page and for all of its values, decoded.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        (self.uncompressed_bytes + self.compressed_bytes) as u64 + VALUE_BYTES * self.values
+    }
+}
+
+/// Moves `field` to the number of the next one, and returns its type: 0 at the end of a message.
+fn next_field(rest: &mut impl Iterator<Item = u8>, field: &mut u8) -> Option<u8> {
+    let next = rest.next()?;
+    let (step, kind) = (next >> 4, next & 0x0f);
+    *field = field.checked_add(step)?;
+    (step > 0 || kind == 0).then_some(kind)
+}
+
+fn length(rest: &mut impl Iterator<Item = u8>) -> Option<usize> {
+    usize::try_from(size(int32(rest)?)?).ok()
 }
 
 /// A number as it is written: odd ones stand for negative numbers.
@@ -90,13 +133,11 @@ mod tests {
         let header = [
             0x15, 0, 0x15, 0xd8, 0x04, 0x15, 0xc8, 0x01, 0x15, 0x03, 0x1c, 0x15, 0x0a,
         ];
-        let size = |bytes| PageSize {
-            is_dictionary: false,
-            bytes,
-        };
-        assert_eq!(page_size(&header), Some(size(400 + 5 * VALUE_BYTES)));
+        let found = PageHeader::read(&header).unwrap();
+        assert_eq!(found.memory_bytes(), 400 + 5 * VALUE_BYTES);
+        assert_eq!(found.checksum, Some((-2_i32).cast_unsigned()));
         for end in 0..header.len() {
-            assert_eq!(page_size(&header[..end]), None, "{end}");
+            assert_eq!(PageHeader::read(&header[..end]), None, "{end}");
         }
         // The largest sizes that a header can have.
         let large = [0xfe, 0xff, 0xff, 0xff, 0x0f];
@@ -110,11 +151,11 @@ mod tests {
         ]
         .concat();
         let most = u64::from(i32::MAX.unsigned_abs());
-        let found = page_size(&header).unwrap();
+        let found = PageHeader::read(&header).unwrap();
         assert!(found.is_dictionary);
-        assert_eq!(found.bytes, (2 + VALUE_BYTES) * most);
+        assert_eq!(found.memory_bytes(), (2 + VALUE_BYTES) * most);
         // A negative size, and a form that no program uses.
-        assert_eq!(page_size(&[0x15, 0, 0x15, 1]), None);
-        assert_eq!(page_size(&[0x05, 2, 0]), None);
+        assert_eq!(PageHeader::read(&[0x15, 0, 0x15, 1]), None);
+        assert_eq!(PageHeader::read(&[0x05, 2, 0]), None);
     }
 }

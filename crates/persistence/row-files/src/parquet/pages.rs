@@ -1,4 +1,5 @@
-//! Reads the pages of a Parquet file, and reserves the memory that they need before they are decoded.
+//! Reads the pages of a Parquet file, reserves the memory that they need before they are decoded, and
+//! verifies their checksums.
 
 use std::{
     io::{self, Read},
@@ -6,6 +7,7 @@ use std::{
 };
 
 use ::parquet::{
+    basic::Compression,
     errors::Result,
     file::{
         metadata::{ColumnChunkMetaData, ParquetMetaData},
@@ -16,7 +18,7 @@ use bytes::{Buf, Bytes};
 use holdfast_types::Failure;
 use parking_lot::Mutex;
 
-use super::header::page_size;
+use super::{codec::Codec, header::PageHeader};
 use crate::{memory::Memory, place, source::Source};
 
 /// Headers are read in pieces of this size. Most are shorter.
@@ -36,16 +38,36 @@ fn note<T>(first: &FirstFailure, source: &Source, done: io::Result<T>) -> io::Re
 #[derive(Clone)]
 pub(super) struct Pages {
     source: Source,
-    /// Where the columns begin in the file, in order, each with its number.
-    columns: Arc<[(u64, usize)]>,
+    /// In the order of the file.
+    chunks: Arc<[Chunk]>,
     needs: Arc<Mutex<Needs>>,
     failure: FirstFailure,
+}
+
+/// The pages of a column in one group of rows.
+#[derive(Clone, Copy, Default)]
+struct Chunk {
+    start: u64,
+    column: usize,
+    codec: Option<Codec>,
 }
 
 /// The memory that pages need.
 struct Needs {
     columns: Vec<ColumnNeeds>,
+    /// What decompressing needs.
+    window: u64,
+    /// What the reader of the rows needs.
+    beside: u64,
     memory: Memory,
+}
+
+impl Needs {
+    fn cover(&mut self) -> io::Result<()> {
+        let all = self.columns.iter().map(ColumnNeeds::bytes);
+        let bytes = all.fold(self.window + self.beside, u64::saturating_add);
+        self.memory.cover(bytes)
+    }
 }
 
 /// What the pages of a column need that are in memory.
@@ -65,22 +87,25 @@ struct ColumnNeeds {
 #[derive(Clone, Copy)]
 struct Header {
     start: u64,
-    /// What its page needs.
-    bytes: u64,
+    page: PageHeader,
 }
 
 impl ColumnNeeds {
     /// The page whose header ends at `start` is read. The one of the dictionary may be read later than
     /// the headers after it.
-    fn add_page(&mut self, start: u64, length: usize) {
-        let before = |header: &Header| header.start < start;
-        if let Some(page) = self.page_header.filter(before) {
-            self.batch = self.batch.saturating_add(page.bytes);
-            self.last = page.bytes;
+    fn add_page(&mut self, start: u64) -> Option<PageHeader> {
+        let headers = [self.dictionary_header, self.page_header].into_iter();
+        let before = headers.flatten().filter(|header| header.start < start);
+        let page = before.max_by_key(|header| header.start)?.page;
+        if page.is_dictionary {
+            // Rows of this batch may point into the dictionary of the group before.
+            let before = std::mem::replace(&mut self.dictionary, page.memory_bytes());
+            self.batch = self.batch.saturating_add(before);
         } else {
-            let header = self.dictionary_header.filter(before);
-            self.dictionary = header.map_or(length as u64, |header| header.bytes);
+            self.last = page.memory_bytes();
+            self.batch = self.batch.saturating_add(self.last);
         }
+        Some(page)
     }
 
     fn bytes(&self) -> u64 {
@@ -90,29 +115,55 @@ impl ColumnNeeds {
 }
 
 impl Pages {
-    /// Takes over the memory of the reader.
+    /// Takes over the memory of the reader. Returns the description that the decoder needs for these
+    /// pages: there, columns are not compressed whose pages are decompressed here.
     pub(super) fn new(
         source: &Source,
-        metadata: &ParquetMetaData,
+        metadata: ParquetMetaData,
         memory: &mut Memory,
-    ) -> std::result::Result<Self, String> {
-        let mut columns = Vec::new();
-        for group in metadata.row_groups() {
-            for (number, column) in group.columns().iter().enumerate() {
-                columns.push((begin(column)?, number));
+    ) -> std::result::Result<(Self, ParquetMetaData), String> {
+        let mut metadata = metadata.into_builder();
+        let (mut groups, mut chunks) = (metadata.take_row_groups(), Vec::new());
+        // A group without rows has no pages, wherever it says that they are.
+        groups.retain(|group| group.num_rows() > 0);
+        for group in &mut groups {
+            for (number, column) in group.columns_mut().iter_mut().enumerate() {
+                let codec = Codec::of(column.compression())?;
+                chunks.push(Chunk {
+                    start: begin(column)?,
+                    column: number,
+                    codec,
+                });
+                if codec.is_some() {
+                    let plain = column.clone().into_builder();
+                    let plain = plain.set_compression(Compression::UNCOMPRESSED).build();
+                    *column = plain.map_err(|error| error.to_string())?;
+                }
             }
         }
-        columns.sort_unstable();
-        let numbers = columns.iter().map(|(_, number)| number + 1).max();
-        Ok(Self {
+        chunks.sort_unstable_by_key(|chunk| (chunk.start, chunk.column));
+        let columns = chunks.iter().map(|chunk| chunk.column + 1).max();
+        let codecs = chunks.iter().filter_map(|chunk| chunk.codec);
+        let needs = Needs {
+            columns: vec![ColumnNeeds::default(); columns.unwrap_or(0)],
+            window: codecs.map(Codec::window_bytes).max().unwrap_or(0),
+            beside: 0,
+            memory: memory.take(),
+        };
+        let pages = Self {
             source: source.clone(),
-            columns: columns.into(),
-            needs: Arc::new(Mutex::new(Needs {
-                columns: vec![ColumnNeeds::default(); numbers.unwrap_or(0)],
-                memory: memory.take(),
-            })),
+            chunks: chunks.into(),
+            needs: Arc::new(Mutex::new(needs)),
             failure: Arc::default(),
-        })
+        };
+        Ok((pages, metadata.set_row_groups(groups).build()))
+    }
+
+    /// Reserves this much beside the pages.
+    pub(super) fn cover_beside(&self, bytes: u64) -> io::Result<()> {
+        let mut needs = self.needs.lock();
+        needs.beside = bytes;
+        needs.cover()
     }
 
     /// The next rows are decoded. What was decoded before them is gone.
@@ -131,13 +182,12 @@ impl Pages {
 
     /// Remembers the sizes in the header at `start`.
     fn read_header(&self, start: u64, header: &[u8]) -> io::Result<()> {
-        let size = page_size(header).ok_or_else(|| {
-            io::Error::other(format!("the page at byte {start} has no valid header"))
-        })?;
-        let (column, bytes) = (self.column_at(start), size.bytes);
+        let page =
+            PageHeader::read(header).ok_or_else(|| damaged(start, "it has no valid header"))?;
+        let column = self.chunk_at(start).column;
         if let Some(column) = self.needs.lock().columns.get_mut(column) {
-            let header = Some(Header { start, bytes });
-            match size.is_dictionary {
+            let header = Some(Header { start, page });
+            match page.is_dictionary {
                 true => column.dictionary_header = header,
                 false => column.page_header = header,
             }
@@ -145,23 +195,44 @@ impl Pages {
         Ok(())
     }
 
-    /// Reserves the memory for the page that begins at `start`, behind its header.
-    fn cover(&self, start: u64, length: usize) -> io::Result<()> {
-        let column = self.column_at(start);
+    /// Reads the page that begins at `start`, behind its header.
+    fn read_page(&self, start: u64, length: usize) -> io::Result<Bytes> {
+        // An empty page at the end of a column begins where the next column does.
+        let chunk = self.chunk_at(start.saturating_sub(1));
         let mut needs = self.needs.lock();
-        let Needs { columns, memory } = &mut *needs;
-        if let Some(column) = columns.get_mut(column) {
-            column.add_page(start, length);
+        let column = needs.columns.get_mut(chunk.column);
+        let header = column.and_then(|column| column.add_page(start));
+        let header = header.filter(|header| header.compressed_bytes == length);
+        let header = header.ok_or_else(|| damaged(start, "it lies within another column"))?;
+        needs.cover()?;
+        drop(needs);
+        let page = self.source.read_at(start, length)?;
+        if header
+            .checksum
+            .is_some_and(|noted| noted != crc32fast::hash(&page))
+        {
+            return Err(damaged(start, "its checksum is wrong"));
         }
-        let all = columns.iter().map(ColumnNeeds::bytes);
-        memory.cover(all.fold(0, u64::saturating_add))
+        match chunk.codec {
+            None => Ok(page),
+            Some(codec) => codec
+                .decompress(&header, page)
+                .map_err(|error| damaged(start, &error.to_string())),
+        }
     }
 
-    /// The number of the column that has this byte of the file.
-    fn column_at(&self, byte: u64) -> usize {
-        let after = self.columns.partition_point(|(begin, _)| *begin <= byte);
-        after.checked_sub(1).map_or(0, |at| self.columns[at].1)
+    /// The chunk that has this byte of the file.
+    fn chunk_at(&self, byte: u64) -> Chunk {
+        let after = self.chunks.partition_point(|chunk| chunk.start <= byte);
+        let chunk = after.checked_sub(1).map(|at| self.chunks[at]);
+        chunk.unwrap_or_default()
     }
+}
+
+fn damaged(start: u64, problem: &str) -> io::Error {
+    io::Error::other(format!(
+        "the page at byte {start} is damaged: {problem}. Write or copy the file again"
+    ))
 }
 
 /// Where the first page of a column is.
@@ -181,11 +252,11 @@ impl Length for Pages {
 }
 
 impl ChunkReader for Pages {
-    type T = PageHeader;
+    type T = HeaderReader;
 
     /// Readers are used for the headers of pages only.
-    fn get_read(&self, start: u64) -> Result<PageHeader> {
-        Ok(PageHeader {
+    fn get_read(&self, start: u64) -> Result<HeaderReader> {
+        Ok(HeaderReader {
             pages: self.clone(),
             next: start,
             piece: Bytes::new(),
@@ -194,21 +265,20 @@ impl ChunkReader for Pages {
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes> {
-        let covered = self.cover(start, length);
-        let read = covered.and_then(|()| self.source.read_at(start, length));
+        let read = self.read_page(start, length);
         Ok(note(&self.failure, &self.source, read)?)
     }
 }
 
 /// The header of a page.
-pub(super) struct PageHeader {
+pub(super) struct HeaderReader {
     pages: Pages,
     next: u64,
     piece: Bytes,
     is_begun: bool,
 }
 
-impl PageHeader {
+impl HeaderReader {
     fn fill(&mut self) -> io::Result<()> {
         let source = &self.pages.source;
         let length = HEADER_BYTES.min(source.bytes().saturating_sub(self.next));
@@ -221,7 +291,7 @@ impl PageHeader {
     }
 }
 
-impl Read for PageHeader {
+impl Read for HeaderReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.piece.is_empty() && !out.is_empty() {
             let filled = self.fill();

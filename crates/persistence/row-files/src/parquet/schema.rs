@@ -9,7 +9,7 @@ use std::{iter::Copied, slice::Iter};
 
 use ::parquet::{file::metadata::ParquetMetaDataReader, schema::types::SchemaDescPtr};
 
-use super::header::{INT32, STRUCT, int32, size};
+use super::header::{FALSE, INT32, STRUCT, TRUE, int32, size};
 
 /// Maximum number of levels. A column of lists has three below the root.
 const LEVELS_MAX: usize = 32;
@@ -17,8 +17,6 @@ const LEVELS_MAX: usize = 32;
 const COLUMNS_MAX: u64 = 4_096;
 
 /// Further types in the compact protocol.
-const TRUE: u8 = 1;
-const FALSE: u8 = 2;
 const BYTE: u8 = 3;
 const BINARY: u8 = 8;
 const LIST: u8 = 9;

@@ -100,12 +100,37 @@ fn a_wrong_column_is_refused_with_its_place() {
         vec![("id", ids(2)), ("vector", vectors(2, 3))],
         "file a.parquet, row 0: field vector: the vector has 3 elements",
     );
-    refused(vec![("id", ids(1)), ("color", ids(1))], "column color: ");
+    refused(
+        vec![("id", ids(1)), ("color", ids(1))],
+        "column \"color\": ",
+    );
     let floats = Arc::new(Float32Array::from(vec![1.0])) as ArrayRef;
     refused(
         vec![("id", floats)],
         "field id: the column has the type Float32",
     );
+}
+
+#[test]
+fn numbers_of_rows_that_differ_are_refused() {
+    let whole = file(vec![("id", ids(37))], snappy());
+    // As numbers of 64 bits, the rows stand in the description of the file, of its column, and of its
+    // group.
+    let places = (0..whole.len() - 1).filter(|at| whole[*at..at + 2] == [0x16, 2 * 37]);
+    let places: Vec<usize> = places.collect();
+    assert_eq!(places.len(), 3);
+    for rows in [0, 36, 38] {
+        for changed in [&places[..1], &places[1..2], &places[2..], &places[..]] {
+            let mut damaged = whole.clone();
+            for at in changed {
+                damaged[at + 1] = 2 * rows;
+            }
+            // A description that agrees with itself on no rows names no page.
+            if rows > 0 || changed.len() == 1 {
+                check_refused("a.parquet", &damaged, "it is damaged: ");
+            }
+        }
+    }
 }
 
 #[test]

@@ -2,14 +2,14 @@
 
 use holdfast_meta::{Import, ImportFile, ImportState, KEY_BLOCK_ROWS};
 use holdfast_proto::{
-    kv::{Params, pair},
+    kv::pair,
     milvus::{common, milvus},
     status,
 };
 use holdfast_row_files::{Form, NAME_BYTES_MAX};
 use holdfast_types::{Code, Failure, Timestamp};
 
-use super::open;
+use super::{open, options::Options};
 use crate::{
     Proxy, read::plan::unsupported, resolve, session::Caller, write::row_router::RowRouter,
 };
@@ -40,9 +40,10 @@ pub(crate) async fn start(
                 "files: a name has more than {NAME_BYTES_MAX} bytes"
             )));
         }
-        Form::of(name, options.separator)?;
+        Form::of(name)?;
     }
-    open(proxy, &request.files[0]).await?;
+    let database = caller.database(&request.db_name);
+    open(proxy, database, &request.files[0]).await?;
     let (imports, _) = proxy.catalog.imports().await?;
     let unfinished = imports.iter().filter(|found| !found.import.has_ended());
     if unfinished.count() >= limits.unfinished_max {
@@ -61,7 +62,7 @@ pub(crate) async fn start(
     };
     let import = Import {
         id: proxy.catalog.allocate_ids(1).await?,
-        database: caller.database(&request.db_name).to_owned(),
+        database: database.to_owned(),
         collection_name: meta.name.clone(),
         partition: request.partition_name,
         collection: meta.id,
@@ -73,7 +74,8 @@ pub(crate) async fn start(
         created_ms,
         ended_ms: None,
         deadline_ms: options.timeout_ms.map(|ms| created_ms.saturating_add(ms)),
-        separator: options.separator,
+        separator: options.csv.separator,
+        null_key: options.csv.null_key,
         starts: 0,
     };
     proxy.catalog.add_import(&import).await?;
@@ -81,41 +83,6 @@ pub(crate) async fn start(
         status: Some(status::ok()),
         tasks: vec![import.id],
     })
-}
-
-/// What a client may choose.
-struct Options {
-    separator: u8,
-    timeout_ms: Option<u64>,
-}
-
-impl Options {
-    fn read(options: &[common::KeyValuePair]) -> Result<Self, Failure> {
-        let params = Params::new("options", options)?;
-        let mut read = Self {
-            separator: b',',
-            timeout_ms: None,
-        };
-        for (key, value) in params.iter() {
-            match key {
-                "sep" => {
-                    let &[separator] = value.as_bytes() else {
-                        return Err(params.invalid(key, "it must be a single ASCII character"));
-                    };
-                    read.separator = separator;
-                }
-                "timeout" => {
-                    let time = humantime_serde::re::humantime::parse_duration(value);
-                    let time = time.map_err(|problem| params.invalid(key, problem))?;
-                    read.timeout_ms = u64::try_from(time.as_millis()).ok();
-                }
-                // What is not asked for needs no support.
-                _ if value.is_empty() || value.eq_ignore_ascii_case("false") => {}
-                other => return Err(unsupported(&format!("options.{other}"))),
-            }
-        }
-        Ok(read)
-    }
 }
 
 /// Tells how far an import is.
@@ -268,6 +235,7 @@ mod tests {
             ended_ms: Some(2),
             deadline_ms: None,
             separator: b',',
+            null_key: String::new(),
             starts: 0,
         };
         assert_eq!(key_ranges(&import), [1_000, 1_015]);

@@ -1,18 +1,18 @@
 //! One import. All files are read twice: the first time everything is checked, so that a wrong row is
 //! found before any row is stored.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use holdfast_meta::{Import, ImportFile, ImportState, KEY_BLOCK_ROWS, StoredImport};
-use holdfast_row_files::{Form, Memory, Piece, Source, read};
-use holdfast_types::{CollectionSchema, Failure};
+use holdfast_row_files::{CsvOptions, Memory, Piece, Source, groups, name_of, read};
+use holdfast_types::{CollectionSchema, Failure, FunctionKind};
 use tokio::{sync::mpsc, task::JoinHandle};
 
 use super::{
     open,
     rows::{Rows, collection},
 };
-use crate::Proxy;
+use crate::{Proxy, write::embedding::Paid};
 
 /// The part of the work that is done when all files are checked, in percent.
 const CHECK_PERCENT: u64 = 40;
@@ -25,37 +25,41 @@ const FILES_PER_PERIOD: u64 = 32;
 pub(super) struct Job<'j> {
     proxy: &'j Proxy,
     stored: &'j mut StoredImport,
+    paid: Arc<Paid>,
     saved_ms: u64,
 }
 
 impl<'j> Job<'j> {
-    pub(super) fn new(proxy: &'j Proxy, stored: &'j mut StoredImport) -> Self {
+    pub(super) fn new(proxy: &'j Proxy, stored: &'j mut StoredImport, paid: Arc<Paid>) -> Self {
         Self {
             proxy,
             stored,
+            paid,
             saved_ms: 0,
         }
     }
 
     /// Goes on with the import until it is completed.
     pub(super) async fn run(mut self) -> Result<(), Failure> {
+        let names = self.stored.import.files.iter().map(|file| &*file.name);
+        let groups = groups(&names.collect::<Vec<_>>());
         if self.stored.import.state == ImportState::Pending {
             self.stored.import.state = ImportState::Checking;
             self.save_now().await?;
         }
         if self.stored.import.state == ImportState::Checking {
-            for file in 0..self.stored.import.files.len() {
-                self.check(file).await?;
+            for group in &groups {
+                self.check(group.clone()).await?;
             }
             self.take_keys().await?;
             self.stored.import.state = ImportState::Writing;
             self.save_now().await?;
         }
         let mut begin = 0;
-        for file in 0..self.stored.import.files.len() {
-            let end = begin + self.stored.import.files[file].rows;
+        for group in groups {
+            let end = begin + self.stored.import.files[group.start].rows;
             if self.stored.import.rows < end {
-                self.write(file, begin).await?;
+                self.write(group, begin).await?;
             }
             begin = end;
         }
@@ -66,16 +70,15 @@ impl<'j> Job<'j> {
         self.save_now().await
     }
 
-    /// Reads a file and checks its rows, unless that was done.
-    async fn check(&mut self, number: usize) -> Result<(), Failure> {
+    /// Reads a group of files and checks its rows, unless that was done.
+    async fn check(&mut self, group: Range<usize>) -> Result<(), Failure> {
         let import = &self.stored.import;
-        if !import.files[number].version.is_empty() {
+        if !import.files[group.start].version.is_empty() {
             return Ok(());
         }
-        let name = import.files[number].name.clone();
-        let source = self.open(&name).await?;
-        let (version, bytes) = (source.version().to_owned(), source.bytes());
-        let mut pieces = Pieces::begin(self.proxy, import, source, 0)?;
+        let sources = self.open(&import.files[group.clone()]).await?;
+        let name = name_of(&sources);
+        let mut pieces = Pieces::begin(self.proxy, import, sources.clone(), 0)?;
         let mut has_keys = false;
         while let Some(piece) = pieces.next().await {
             self.check_deadline()?;
@@ -88,15 +91,14 @@ impl<'j> Job<'j> {
         }
         let rows = pieces.end().await?;
         let import = &mut self.stored.import;
-        import.files[number] = ImportFile {
-            name,
-            version,
-            bytes,
-            rows,
-            has_keys,
-        };
+        for (file, source) in import.files[group.clone()].iter_mut().zip(&sources) {
+            source.version().clone_into(&mut file.version);
+            file.bytes = source.bytes();
+        }
+        let first = &mut import.files[group.start];
+        (first.rows, first.has_keys) = (rows, has_keys);
         import.starts = 0;
-        import.percent = share(CHECK_PERCENT, number as u64 + 1, import.files.len() as u64);
+        import.percent = share(CHECK_PERCENT, group.end as u64, import.files.len() as u64);
         self.save().await
     }
 
@@ -119,40 +121,54 @@ impl<'j> Job<'j> {
         Ok(())
     }
 
-    /// Writes the rows of a file that are not stored yet. `begin` is the number of its first row.
-    async fn write(&mut self, number: usize, begin: u64) -> Result<(), Failure> {
+    /// Writes the rows of a group of files that are not stored yet. `begin` is the number of its first
+    /// row.
+    async fn write(&mut self, group: Range<usize>, begin: u64) -> Result<(), Failure> {
         let import = &self.stored.import;
-        let file = import.files[number].clone();
-        let source = self.open(&file.name).await?;
-        if source.version() != file.version {
+        let files = &import.files[group];
+        let sources = self.open(files).await?;
+        let mut both = files.iter().zip(&sources);
+        if let Some((file, _)) = both.find(|(file, source)| source.version() != file.version) {
             return Err(Failure::invalid(format!(
                 "file {}: it was changed while it was imported",
                 file.name
             )));
         }
-        let mut pieces = Pieces::begin(self.proxy, import, source, import.rows - begin)?;
+        let name = name_of(&sources);
+        let schema = Arc::clone(&collection(self.proxy, import)?.schema);
+        let asks_model = schema.functions_of(FunctionKind::TextEmbedding).count() > 0;
+        let mut pieces = Pieces::begin(self.proxy, import, sources, import.rows - begin)?;
         while let Some(piece) = pieces.next().await {
             self.check_deadline()?;
             let (first, count) = (begin + piece.first, u64::from(piece.rows));
             let rows = Rows {
-                file: &file.name,
+                file: &name,
                 first,
                 piece,
             };
-            rows.write(self.proxy, &self.stored.import).await?;
+            rows.write(self.proxy, &self.stored.import, &self.paid)
+                .await?;
             let import = &mut self.stored.import;
             import.rows = first + count;
             import.starts = 0;
             let written = share(100 - CHECK_PERCENT, import.rows, import.rows_total());
             import.percent = (share(CHECK_PERCENT, 1, 1) + written).min(99);
-            self.save().await?;
+            match asks_model {
+                // A piece that is written again would be paid for again.
+                true => self.save_now().await?,
+                false => self.save().await?,
+            }
         }
         pieces.end().await.map(drop)
     }
 
-    async fn open(&self, name: &str) -> Result<Source, Failure> {
-        self.check_deadline()?;
-        open(self.proxy, name).await
+    async fn open(&self, files: &[ImportFile]) -> Result<Vec<Source>, Failure> {
+        let mut sources = Vec::with_capacity(files.len());
+        for file in files {
+            self.check_deadline()?;
+            sources.push(open(self.proxy, &self.stored.import.database, &file.name).await?);
+        }
+        Ok(sources)
     }
 
     fn check_deadline(&self) -> Result<(), Failure> {
@@ -187,7 +203,7 @@ fn share(percent: u64, done: u64, all: u64) -> u32 {
     u32::try_from(share).unwrap_or(100)
 }
 
-/// The pieces of a file, which a thread of its own reads.
+/// The pieces of a group of files, which a thread of its own reads.
 struct Pieces {
     pieces: mpsc::Receiver<Piece>,
     reading: JoinHandle<Result<u64, Failure>>,
@@ -195,18 +211,33 @@ struct Pieces {
 }
 
 impl Pieces {
-    fn begin(proxy: &Proxy, import: &Import, source: Source, from: u64) -> Result<Self, Failure> {
+    fn begin(
+        proxy: &Proxy,
+        import: &Import,
+        sources: Vec<Source>,
+        from: u64,
+    ) -> Result<Self, Failure> {
         let schema: Arc<CollectionSchema> = Arc::clone(&collection(proxy, import)?.schema);
-        let name = source.name().to_owned();
-        let form = Form::of(&name, import.separator)?;
+        let name = name_of(&sources);
+        let options = CsvOptions {
+            separator: import.separator,
+            null_key: import.null_key.clone(),
+        };
         // The next piece is read while one is written.
         let (send, pieces) = mpsc::channel(1);
         let mut memory = Memory::new(&proxy.budget);
         let reading = tokio::task::spawn_blocking(move || {
-            read(&source, form, &schema, from, &mut memory, &mut |piece| {
-                let sent = send.blocking_send(piece);
-                sent.map_err(|_| Failure::internal("nobody takes the rows of a file"))
-            })
+            read(
+                &sources,
+                &options,
+                &schema,
+                from,
+                &mut memory,
+                &mut |piece| {
+                    let sent = send.blocking_send(piece);
+                    sent.map_err(|_| Failure::internal("nobody takes the rows of a file"))
+                },
+            )
         });
         Ok(Self {
             pieces,

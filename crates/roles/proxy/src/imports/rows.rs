@@ -9,6 +9,7 @@ use holdfast_types::{Code, Failure};
 use crate::{
     Proxy,
     write::{
+        embedding::Paid,
         insert::{Effort, NewRows, Ready, generates_keys, prepare},
         request::generated_keys,
         row_router::RowRouter,
@@ -36,6 +37,15 @@ pub(super) fn is_temporary(code: Code) -> bool {
     )
 }
 
+/// What the log may say of a failure. The reason why a file is refused quotes its rows, and so may the
+/// complaint of a model server. Those are for whoever may ask for the state of the import.
+pub(super) fn logged(failure: &Failure) -> &str {
+    match is_temporary(failure.code) || [Code::Internal, Code::Corrupt].contains(&failure.code) {
+        true => failure.message.split('"').next().unwrap_or_default(),
+        false => failure.code.name(),
+    }
+}
+
 /// The collection of an import as it is now.
 pub(super) fn collection(proxy: &Proxy, import: &Import) -> Result<Arc<CollectionMeta>, Failure> {
     let snapshot = proxy.snapshot();
@@ -57,28 +67,43 @@ impl Rows<'_> {
     /// although the server generates them.
     pub(super) async fn check(&self, proxy: &Proxy, import: &Import) -> Result<bool, Failure> {
         let meta = collection(proxy, import)?;
-        self.prepare(proxy, &meta, import, Effort::Check).await?;
+        self.prepare(proxy, &meta, import, None).await?;
         let is_generated = generates_keys(&meta, &self.piece.columns)?;
         Ok(meta.schema.primary().auto_id && !is_generated)
     }
 
     /// Writes the rows. Waits while writes are refused because there are too many.
-    pub(super) async fn write(&self, proxy: &Proxy, import: &Import) -> Result<(), Failure> {
+    pub(super) async fn write(
+        &self,
+        proxy: &Proxy,
+        import: &Import,
+        paid: &Arc<Paid>,
+    ) -> Result<(), Failure> {
         let mut pause = PAUSE_MIN;
         loop {
-            let refused = match self.try_write(proxy, import).await {
+            let refused = match self.try_write(proxy, import, paid).await {
                 Err(refused) if is_temporary(refused.code) && pause < PAUSE_MAX => refused,
                 done => return done,
             };
-            tracing::debug!(import = import.id, %refused, ?pause, "an import waits");
+            tracing::debug!(
+                import = import.id,
+                error = logged(&refused),
+                ?pause,
+                "an import waits"
+            );
             tokio::time::sleep(pause).await;
             pause *= 2;
         }
     }
 
-    async fn try_write(&self, proxy: &Proxy, import: &Import) -> Result<(), Failure> {
+    async fn try_write(
+        &self,
+        proxy: &Proxy,
+        import: &Import,
+        paid: &Arc<Paid>,
+    ) -> Result<(), Failure> {
         let meta = collection(proxy, import)?;
-        let ready = self.prepare(proxy, &meta, import, Effort::Whole).await?;
+        let ready = self.prepare(proxy, &meta, import, Some(paid)).await?;
         let Ready { parts, _memory, .. } = ready;
         let number = (self.first << COUNT_BITS) | u64::from(self.piece.rows);
         let request = (import.id.unsigned_abs(), number);
@@ -86,12 +111,13 @@ impl Rows<'_> {
         Ok(())
     }
 
+    /// Without `paid`, the rows are only checked.
     async fn prepare(
         &self,
         proxy: &Proxy,
         meta: &Arc<CollectionMeta>,
         import: &Import,
-        effort: Effort,
+        paid: Option<&Arc<Paid>>,
     ) -> Result<Ready, Failure> {
         let router = RowRouter::of(meta, &import.partition)?;
         let rows = self.first..self.first + u64::from(self.piece.rows);
@@ -103,7 +129,7 @@ impl Rows<'_> {
             data: self.piece.columns.clone(),
             rows: self.piece.rows,
             generated_keys: keys,
-            effort,
+            effort: paid.map_or(Effort::Check, |paid| Effort::Import(Arc::clone(paid))),
         };
         let ready = prepare(proxy, meta, router, new).await;
         ready.map_err(|failure| in_file(failure, self.file, self.piece.first))

@@ -1,19 +1,20 @@
 //! Carries out imports, several at a time.
 
-use std::{collections::HashSet, panic::AssertUnwindSafe, time::Duration};
+use std::{collections::HashSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt};
 use holdfast_meta::{Import, ImportState, StoredImport};
+use holdfast_models::Patience;
 use holdfast_proto::status;
 use holdfast_runtime::Shutdown;
 use holdfast_types::{Code, Failure, FunctionKind};
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::Instant};
 
 use super::{
     job::Job,
-    rows::{collection, is_temporary},
+    rows::{collection, is_temporary, logged},
 };
-use crate::Proxy;
+use crate::{Proxy, write::embedding::Paid};
 
 /// Imports that are carried out at the same time. The others wait.
 const RUNNING_MAX: usize = 4;
@@ -26,6 +27,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// So often in a row an import may fail for the moment without getting on.
 const FAILURES_MAX: u32 = 20;
+/// How long an import waits out the rate limit of a model server without getting an answer.
+const MODEL_WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// So many processes in a row may end while they carry out an import that doesn't get on.
 const STARTS_MAX: u32 = 3;
 /// How long the end of a process waits for the metadata store.
@@ -150,7 +153,7 @@ async fn carry_out(proxy: Proxy, number: i64, shutdown: Shutdown) -> i64 {
 
 async fn try_until_ended(proxy: &Proxy, number: i64) {
     let (mut failures, mut pause) = (0, PAUSE_MIN);
-    let mut is_counted = false;
+    let (mut is_counted, mut paid) = (false, None);
     loop {
         let failure = match proxy.catalog.import(number).await {
             Ok(None) => return,
@@ -162,9 +165,11 @@ async fn try_until_ended(proxy: &Proxy, number: i64) {
                 };
                 is_counted = counted.is_ok();
                 let before = stored.import.clone();
+                let paid =
+                    paid.get_or_insert_with(|| Arc::new(Paid::new(patience(proxy, &before))));
                 let run = async {
                     counted?;
-                    Job::new(proxy, &mut stored).run().await
+                    Job::new(proxy, &mut stored, Arc::clone(paid)).run().await
                 };
                 let run = AssertUnwindSafe(run).catch_unwind().await;
                 let run = run.unwrap_or_else(|_| Err(Failure::internal("an import panicked")));
@@ -184,10 +189,24 @@ async fn try_until_ended(proxy: &Proxy, number: i64) {
             }
             Err(failure) => failure,
         };
-        tracing::warn!(import = number, error = %failure, "an import can't go on; trying again");
+        tracing::warn!(
+            import = number,
+            error = logged(&failure),
+            "an import can't go on; trying again"
+        );
         tokio::time::sleep(pause).await;
         failures = (failures + 1).min(FAILURES_MAX);
         pause = (pause * 2).min(PAUSE_MAX);
+    }
+}
+
+fn patience(proxy: &Proxy, import: &Import) -> Patience {
+    let left = |end: u64| Duration::from_millis(end.saturating_sub(proxy.clock.unix_ms()));
+    Patience {
+        wait_max: MODEL_WAIT_MAX,
+        deadline: import
+            .deadline_ms
+            .and_then(|end| Instant::now().checked_add(left(end))),
     }
 }
 
@@ -216,7 +235,11 @@ async fn uncount_start(proxy: &Proxy, number: i64) -> Result<(), Failure> {
 
 /// Ends an import with a failure. Returns whether that was saved.
 async fn end(proxy: &Proxy, stored: &mut StoredImport, failure: &Failure) -> bool {
-    tracing::warn!(import = stored.import.id, error = %failure, "an import has failed");
+    tracing::warn!(
+        import = stored.import.id,
+        error = logged(failure),
+        "an import has failed; its state says why"
+    );
     let mut reason = status::from_failure(failure).reason;
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     if stored.import.rows > 0 {

@@ -7,12 +7,14 @@ use std::{collections::HashMap, sync::Arc};
 
 use arrow_array::{Array, ArrayRef, FixedSizeListArray, Float32Array, cast::AsArray};
 use arrow_schema::DataType as Arrow;
-use holdfast_models::{EmbeddingModel, Purpose};
+use holdfast_models::{EmbeddingModel, Patience, Purpose};
 use holdfast_proto::field_data::absent_column;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_types::{
-    Coded, CollectionSchema, Failure, FieldSchema, FunctionKind, FunctionSchema, columns,
+    Code, Coded, CollectionSchema, Failure, FieldSchema, FunctionId, FunctionKind, FunctionSchema,
+    columns,
 };
+use parking_lot::Mutex;
 
 use crate::{
     Proxy,
@@ -29,6 +31,73 @@ pub(crate) enum Extent {
     Rows,
     /// Some fields. Rows whose text is not given keep it, and its vector.
     Fields,
+}
+
+/// The vectors that models have answered for the latest rows of an import. If these rows can't be
+/// completed or stored at once, the next attempt asks only for those that are missing.
+#[derive(Debug)]
+pub(crate) struct Paid {
+    patience: Patience,
+    answers: Mutex<HashMap<FunctionId, Answers>>,
+}
+
+#[derive(Debug)]
+struct Answers {
+    model: EmbeddingModel,
+    texts: Vec<String>,
+    vectors: Vec<Option<Vec<f32>>>,
+    _memory: Reservation,
+}
+
+impl Paid {
+    pub(crate) fn new(patience: Patience) -> Self {
+        Self {
+            patience,
+            answers: Mutex::default(),
+        }
+    }
+
+    /// The vectors of texts, which take up to `bytes`.
+    async fn vectors(
+        &self,
+        proxy: &Proxy,
+        function: &FunctionSchema,
+        model: EmbeddingModel,
+        texts: Vec<String>,
+        bytes: u64,
+    ) -> Result<Vec<Vec<f32>>, Failure> {
+        let before = self.answers.lock().remove(&function.id);
+        let same = before.filter(|before| before.model == model && before.texts == texts);
+        let mut answers = same.unwrap_or_else(|| {
+            let text_bytes: usize = texts.iter().map(String::len).sum();
+            Answers {
+                model,
+                vectors: vec![None; texts.len()],
+                texts,
+                _memory: proxy
+                    .budget
+                    .charge(MemoryKind::Build, bytes + text_bytes as u64),
+            }
+        });
+        let done = proxy.models.embed_missing(
+            &proxy.pool,
+            &answers.model,
+            &answers.texts,
+            Purpose::Store,
+            self.patience,
+            &mut answers.vectors,
+        );
+        let done = done.await;
+        let vectors = done.map(|()| answers.vectors.iter().flatten().cloned().collect());
+        self.answers.lock().insert(function.id, answers);
+        vectors.map_err(|mut failure| {
+            // The import has waited as long as it may, so this is its end.
+            if failure.code == Code::RateLimited {
+                failure.code = Code::InvalidArgument;
+            }
+            within(function, failure)
+        })
+    }
 }
 
 /// Asks the model of each function for a vector, so that wrong parameters and dimensions are noticed
@@ -95,9 +164,13 @@ pub(crate) async fn add_vectors(
         let name = function.name.clone();
         let distinct = proxy.pool.run(move || Distinct::of(&texts, &name));
         let Distinct { texts, places } = distinct.await??;
-        let (vectors, places) = match effort {
+        let (vectors, places) = match &effort {
             Effort::Whole => {
                 let vectors = vectors(proxy, function, &model, texts, Purpose::Store);
+                (vectors.await?, places)
+            }
+            Effort::Import(paid) => {
+                let vectors = paid.vectors(proxy, function, model, texts, column_bytes);
                 (vectors.await?, places)
             }
             // These rows are not sent, so any vector will do.

@@ -17,7 +17,7 @@ use crate::{
     Proxy, resolve,
     session::Caller,
     write::{
-        embedding::{self, Extent},
+        embedding::{self, Extent, Paid},
         functions,
         request::{check_namespace, check_schema, new_keys},
         row_router::RowRouter,
@@ -69,10 +69,12 @@ pub(crate) struct NewRows {
 }
 
 /// How much is done for new rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Effort {
     /// Everything that they need to be sent.
     Whole,
+    /// The same for rows that may be prepared again, and then need no model server again.
+    Import(Arc<Paid>),
     /// All checks, but no model server is asked for vectors, and there is nothing to send.
     Check,
 }
@@ -108,7 +110,8 @@ pub(crate) async fn prepare(
         check_stays_visible(proxy, meta, &router, &keys).await?;
     }
     let (given, vectors) =
-        embedding::add_vectors(proxy, &meta.schema, given, Extent::Rows, new.effort).await?;
+        embedding::add_vectors(proxy, &meta.schema, given, Extent::Rows, new.effort.clone())
+            .await?;
     let owned_meta = Arc::clone(meta);
     let bytes = given.batch_bytes(&meta.schema);
     let waiting = CancelOnDrop::new();
@@ -117,7 +120,7 @@ pub(crate) async fn prepare(
     let parts = proxy.pool.run_sized(bytes, work).await??;
     Ok(Ready {
         parts: match new.effort {
-            Effort::Whole => parts,
+            Effort::Whole | Effort::Import(_) => parts,
             Effort::Check => Vec::new(),
         },
         keys,

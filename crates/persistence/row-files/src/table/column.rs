@@ -1,11 +1,11 @@
-//! Columns of a Parquet file as those of an insert.
+//! Columns whose type is that of their field, as those of an insert.
 
 use arrow_array::{
     Array, ArrayRef, ListArray,
     cast::AsArray,
     types::{
-        ArrowPrimitiveType, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
-        UInt8Type, UInt16Type, UInt32Type, UInt64Type,
+        ArrowPrimitiveType, Float16Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type,
+        Int64Type, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
     },
 };
 use arrow_schema::DataType as Arrow;
@@ -19,6 +19,9 @@ use holdfast_proto::{
     },
 };
 use holdfast_types::{DataType, FieldSchema};
+
+use super::as_json::is_null;
+use crate::names::can_be_null;
 
 /// A value that its field can't have.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,26 +40,94 @@ fn wrong(row: usize, problem: impl Into<String>) -> WrongValue {
 /// Text that stands for no value in columns that have JSON as text.
 const NULL: &str = "null";
 
-/// The values of a field. Rows without one are left out, and counted.
-pub(super) fn convert(field: &FieldSchema, column: &ArrayRef) -> Result<FieldData, WrongValue> {
+/// The values of a field. Rows without one are left out, and counted. `None` for a column of another
+/// type, and for one without any value, whose type says nothing.
+pub(super) fn convert(
+    field: &FieldSchema,
+    column: &ArrayRef,
+) -> Option<Result<FieldData, WrongValue>> {
     let is_json = [DataType::Json, DataType::SparseFloatVector].contains(&field.data_type);
-    let can_be_null = field.nullable || field.default.is_some();
-    let texts = column
-        .as_string_view_opt()
-        .filter(|_| is_json && can_be_null);
-    let is_valid =
-        |row| column.is_valid(row) && texts.is_none_or(|texts| texts.value(row).trim() != NULL);
+    let texts = column.as_string_view_opt();
+    let texts = texts.filter(|_| is_json && can_be_null(field));
+    let is_valid = |row| {
+        !is_null(column, row)
+            && texts.is_none_or(|texts| !["", NULL].contains(&texts.value(row).trim()))
+    };
     let rows: Vec<usize> = (0..column.len()).filter(|row| is_valid(*row)).collect();
+    let first = *rows.first()?;
+    if let Some(advice) = ambiguity(field, column.data_type()) {
+        let problem = unfit(column, field.data_type).problem;
+        return Some(Err(wrong(first, format!("{problem}: {advice}"))));
+    }
+    if !fits(field, column.data_type()) {
+        return None;
+    }
+    if !can_be_null(field)
+        && let Some(row) = (0..column.len()).find(|row| !is_valid(*row))
+    {
+        return Some(Err(wrong(row, "it can't be null or NaN")));
+    }
     let valid_data = match rows.len() == column.len() {
         true => Vec::new(),
         false => (0..column.len()).map(is_valid).collect(),
     };
+    Some(copy(field, column, &rows, valid_data))
+}
+
+/// What to do about a column whose numbers may not be what they seem.
+fn ambiguity(field: &FieldSchema, found: &Arrow) -> Option<&'static str> {
+    let is_half = [DataType::Float16Vector, DataType::BFloat16Vector].contains(&field.data_type);
+    match found {
+        Arrow::List(item) if is_half => [Arrow::Int16, Arrow::UInt16]
+            .contains(item.data_type())
+            .then_some("these may be numbers or their bits, so write floats, or bytes as uint8"),
+        _ if found.is_floating() && (field.is_primary || field.data_type == DataType::VarChar) => {
+            Some("floats may have lost digits, so write it as whole numbers or text")
+        }
+        _ => None,
+    }
+}
+
+/// Whether a column of this type can be copied.
+fn fits(field: &FieldSchema, found: &Arrow) -> bool {
+    let item = match found {
+        Arrow::List(item) => item.data_type(),
+        _ => &Arrow::Null,
+    };
+    let is_bytes = matches!(found, Arrow::BinaryView | Arrow::FixedSizeBinary(_));
+    match field.data_type {
+        DataType::Array => field.element_type.is_some_and(|kind| is_of(kind, item)),
+        DataType::FloatVector => item.is_floating(),
+        DataType::Float16Vector | DataType::BFloat16Vector => {
+            is_bytes || item.is_floating() || *item == Arrow::UInt8
+        }
+        DataType::BinaryVector => is_bytes || *item == Arrow::UInt8,
+        DataType::Int8Vector => is_bytes || *item == Arrow::Int8,
+        other => is_of(other, found),
+    }
+}
+
+fn is_of(data_type: DataType, found: &Arrow) -> bool {
+    match data_type {
+        DataType::Bool => *found == Arrow::Boolean,
+        DataType::Float | DataType::Double => matches!(found, Arrow::Float32 | Arrow::Float64),
+        _ if data_type.is_integer() => found.is_integer() || found.is_floating(),
+        _ => *found == Arrow::Utf8View,
+    }
+}
+
+fn copy(
+    field: &FieldSchema,
+    column: &ArrayRef,
+    rows: &[usize],
+    valid_data: Vec<bool>,
+) -> Result<FieldData, WrongValue> {
     let (data_type, data) = match field.data_type.is_vector() {
-        true => vectors(field, column, &rows)?,
+        true => vectors(field, column, rows)?,
         false => {
             let data = match field.data_type {
-                DataType::Array => lists(field, column, &rows)?,
-                other => scalars(other, column, &rows)?,
+                DataType::Array => lists(field, column, rows)?,
+                other => scalars(other, column, rows)?,
             };
             let data = Field::Scalars(ScalarField {
                 data: Some(data),
@@ -158,6 +229,9 @@ fn all_floats(items: &dyn Array) -> Option<Vec<f32>> {
     if let Some(items) = items.as_primitive_opt::<Float32Type>() {
         return Some(items.values().to_vec());
     }
+    if let Some(items) = items.as_primitive_opt::<Float16Type>() {
+        return Some(items.values().iter().map(|x| x.to_f32()).collect());
+    }
     let items = items.as_primitive_opt::<Float64Type>()?.values();
     Some(items.iter().copied().map(narrow).collect())
 }
@@ -172,7 +246,7 @@ fn whole<N: TryFrom<i128>>(
         ($($width:ident $number:ty),*) => {
             match column.data_type() {
                 $(Arrow::$width => pick(column.as_primitive::<$number>(), rows, i128::from),)*
-                _ => return Err(unfit(column, data_type)),
+                _ => whole_floats(data_type, column, rows)?,
             }
         };
     }
@@ -185,6 +259,42 @@ fn whole<N: TryFrom<i128>>(
             .map_err(|_| wrong(*row, format!("{number} is out of the range of {data_type}")))
     });
     narrowed.collect()
+}
+
+/// Whole numbers from a column of floats. pandas makes one of whole numbers with a gap among them.
+fn whole_floats(
+    data_type: DataType,
+    column: &dyn Array,
+    rows: &[usize],
+) -> Result<Vec<i128>, WrongValue> {
+    let (numbers, bits) = match column.data_type() {
+        Arrow::Float16 => (
+            pick(column.as_primitive::<Float16Type>(), rows, f64::from),
+            11,
+        ),
+        Arrow::Float32 => (
+            pick(column.as_primitive::<Float32Type>(), rows, f64::from),
+            24,
+        ),
+        Arrow::Float64 => (pick(column.as_primitive::<Float64Type>(), rows, |x| x), 53),
+        _ => return Err(unfit(column, data_type)),
+    };
+    let whole = numbers.into_iter().zip(rows).map(|(number, row)| {
+        if number.fract() != 0.0 {
+            return Err(wrong(*row, format!("{number} is not a whole number")));
+        }
+        if number.abs() >= 2_f64.powi(bits) {
+            let problem = format!(
+                "{number} may have lost digits, because the column has the type {}: write it as whole numbers, in pandas with the dtype Int64",
+                column.data_type()
+            );
+            return Err(wrong(*row, problem));
+        }
+        #[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]
+        let number = number as i128;
+        Ok(number)
+    });
+    whole.collect()
 }
 
 fn texts<'c>(
@@ -251,19 +361,19 @@ fn vectors(
             (field.data_type, data)
         }
         DataType::BinaryVector => {
-            let bytes = numbers(field, column, rows, elements / 8, bytes)?;
+            let bytes = packed(field, column, rows, elements / 8, bytes)?;
             (field.data_type, Vectors::BinaryVector(bytes.into()))
         }
         DataType::Int8Vector => {
-            let bytes = numbers(field, column, rows, elements, int8s)?;
+            let bytes = packed(field, column, rows, elements, int8s)?;
             (field.data_type, Vectors::Int8Vector(bytes.into()))
         }
         DataType::Float16Vector if has_bytes(column) => {
-            let bytes = numbers(field, column, rows, 2 * elements, bytes)?;
+            let bytes = packed(field, column, rows, 2 * elements, bytes)?;
             (field.data_type, Vectors::Float16Vector(bytes.into()))
         }
         DataType::BFloat16Vector if has_bytes(column) => {
-            let bytes = numbers(field, column, rows, 2 * elements, bytes)?;
+            let bytes = packed(field, column, rows, 2 * elements, bytes)?;
             (field.data_type, Vectors::Bfloat16Vector(bytes.into()))
         }
         _ => {
@@ -283,7 +393,7 @@ fn vectors(
 }
 
 fn has_bytes(column: &dyn Array) -> bool {
-    matches!(column.data_type(), Arrow::List(item) if *item.data_type() == Arrow::UInt8)
+    !matches!(column.data_type(), Arrow::List(item) if item.data_type().is_floating())
 }
 
 fn bytes(items: &dyn Array) -> Option<Vec<u8>> {
@@ -293,6 +403,31 @@ fn bytes(items: &dyn Array) -> Option<Vec<u8>> {
 fn int8s(items: &dyn Array) -> Option<Vec<u8>> {
     let numbers = items.as_primitive_opt::<Int8Type>()?.values();
     Some(numbers.iter().map(|x| x.cast_unsigned()).collect())
+}
+
+/// The bytes of all vectors, one after the other, from lists or from values that are bytes.
+fn packed(
+    field: &FieldSchema,
+    column: &dyn Array,
+    rows: &[usize],
+    length: usize,
+    read: impl Fn(&dyn Array) -> Option<Vec<u8>>,
+) -> Result<Vec<u8>, WrongValue> {
+    let mut all = Vec::new();
+    for row in rows {
+        let bytes = match column.data_type() {
+            Arrow::BinaryView => column.as_binary_view().value(*row),
+            Arrow::FixedSizeBinary(_) => column.as_fixed_size_binary().value(*row),
+            _ => return numbers(field, column, rows, length, read),
+        };
+        if bytes.len() != length {
+            let found = bytes.len();
+            let problem = format!("the vector has {found} bytes, and the field needs {length}");
+            return Err(wrong(*row, problem));
+        }
+        all.extend_from_slice(bytes);
+    }
+    Ok(all)
 }
 
 /// The elements of all vectors, one after the other. Each vector must have `length` of them.
@@ -306,7 +441,7 @@ fn numbers<N>(
     let list = column
         .as_list_opt::<i32>()
         .ok_or_else(|| unfit(column, field.data_type))?;
-    let mut all = Vec::with_capacity(rows.len().saturating_mul(length));
+    let mut all = Vec::with_capacity(rows.len().saturating_mul(length).min(list.values().len()));
     for row in rows {
         let items = items(list, *row)?;
         if items.len() != length {

@@ -1,0 +1,164 @@
+//! Divides text into records and their values, by RFC 4180.
+//!
+//! Readers of libraries take whatever follows a quote that is not closed for a part of its value, and
+//! do not tell which values had quotes. This one refuses the first, and tells the second.
+
+use std::io::{self, BufRead};
+
+/// Maximum number of values in a record.
+const VALUES_MAX: usize = 16_384;
+
+/// The values of a line, or of several if quotes enclose their ends.
+#[derive(Debug, Default)]
+pub(super) struct Record {
+    bytes: Vec<u8>,
+    /// Where each value ends, and whether it had quotes.
+    ends: Vec<(usize, bool)>,
+    /// The line in which it begins, from 1.
+    pub(super) line: u64,
+    /// Whether a space after a separator was skipped.
+    pub(super) is_spaced: bool,
+}
+
+/// A value of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cell<'r> {
+    pub(super) text: &'r str,
+    pub(super) is_quoted: bool,
+}
+
+impl Record {
+    pub(super) fn cells(&self) -> io::Result<Vec<Cell<'_>>> {
+        let mut begin = 0;
+        let cells = self.ends.iter().map(|&(end, is_quoted)| {
+            let bytes = &self.bytes[std::mem::replace(&mut begin, end)..end];
+            let text = str::from_utf8(bytes).map_err(|_| {
+                io::Error::other(format!(
+                    "line {}: it is not UTF-8. Save the file with that encoding; Excel calls it \"CSV UTF-8\"",
+                    self.line
+                ))
+            })?;
+            Ok(Cell { text, is_quoted })
+        });
+        cells.collect()
+    }
+
+    fn end_value(&mut self, state: State) -> io::Result<()> {
+        if self.ends.len() == VALUES_MAX {
+            return Err(io::Error::other(format!(
+                "line {}: it has more than {VALUES_MAX} values",
+                self.line
+            )));
+        }
+        let is_quoted = matches!(state, State::Quote | State::Closed);
+        self.ends.push((self.bytes.len(), is_quoted));
+        Ok(())
+    }
+}
+
+/// Where in a value the reader is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Before,
+    Plain,
+    Quoted,
+    /// After a quote that closes the value, unless another follows.
+    Quote,
+    /// Among spaces after the closing quote.
+    Closed,
+}
+
+/// The records of a text. Lines end with LF, CR or both, and empty ones are left out.
+pub(super) struct Records<R> {
+    input: R,
+    separator: u8,
+    /// Whether spaces before a value are no part of it.
+    pub(super) skips_spaces: bool,
+    line: u64,
+    is_after_return: bool,
+}
+
+impl<R: BufRead> Records<R> {
+    pub(super) fn new(input: R, separator: u8) -> Self {
+        Self {
+            input,
+            separator,
+            skips_spaces: true,
+            line: 1,
+            is_after_return: false,
+        }
+    }
+
+    /// Reads the next record. Returns whether there was one.
+    pub(super) fn read(&mut self, record: &mut Record) -> io::Result<bool> {
+        record.bytes.clear();
+        record.ends.clear();
+        (record.line, record.is_spaced) = (self.line, false);
+        let (mut state, mut opened) = (State::Before, 0);
+        loop {
+            let chunk = self.input.fill_buf().map_err(|error| match state {
+                State::Quoted => {
+                    let problem = format!("{error}, within a quote that opens in line {opened}");
+                    io::Error::new(error.kind(), problem)
+                }
+                _ => error,
+            })?;
+            if chunk.is_empty() {
+                return match state {
+                    State::Quoted => Err(wrong_quote(opened, "is never closed")),
+                    State::Before if record.ends.is_empty() => Ok(false),
+                    _ => record.end_value(state).map(|()| true),
+                };
+            }
+            let (mut used, mut is_whole) = (0, false);
+            while used < chunk.len() && !is_whole {
+                let byte = chunk[used];
+                used += 1;
+                let ends_line = byte == b'\r' || byte == b'\n';
+                if byte == b'\r' || (byte == b'\n' && !self.is_after_return) {
+                    self.line += 1;
+                }
+                self.is_after_return = byte == b'\r';
+                match state {
+                    State::Quoted if byte == b'"' => state = State::Quote,
+                    State::Quoted => record.bytes.push(byte),
+                    State::Quote if byte == b'"' => {
+                        record.bytes.push(byte);
+                        state = State::Quoted;
+                    }
+                    State::Before if ends_line && record.ends.is_empty() => record.line = self.line,
+                    _ if ends_line || byte == self.separator => {
+                        record.end_value(state)?;
+                        (state, is_whole) = (State::Before, ends_line);
+                    }
+                    State::Quote | State::Closed if byte == b' ' => state = State::Closed,
+                    State::Quote | State::Closed => {
+                        let problem = format!(
+                            "is closed in line {}, and no separator follows it there",
+                            self.line
+                        );
+                        return Err(wrong_quote(opened, &problem));
+                    }
+                    State::Before if byte == b'"' => (state, opened) = (State::Quoted, self.line),
+                    State::Before if byte == b' ' && self.skips_spaces => {
+                        record.is_spaced |= !record.ends.is_empty();
+                    }
+                    State::Before | State::Plain => {
+                        record.bytes.push(byte);
+                        state = State::Plain;
+                    }
+                }
+            }
+            self.input.consume(used);
+            if is_whole {
+                return Ok(true);
+            }
+        }
+    }
+}
+
+fn wrong_quote(line: u64, problem: &str) -> io::Error {
+    io::Error::other(format!(
+        "line {line}: a quote opens a value here, which {problem}. Put the whole value in quotes, and write each quote within it twice"
+    ))
+}

@@ -1,0 +1,74 @@
+//! The values of a CSV file as JSON.
+
+use holdfast_types::{DataType, FieldSchema};
+use serde_json::Value;
+
+use super::records::Cell;
+use crate::{
+    json::checked,
+    names::{Target, can_be_null, shown},
+};
+
+/// How a file writes null.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Null<'k> {
+    pub(super) key: &'k str,
+    /// Whether the file has quotes only where they are needed. Then quotes around the key say that it
+    /// is text: polars, DuckDB and Postgres write an empty text so.
+    pub(super) quotes_make_text: bool,
+}
+
+/// Adds a value to the text of a row.
+///
+/// # Errors
+/// The end of an error message.
+pub(super) fn write(
+    row: &mut String,
+    target: Target<'_>,
+    cell: Cell<'_>,
+    null: Null<'_>,
+) -> Result<(), String> {
+    let field = match target {
+        Target::Field(field) if field.data_type != DataType::VarChar => field,
+        // Nothing says which type a dynamic key has, so it is text, as in Milvus.
+        _ => {
+            let is_required = matches!(target, Target::Field(field) if !can_be_null(field));
+            let is_text = is_required || (cell.is_quoted && null.quotes_make_text);
+            match cell.text == null.key && !is_text {
+                true => row.push_str("null"),
+                false => row.push_str(&Value::from(cell.text).to_string()),
+            }
+            return Ok(());
+        }
+    };
+    let text = cell.text.trim();
+    if text.is_empty() || text == null.key.trim() || text.eq_ignore_ascii_case("nan") {
+        row.push_str("null");
+    } else if field.data_type.is_numeric() {
+        check_number(field, text)?;
+        row.extend(["\"", text, "\""]);
+    } else if field.data_type == DataType::Bool {
+        row.push_str(&Value::from(text.to_ascii_lowercase()).to_string());
+    } else {
+        row.push_str(checked(text)?);
+    }
+    Ok(())
+}
+
+/// Refuses the forms that numbers have in some languages only.
+fn check_number(field: &FieldSchema, text: &str) -> Result<(), String> {
+    if text.parse::<f64>().is_err() {
+        return Err(format!(
+            "{} is not a number. Write it like 1234.5, with a decimal point and without thousands separators or units; if it stands for null, name it in the option nullkey",
+            shown(text)
+        ));
+    }
+    let thousands = text.trim_start_matches('-').strip_suffix(".000");
+    let may_be_thousands = |digits: &str| (1..=3).contains(&digits.len()) && digits != "0";
+    if field.data_type.is_integer() && thousands.is_some_and(may_be_thousands) {
+        return Err(format!(
+            "the point in {text} may stand before decimals or between thousands: write whole numbers without one"
+        ));
+    }
+    Ok(())
+}

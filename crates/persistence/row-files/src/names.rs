@@ -1,0 +1,100 @@
+//! What the columns of a file are for, by their names.
+
+use std::collections::HashSet;
+
+use holdfast_proto::{json::rows::resembling, schema::to_wire};
+use holdfast_types::{CollectionSchema, FieldSchema};
+
+/// Where the values of a column go.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Target<'s> {
+    /// Into this field, which may be the one of all dynamic keys.
+    Field(&'s FieldSchema),
+    /// Under the dynamic key of its name.
+    DynamicKey,
+    /// Nowhere: it numbers the rows of a data frame.
+    Nothing,
+}
+
+/// The target of each column. `is_index` tells the names that are no part of the rows.
+///
+/// # Errors
+/// The end of an error message, with the columns that the file has.
+pub(crate) fn targets<'s>(
+    names: &[&str],
+    schema: &'s CollectionSchema,
+    is_index: impl Fn(&str) -> bool,
+) -> Result<Vec<Target<'s>>, String> {
+    let target = |name: &&str| match schema.field(name) {
+        Some(field) => Target::Field(field),
+        None if is_index(name) => Target::Nothing,
+        None => Target::DynamicKey,
+    };
+    let targets: Vec<Target> = names.iter().map(target).collect();
+    match check(names, &targets, schema) {
+        Ok(()) => Ok(targets),
+        Err(problem) => Err(format!("{problem}. The file has {}", listed(names))),
+    }
+}
+
+fn check(names: &[&str], targets: &[Target], schema: &CollectionSchema) -> Result<(), String> {
+    let columns = || names.iter().copied().zip(targets);
+    let mut given = HashSet::new();
+    for (name, target) in columns() {
+        if *target != Target::Nothing && !given.insert(name) {
+            return Err(format!("column {}: it is there twice", shown(name)));
+        }
+    }
+    let mut others = columns().filter(|(_, target)| **target == Target::DynamicKey);
+    let wire = to_wire(schema, "");
+    for (name, _) in others.clone() {
+        let field = resembling(&wire, name).map(|field| &*field.name);
+        if let Some(field) = field.filter(|field| !given.contains(field)) {
+            return Err(format!(
+                "column {}: the field is called {field}, so give the column exactly that name",
+                shown(name)
+            ));
+        }
+    }
+    let mut required = schema.fields.iter().filter(|field| {
+        !(can_be_null(field) || field.auto_id || schema.function_of(field.id).is_some())
+    });
+    if let Some(field) = required.find(|field| !given.contains(&*field.name)) {
+        return Err(format!(
+            "field {}: it is required, and no column has its name",
+            field.name
+        ));
+    }
+    match others.next() {
+        Some((name, _)) if schema.dynamic().is_none() => Err(format!(
+            "column {}: the collection has neither this field nor dynamic keys, so write the file without it",
+            shown(name)
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a row needs no value for a field.
+pub(crate) fn can_be_null(field: &FieldSchema) -> bool {
+    field.nullable || field.default.is_some()
+}
+
+fn listed(names: &[&str]) -> String {
+    const NAMES_MAX: usize = 30;
+    let first: Vec<String> = names.iter().take(NAMES_MAX).map(|n| shown(n)).collect();
+    match names.len() {
+        0 => "no columns".to_owned(),
+        1 => format!("the one column {}", first[0]),
+        2..=NAMES_MAX => format!("the columns {}", first.join(", ")),
+        all => format!("{all} columns: {}, …", first.join(", ")),
+    }
+}
+
+/// A text of a file as a message quotes it.
+pub(crate) fn shown(text: &str) -> String {
+    const CHARS_MAX: usize = 60;
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{:?}…", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}
