@@ -92,6 +92,7 @@ def repeated_template():
 
 
 TOO_LARGE = {
+    "metrics": lambda: ("GetMetrics", milvus_pb2.GetMetricsRequest(request='{"a":[' + "0," * 5_000_000 + "0]}")),
     "parameters": lambda: search_with_zeros(8_000_000),
     "parameters that fit the budget as text": lambda: search_with_zeros(4_000_000),
     "conditions": lambda: ("Query", query("j||" * 700_000 + "j")),
@@ -99,7 +100,6 @@ TOO_LARGE = {
     "booleans": template_of_booleans,
     "json": template_of_json,
     "repeated template": repeated_template,
-    "metrics": lambda: ("GetMetrics", milvus_pb2.GetMetricsRequest(request='{"a":[' + "0," * 5_000_000 + "0]}")),
 }
 
 

@@ -49,8 +49,9 @@ impl Params {
                 Entry::Occupied(slot) if slot.get() == value => {}
                 Entry::Occupied(slot) => {
                     return Err(Failure::invalid(format!(
-                        "{path}.{key}: given twice, as {:?} and as {value:?}",
-                        slot.get()
+                        "{path}.{key}: given twice, as {} and as {}",
+                        quoted(slot.get()),
+                        quoted(value)
                     )));
                 }
             }
@@ -112,7 +113,10 @@ impl Params {
         };
         match text.trim().parse::<T>() {
             Ok(number) if number.is_finite() => Ok(Some(number)),
-            _ => Err(self.invalid(key, format_args!("{text:?} is not {}", T::expected()))),
+            _ => Err(self.invalid(
+                key,
+                format_args!("{} is not {}", quoted(text), T::expected()),
+            )),
         }
     }
 
@@ -125,7 +129,9 @@ impl Params {
             None => Ok(None),
             Some("true" | "True" | "TRUE" | "t" | "T" | "1") => Ok(Some(true)),
             Some("false" | "False" | "FALSE" | "f" | "F" | "0") => Ok(Some(false)),
-            Some(text) => Err(self.invalid(key, format_args!("{text:?} is not true or false"))),
+            Some(text) => {
+                Err(self.invalid(key, format_args!("{} is not true or false", quoted(text))))
+            }
         }
     }
 
@@ -166,6 +172,15 @@ impl Params {
     /// All settings, by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(k, v)| (k.as_str(), v.as_str()))
+    }
+}
+
+/// A value as error messages show it, of limited length.
+fn quoted(text: &str) -> String {
+    const CHARS_MAX: usize = 80;
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{:?}…", &text[..end]),
+        None => format!("{text:?}"),
     }
 }
 
