@@ -21,11 +21,12 @@ const WORDS: [&str; 6] = ["ant", "bee", "cat", "Dog", "élan", "猫"];
 
 fn schema() -> Arc<CollectionSchema> {
     let on = |param: &str| (param.to_owned(), "true".to_owned());
-    let body = FieldSchema {
+    let mut body = FieldSchema {
         nullable: true,
         type_params: vec![on("enable_analyzer"), on("enable_match")],
         ..field(BODY.0, "body", DataType::VarChar)
     };
+    holdfast_text::version::assign(&mut body);
     schema_of(vec![
         field(ID.0, "id", DataType::Int64),
         body,
@@ -203,4 +204,21 @@ fn a_phrase_that_is_too_long_is_an_error_of_the_client() {
     let batch = batch(&schema, 0, &[Some("ant".to_owned())]);
     let error = crate::eval(&fixture::predicate(&schema, &text), &batch, &schema).unwrap_err();
     assert!(matches!(error, crate::SegmentError::Invalid(_)), "{error}");
+}
+
+#[test]
+fn conditions_whose_terms_are_not_kept_are_answered_too() {
+    let schema = schema();
+    let long = |word: &str| format!("text_match(body, \"{word}{}\")", " ".repeat(65_000));
+    let conditions = ["ant", "a", "b", "c", "d", "bee"].map(long).join(" or ");
+    let texts = ["ant", "cat", "bee"].map(|text| Some(text.to_owned()));
+    let segment = growing(&schema, 1);
+    let rows = batch(&schema, 0, &texts);
+    segment.append(&rows, Timestamp(10), Lsn(1)).unwrap();
+    let spec = QuerySpec {
+        filter: Some(predicate(&schema, &conditions)),
+        ..query_spec()
+    };
+    let found = segment.query(&spec, &Cancel::new()).unwrap();
+    assert_eq!(ints_of(&found), [0, 2]);
 }

@@ -17,6 +17,12 @@ use crate::{SegmentError, cancellable, fields::downcast};
 /// holds a bit per row of the segment meanwhile. Further ones are answered row by row.
 const INDEXED_MAX: usize = 256;
 
+/// Bytes of the texts to look for whose terms are kept while a segment is read. Terms take many times as much. Those
+/// of further conditions are found again for each slice of rows.
+const KEPT_BYTES_MAX: usize = 256 << 10;
+/// What a condition counts for, beside its text.
+const CONDITION_BYTES: usize = 32;
+
 /// What a condition looks for, and where.
 type Key<'p> = (FieldId, &'p str, MatchMode);
 
@@ -28,8 +34,8 @@ pub(crate) struct TextMatches<'p>(HashMap<Key<'p>, Matcher>);
 enum Matcher {
     /// The matching rows, as the text index of the segment has them.
     Indexed(RoaringBitmap),
-    /// Divides each text into terms.
-    Analyzed(Analyzer, TextQuery),
+    /// Divides each text into terms. Has the query, if it is kept.
+    Analyzed(Analyzer, Option<Box<TextQuery>>),
 }
 
 impl<'p> TextMatches<'p> {
@@ -47,6 +53,7 @@ impl<'p> TextMatches<'p> {
         let mut conditions = Vec::new();
         collect(predicate, &mut conditions);
         let mut matches = HashMap::with_capacity(conditions.len());
+        let mut bytes = 0;
         for condition in conditions {
             let Predicate::TextMatch { access, text, mode } = condition else {
                 continue;
@@ -61,7 +68,8 @@ impl<'p> TextMatches<'p> {
                 None => {
                     let analyzer = analyzer(schema, access.field, cancel)?;
                     let query = text_query(&analyzer, text, *mode)?;
-                    Matcher::Analyzed(analyzer, query)
+                    bytes += CONDITION_BYTES + text.len();
+                    Matcher::Analyzed(analyzer, (bytes <= KEPT_BYTES_MAX).then(|| Box::new(query)))
                 }
             };
             cancel.check()?;
@@ -145,10 +153,16 @@ impl Evaluation<'_> {
                 let in_segment = (self.first_row + row) as u32;
                 column.is_valid(row).then(|| rows.contains(in_segment))
             }),
-            Matcher::Analyzed(analyzer, query) => self.each(selected, |row| {
-                let wanted = column.is_valid(row) && !self.cancel.is_cancelled();
-                wanted.then(|| query.matches(analyzer, column.value(row)))
-            }),
+            Matcher::Analyzed(analyzer, kept) => {
+                let query = match kept {
+                    Some(query) => &**query,
+                    None => &text_query(analyzer, text, mode)?,
+                };
+                self.each(selected, |row| {
+                    let wanted = column.is_valid(row) && !self.cancel.is_cancelled();
+                    wanted.then(|| query.matches(analyzer, column.value(row)))
+                })
+            }
         };
         self.cancel.check()?;
         Ok(truth)

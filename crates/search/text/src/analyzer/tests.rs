@@ -125,11 +125,11 @@ fn definitions_whose_work_cannot_be_interrupted_are_refused() {
     let synonyms: Vec<String> = (90..93).map(|len| "a".repeat(len)).collect();
     let synonyms = synonyms.join(",");
     let parts = r#"{"type": "decompounder", "word_list": ["a"]}"#;
-    let large = r"(?=\\w{9})".repeat(50);
+    let large = r"(?=\\w{9}a|b\\w)".repeat(40);
     for (filter, problem) in [
         (
             format!(r#"{{"type": "regex", "expr": "{large}"}}"#),
-            "more than 167772 bytes",
+            "more than 104857 bytes",
         ),
         (
             r#"{"type": "regex", "expr": "(?:(?:(?=a)|b){900}){900}"}"#.to_owned(),
