@@ -7,6 +7,8 @@
 
 use std::{
     collections::BTreeSet,
+    fs::DirBuilder,
+    os::unix::fs::DirBuilderExt,
     path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
@@ -297,14 +299,15 @@ fn list<'n>(names: impl Iterator<Item = &'n Arc<str>>) -> String {
     }
 }
 
-/// A folder that is deleted at the end.
+/// A folder that other users cannot read, and that is deleted at the end.
 struct Scratch(PathBuf);
 
 impl Scratch {
     fn new() -> anyhow::Result<Self> {
         let name = format!("holdfast-bootstrap-{}", std::process::id());
         let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path).with_context(|| path.display().to_string())?;
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
+        made.with_context(|| path.display().to_string())?;
         Ok(Self(path))
     }
 }

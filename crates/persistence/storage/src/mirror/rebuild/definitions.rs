@@ -17,8 +17,6 @@ use holdfast_types::Timestamp;
 use super::{RebuildError, write};
 use crate::mirror::Mirror;
 
-/// Key that exists while names move in several transactions. They need not agree meanwhile.
-const RENAMING: &str = "renaming";
 /// Prefixes of keys that do not depend on collections. Their changes are never taken back.
 const INDEPENDENT: [&str; 2] = ["access/", "worker/"];
 
@@ -55,7 +53,8 @@ impl Definitions {
         }
         names.sort_unstable();
         let stored = all.keys().filter(|key| key.starts_with("names/"));
-        all.contains_key(RENAMING) || stored.eq(&names)
+        // While names move in several transactions, they need not agree.
+        all.contains_key(keys::RENAMING) || stored.eq(&names)
     }
 }
 
