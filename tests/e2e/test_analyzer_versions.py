@@ -12,6 +12,7 @@ from pathlib import Path
 import first_analyzers
 import grpc
 import pytest
+from backups import Operator
 from expect import PARAMETER, refused
 from pymilvus import (
     CollectionSchema,
@@ -181,6 +182,14 @@ def test_stored_fields_answer_as_their_release_did_and_can_be_moved_over(start_s
         client.create_collection("copy", schema=CollectionSchema.construct_from_dict(described))
         check_version(client, name, "icu", 1)
         check_version(client, "copy", "icu", 2)
+
+        # A backup has the version of each field.
+        operator = Operator(server, tmp_path / "backups")
+        operator.create("both")
+        client.drop_collection(name)
+        operator.restore(f"collection {name}", "both")
+        check_version(client, name, "plain", 1)
+        check_version(client, name, "moved", 2)
 
 
 #: For each character of a term, the expression looks at all that follow: minutes for one text.
