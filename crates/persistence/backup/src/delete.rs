@@ -205,15 +205,25 @@ impl Location {
         let waiting = Instant::now();
         // All times are by the clock of the place.
         let announced = self.written_ms(&begun(folder)).await?.unwrap_or(0);
-        let oldest = announced - i64::try_from(ANNOUNCED_MAX.as_millis()).unwrap_or(i64::MAX);
         loop {
-            let deletions = self.list(&Path::from(DELETIONS)).await?.into_iter();
-            let mut written = deletions.map(|file| file.last_modified.timestamp_millis());
-            if written.all(|written| written < oldest) {
+            let deletions = self.list(&Path::from(DELETIONS)).await?;
+            if deletions.is_empty() {
                 return Ok(());
             }
             if waiting.elapsed() > WAIT_MAX {
-                break;
+                // The date alone proves nothing, because that clock may have jumped. But a deletion
+                // that is under way would have given way by now.
+                let mut written = deletions
+                    .iter()
+                    .map(|file| file.last_modified.timestamp_millis());
+                if written.any(|at| u128::from(at.abs_diff(announced)) <= ANNOUNCED_MAX.as_millis())
+                {
+                    break;
+                }
+                let left = deletions.into_iter().map(|file| file.location).collect();
+                // If they stay, the next backup waits again.
+                drop(self.remove_all(left).await);
+                return Ok(());
             }
             tokio::time::sleep(WAIT_POLL).await;
         }

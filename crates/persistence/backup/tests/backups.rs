@@ -249,6 +249,17 @@ async fn nothing_is_deleted_while_a_backup_is_being_made() {
     fs::write(deletion.join("1"), "").unwrap();
     let refused = world.location.begin("third").await.unwrap_err();
     assert_eq!(refused.code, Code::Unavailable);
+    // Whatever the clock of the place showed, a deletion gets time to give way, and no more.
+    let file = deletion.join("1");
+    let now = fs::metadata(&file).unwrap().modified().unwrap();
+    let day = std::time::Duration::from_secs(86_400);
+    for (name, date) in [("behind", now - day), ("ahead", now + day)] {
+        fs::create_dir_all(&deletion).unwrap();
+        fs::File::create(&file).unwrap().set_modified(date).unwrap();
+        let began = tokio::time::Instant::now();
+        world.location.begin(name).await.unwrap();
+        assert!(began.elapsed().as_secs() >= 60 && !file.exists());
+    }
 }
 
 #[tokio::test]
