@@ -333,10 +333,6 @@ async fn vectors_that_have_arrived_are_not_asked_for_again() {
     }
     let calls = seen.lock();
     let again = calls.iter().filter(|(path, ..)| path == "/second/embed");
-    let again = again.flat_map(|(.., body)| body["inputs"].as_array().unwrap());
-    assert!(
-        again
-            .into_iter()
-            .all(|text| text.as_str().unwrap() >= "text 4")
-    );
+    let mut again = again.flat_map(|(.., body)| body["inputs"].as_array().unwrap());
+    assert!(again.all(|text| text.as_str().unwrap() >= "text 4"));
 }

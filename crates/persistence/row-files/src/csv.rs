@@ -29,7 +29,7 @@ use records::{Cell, Record, Records};
 use values::Null;
 
 /// The separators that are found without an option.
-const USUAL_SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const USUAL_SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// How CSV files are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,8 +70,15 @@ pub(crate) fn read(
     let wrong = |line: u64, problem: String| {
         Failure::invalid(format!("file {}, line {line}: {problem}", source.name()))
     };
-    let (stream, end) = Stream::new(source, memory).map_err(unreadable)?;
-    let (mut records, separator) = open(stream, options.separator, schema).map_err(unreadable)?;
+    let (mut stream, end) = Stream::new(source, memory).map_err(unreadable)?;
+    let separator = separator(&mut stream, options.separator, schema).map_err(unreadable)?;
+    let key = &*options.null_key;
+    let begin = stream.fill_buf().map_err(unreadable)?;
+    let null = Null {
+        key,
+        quotes_make_text: has_bare_nulls(begin, separator, key).unwrap_or(false),
+    };
+    let mut records = Records::new(stream, separator);
     let mut first = Record::default();
     if !records.read(&mut first).map_err(unreadable)? {
         return Ok(0);
@@ -87,13 +94,6 @@ pub(crate) fn read(
     })?;
     // A file whose names have spaces after the separators has them before its values too.
     records.skips_spaces = first.is_spaced;
-    let key = &*options.null_key;
-    let null = Null {
-        key,
-        quotes_make_text: names.len() > 1
-            && header.iter().all(|c| c.text.is_empty() || !c.is_quoted)
-            && !key.contains(['"', char::from(separator)]),
-    };
     let keys = names.iter().map(|name| format!("{}:", Value::from(*name)));
     let keys: Vec<String> = keys.collect();
     let index_columns = names.iter().take_while(|name| name.is_empty()).count();
@@ -165,12 +165,8 @@ fn is_field(name: &str, schema: &CollectionSchema) -> bool {
     fields.any(|field| field.name.eq_ignore_ascii_case(name.trim()))
 }
 
-/// The records from the header on, and their separator.
-fn open<R: BufRead>(
-    mut text: R,
-    given: u8,
-    schema: &CollectionSchema,
-) -> io::Result<(Records<R>, u8)> {
+/// What separates the values of a text. Leaves it at its header.
+fn separator(text: &mut impl BufRead, given: u8, schema: &CollectionSchema) -> io::Result<u8> {
     let begin = text.fill_buf()?;
     // A line such as `sep=;` tells Excel the separator.
     let named = match *begin {
@@ -197,7 +193,31 @@ fn open<R: BufRead>(
     if named.is_some() {
         text.consume("sep=;".len());
     }
-    Ok((Records::new(text, found), found))
+    Ok(found)
+}
+
+/// Whether a file that begins so writes null without quotes: its header has none, or one of its first
+/// rows shows it. A program that puts quotes around everything may do so for null too.
+fn has_bare_nulls(begin: &[u8], separator: u8, key: &str) -> io::Result<bool> {
+    // The last line may go on.
+    let end = begin.iter().rposition(|byte| b"\r\n".contains(byte));
+    let mut records = Records::new(&begin[..end.unwrap_or(0)], separator);
+    let (mut first, mut record) = (Record::default(), Record::default());
+    records.read(&mut first)?;
+    let header = first.cells()?;
+    // Alone in a line an empty value needs quotes, and so does a key with these characters.
+    if header.len() < 2 || key.contains(['"', char::from(separator)]) {
+        return Ok(false);
+    }
+    let is_named = |name: &Cell| !name.text.is_empty();
+    let mut is_bare = !header.iter().any(|name| is_named(name) && name.is_quoted);
+    while !is_bare && records.read(&mut record)? {
+        let cells = record.cells()?;
+        let mut named = cells.iter().zip(&header).filter(|(_, name)| is_named(name));
+        is_bare = cells.iter().any(|cell| cell.is_quoted)
+            && named.any(|(cell, _)| cell.text == key && !cell.is_quoted);
+    }
+    Ok(is_bare)
 }
 
 /// The separator with which the header names the most fields. The given one wins a tie.

@@ -42,6 +42,8 @@ fn lines_are_the_rows_that_json_would_have() {
 fn an_empty_text_differs_from_null() {
     let rows = r#"[{"id": 1, "text": ""}, {"id": 2, "text": null}]"#;
     check_rows("id,text\n1,\"\"\n2,\n", &CsvOptions::default(), rows);
+    let quoted = "\"id\",\"text\"\n\"1\",\"\"\n\"2\",\n";
+    check_rows(quoted, &CsvOptions::default(), rows);
     let options = CsvOptions {
         null_key: "NULL".to_owned(),
         ..CsvOptions::default()

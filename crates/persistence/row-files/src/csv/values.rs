@@ -13,7 +13,7 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Null<'k> {
     pub(super) key: &'k str,
-    /// Whether the file has quotes only where they are needed. Then quotes around the key say that it
+    /// Whether the file writes null without quotes. Then quotes around the key say that it
     /// is text: polars, DuckDB and Postgres write an empty text so.
     pub(super) quotes_make_text: bool,
 }
