@@ -9,7 +9,7 @@
 //! | [`codes`]      | the codes of all rows, and distances between them                                       |
 //! | [`kernel`]     | the inner product of two rows' codes                                                    |
 //! | [`floats`]     | the same for full vectors                                                               |
-//! | [`copies`]     | the rows that are not inserted: copies of another row, and zero vectors                 |
+//! | [`copies`]     | the rows that are not inserted: copies, zero vectors, and some outliers                 |
 //! | [`graph`]      | inserts rows in batches                                                                 |
 //! | [`search`]     | finds the links of a new row                                                            |
 //! | [`neighbours`] | chooses links among the nearest rows                                                    |
@@ -210,7 +210,7 @@ impl HnswBuild<'_> {
         };
         if sample::codes_preserve_neighbours(&floats, &quantizer, &codes, cancel)? {
             let distances = CodeDistances::new(&codes, by_inner_product);
-            let built = self.graph(&distances, &floats, &old, cancel)?;
+            let built = self.graph(&distances, &floats, Some(&quantizer), &old, cancel)?;
             let stored = Some((&quantizer, &codes));
             return write(built, stored, &|a, b| distances.distance(a, b));
         }
@@ -220,7 +220,7 @@ impl HnswBuild<'_> {
             floats: &values,
             by_inner_product,
         };
-        let built = self.graph(&distances, &floats, &old, cancel)?;
+        let built = self.graph(&distances, &floats, None, &old, cancel)?;
         write(built, None, &|a, b| distances.distance(a, b))
     }
 
@@ -228,13 +228,14 @@ impl HnswBuild<'_> {
         &self,
         distances: &D,
         rows: &FloatRows<'_>,
+        quantizer: Option<&Quantizer>,
         old: &OldGraphs<'_>,
         cancel: &Cancel,
     ) -> Result<BuiltGraph, BuildError> {
         let (params, progress) = (self.params, &self.progress);
         match self.builder {
             GraphBuilder::Holdfast => {
-                let copies = Copies::find(distances, rows, old, cancel)?;
+                let copies = Copies::find(distances, rows, quantizer, old, cancel)?;
                 graph::build_graph(
                     distances,
                     rows.len(),

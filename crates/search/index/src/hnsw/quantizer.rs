@@ -72,7 +72,8 @@ impl Quantizer {
             }));
             let at = n - 1 - OUTLIERS_MAX;
             let largest = *sizes.select_nth_unstable_by(at, f32::total_cmp).1;
-            limit = limit.max(largest / OUTLIER_FACTOR);
+            // A little more, so that rounding makes no outliers of all rows with this value.
+            limit = limit.max(1.01 * largest / OUTLIER_FACTOR);
         }
         let scale = limit / 127.0;
         Self {
@@ -94,6 +95,15 @@ impl Quantizer {
             },
         );
         codes
+    }
+
+    /// Whether the row is an outlier whose codes have less than two thirds of its squared length.
+    pub(super) fn shortens(&self, row: &[f32]) -> bool {
+        let limit = 127.0 * self.scale;
+        let whole = floats::sum_of(row, &self.mean, |x, m| (x - m).powi(2));
+        let coded = floats::sum_of(row, &self.mean, |x, m| (x - m).abs().min(limit).powi(2));
+        let is_far = |(x, m): (&f32, &f32)| (x - m).abs() > OUTLIER_FACTOR * 127.0 * self.scale;
+        1.5 * coded < whole && row.iter().zip(&self.mean).any(is_far)
     }
 
     /// The part of a row's squared Euclidean distances that depends on the row alone.

@@ -165,8 +165,8 @@ impl<'a> Rescore<'a> {
     /// Whether codes cannot tell a large part of a beam from the last hit. If they ruled out none of
     /// it, more such nodes have dropped out.
     pub(super) fn is_crowded(&self, nearest: &[Candidate]) -> bool {
-        let from = self.bound(-1.0);
-        let near_last = nearest.iter().rev().take_while(|c| c.distance >= from);
+        let margin = self.bound(-1.0)..=self.bound(1.0);
+        let near_last = nearest.iter().filter(|c| margin.contains(&c.distance));
         near_last.count() >= CROWD_MIN.max(nearest.len() / 3)
     }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    blind_spots::BlindSpots,
+    blind_spots::{BlindSpots, LINKS_KEPT},
     block_walk::{NearestPool, PassingPool, walk_blocks, width_for},
     distances::{CodeDistances, ExactDistances},
     index::{HnswIndex, NeighbourCodes},
@@ -42,8 +42,8 @@ const ROWS_PER_SETTLED: f64 = 50.0;
 const ROWS_PER_PLACE: usize = 16;
 /// The same for a scan that compares vectors. Up to there, a scan of codes is taken.
 const VECTORS_PER_PLACE: usize = 4;
-/// The beam of a query that is far from all rows gets this many times `ef` as extra places.
-const FAR_EXTRA: usize = 3;
+/// A beam that has too little of the query's surroundings gets this many times `ef` as extra places.
+const EXTRA_PER_PLACE: usize = 3;
 /// For each hit beyond this number, a walk over blocks needs two places of `ef`.
 const HITS_ESTIMATED_WELL: usize = 10;
 /// Rows compared between two checks of the cancel flag.
@@ -127,7 +127,7 @@ impl Search<'_> {
     ///
     /// Nodes that `distance` cannot tell from the hits may fill the beam, and keep a walk from nearer
     /// ones. If there are many, it is repeated with extra places for them. So is the walk for a query
-    /// that is far from all rows.
+    /// that is far from all rows, and one whose beam a few groups of near-duplicates have filled.
     fn walk_wide_enough(
         &self,
         walk: impl Fn(usize) -> Result<Option<Vec<Candidate>>, Cancelled>,
@@ -140,8 +140,8 @@ impl Search<'_> {
             && let Some(found) = walk(extra)?
         {
             let is_far = |first: &Candidate| self.tuning.is_far(query, first.distance);
-            if extra == 0 && found.first().is_some_and(is_far) {
-                extra = FAR_EXTRA * self.ef;
+            if extra == 0 && (found.first().is_some_and(is_far) || self.mostly_in_groups(&found)) {
+                extra = EXTRA_PER_PLACE * self.ef;
                 continue;
             }
             let mut rescore = Rescore::new(self, exact, distance)?;
@@ -170,6 +170,14 @@ impl Search<'_> {
         rescore.add(&nearest)?;
         rescore.add_near_duplicates()?;
         Ok((rescore.into_hits(), SearchMethod::Graph))
+    }
+
+    /// Whether the nearest node, and most of the others, have several near-duplicates.
+    fn mostly_in_groups(&self, found: &[Candidate]) -> bool {
+        let in_group =
+            |c: &&Candidate| self.blind_spots.near_duplicates(c.node).len() >= LINKS_KEPT;
+        found.first().filter(in_group).is_some()
+            && 2 * found.iter().filter(in_group).count() > found.len()
     }
 
     /// Whether a scan takes no longer than a walk with this beam width.

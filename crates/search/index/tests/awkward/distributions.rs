@@ -68,6 +68,15 @@ pub(crate) const ALL: &[(&str, Distribution)] = &[
         set.rows.shuffle(&mut s.rng);
         set
     }),
+    ("a few rows along one axis", |s, n| {
+        let mut set = s.draw(n, Source::normal);
+        for (i, row) in set.rows.iter_mut().step_by(n / 3 + 1).enumerate() {
+            let length = (s.dim as f32).sqrt();
+            row.fill(0.0);
+            row[i] = length;
+        }
+        set
+    }),
     ("tight clusters", |s, n| s.clusters(n, 20, 0.001)),
     ("clusters", |s, n| s.clusters(n, 20, 0.08)),
     ("two clusters", |s, n| s.clusters(n, 2, 0.05)),

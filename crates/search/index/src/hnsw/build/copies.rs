@@ -1,16 +1,17 @@
-//! The rows that are not inserted into a graph: copies of another row, and zero vectors.
+//! The rows that are not inserted into a graph: copies of another row, zero vectors, and some outliers.
 //!
 //! Many equal rows fill the beam of each search that comes near them, so that new rows link to nothing
 //! else. One of them is inserted, and the others hang from it in a chain.
 //!
 //! By cosine or inner product, a zero vector is like no other row. In a Euclidean graph it would be
-//! nearer to most rows than their neighbours are, and take the place of their links.
+//! nearer to most rows than their neighbours are, and take the place of their links. So would an
+//! outlier that clipping has moved towards the mean. Searches compare outliers without the graph.
 
 use holdfast_types::Metric;
 
 use super::{graph::RowDistances, reuse::OldGraphs};
 use crate::{
-    hnsw::write::BuiltGraph,
+    hnsw::{quantizer::Quantizer, write::BuiltGraph},
     rows::FloatRows,
     search::{Cancel, Cancelled},
 };
@@ -29,23 +30,28 @@ pub(super) struct Copies {
 
 impl Copies {
     /// Rows are equal if `distances` cannot tell them apart. At least one row is inserted.
+    /// `quantizer` has made the codes, if `distances` are by codes.
     pub(super) fn find<D: RowDistances>(
         distances: &D,
         rows: &FloatRows<'_>,
+        quantizer: Option<&Quantizer>,
         old: &OldGraphs<'_>,
         cancel: &Cancel,
     ) -> Result<Self, Cancelled> {
         let mut inserted: Vec<u32> = (0..rows.len() as u32).collect();
         let (mut hashes, mut zeros) = (Vec::with_capacity(rows.len()), Vec::new());
+        let quantizer = quantizer.filter(|_| !distances.by_inner_product());
         let mut values = vec![0.0; rows.dim()];
-        for &row in &inserted {
+        for row in 0..rows.len() as u32 {
             cancel.check()?;
-            if rows.metric() != Metric::L2 {
-                rows.read(row as usize, &mut values);
-                if values.iter().all(|&x| x == 0.0) {
-                    zeros.push(row);
-                    continue;
-                }
+            rows.read(row as usize, &mut values);
+            if rows.metric() != Metric::L2 && values.iter().all(|&x| x == 0.0) {
+                zeros.push(row);
+                continue;
+            }
+            if quantizer.is_some_and(|quantizer| quantizer.shortens(&values)) {
+                inserted[row as usize] = NONE;
+                continue;
             }
             hashes.push((crc32c::crc32c(distances.bytes(row)), row));
         }
@@ -66,8 +72,11 @@ impl Copies {
                 inserted[row as usize] = chain[0];
             }
         }
-        for &row in zeros.iter().skip(usize::from(hashes.is_empty())) {
+        for &row in &zeros {
             inserted[row as usize] = NONE;
+        }
+        if let (true, Some(first)) = (hashes.is_empty(), inserted.first_mut()) {
+            *first = 0;
         }
         chains.push(zeros);
         Ok(Self { inserted, chains })
@@ -87,7 +96,7 @@ impl Copies {
         Some(self.inserted[row as usize]).filter(|&row| row != NONE)
     }
 
-    /// Links the rows of each chain in both directions. The writer makes that of zero vectors reachable.
+    /// Links the rows of each chain in both directions. The writer makes zero vectors and outliers reachable.
     pub(super) fn link(&self, graph: &mut BuiltGraph) {
         for pair in self.chains.iter().flat_map(|chain| chain.windows(2)) {
             // The first link of a row leads to its nearest neighbour.
