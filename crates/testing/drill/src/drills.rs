@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::{fault::Fault, recovery::Recovery, report::Figures};
+use crate::{clocks::WrongClock, fault::Fault, recovery::Recovery, report::Figures};
 
 /// A fault, and what must hold.
 #[derive(Clone, Copy, Debug)]
@@ -240,6 +240,30 @@ pub const ALL: &[Drill] = &[
         expect: &[Expect::Back(ms(15_000))],
         replicas: 2,
         short: true,
+    },
+    Drill {
+        name: "clock-primary",
+        description: "the clock of a stream-node that owns channels is ten minutes ahead, then behind",
+        fault: Fault::Clock(WrongClock::Of("stream-node")),
+        expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
+        replicas: 2,
+        short: false,
+    },
+    Drill {
+        name: "clock-all",
+        description: "the clocks of all processes are ten minutes ahead, then behind",
+        fault: Fault::Clock(WrongClock::All),
+        expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
+        replicas: 2,
+        short: false,
+    },
+    Drill {
+        name: "clock-at-start",
+        description: "a stream-node is killed, and starts with a clock that is ten minutes ahead, then behind",
+        fault: Fault::Clock(WrongClock::AtStart("stream-node")),
+        expect: &[Expect::NoFailedRead],
+        replicas: 2,
+        short: false,
     },
     Drill {
         name: "etcd-lost",

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::{
     bucket,
+    clocks::WrongClock,
     cluster::STOP_MAX,
     damage,
     member::State,
@@ -58,6 +59,8 @@ pub enum Fault {
     QueryNodes,
     /// `kill -9` of every process.
     KillAll,
+    /// Clocks are ahead and behind in turn.
+    Clock(WrongClock),
     /// Something is lost that only a recovery or a backup brings back.
     Recovery(Recovery),
 }
@@ -108,6 +111,7 @@ impl Fault {
             Self::Rolling => rolling_restart(testbed).await,
             Self::StreamNodes => scale::stream_nodes(testbed).await,
             Self::KillAll => kill_all(testbed).await,
+            Self::Clock(whose) => whose.inject(testbed).await,
             Self::Recovery(which) => which.inject(testbed).await,
         }
     }

@@ -35,6 +35,7 @@
 //! | [`client_stats`] | what clients noticed of a fault; no I/O            |
 //! | [`drills`]       | the list of drills: faults, and what must hold     |
 //! | [`fault`]        | injects faults and repairs them                    |
+//! | [`clocks`]       | makes clocks jump                                  |
 //! | `damage`         | damages objects, and checks what is read then      |
 //! | `scale`          | adds and removes nodes                             |
 //! | [`recovery`]     | loses what only a recovery or a backup brings back |
@@ -48,6 +49,7 @@ pub mod bucket;
 pub mod checker;
 pub mod client;
 pub mod client_stats;
+pub mod clocks;
 pub mod cluster;
 mod damage;
 pub mod disk;

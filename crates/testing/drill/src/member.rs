@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use tokio::{net::TcpStream, process::Command, time::timeout};
 
 use crate::{
-    bucket,
+    bucket, clocks,
     disk::{self, SmallDisk},
     http::HttpPort,
     network::Namespace,
@@ -154,6 +154,9 @@ impl Member {
             }
         };
         remove_settings(&mut command);
+        if self.spec.has_fake_clock {
+            clocks::preload(self, &mut command)?;
+        }
         match self.spec.kind {
             ProcessKind::Etcd => self.etcd(&mut command, env),
             ProcessKind::Bucket => {

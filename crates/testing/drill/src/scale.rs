@@ -36,6 +36,7 @@ fn spec(name: &str, role: &'static str) -> ProcessSpec {
         kind: ProcessKind::Holdfast(role),
         zone: 3,
         small_disk: None,
+        has_fake_clock: false,
     }
 }
 

@@ -108,13 +108,18 @@ pub async fn run(drill: &Drill, plan: &Plan) -> Outcome {
 /// The cluster that a drill needs.
 fn setup(drill: &Drill, plan: &Plan) -> Setup {
     let mut setup = Setup::all_roles();
-    if let Fault::Recovery(_) = drill.fault {
+    if let Fault::Recovery(_) | Fault::Clock(_) = drill.fault {
         setup.processes = topology::shared_roles();
     }
     setup.namespaces = drill.fault.needs_namespaces();
     if drill.fault.needs_small_disks() {
         let log_nodes = setup.processes.iter_mut().filter(|p| p.has("log-node"));
         log_nodes.for_each(|spec| spec.small_disk = Some(SMALL_DISK));
+    }
+    if let Fault::Clock(_) = drill.fault {
+        for spec in &mut setup.processes {
+            spec.has_fake_clock = matches!(spec.kind, topology::ProcessKind::Holdfast(_));
+        }
     }
     setup.dir.clone_from(&plan.dir);
     setup.port_base = plan.port_base;
@@ -129,7 +134,8 @@ async fn attempt(drill: &Drill, plan: &Plan, outcome: &mut Outcome) -> anyhow::R
     let profile = match drill.fault {
         // That one measures latencies, which needs many requests.
         Fault::Recovery(Recovery::BackupUnderLoad) => plan.profile.clone(),
-        Fault::Recovery(_) => LoadProfile::gentle(),
+        // libfaketime makes every look at the time slow.
+        Fault::Recovery(_) | Fault::Clock(_) => LoadProfile::gentle(),
         _ => plan.profile.clone(),
     };
     let profile = LoadProfile {

@@ -22,6 +22,8 @@ pub struct ProcessSpec {
     pub zone: u8,
     /// Size in bytes of its own small disk, which can be filled. Needs root.
     pub small_disk: Option<u64>,
+    /// Whether a drill can set its clock.
+    pub has_fake_clock: bool,
 }
 
 impl ProcessSpec {
@@ -46,6 +48,7 @@ fn in_zones(
         kind,
         zone: *zone,
         small_disk: None,
+        has_fake_clock: false,
     })
 }
 
@@ -92,6 +95,7 @@ pub fn only_log_nodes(count: usize, small_disk: Option<u64>) -> Vec<ProcessSpec>
         kind: ProcessKind::Holdfast("log-node"),
         zone,
         small_disk: small_disk.filter(|_| index + 1 == count),
+        has_fake_clock: false,
     });
     in_zones("etcd", ProcessKind::Etcd, &[1])
         .chain(log_nodes)
