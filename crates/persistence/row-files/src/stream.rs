@@ -14,6 +14,10 @@ use crate::{
     text::{CHUNK_BYTES, Text},
 };
 
+/// A row that is longer is most likely the rest of a damaged file. If there is no memory for it, the
+/// import is not tried again.
+const LONG_ROW_BYTES: u64 = 16 << 20;
+
 /// What a reader of rows tells the stream: that a row has ended.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowEnd(Rc<Cell<u64>>);
@@ -58,7 +62,11 @@ impl<'m> Stream<'m> {
             )));
         }
         let reading = self.text.memory_bytes + CHUNK_BYTES;
-        self.memory.cover(reading + ROW_COPIES * unfinished)?;
+        let covered = self.memory.cover(reading + ROW_COPIES * unfinished);
+        covered.map_err(|error| match unfinished > LONG_ROW_BYTES {
+            true => io::Error::other(format!("a row has more than {unfinished} bytes: {error}")),
+            false => error,
+        })?;
         self.chunk.clear();
         self.used = 0;
         let mut next = self.text.reader.by_ref().take(CHUNK_BYTES);

@@ -7,6 +7,9 @@ use std::io::{self, BufRead};
 
 /// Maximum number of values in a record.
 const VALUES_MAX: usize = 16_384;
+/// Maximum size of a record of several lines. So a quote that is not closed is found before the rest of
+/// a large file is in memory.
+const LINES_BYTES_MAX: usize = 8 << 20;
 
 /// The values of a line, or of several if quotes enclose their ends.
 #[derive(Debug, Default)]
@@ -152,6 +155,11 @@ impl<R: BufRead> Records<R> {
             self.input.consume(used);
             if is_whole {
                 return Ok(true);
+            }
+            if state == State::Quoted && self.line > opened && record.bytes.len() > LINES_BYTES_MAX
+            {
+                let problem = format!("is not closed within {LINES_BYTES_MAX} bytes");
+                return Err(wrong_quote(opened, &problem));
             }
         }
     }

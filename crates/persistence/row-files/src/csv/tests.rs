@@ -81,6 +81,8 @@ fn a_wrong_line_is_refused_with_its_place_and_cause() {
     ] {
         check_refused("a.csv", lines.as_bytes(), expect);
     }
+    let long = format!("id,text\n1,\"a\n{}", "2,some text\n".repeat(800_000));
+    check_refused("a.csv", long.as_bytes(), "is not closed within");
     check_refused("a.csv", b"id,text\n1,caf\xe9\n", "line 2: it is not UTF-8");
     let options = CsvOptions {
         separator: b';',
