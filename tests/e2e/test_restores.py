@@ -232,3 +232,18 @@ def test_backups_in_a_folder_are_listed_shown_and_verified_without_a_server(star
     largest.write_bytes(bytes(largest.stat().st_size))
     with pytest.raises(RuntimeError, match=largest.name):
         operator.run("backup", "verify", "nightly", *place)
+
+
+def test_generated_keys_replace_no_restored_row(start_server, tmp_path):
+    source, target = start_server(name="source"), start_server(name="target")
+    rows = [{"vector": [n, 1.0]} for n in range(3000)]
+    with closing(MilvusClient(source.uri)) as client:
+        client.create_collection("notes", dimension=2, auto_id=True)
+        client.insert("notes", rows)
+    Operator(source, tmp_path / "backups").create("all")
+    Operator(target, tmp_path / "backups").restore("collection notes", "all")
+    bootstrap(tmp_path / "backups" / "all", tmp_path / "new")
+    for server in (target, start_server(name="new")):
+        with closing(MilvusClient(server.uri)) as client:
+            client.insert("notes", rows)
+            assert count(client, "notes") == 6000

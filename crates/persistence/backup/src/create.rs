@@ -33,6 +33,8 @@ pub struct BackedUpState {
     pub logins: Logins,
     /// `None` for a backup without users.
     pub users: Option<BackedUpUsers>,
+    /// The first id that was not allocated.
+    pub next_id: i64,
 }
 
 /// A collection as it was at a timestamp. Its objects must be kept until the backup is complete.
@@ -162,6 +164,7 @@ impl Location {
             databases: state.databases.iter().map(|d| (**d).clone()).collect(),
             collections,
             logins: state.logins,
+            next_id: Some(state.next_id),
             users: state.users.clone(),
         };
         progress.enter("completing");

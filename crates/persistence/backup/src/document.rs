@@ -36,6 +36,8 @@ pub struct Backup {
     pub logins: Logins,
     /// `None` if it is without users.
     pub users: Option<BackedUpUsers>,
+    /// All keys that its server has generated are below this. `None` if the backup does not say.
+    pub next_id: Option<i64>,
 }
 
 /// The users, roles, privilege groups and API keys in a backup.
@@ -131,6 +133,7 @@ impl Backup {
             collections,
             logins,
             users,
+            next_id,
         } = self;
         let message = wire::Backup {
             name: name.clone(),
@@ -144,6 +147,7 @@ impl Backup {
                 Logins::On => Some(true),
             },
             users: users.clone().map(users_to_wire),
+            next_id: *next_id,
         };
         envelope::seal(MAGIC, FORMAT_VERSION, &message.encode_to_vec())
     }
@@ -162,6 +166,7 @@ impl Backup {
             collections,
             had_logins,
             users,
+            next_id,
         } = wire::Backup::decode(payload).map_err(|e| e.to_string())?;
         let databases = databases.iter().map(|d| database_from_bytes(d));
         let collections = collections.into_iter().map(collection_from_wire);
@@ -177,6 +182,7 @@ impl Backup {
                 Some(true) => Logins::On,
             },
             users: users.map(users_from_wire),
+            next_id,
         };
         backup.check()?;
         Ok(backup)

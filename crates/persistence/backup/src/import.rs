@@ -9,6 +9,7 @@ use std::{collections::HashMap, sync::Arc};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
     Catalog, CollectionMeta, CollectionState, IndexMeta, LoadSpec, PartitionMeta, SegmentIndex,
+    band_above_keys,
 };
 use holdfast_storage::{
     FileEntry, IndexEntry, Manifest, Manifests, NextManifest, ObjectInfo, ObjectPath, SegmentEntry,
@@ -122,7 +123,13 @@ impl Location {
         import: &Import,
         progress: &Progress,
     ) -> Result<CollectionMeta, Failure> {
-        let id = target.catalog.begin_restore().await?;
+        let meta = &collection.meta;
+        // A generated key that the collection has already would replace its row.
+        let floor = match meta.schema.fields.iter().any(|field| field.auto_id) {
+            true => band_above_keys(meta.id, backup.next_id),
+            false => 0,
+        };
+        let id = target.catalog.begin_restore(floor).await?;
         let imported = self.import_as(id, backup, collection, target, import, progress);
         let failure = match imported.await {
             Ok(meta) => return Ok(meta),
@@ -131,7 +138,7 @@ impl Location {
         if let Err(error) = target.give_up(id).await {
             tracing::warn!(collection = %id, %error, "the data of a failed restore could not be removed yet; the next restore, or the next coordinator, tries again");
         }
-        let name = &collection.meta.name;
+        let name = &meta.name;
         Err(failure.within(format_args!("restoring collection {name}")))
     }
 

@@ -126,6 +126,7 @@ impl World {
             ts: TS,
             release: "test".to_owned(),
             logins: holdfast_types::backup::Logins::Off,
+            next_id: 1_000_000,
             users: None,
             databases: self
                 .target

@@ -33,7 +33,7 @@ pub mod testing;
 pub use catalog::{
     Catalog, collection_name_not_found, collection_not_found, collection_not_loaded,
     database_not_found,
-    ids::ids_above,
+    ids::{band_above_keys, ids_above},
     imports::{Import, ImportFile, ImportState, KEY_BLOCK_ROWS, StoredImport},
     protected::{ProtectedTimestamp, protection_timestamp},
     restored::{AliasChanges, PublishedCollection, RestoredCollection, UndoneRestore},

@@ -67,6 +67,7 @@ fn sample() -> Backup {
             objects: 2,
         }],
         logins: Logins::Unknown,
+        next_id: None,
         users: None,
     }
 }

@@ -203,6 +203,7 @@ impl Process {
             ts: Timestamp(1_000),
             release: "test".to_owned(),
             logins: holdfast_types::backup::Logins::Off,
+            next_id: 1_000_000,
             users: None,
             databases: self
                 .target

@@ -2,11 +2,15 @@
 //!
 //! Rows need ids too, for generated keys and for segments. So a process whose store can be down keeps
 //! a reserve, and its writes go on meanwhile.
+//!
+//! A restored collection may have keys that another server has generated. So ids are divided into
+//! *bands*, and no process hands out an id from a band below that of a collection's id. A restore gives
+//! its collection an id in a band above all its keys, which makes every process give up its blocks.
 
 use std::{collections::VecDeque, convert::Infallible, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, CollectionId, Failure};
 use tokio::sync::{Mutex, watch};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, outages::Outages, put};
@@ -35,6 +39,9 @@ const RESERVE_RETRY: Duration = Duration::from_secs(1);
 /// its definitions.
 const IDS_SKIPPED: i64 = 1_000_000_000_000;
 
+/// Number of ids in a band.
+const BAND_IDS: i64 = 1 << 32;
+
 /// Ids that this process may hand out.
 #[derive(Default)]
 pub(super) struct Ids {
@@ -46,10 +53,11 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// The first of `count` consecutive ids, if a block has so many.
-    fn take(&self, count: i64) -> Option<i64> {
+    /// The first of `count` consecutive ids from `floor` on, if a block has so many.
+    fn take(&self, count: i64, floor: i64) -> Option<i64> {
         let mut first = None;
         self.blocks.send_if_modified(|blocks| {
+            discard_below(blocks, floor);
             let fits = |block: &Range<i64>| block.end - block.start >= count;
             let Some(at) = blocks.iter().position(fits) else {
                 return false;
@@ -62,6 +70,26 @@ impl Ids {
         });
         first
     }
+}
+
+fn discard_below(blocks: &mut VecDeque<Range<i64>>, floor: i64) {
+    blocks.retain_mut(|block| {
+        block.start = block.start.max(floor);
+        !block.is_empty()
+    });
+}
+
+/// The first id of the band that has this one.
+fn band_start(id: i64) -> i64 {
+    id - id % BAND_IDS
+}
+
+/// The first id of a band above all keys that another server has generated for its collection `id`.
+/// `next_id` is the first id that it had not allocated, if that is known.
+#[must_use]
+pub fn band_above_keys(id: CollectionId, next_id: Option<i64>) -> i64 {
+    let next_id = next_id.unwrap_or(id.0.saturating_add(IDS_SKIPPED));
+    band_start(next_id.saturating_add(BAND_IDS))
 }
 
 fn is_low(blocks: &VecDeque<Range<i64>>) -> bool {
@@ -91,21 +119,36 @@ impl Catalog {
     /// # Errors
     /// `InvalidArgument` for more than 16 777 216 ids at once; any error of the store.
     pub async fn allocate_ids(&self, count: u32) -> Result<i64, Failure> {
+        self.allocate_ids_from(0, count).await
+    }
+
+    /// The first id that no process has taken.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn next_id(&self) -> Result<i64, Failure> {
+        let read = self.read::<NextId>(keys::NEXT_ID).await?;
+        Ok(read.map_or(FIRST_ID, |(NextId(next), _)| next))
+    }
+
+    /// Like [`Self::allocate_ids`], with no id below `floor`.
+    pub(super) async fn allocate_ids_from(&self, floor: i64, count: u32) -> Result<i64, Failure> {
         if count > IDS_PER_CALL_MAX {
             return Err(Failure::invalid(format!(
                 "{count} ids were requested at once, the maximum is {IDS_PER_CALL_MAX}"
             )));
         }
         let count = i64::from(count);
-        if let Some(first) = self.ids.take(count) {
+        let floor = floor.max(band_start(self.snapshot().highest_id().0));
+        if let Some(first) = self.ids.take(count, floor) {
             return Ok(first);
         }
         let _requesting = self.ids.outages.lock(&self.ids.requesting).await?;
         loop {
-            if let Some(first) = self.ids.take(count) {
+            if let Some(first) = self.ids.take(count, floor) {
                 return Ok(first);
             }
-            self.add_block(count.max(BLOCK_IDS)).await?;
+            self.add_block(count.max(BLOCK_IDS), floor).await?;
         }
     }
 
@@ -114,10 +157,18 @@ impl Catalog {
     pub async fn keep_ids_in_reserve(&self) -> Infallible {
         let mut blocks = self.ids.blocks.subscribe();
         loop {
+            let snapshot = self.snapshot();
+            let (floor, revision) = (band_start(snapshot.highest_id().0), snapshot.revision());
+            drop(snapshot);
+            self.ids.blocks.send_modify(|own| discard_below(own, floor));
             // This can't fail: `self` holds the sender.
-            drop(blocks.wait_for(is_low).await);
+            let running_low = async { drop(blocks.wait_for(is_low).await) };
+            tokio::select! {
+                () = running_low => {}
+                Ok(_) = self.wait_for_newer(revision) => continue,
+            }
             let requesting = self.ids.requesting.lock().await;
-            let added = self.add_block(2 * RESERVE_IDS_MIN).await;
+            let added = self.add_block(2 * RESERVE_IDS_MIN, floor).await;
             drop(requesting);
             if let Err(error) = added {
                 tracing::warn!(
@@ -129,18 +180,19 @@ impl Catalog {
         }
     }
 
-    async fn add_block(&self, size: i64) -> Result<(), Failure> {
-        let block = self.take_block(size).await;
+    async fn add_block(&self, size: i64, floor: i64) -> Result<(), Failure> {
+        let block = self.take_block(size, floor).await;
         let block = block.inspect_err(|failure| self.ids.outages.note(failure))?;
         let blocks = &self.ids.blocks;
         blocks.send_modify(|blocks| blocks.push_back(block));
         Ok(())
     }
 
-    async fn take_block(&self, size: i64) -> Result<Range<i64>, Failure> {
+    async fn take_block(&self, size: i64, floor: i64) -> Result<Range<i64>, Failure> {
         for _ in 0..ATTEMPTS_MAX {
             let read = self.read::<NextId>(keys::NEXT_ID).await?;
             let next = read.as_ref().map_or(FIRST_ID, |(NextId(next), _)| *next);
+            let next = next.max(floor);
             let Some(end) = next.checked_add(size) else {
                 return Err(Failure::new(Code::QuotaExceeded, "all ids are used up"));
             };

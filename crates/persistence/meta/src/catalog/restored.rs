@@ -72,12 +72,13 @@ pub struct UndoneRestore {
 }
 
 impl Catalog {
-    /// Allocates the id of a collection that will be restored, and notes that.
+    /// Allocates the id of a collection that will be restored, and notes that. It is at least
+    /// `floor`: see [`crate::band_above_keys`].
     ///
     /// # Errors
     /// Any error of the store.
-    pub async fn begin_restore(&self) -> Result<CollectionId, Failure> {
-        let id = CollectionId(self.allocate_ids(1).await?);
+    pub async fn begin_restore(&self, floor: i64) -> Result<CollectionId, Failure> {
+        let id = CollectionId(self.allocate_ids_from(floor, 1).await?);
         let key = keys::restoring(id);
         let note = Txn::new().put(&key, envelope::seal(&key, &[]));
         match self.store.txn(note).await? {

@@ -25,6 +25,8 @@ pub struct CatalogSnapshot {
     collections: Buckets<CollectionId, Arc<CollectionMeta>>,
     /// The revision at which each collection was last changed.
     revisions: Buckets<CollectionId, u64>,
+    /// The highest id that a collection has, or has had in an earlier snapshot.
+    highest_id: CollectionId,
     /// Names and aliases of active collections.
     names: HashMap<DatabaseId, Arc<Buckets<String, Named>>>,
     /// The collections that are being dropped.
@@ -49,6 +51,10 @@ impl CatalogSnapshot {
     /// Revision of the last change of a collection, even while it is being dropped.
     pub(super) fn revision_of(&self, id: CollectionId) -> Option<u64> {
         self.revisions.get(&id).copied()
+    }
+
+    pub(super) fn highest_id(&self) -> CollectionId {
+        self.highest_id
     }
 
     /// All resource groups.
@@ -201,6 +207,7 @@ impl CatalogSnapshot {
             groups: Arc::default(),
             collections: Buckets::new(),
             revisions: Buckets::new(),
+            highest_id: CollectionId(0),
             names: HashMap::new(),
             dropping: Arc::default(),
             shards: BTreeMap::new(),
@@ -288,6 +295,7 @@ impl CatalogSnapshot {
 
     fn add(&mut self, meta: &Arc<CollectionMeta>) {
         self.collections.insert(meta.id, Arc::clone(meta));
+        self.highest_id = self.highest_id.max(meta.id);
         if meta.state == CollectionState::Dropping {
             Arc::make_mut(&mut self.dropping).insert(meta.id, Arc::clone(meta));
             return;

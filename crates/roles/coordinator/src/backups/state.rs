@@ -100,6 +100,7 @@ impl CoordinatorService {
                 collections,
                 logins,
                 users,
+                next_id: self.parts.catalog.next_id().await?,
             },
             pins: pins.into_iter().flatten().collect(),
         })
