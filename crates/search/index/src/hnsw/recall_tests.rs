@@ -109,7 +109,7 @@ fn as_many_hits_as_the_beam_is_wide() {
 
 #[test]
 fn one_dimension() {
-    check_f32(1000, 1, 1.0, 10);
+    check_f32(4000, 1, 1.0, 10);
 }
 
 #[test]

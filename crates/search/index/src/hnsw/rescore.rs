@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     kernel::{ordered, prefetch, prefetch_ends},
-    search::{Cancelled, DistanceRange, Neighbor, TopK},
+    search::{Cancelled, DistanceRange, Neighbor},
 };
 
 /// Minimum number of exact comparisons that show how far codes are off.
@@ -36,7 +36,8 @@ pub(super) struct Rescore<'a> {
     blind_spots: &'a BlindSpots,
     /// Without the upper bound, so that there is a last hit to measure from.
     within: DistanceRange,
-    top: TopK,
+    /// At most `k`, nearest first. They come almost in order, so this is faster than a heap.
+    hits: Vec<Neighbor>,
     /// The nodes that need no further look.
     seen: Visited,
     /// Nodes whose near-duplicates have not been looked at.
@@ -64,7 +65,7 @@ impl<'a> Rescore<'a> {
                 from: search.within.from,
                 to: Bound::Unbounded,
             },
-            top: TopK::new(search.k, index.len()),
+            hits: Vec::with_capacity(search.k.min(index.len()) + 1),
             seen: Visited::take(index.len()),
             open: Vec::new(),
             error: 0.0,
@@ -177,14 +178,15 @@ impl<'a> Rescore<'a> {
 
     /// The hits, nearest first.
     pub(super) fn into_hits(self) -> Vec<Neighbor> {
-        let mut hits = self.top.into_sorted();
+        let mut hits = self.hits;
         hits.retain(|hit| self.search.within.contains(hit.distance));
         hits
     }
 
     /// The distance of the last hit, plus this number of margins for the error of codes.
     fn bound(&self, margins: f32) -> f32 {
-        let last = self.top.farthest().unwrap_or(f32::INFINITY);
+        let last = self.hits.get(self.search.k - 1);
+        let last = last.map_or(f32::INFINITY, |hit| hit.distance);
         ordered(last + margins * 2.0 * self.error)
     }
 
@@ -206,7 +208,13 @@ impl<'a> Rescore<'a> {
         let distance = (self.exact)(data_row as usize);
         if self.within.contains(distance) {
             let row = index.segment_row(data_row);
-            self.top.offer(Neighbor { row, distance });
+            let hit = Neighbor { row, distance };
+            let place = match self.hits.last() {
+                Some(last) if hit < *last => self.hits.partition_point(|other| *other < hit),
+                _ => self.hits.len(),
+            };
+            self.hits.insert(place, hit);
+            self.hits.truncate(self.search.k);
         }
         distance
     }

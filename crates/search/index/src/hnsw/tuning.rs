@@ -101,6 +101,7 @@ impl Tuning {
     /// that are near each other, which the hits of such a query are not.
     pub(super) fn is_far(&self, query: &[f32], first: f32) -> bool {
         match self.metric {
+            Metric::Ip if first < 0.0 && self.far >= 0.0 => false,
             Metric::Ip => first > self.far * floats::dot(query, query).sqrt(),
             _ => first > self.far,
         }
