@@ -213,6 +213,27 @@ mod tests {
         assert_eq!(read.params.unwrap().get(), r#"{"Key": null}"#);
     }
 
+    /// Every text that differs from a request by a cut, or by one character that means something in
+    /// JSON. Nothing may panic, and what is not JSON is never accepted.
+    #[test]
+    fn damaged_requests_are_refused_or_read() {
+        let text = r#"{"CollectionName":"é\n","partitionNames":["p"],"search":[{"limit":-1},{"x":[null]}],"params":{"a":{}}}"#;
+        for (at, old) in text.char_indices() {
+            let (before, after) = (&text[..at], &text[at + old.len_utf8()..]);
+            assert!(parse::<Outer>(before).is_err(), "{before}");
+            for new in "{}[]\",:\\ 0e-nſ\0".chars() {
+                for damaged in [
+                    format!("{before}{after}"),
+                    format!("{before}{new}{after}"),
+                    format!("{before}{new}{old}{after}"),
+                ] {
+                    let is_json = serde_json::from_str::<serde_json::Value>(&damaged).is_ok();
+                    assert!(parse::<Outer>(&damaged).is_err() || is_json, "{damaged}");
+                }
+            }
+        }
+    }
+
     #[test]
     fn refusals_name_their_place() {
         for (members, code, start) in [
