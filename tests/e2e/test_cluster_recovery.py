@@ -116,6 +116,20 @@ def refuse_and_repair(cluster: Cluster) -> None:
         starting.result()
 
 
+def start_or_repair(cluster: Cluster) -> None:
+    """Starts the cluster on a snapshot that lacks no definition. Log-nodes refuse it if a log segment has ended since."""
+
+    def has_decided() -> bool:
+        return starting.done() or any(OLDER in node.state() for node in cluster.nodes)
+
+    with ThreadPoolExecutor(1) as pool:
+        starting = pool.submit(cluster.start_missing)
+        wait_until("it decides", has_decided, timeout=120, interval=0.2)
+        if not starting.done():
+            assert NOTHING in bootstrap(cluster).stdout
+        starting.result()
+
+
 def test_a_dropped_user_does_not_come_back(cluster, tmp_path):
     with connect(cluster) as client:
         client.create_user("former", "a-long-password")
@@ -160,7 +174,7 @@ def test_generated_keys_are_not_given_out_again(cluster, tmp_path):
     etcdctl(cluster, "snapshot", "save", str(tmp_path / "snapshot"))
     first = insert()
     go_back(cluster, tmp_path / "snapshot")
-    cluster.start_missing()
+    start_or_repair(cluster)
     assert first.isdisjoint(insert())
     with connect(cluster) as client:
         counted = client.query("generated", output_fields=["count(*)"], consistency_level="Strong")
