@@ -1,6 +1,6 @@
 //! Parameters of reads that are not built and would change the result. They are refused, so that no
-//! client mistakes one result for the other. Parameters that only make a search faster or more
-//! thorough in Milvus (`hints`, `nprobe`) are accepted without effect.
+//! client mistakes one result for the other. Parameters that only make a search faster in
+//! Milvus, such as `hints`, are accepted without effect.
 
 use holdfast_proto::kv::Params;
 use holdfast_types::Failure;
