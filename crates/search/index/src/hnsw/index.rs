@@ -423,7 +423,7 @@ impl HnswIndex {
             data,
             query,
             k,
-            ef: tuning.width(ef.max(k)),
+            ef: tuning.width(k, ef),
             allow,
             within,
             cancel,

@@ -102,7 +102,7 @@ fn every_data_type() {
 
 #[test]
 fn as_many_hits_as_the_beam_is_wide() {
-    for (rows, dim, k) in [(1500, 3, 40), (1500, 12, 40), (5000, 12, 300)] {
+    for (rows, dim, k) in [(1500, 3, 40), (1500, 12, 40), (7000, 12, 300)] {
         check_f32(rows, dim, 1.0, k);
     }
 }

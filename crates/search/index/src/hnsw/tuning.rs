@@ -27,6 +27,8 @@ const NARROW: usize = 16;
 const WIDE: usize = 96;
 /// Up to this share of missed hits, a graph with more links would find less than 0.02 more.
 const MISSED_MAX: f64 = 0.05;
+/// A beam is far too narrow if it would have to be this many times as wide.
+const FAR_TOO_NARROW: usize = 4;
 /// Blocks are used unless their walks miss this share of the hits more than those over links.
 const BLOCKS_LOSS_MAX: f64 = 0.025;
 /// A query is far from the rows if the squared distance to its first hit is this many times that of a
@@ -89,12 +91,20 @@ impl Tuning {
         })
     }
 
-    /// The beam width for `ef`.
+    /// The beam width for `k` hits and `ef`.
     ///
     /// Our graphs have fewer links than those of other engines, so a walk with the same beam compares
-    /// fewer rows. Where that costs recall, the beam is up to a third wider.
-    pub(super) fn width(&self, ef: usize) -> usize {
-        ef.max(ef.saturating_add(ef / 3).min(self.enough))
+    /// fewer rows. Where that costs recall, the beam is up to a third wider, and by half where it is
+    /// far too narrow.
+    pub(super) fn width(&self, k: usize, ef: usize) -> usize {
+        let ef = ef.max(k);
+        // Each further hit takes a place of the beam.
+        let enough = self.enough.saturating_add(k.saturating_sub(HITS));
+        let extra = match enough / FAR_TOO_NARROW >= ef {
+            true => ef / 2,
+            false => ef / 3,
+        };
+        ef.max(ef.saturating_add(extra).min(enough))
     }
 
     /// Whether the query is far from all rows, by the distance of its first hit. Links lead to rows
