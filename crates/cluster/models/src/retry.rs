@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// Pauses double from the first to the longest if the server names none.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
-/// So often a call is repeated that finds the server out of order.
+/// Maximum retries of a call that gets a server error.
 const REPEATS_MAX: u32 = 2;
 /// Rate limits are mostly for a minute. A call that is refused for longer may never fit into one.
 const LIMIT_PERIOD: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl From<Failure> for Refusal {
 /// How long a rate limit is waited out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// So long after the last answer that the request got.
+    /// For this time after the last answer that the request got.
     pub wait_max: Duration,
     /// And no longer than until then.
     pub deadline: Option<Instant>,

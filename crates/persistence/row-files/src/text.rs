@@ -12,7 +12,7 @@ pub(crate) const CHUNK_BYTES: u64 = 1 << 20;
 /// Zstandard keeps as much of the text as the file asks for, up to this power of two. That is enough
 /// for all levels but those of `--ultra` and `--long`.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
-/// So many bytes tell what a file is.
+/// Number of bytes that tell what a file is.
 const MARK_BYTES: u64 = 5;
 
 /// The text of a file.

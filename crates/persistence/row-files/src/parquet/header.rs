@@ -32,7 +32,7 @@ pub(super) struct PageHeader {
     /// The CRC-32 of the page as it is stored, if the writer has noted it.
     pub(super) checksum: Option<u32>,
     pub(super) values: u64,
-    /// So many bytes at the beginning of the page are not compressed.
+    /// Number of bytes at the beginning of the page that are not compressed.
     pub(super) level_bytes: usize,
     /// Whether the others are, if its column is.
     pub(super) is_compressed: bool,

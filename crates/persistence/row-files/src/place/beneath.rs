@@ -19,7 +19,7 @@ use rustix::{
     io::Errno,
 };
 
-/// So many links are followed, as in Linux.
+/// Maximum number of links that are followed, as in Linux.
 const LINKS_MAX: usize = 40;
 /// Maximum number of folders on the way, each of which is kept open.
 const DEPTH_MAX: usize = 256;

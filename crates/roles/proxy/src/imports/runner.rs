@@ -25,7 +25,7 @@ const LOOK_PERIOD: Duration = Duration::from_secs(60);
 /// An import that fails for the moment goes on after pauses that grow up to this one.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// So often in a row an import may fail for the moment without getting on.
+/// Maximum consecutive transient failures without progress.
 const FAILURES_MAX: u32 = 20;
 /// How long an import waits out the rate limit of a model server without getting an answer.
 const MODEL_WAIT_MAX: Duration = Duration::from_secs(3_600);
