@@ -18,7 +18,6 @@
 //! | [`template`]    | values for the placeholders of a filter                 |
 //! | [`kv`]          | settings sent as pairs of text                          |
 //! | [`json`]        | values and rows that are written as JSON                |
-//! | [`log_node`]    | messages to and from log-nodes, checked                 |
 //! | [`elements`]    | vector elements as bytes                                |
 //! | [`batch`]       | rows as an Arrow IPC stream                             |
 //! | [`backup`]      | tasks about backups, and their reports                  |
@@ -39,7 +38,6 @@ mod float_array;
 pub mod ids;
 pub mod json;
 pub mod kv;
-pub mod log_node;
 pub mod placeholder;
 pub mod schema;
 pub mod status;

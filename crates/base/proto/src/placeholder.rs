@@ -1,9 +1,8 @@
 //! The query vectors of a search.
 
 use bytes::Bytes;
-use holdfast_index::QueryVector;
 use holdfast_types::{
-    Code, DataType, Failure, FieldSchema,
+    Code, DataType, Failure, FieldSchema, QueryVector,
     limits::{MAX_NQ, MAX_VARCHAR_LENGTH},
 };
 use prost::Message;

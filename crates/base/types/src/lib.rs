@@ -8,6 +8,7 @@
 //! | [`metric`]          | distance metrics and the sign convention of a distance       |
 //! | [`minhash`]   | how a binary vector is read as a MinHash signature |
 //! | [`value`]           | one scalar value, and primary keys                           |
+//! | [`query_vector`]    | the vector that a search looks for                           |
 //! | [`schema`]          | collections and their fields                                 |
 //! | [`columns`]         | how a field is laid out as an Arrow column                   |
 //! | [`file_role`]       | what each file of a sealed segment holds                     |
@@ -30,6 +31,7 @@ pub mod metric;
 pub mod minhash;
 pub mod name;
 pub mod pinned_segments;
+pub mod query_vector;
 pub mod resource_group;
 pub mod schema;
 pub mod time;
@@ -46,6 +48,7 @@ pub use ids::{
 pub use metric::Metric;
 pub use minhash::MinHashParams;
 pub use pinned_segments::PinnedSegments;
+pub use query_vector::QueryVector;
 pub use resource_group::ResourceGroupSize;
 pub use schema::{CollectionSchema, FieldSchema, FunctionKind, FunctionSchema};
 pub use time::Timestamp;

@@ -50,7 +50,7 @@ const TABLES: [Table; 23] = [
     table!("log_node.journal", "log/journal/src/options.rs", "Options"),
     table!(
         "log_maintenance",
-        "log/log-maintenance/src/options.rs",
+        "roles/log-maintenance/src/options.rs",
         "Options"
     ),
     table!("log_objects", "log/log-store/src/options.rs", "Options"),

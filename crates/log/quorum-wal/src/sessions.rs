@@ -11,11 +11,9 @@ use std::{
     time::Duration,
 };
 
-use holdfast_proto::{
-    internal::log_node::{self as pb, log_node_client::LogNodeClient},
-    log_node::{reply_from_wire, request_to_wire},
-};
+use holdfast_proto::internal::log_node::{self as pb, log_node_client::LogNodeClient};
 use holdfast_types::{ChannelId, limits::MAX_NODE_MESSAGE_BYTES};
+use holdfast_wal_codec::{reply_from_wire, request_to_wire};
 use holdfast_wal_protocol::messages::{Answer, Ask, PROTOCOL, Reject, Reply, Request};
 use parking_lot::Mutex;
 use tokio::{

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use holdfast_proto::{
-    internal::log_node::{StatusReply, StatusRequest, log_node_client::LogNodeClient},
-    log_node::inspected_from_wire,
+use holdfast_proto::internal::log_node::{
+    StatusReply, StatusRequest, log_node_client::LogNodeClient,
 };
 use holdfast_types::{ChannelId, LogSegment, Lsn};
+use holdfast_wal_codec::inspected_from_wire;
 use holdfast_wal_protocol::{
     CopyHolder, Entry,
     messages::{Answer, Ask, ClusterId, Inspected, ProcessId, Read, Request, Visibility},

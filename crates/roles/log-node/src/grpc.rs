@@ -3,11 +3,9 @@
 use std::{pin::Pin, sync::Arc, time::Duration};
 
 use futures::Stream;
-use holdfast_proto::{
-    internal::log_node::{self as pb, log_node_server},
-    log_node::{inspected_to_wire, reply_to_wire, request_from_wire},
-};
+use holdfast_proto::internal::log_node::{self as pb, log_node_server};
 use holdfast_types::limits::MAX_NODE_MESSAGE_BYTES;
+use holdfast_wal_codec::{inspected_to_wire, reply_to_wire, request_from_wire};
 use holdfast_wal_protocol::{
     Zone,
     messages::{Ask, Inspected, SegmentLen},

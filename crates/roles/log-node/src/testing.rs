@@ -12,8 +12,8 @@ use std::{
 use bytes::Bytes;
 use holdfast_disk::{Disk, SimDisk};
 use holdfast_journal::{ExpectedIdentity, Journal};
-use holdfast_proto::log_node::{request_from_wire, request_to_wire};
 use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn};
+use holdfast_wal_codec::{request_from_wire, request_to_wire};
 use holdfast_wal_protocol::{
     Copies, CopyHolder, Entry, NodeRecord, SegmentOpen, StorageId, Zone,
     messages::{

@@ -1,6 +1,7 @@
-//! Borrowed vector columns, and query vectors.
+//! Borrowed vector columns.
 
 use half::{bf16, f16};
+pub use holdfast_types::QueryVector;
 use holdfast_types::{DataType, Metric};
 
 /// The vectors of one field, row-major and without nulls. Callers remove the null rows of a
@@ -267,50 +268,5 @@ impl<'a> SparseRows<'a> {
                 let value = f32::from_le_bytes([pair[4], pair[5], pair[6], pair[7]]);
                 (index, value)
             })
-    }
-}
-
-/// One query vector.
-#[derive(Clone, Debug, PartialEq)]
-pub enum QueryVector {
-    /// f32 elements.
-    F32(Vec<f32>),
-    /// binary16 elements.
-    F16(Vec<f16>),
-    /// bfloat16 elements.
-    Bf16(Vec<bf16>),
-    /// i8 elements.
-    I8(Vec<i8>),
-    /// Bits, eight per byte.
-    Binary(Vec<u8>),
-    /// (index, value) pairs, ascending by index.
-    Sparse(Vec<(u32, f32)>),
-}
-
-impl QueryVector {
-    /// The type of the fields that this query can be compared with.
-    #[must_use]
-    pub fn data_type(&self) -> DataType {
-        match self {
-            Self::F32(_) => DataType::FloatVector,
-            Self::F16(_) => DataType::Float16Vector,
-            Self::Bf16(_) => DataType::BFloat16Vector,
-            Self::I8(_) => DataType::Int8Vector,
-            Self::Binary(_) => DataType::BinaryVector,
-            Self::Sparse(_) => DataType::SparseFloatVector,
-        }
-    }
-
-    /// Dimensions; bits for binary vectors, 0 for sparse ones.
-    #[must_use]
-    pub fn dim(&self) -> usize {
-        match self {
-            Self::F32(v) => v.len(),
-            Self::F16(v) => v.len(),
-            Self::Bf16(v) => v.len(),
-            Self::I8(v) => v.len(),
-            Self::Binary(v) => v.len() * 8,
-            Self::Sparse(_) => 0,
-        }
     }
 }

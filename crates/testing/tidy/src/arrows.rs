@@ -30,16 +30,11 @@ pub const ARROWS: &[(&str, &[&str])] = &[
     // Connections with and without TLS. A separate crate, so that only what opens connections must
     // build the tools for certificates.
     ("holdfast-tls", &[]),
-    // `index` for the decoded query vectors of a placeholder.
+    ("holdfast-proto", &["holdfast-types", "tonic-prost-build"]),
+    // A separate crate, so that the protocol and its simulation need no protobuf.
     (
-        "holdfast-proto",
-        &[
-            "holdfast-types",
-            "holdfast-expr",
-            "holdfast-index",
-            "holdfast-wal-protocol",
-            "tonic-prost-build",
-        ],
+        "holdfast-wal-codec",
+        &["holdfast-types", "holdfast-proto", "holdfast-wal-protocol"],
     ),
     (
         "holdfast-meta",
@@ -81,6 +76,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
     (
         "holdfast-log-node",
         &[
+            "holdfast-wal-codec",
             "holdfast-types",
             "holdfast-runtime",
             "holdfast-proto",
@@ -94,6 +90,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
     (
         "holdfast-quorum-wal",
         &[
+            "holdfast-wal-codec",
             "holdfast-types",
             "holdfast-runtime",
             "holdfast-tls",

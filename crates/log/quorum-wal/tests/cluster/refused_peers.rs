@@ -1,11 +1,9 @@
 //! Peers that a log-node refuses.
 
-use holdfast_proto::{
-    internal::log_node::log_node_client::LogNodeClient,
-    log_node::{reply_from_wire, request_to_wire},
-};
+use holdfast_proto::internal::log_node::log_node_client::LogNodeClient;
 use holdfast_quorum_wal::{Connect, TcpConnect, registry::Registry};
 use holdfast_types::{ChannelId, Epoch, LogSegment};
+use holdfast_wal_codec::{reply_from_wire, request_to_wire};
 use holdfast_wal_protocol::messages::{
     Answer, Ask, PROTOCOL, ProcessId, Reject, Request, SealRequest,
 };

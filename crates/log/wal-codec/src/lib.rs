@@ -1,4 +1,4 @@
-//! Converts between the protocol of the log-nodes and [`holdfast_wal_protocol::messages`].
+//! Converts between the protobuf messages of log-nodes and [`holdfast_wal_protocol::messages`].
 //!
 //! | module    | responsibility                              |
 //! |-----------|---------------------------------------------|
@@ -10,12 +10,11 @@ mod request;
 #[cfg(test)]
 mod tests;
 
+use holdfast_proto::internal::log_node as pb;
 use holdfast_types::{Epoch, Lsn};
 use holdfast_wal_protocol::{
     Copies, CopyHolder, Entry, LegacyFields, SegmentOpen, StorageId, Zone,
 };
-
-use crate::internal::log_node as pb;
 
 pub use reply::{inspected_from_wire, inspected_to_wire, reply_from_wire, reply_to_wire};
 pub use request::{request_from_wire, request_to_wire};

@@ -1,4 +1,4 @@
-//! Tests of `log_node`.
+//! Round trips, and messages that no node sends.
 
 use std::time::Duration;
 

@@ -1,0 +1,50 @@
+//! The vector that a search looks for.
+
+use half::{bf16, f16};
+
+use crate::DataType;
+
+/// One query vector.
+#[derive(Clone, Debug, PartialEq)]
+pub enum QueryVector {
+    /// f32 elements.
+    F32(Vec<f32>),
+    /// binary16 elements.
+    F16(Vec<f16>),
+    /// bfloat16 elements.
+    Bf16(Vec<bf16>),
+    /// i8 elements.
+    I8(Vec<i8>),
+    /// Bits, eight per byte.
+    Binary(Vec<u8>),
+    /// (index, value) pairs, ascending by index.
+    Sparse(Vec<(u32, f32)>),
+}
+
+impl QueryVector {
+    /// The type of the fields that this query can be compared with.
+    #[must_use]
+    pub fn data_type(&self) -> DataType {
+        match self {
+            Self::F32(_) => DataType::FloatVector,
+            Self::F16(_) => DataType::Float16Vector,
+            Self::Bf16(_) => DataType::BFloat16Vector,
+            Self::I8(_) => DataType::Int8Vector,
+            Self::Binary(_) => DataType::BinaryVector,
+            Self::Sparse(_) => DataType::SparseFloatVector,
+        }
+    }
+
+    /// Dimensions; bits for binary vectors, 0 for sparse ones.
+    #[must_use]
+    pub fn dim(&self) -> usize {
+        match self {
+            Self::F32(v) => v.len(),
+            Self::F16(v) => v.len(),
+            Self::Bf16(v) => v.len(),
+            Self::I8(v) => v.len(),
+            Self::Binary(v) => v.len() * 8,
+            Self::Sparse(_) => 0,
+        }
+    }
+}
