@@ -281,6 +281,7 @@ impl StreamNodeService {
         let mut segments = Vec::new();
         for part in view.shards.iter() {
             let owned = self.channel_of(&meta, part.shard)?;
+            owned.channel.check_applied(part.lsn)?;
             let id = ShardId {
                 collection: view.collection,
                 index: part.shard,

@@ -215,7 +215,10 @@ async fn replay(
     let mut chunks = pin!(entries.ready_chunks(CHUNK_RECORDS));
     let mut records = 0;
     while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let mut chunk = chunk.into_iter().collect::<Result<Vec<_>, _>>()?;
+        // Another node may have taken over and written since. This one then goes on as its standby
+        // from `last`, and would apply later records twice.
+        chunk.retain(|entry| entry.lsn <= last);
         records += chunk.len() as u64;
         let reached = chunk.last().map_or(Lsn(0), |entry| entry.lsn);
         state.replay(chunk).await?;

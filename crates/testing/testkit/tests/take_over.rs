@@ -13,12 +13,13 @@ use holdfast_members::{Member, MemberRole, Members, OverridesWatch, Owner, Owner
 use holdfast_meta::{claim_epoch, keys};
 use holdfast_node_api::{
     StreamNode,
-    read::{Guarantee, NodeFetch, ReadView, ShardView},
+    placement::SegmentFilter,
+    read::{Guarantee, NodeFetch, NodeQuery, ReadView, ShardView},
     stream_node::Shards,
     write::{WritePart, WriteRequest},
 };
 use holdfast_runtime::Shutdown;
-use holdfast_segment::{Holder, RowRef};
+use holdfast_segment::{Holder, QuerySpec, RowRef};
 use holdfast_testkit::{Rig, Settings, rows};
 use holdfast_types::{ChannelId, Code, Epoch, Lsn, ManifestVersion, RowIdx};
 use tokio::sync::watch;
@@ -157,6 +158,45 @@ async fn a_replaced_owner_answers_no_strong_read_and_no_write() {
     let refused = rig.streams.write(request(&rig, 1, (3, 1))).await;
     assert_eq!(refused.unwrap_err().code, Code::NotOwner);
     assert!(rig.streams.owned_channels().is_empty());
+}
+
+/// The point of a read comes from the new owner, and its rows are asked of the old one, which has
+/// had no reason to notice the take-over.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_owner_answers_no_read_of_records_that_it_lacks() {
+    let rig = rig().await;
+    rig.put(&[(1, 1)], 1, false).await.unwrap();
+    rig.fleet.take_over(1).await.unwrap();
+    let owner = &rig.fleet.nodes()[1];
+    owner.write(request(&rig, 1, (2, 1))).await.unwrap();
+    let point = owner.read_point(rig.collection.into(), Guarantee::Strong);
+    let point = point.await.unwrap();
+    let shard = ShardView {
+        shard: 0,
+        version: ManifestVersion(0),
+        lsn: point.shards[0].lsn,
+    };
+    let query = NodeQuery {
+        view: ReadView {
+            collection: rig.collection,
+            shards: [shard].into(),
+            partitions: None,
+        },
+        segment_filter: SegmentFilter::default(),
+        spec: Arc::new(QuerySpec {
+            filter: None,
+            keys: None,
+            fields: Vec::new(),
+            limit: None,
+            after: None,
+            at: point.ts,
+            ttl_before: None,
+        }),
+        bytes_max: None,
+    };
+    assert_eq!(owner.count(query.clone()).await.unwrap(), 2);
+    let refused = rig.streams.count(query).await;
+    assert_eq!(refused.unwrap_err().code, Code::NotOwner);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use holdfast_node_api::read::Guarantee;
-use holdfast_types::{Code, Coded, Failure, Timestamp};
+use holdfast_types::{Code, Coded, Failure, Lsn, Timestamp};
 use holdfast_wal::AppendError;
 
 use super::{Applied, Channel, StopReason};
@@ -69,6 +69,20 @@ impl Channel {
     pub(crate) async fn issued_point(self: &Arc<Self>, ts: Timestamp) -> Result<Applied, Failure> {
         self.accept_issued(ts)?;
         self.read_point(Guarantee::Exactly(ts)).await
+    }
+
+    /// Checks that this node has every record of a point that it, or another owner, has returned. A
+    /// node that lacks one was replaced and has not noticed yet.
+    pub(crate) fn check_applied(&self, lsn: Lsn) -> Result<(), Failure> {
+        let applied = self.applied().lsn;
+        if lsn <= applied {
+            return Ok(());
+        }
+        let problem = format!(
+            "channel {} has another owner: the read needs record {lsn}, and this node ends at {applied}",
+            self.id
+        );
+        Err(Failure::new(Code::NotOwner, problem))
     }
 
     fn accept_issued(&self, ts: Timestamp) -> Result<(), Failure> {
