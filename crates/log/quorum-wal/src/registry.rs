@@ -5,7 +5,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::StreamExt;
-use holdfast_meta::{MetaError, MetaStore, Txn, keys::CLUSTER_ID, store};
+use holdfast_meta::{
+    FormatLevel, MetaError, MetaStore, Txn,
+    format_level::cluster_id_in,
+    keys::{CATALOG, CLUSTER_ID},
+    store,
+};
 use holdfast_types::ChannelId;
 use holdfast_wal_protocol::{
     StorageId,
@@ -288,23 +293,28 @@ impl Registry {
     }
 }
 
-/// The cluster's identity. The first caller creates it.
+/// The cluster's identity. The first caller creates it, and gives a new store the newest format
+/// level.
 ///
 /// # Errors
 /// [`RegistryError`].
 pub async fn cluster_id(store: &dyn MetaStore) -> Result<ClusterId, RegistryError> {
     loop {
         if let Some(found) = store.get(CLUSTER_ID).await? {
-            let id = found.value.as_ref().try_into().map_err(|_| BadRecord {
+            let id = cluster_id_in(&found.value).ok_or_else(|| BadRecord {
                 key: CLUSTER_ID.to_owned(),
                 problem: format!("{} bytes are not a cluster identity", found.value.len()),
             })?;
             return Ok(ClusterId(id));
         }
-        let made: [u8; 16] = rand::random();
-        let txn = Txn::new()
-            .expect(CLUSTER_ID, store::Expect::Absent)
-            .put(CLUSTER_ID, made.to_vec().into());
+        let (txn, level) = match store.range(CATALOG).await?.items.is_empty() {
+            true => (FormatLevel::for_new_store(), FormatLevel::NEWEST),
+            false => (
+                Txn::new().expect(CLUSTER_ID, store::Expect::Absent),
+                FormatLevel::of(store).await?,
+            ),
+        };
+        let txn = txn.put(CLUSTER_ID, level.cluster_id_value(rand::random()));
         // Another process may have been faster. The stored identity counts.
         match store.txn(txn).await {
             Ok(_) | Err(MetaError::OutcomeUnknown { .. }) => {}

@@ -20,8 +20,8 @@ use etcd_client::{
 };
 use futures::StreamExt;
 use holdfast_meta::{
-    Changes, Expect, MetaError, MetaStore, Txn as Change,
-    keys::{ERA, OUTDATED},
+    Changes, Expect, MetaError, MetaStore, Txn as Change, TxnOutcome,
+    keys::{ERA, FORMAT_LEVEL, OUTDATED},
 };
 use tokio::{sync::watch, time::sleep};
 
@@ -334,18 +334,19 @@ async fn write_outdated_key(client: &Client, keys: &Keyspace, era: u64, text: &s
     let key = keys.full(OUTDATED);
     let absent = Compare::create_revision(key.clone(), CompareOp::Equal, 0);
     let era_key = keys.full(ERA);
-    let unchanged = match era {
-        0 => Compare::create_revision(era_key, CompareOp::Equal, 0),
-        _ => Compare::value(era_key, CompareOp::Equal, era.to_string()),
-    };
-    let put = TxnOp::put(key, text, None);
-    let txn = Txn::new().when([absent, unchanged]).and_then([put]);
-    if let Err(error) = client.kv_client().txn(txn).await {
-        tracing::warn!(
-            %error,
-            "an outdated etcd could not be marked as such; it is tried again on the next \
-             connection"
-        );
+    let written = Compare::value(era_key.clone(), CompareOp::Equal, era.to_string());
+    let unwritten = (era == 0).then(|| Compare::create_revision(era_key, CompareOp::Equal, 0));
+    for unchanged in unwritten.into_iter().chain([written]) {
+        let put = TxnOp::put(key.clone(), text, None);
+        let txn = Txn::new().when([absent.clone(), unchanged]).and_then([put]);
+        if let Err(error) = client.kv_client().txn(txn).await {
+            tracing::warn!(
+                %error,
+                "an outdated etcd could not be marked as such; it is tried again on the next \
+                 connection"
+            );
+            return;
+        }
     }
 }
 
@@ -391,15 +392,18 @@ impl EtcdStore {
     /// # Errors
     /// Any error of the store.
     pub async fn mark_outdated(&self, text: &str) -> Result<(), MetaError> {
-        let era = match self.era() {
-            0 => Expect::Absent,
-            era => Expect::Value(era.to_string().into()),
-        };
-        let txn = Change::new()
-            .expect(OUTDATED, Expect::Absent)
-            .expect(ERA, era)
-            .put(OUTDATED, text.to_owned().into());
-        self.txn(txn).await.map(drop)
+        let written = Expect::Value(self.era().to_string().into());
+        let unwritten = (self.era() == 0).then_some(Expect::Absent);
+        for era in unwritten.into_iter().chain([written]) {
+            let txn = Change::new()
+                .expect(OUTDATED, Expect::Absent)
+                .expect(ERA, era)
+                .put(OUTDATED, text.to_owned().into());
+            if self.txn(txn).await? != TxnOutcome::Failed {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// How often the metadata had been made again when this process connected.
@@ -455,7 +459,9 @@ impl EtcdStore {
         let mut changes = self.watch("", now.revision).await?;
         while let Some(change) = changes.next().await {
             let events = change?.events;
-            if events.iter().any(|event| event.key == ERA) {
+            let changes = |key: &str| events.iter().any(|event| event.key == key);
+            // With the format level, the era is written again only to end processes of level 1.
+            if changes(ERA) && !changes(FORMAT_LEVEL) {
                 return Ok(MADE_AGAIN.to_owned());
             }
             let mut events = events.into_iter();

@@ -74,6 +74,10 @@ impl Keyspace {
             Expect::PrefixAbsent => {
                 Condition::create_revision(key, CompareOp::Equal, 0).with_prefix()
             }
+            Expect::NoPutAfter(revision) => {
+                let next = i64::try_from(revision.saturating_add(1)).unwrap_or(i64::MAX);
+                Condition::mod_revision(key, CompareOp::Less, next).with_prefix()
+            }
             Expect::Revision(wanted) => match i64::try_from(*wanted) {
                 Ok(wanted) if wanted > 0 => Condition::mod_revision(key, CompareOp::Equal, wanted),
                 // No key was put at this revision. To etcd, an absent key was put at 0, so this

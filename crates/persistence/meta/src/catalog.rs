@@ -18,6 +18,7 @@
 //! | `size`        | how large the definition of a collection may be            |
 //! | `groups`      | DDL of resource groups                                     |
 //! | `ids`         | allocates ids in blocks                                    |
+//! | `level`       | raises the format level                                    |
 //! | `outages`     | calls that wait for each other fail together               |
 //! | [`protected`] | old timestamps at which iterators still read               |
 //! | [`restored`]  | collections that come from a backup, and their undoing     |
@@ -31,6 +32,7 @@ mod follow;
 mod groups;
 pub(crate) mod ids;
 pub mod imports;
+mod level;
 mod outages;
 pub mod protected;
 mod renaming;
@@ -72,11 +74,11 @@ pub struct Catalog {
 
 impl Catalog {
     /// Reads the catalog, and follows the store from then on. Creates the default database, with
-    /// `now` as its time of creation, if it does not exist.
+    /// `now` as its time of creation, if it does not exist. A new store gets the newest format level.
     ///
     /// # Errors
-    /// Any error of the store, and [`MetaError::Damaged`] with the key of a value that can't be
-    /// decoded.
+    /// Any error of the store, [`MetaError::UnknownLevel`], and [`MetaError::Damaged`] with the key
+    /// of a value that can't be decoded.
     ///
     /// # Panics
     /// Outside a tokio runtime.

@@ -134,6 +134,9 @@ async fn conditions_decide(store: Store) {
         ("dir/k", Expect::PrefixAbsent, false),
         ("dir/k/", Expect::PrefixAbsent, true),
         ("di0", Expect::PrefixAbsent, true),
+        ("dir/", Expect::NoPutAfter(revision), true),
+        ("dir/", Expect::NoPutAfter(revision - 1), false),
+        ("di0", Expect::NoPutAfter(0), true),
     ];
     for (key, expect, holds) in cases {
         let txn = Txn::new().expect(key, expect.clone());

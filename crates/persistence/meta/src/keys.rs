@@ -6,6 +6,7 @@
 //! | `catalog/database/<name>`            | a database                                         |
 //! | `catalog/collection/<id>`            | a collection and everything that belongs to it     |
 //! | `catalog/resource-groups`            | all resource groups                                |
+//! | `catalog/format-level`               | which formats may be written; absent at level 1    |
 //! | `names/<database id>/<name>`         | the collection that has this name or alias         |
 //! | `renaming`                           | names move in more than one transaction            |
 //! | `ids/next`                           | the first id that is not allocated yet             |
@@ -43,6 +44,8 @@ pub const DATABASES: &str = "catalog/database/";
 pub const COLLECTIONS: &str = "catalog/collection/";
 /// Key of all resource groups.
 pub const RESOURCE_GROUPS: &str = "catalog/resource-groups";
+/// Key of the format level. It is absent at level 1.
+pub const FORMAT_LEVEL: &str = "catalog/format-level";
 /// Prefix of all manifest pointers.
 pub const MANIFESTS: &str = "manifest/";
 /// Prefix of all protected timestamps.
@@ -52,7 +55,7 @@ pub const RESTORING: &str = "restoring/";
 /// Key that exists while names move in more than one transaction.
 pub const RENAMING: &str = "renaming";
 /// Key of the number of the era: how often the metadata were made again after a loss. Decimal text,
-/// absent before the first time.
+/// absent or 0 before the first time.
 pub const ERA: &str = "cluster/era";
 /// Key that exists while the metadata are being made again. What log-nodes have is below it.
 pub const REBUILD: &str = "cluster/rebuild";

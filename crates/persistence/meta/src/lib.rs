@@ -7,6 +7,7 @@
 //! | [`keys`]     | the keys of the store                                     |
 //! | [`envelope`] | version and checksum of stored values                     |
 //! | [`epoch`]    | epochs of the processes that write channels               |
+//! | [`format_level`] | which formats may be written to a store               |
 //! | [`model`]    | databases, collections, partitions, indexes, aliases      |
 //! | [`groups`]   | resource groups, and which query-nodes are in which       |
 //! | [`names`]    | which names are allowed                                   |
@@ -21,6 +22,7 @@ mod codec;
 pub mod contract;
 pub mod envelope;
 pub mod epoch;
+pub mod format_level;
 pub mod groups;
 pub mod keys;
 pub mod model;
@@ -45,6 +47,7 @@ pub use codec::{
     schema_to_bytes,
 };
 pub use epoch::{ClaimedEpoch, claim, claim_epoch, claim_value, current_epoch};
+pub use format_level::FormatLevel;
 pub use groups::{
     DEFAULT_RESOURCE_GROUP, GroupAssignment, GroupNodes, ResourceGroups, not_enough_nodes,
 };

@@ -62,12 +62,15 @@ pub enum Expect {
     Value(Bytes),
     /// No key begins with the compare's key.
     PrefixAbsent,
+    /// No key that begins with the compare's key was put after this revision. Keys that have been
+    /// deleted do not count.
+    NoPutAfter(u64),
 }
 
 /// One condition of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
-    /// The key that is checked; a prefix for [`Expect::PrefixAbsent`].
+    /// The key that is checked; a prefix for [`Expect::PrefixAbsent`] and [`Expect::NoPutAfter`].
     pub key: String,
     /// The condition.
     pub expect: Expect,

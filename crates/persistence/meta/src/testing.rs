@@ -4,7 +4,19 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_types::{ChannelId, CollectionSchema, DataType, FieldId, FieldSchema};
 
-use crate::NewCollection;
+use crate::{FormatLevel, MemoryStore, MetaStore, NewCollection, Txn, keys};
+
+/// An empty store that stays at format level 1, as if an older release had been started on it.
+///
+/// # Panics
+/// Never: a store in memory does not fail.
+pub async fn store_of_level_1() -> MemoryStore {
+    let store = MemoryStore::new();
+    let id = FormatLevel::V1.cluster_id_value([7; 16]);
+    let written = store.txn(Txn::new().put(keys::CLUSTER_ID, id)).await;
+    written.map(drop).expect("a store in memory does not fail");
+    store
+}
 
 /// A collection that has only a key, with one shard on the first channel.
 #[must_use]

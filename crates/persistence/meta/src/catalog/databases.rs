@@ -6,11 +6,11 @@ use holdfast_types::{DatabaseId, Failure, Timestamp};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{
-    DEFAULT_DATABASE, DEFAULT_DATABASE_ID, DatabaseMeta, Expect, MetaError, MetaStore, NameOf, Txn,
-    check_name, keys,
+    DEFAULT_DATABASE, DEFAULT_DATABASE_ID, DatabaseMeta, Expect, FormatLevel, MetaError, MetaStore,
+    NameOf, Txn, TxnOutcome, check_name, keys,
 };
 
-/// Creates the default database unless it exists.
+/// Creates the default database unless it exists, in a new store together with the format level.
 pub(super) async fn ensure_default(store: &dyn MetaStore, now: Timestamp) -> Result<(), MetaError> {
     let key = keys::database(DEFAULT_DATABASE);
     let default = DatabaseMeta {
@@ -19,6 +19,10 @@ pub(super) async fn ensure_default(store: &dyn MetaStore, now: Timestamp) -> Res
         properties: Vec::new(),
         created: now,
     };
+    let first = put(FormatLevel::for_new_store(), &key, &default)?;
+    if store.txn(first).await? != TxnOutcome::Failed {
+        return Ok(());
+    }
     let txn = put(Txn::new().expect(&key, Expect::Absent), &key, &default)?;
     // A failed compare means that it exists already.
     store.txn(txn).await.map(drop)

@@ -12,14 +12,15 @@ use super::{
     database_not_found,
 };
 use crate::{
-    AliasMeta, Changes, CollectionMeta, CollectionState, DatabaseMeta, MetaError, Range,
-    ResourceGroups, codec, keys,
+    AliasMeta, Changes, CollectionMeta, CollectionState, DatabaseMeta, FormatLevel, MetaError,
+    Range, ResourceGroups, codec, keys,
 };
 
 /// Everything in the catalog at one revision of the store. Never changes.
 #[derive(Clone, Debug)]
 pub struct CatalogSnapshot {
     revision: u64,
+    format_level: FormatLevel,
     databases: Arc<BTreeMap<String, Arc<DatabaseMeta>>>,
     groups: Arc<ResourceGroups>,
     collections: Buckets<CollectionId, Arc<CollectionMeta>>,
@@ -46,6 +47,20 @@ impl CatalogSnapshot {
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// Which formats may be written.
+    #[must_use]
+    pub fn format_level(&self) -> FormatLevel {
+        self.format_level
+    }
+
+    /// Refuses `feature`, a phrase such as "a branch", while the store is below this level.
+    ///
+    /// # Errors
+    /// `Unsupported`, with the command that raises the level.
+    pub fn require_level(&self, needed: FormatLevel, feature: &str) -> Result<(), Failure> {
+        self.format_level.require(needed, feature)
     }
 
     /// Revision of the last change of a collection, even while it is being dropped.
@@ -201,8 +216,11 @@ impl CatalogSnapshot {
 
     /// Makes a snapshot from a listing of [`keys::CATALOG`].
     pub(super) fn from_listing(range: &Range) -> Result<Self, MetaError> {
+        // First, because a later level may have values that can't be decoded.
+        let level = range.items.iter().find(|v| v.key == keys::FORMAT_LEVEL);
         let mut snapshot = Self {
             revision: range.revision,
+            format_level: FormatLevel::decode(level.map(|v| &v.value))?,
             databases: Arc::default(),
             groups: Arc::default(),
             collections: Buckets::new(),
@@ -242,6 +260,8 @@ impl CatalogSnapshot {
                         databases.remove(name);
                     }
                 }
+            } else if key == keys::FORMAT_LEVEL {
+                self.format_level = FormatLevel::decode(value)?;
             } else if key == keys::RESOURCE_GROUPS {
                 self.groups = match value {
                     Some(value) => Arc::new(codec::decode(key, value)?),

@@ -4,6 +4,8 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use holdfast_types::{Code, Coded};
 
+use crate::FormatLevel;
+
 /// Why a metadata operation failed. Except for [`Self::OutcomeUnknown`], nothing was written.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum MetaError {
@@ -36,6 +38,13 @@ pub enum MetaError {
         /// What is wrong with it.
         problem: String,
     },
+    /// A later release has raised the store to this format level.
+    #[error(
+        "the data are at format level {0}, and this release of Holdfast knows only the levels up to {newest}: \
+         start a later release",
+        newest = FormatLevel::NEWEST
+    )]
+    UnknownLevel(u32),
     /// Another process has the store's file open.
     #[error("{}: in use by another process", path.display())]
     InUse {
@@ -106,6 +115,7 @@ impl Coded for MetaError {
             Self::Compacted { .. } => Code::Conflict,
             Self::StorageFull { .. } => Code::QuotaExceeded,
             Self::Damaged { .. } => Code::Corrupt,
+            Self::UnknownLevel(_) => Code::Unsupported,
             Self::InUse { .. }
             | Self::Io { .. }
             | Self::Unreachable { .. }

@@ -27,6 +27,7 @@ use super::{
     feed::Feed,
     table::{HISTORY_CHANGES_MAX, Table, Verdict},
 };
+use crate::{FormatLevel, keys};
 use file::{DataFile, Opener, WriteError};
 
 /// Metadata in one redb file. The file stays locked until this is dropped.
@@ -46,6 +47,18 @@ impl RedbStore {
     /// [`MetaError::StorageFull`]; [`MetaError::Io`]. All name the file.
     pub async fn open(path: impl Into<PathBuf>) -> Result<Self, MetaError> {
         Self::open_with(Opener::new(path.into())).await
+    }
+
+    /// Reads the format level without changing a byte of the file, which [`Self::open`] does.
+    ///
+    /// # Errors
+    /// [`MetaError::UnknownLevel`]; the file is missing, or any error of [`Self::open`].
+    pub async fn peek_format_level(path: &Path) -> Result<FormatLevel, MetaError> {
+        let opener = Opener::new(path.to_owned());
+        let read = task::spawn_blocking(move || opener.read_copy());
+        let rows = read.await.map_err(|e| panicked(path, &e))??.rows;
+        let found = rows.iter().find(|row| row.key == keys::FORMAT_LEVEL);
+        FormatLevel::decode(found.map(|row| &row.value))
     }
 
     async fn open_with(opener: Opener) -> Result<Self, MetaError> {

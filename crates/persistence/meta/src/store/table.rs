@@ -216,6 +216,9 @@ impl Table {
             Expect::Revision(revision) => entry.is_some_and(|e| e.mod_revision == *revision),
             Expect::Value(value) => entry.is_some_and(|e| e.value == *value),
             Expect::PrefixAbsent => self.under(&compare.key).next().is_none(),
+            Expect::NoPutAfter(revision) => self
+                .under(&compare.key)
+                .all(|(_, e)| e.mod_revision <= *revision),
         }
     }
 }

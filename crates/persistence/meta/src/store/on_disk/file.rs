@@ -9,7 +9,8 @@ use std::{
 
 use bytes::Bytes;
 use redb::{
-    Database, ReadableDatabase, ReadableTable, TableDefinition, TableHandle, WriteTransaction,
+    Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableHandle,
+    WriteTransaction, backends::InMemoryBackend,
 };
 
 use super::{
@@ -93,6 +94,26 @@ impl Opener {
         }
         let contents = file.read()?;
         Ok((file, contents))
+    }
+
+    /// Reads the content from a copy in memory, because redb writes to every file that it opens.
+    pub(super) fn read_copy(&self) -> Result<Contents, MetaError> {
+        let copy = InMemoryBackend::new();
+        let copied = fs::read(&self.path).and_then(|bytes| {
+            copy.set_len(bytes.len() as u64)?;
+            copy.write(0, &bytes)
+        });
+        copied.map_err(|e| convert_io_error(&self.path, e))?;
+        let database = Database::builder()
+            .set_cache_size(CACHE_BYTES)
+            .create_with_backend(copy)
+            .map_err(|e| convert_error(&self.path, e.into()))?;
+        let file = DataFile {
+            database,
+            health: Arc::default(),
+            path: self.path.clone(),
+        };
+        file.read()
     }
 
     /// Creates the file under a temporary name, and gives it its real name when it is complete and

@@ -1,0 +1,43 @@
+//! Raises the format level of the store.
+
+use bytes::Bytes;
+use holdfast_types::Failure;
+
+use super::Catalog;
+use crate::{FormatLevel, MetaError, Txn, format_level::cluster_id_in, keys};
+
+impl Catalog {
+    /// Raises the store to the newest level, together with `txn`, whose conditions say that no older
+    /// process is a member. Returns false when a condition failed, and true also when the store has
+    /// that level already.
+    ///
+    /// A process of level 1 may run without being a member: it is still starting, or was cut off.
+    /// Such processes end when the key of the era is written, so it is written again with its value.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn raise_format_level(&self, txn: Txn) -> Result<bool, Failure> {
+        let _ddl = self.take_turn(&self.ddl).await?;
+        let stored = self.store.get(keys::FORMAT_LEVEL).await?;
+        let level = FormatLevel::decode(stored.as_ref().map(|stored| &stored.value))?;
+        if let Some(stored) = stored.as_ref().filter(|_| level == FormatLevel::NEWEST) {
+            self.wait_for_revision(stored.mod_revision).await?;
+            return Ok(true);
+        }
+        let era = self.store.get(keys::ERA).await?;
+        let number = era.as_ref().map(|era| era.value.clone());
+        let cluster = self.store.get(keys::CLUSTER_ID).await?;
+        let mut txn = txn
+            .expect_unchanged(keys::FORMAT_LEVEL, stored.as_ref())
+            .expect_unchanged(keys::ERA, era.as_ref())
+            .expect_unchanged(keys::CLUSTER_ID, cluster.as_ref())
+            .put(keys::FORMAT_LEVEL, FormatLevel::NEWEST.encode())
+            .put(keys::ERA, number.unwrap_or(Bytes::from_static(b"0")));
+        if let Some(cluster) = cluster {
+            let id = cluster_id_in(&cluster.value);
+            let id = id.ok_or_else(|| MetaError::damaged(keys::CLUSTER_ID, "not an identity"))?;
+            txn = txn.put(keys::CLUSTER_ID, FormatLevel::NEWEST.cluster_id_value(id));
+        }
+        self.commit(txn).await
+    }
+}

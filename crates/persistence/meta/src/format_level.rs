@@ -1,0 +1,132 @@
+//! The format level of a store: which formats its processes may write.
+//!
+//! A new binary goes on writing the level that it finds, so that the release before it can be started
+//! again, until `holdfast upgrade finish` raises the level. `docs/formats/levels.md` lists what each
+//! level allows.
+//!
+//! Releases of level 1 know nothing of levels. They are kept away from a higher one by what they do
+//! check: the length of the cluster's identity, which every process reads first, and the keys of the
+//! catalog.
+
+use std::fmt;
+
+use bytes::Bytes;
+use holdfast_types::{Code, Failure};
+
+use crate::{Expect, MetaError, MetaStore, Txn, envelope, keys};
+
+/// Length of the identity of a cluster.
+pub const CLUSTER_ID_BYTES: usize = 16;
+
+/// Which formats may be written to a store. It only ever rises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FormatLevel {
+    /// What release 383e80d7 reads. A store that names no level has this one.
+    V1 = 1,
+    /// What this release adds.
+    V2 = 2,
+}
+
+impl FormatLevel {
+    /// The highest level that this release knows. New stores have it.
+    pub const NEWEST: Self = Self::V2;
+
+    /// The number that is stored and shown.
+    #[must_use]
+    pub fn number(self) -> u32 {
+        self as u32
+    }
+
+    /// The level with this number.
+    ///
+    /// # Errors
+    /// [`MetaError::UnknownLevel`].
+    pub fn from_number(number: u32) -> Result<Self, MetaError> {
+        let mut known = [Self::V1, Self::V2].into_iter();
+        let found = known.find(|level| level.number() == number);
+        found.ok_or(MetaError::UnknownLevel(number))
+    }
+
+    /// The level of a store.
+    ///
+    /// # Errors
+    /// [`MetaError::UnknownLevel`], and any error of the store.
+    pub async fn of(store: &dyn MetaStore) -> Result<Self, MetaError> {
+        // Listed, as a follower does: `get` may wait until changes of this process are mirrored.
+        let found = store.range(keys::FORMAT_LEVEL).await?.items;
+        let found = found.iter().find(|item| item.key == keys::FORMAT_LEVEL);
+        Self::decode(found.map(|item| &item.value))
+    }
+
+    /// The level of a store that has this value at [`keys::FORMAT_LEVEL`].
+    ///
+    /// # Errors
+    /// [`MetaError::UnknownLevel`], [`MetaError::Damaged`].
+    pub fn decode(value: Option<&Bytes>) -> Result<Self, MetaError> {
+        let Some(value) = value else {
+            return Ok(Self::V1);
+        };
+        let payload = envelope::open(keys::FORMAT_LEVEL, value)?;
+        let number = payload.first_chunk().ok_or_else(|| {
+            MetaError::damaged(keys::FORMAT_LEVEL, "its value has fewer than 4 bytes")
+        })?;
+        Self::from_number(u32::from_le_bytes(*number))
+    }
+
+    /// The value of [`keys::FORMAT_LEVEL`].
+    pub(crate) fn encode(self) -> Bytes {
+        envelope::seal(keys::FORMAT_LEVEL, &self.number().to_le_bytes())
+    }
+
+    /// A transaction that gives a new store the newest level. It fails on a store that any process
+    /// has used, because each begins by creating the cluster's identity or the default database.
+    #[must_use]
+    pub fn for_new_store() -> Txn {
+        Txn::new()
+            .expect(keys::CLUSTER_ID, Expect::Absent)
+            .expect(keys::CATALOG, Expect::PrefixAbsent)
+            .put(keys::FORMAT_LEVEL, Self::NEWEST.encode())
+    }
+
+    /// The value of [`keys::CLUSTER_ID`] at this level. Above level 1 a zero follows the identity, so
+    /// that releases of level 1 refuse it.
+    #[must_use]
+    pub fn cluster_id_value(self, id: [u8; CLUSTER_ID_BYTES]) -> Bytes {
+        let mut value = id.to_vec();
+        if self > Self::V1 {
+            value.push(0);
+        }
+        value.into()
+    }
+
+    /// Refuses `feature`, a phrase such as "a branch", if it needs a higher level than this one.
+    ///
+    /// # Errors
+    /// `Unsupported`, with the command that raises the level.
+    pub fn require(self, needed: Self, feature: &str) -> Result<(), Failure> {
+        if self >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "{feature} needs format level {needed}, and this store is at level {self} so that its \
+             upgrade can be rolled back: run `holdfast upgrade finish` first"
+        );
+        Err(Failure::new(Code::Unsupported, text))
+    }
+}
+
+impl fmt::Display for FormatLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.number().fmt(f)
+    }
+}
+
+/// The identity in a value of [`keys::CLUSTER_ID`] of any level; `None` if it is damaged.
+#[must_use]
+pub fn cluster_id_in(value: &[u8]) -> Option<[u8; CLUSTER_ID_BYTES]> {
+    let (id, rest) = value.split_first_chunk()?;
+    matches!(rest, [] | [0]).then_some(*id)
+}
+
+#[cfg(test)]
+mod tests;

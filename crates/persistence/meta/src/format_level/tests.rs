@@ -1,0 +1,112 @@
+//! Which level a store gets, how it is raised, and that an unknown one is refused.
+
+use std::sync::Arc;
+
+use holdfast_types::Timestamp;
+
+use super::*;
+use crate::{Catalog, MemoryStore, RedbStore, contract::put};
+
+const ID: [u8; CLUSTER_ID_BYTES] = [b'7'; CLUSTER_ID_BYTES];
+const GOLDEN: [u8; 9] = [1, 94, 106, 159, 222, 2, 0, 0, 0];
+
+async fn open(store: &Arc<MemoryStore>) -> Result<Arc<Catalog>, MetaError> {
+    Catalog::open(Arc::clone(store) as _, Timestamp(1)).await
+}
+
+/// A store in which a process of level 1 has just begun.
+async fn old_store() -> Arc<MemoryStore> {
+    let store = Arc::new(MemoryStore::new());
+    let id = Txn::new().put(keys::CLUSTER_ID, ID.to_vec().into());
+    store.txn(id).await.map(drop).unwrap();
+    store
+}
+
+fn level_three() -> Txn {
+    let value = envelope::seal(keys::FORMAT_LEVEL, &[3, 0, 0, 0, b'm', b'o', b'r', b'e']);
+    Txn::new().put(keys::FORMAT_LEVEL, value)
+}
+
+#[test]
+fn the_bytes_of_level_two_stay() {
+    let golden = Bytes::from_static(&GOLDEN);
+    assert_eq!(FormatLevel::V2.encode(), golden);
+    assert_eq!(FormatLevel::decode(Some(&golden)).unwrap(), FormatLevel::V2);
+    for cut in 0..golden.len() {
+        let short = envelope::seal(keys::FORMAT_LEVEL, &[2, 0, 0][..cut.min(3)]);
+        for damaged in [golden.slice(..cut), short] {
+            let read = FormatLevel::decode(Some(&damaged));
+            assert!(matches!(read, Err(MetaError::Damaged { .. })), "{read:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_a_store_that_nobody_has_used_starts_at_the_newest_level() {
+    let new = open(&Arc::new(MemoryStore::new())).await.unwrap();
+    assert_eq!(new.snapshot().format_level(), FormatLevel::NEWEST);
+    let branch = new.snapshot().require_level(FormatLevel::V2, "a branch");
+    branch.unwrap();
+
+    let begun = old_store().await;
+    let without_identity = old_store().await;
+    drop(open(&without_identity).await.unwrap());
+    let forget = Txn::new().delete(keys::CLUSTER_ID);
+    without_identity.txn(forget).await.map(drop).unwrap();
+    for store in [begun, without_identity] {
+        let snapshot = open(&store).await.unwrap().snapshot();
+        assert_eq!(snapshot.format_level(), FormatLevel::V1);
+        assert_eq!(store.get(keys::FORMAT_LEVEL).await.unwrap(), None);
+        let refused = snapshot.require_level(FormatLevel::V2, "a branch");
+        let refused = refused.unwrap_err().message;
+        assert!(refused.starts_with("a branch needs format level 2"));
+        assert!(refused.contains("`holdfast upgrade finish`"), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn the_level_is_raised_only_if_the_conditions_hold() {
+    let store = old_store().await;
+    let (catalog, other) = (open(&store).await.unwrap(), open(&store).await.unwrap());
+    let listed = store.range("member/").await.unwrap().revision;
+    let nobody_joined = |since| Txn::new().expect("member/", Expect::NoPutAfter(since));
+    let joined = put(&*store, "member/old", "").await.unwrap();
+    let raised = catalog.raise_format_level(nobody_joined(listed)).await;
+    assert!(!raised.unwrap());
+    assert_eq!(FormatLevel::of(&*store).await.unwrap(), FormatLevel::V1);
+
+    let raised = catalog.raise_format_level(nobody_joined(joined)).await;
+    assert!(raised.unwrap());
+    assert_eq!(catalog.snapshot().format_level(), FormatLevel::V2);
+    let seen = other.wait_for_revision(catalog.last_change_revision());
+    seen.await.unwrap();
+    assert_eq!(other.snapshot().format_level(), FormatLevel::V2);
+    let id = store.get(keys::CLUSTER_ID).await.unwrap().unwrap().value;
+    assert_eq!((id.len(), cluster_id_in(&id)), (17, Some(ID)));
+    let era = store.get(keys::ERA).await.unwrap().unwrap();
+    assert_eq!(era.value, "0");
+}
+
+#[tokio::test]
+async fn an_unknown_level_is_refused_and_nothing_changes() {
+    let store = Arc::new(MemoryStore::new());
+    drop(open(&store).await.unwrap());
+    store.txn(level_three()).await.map(drop).unwrap();
+    let before = store.range("").await.unwrap();
+    let refused = open(&store).await.err().unwrap();
+    assert!(matches!(refused, MetaError::UnknownLevel(3)), "{refused}");
+    assert_eq!(store.range("").await.unwrap(), before);
+}
+
+#[tokio::test]
+async fn the_level_of_a_file_is_read_without_changing_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, crashed) = (dir.path().join("meta"), dir.path().join("crashed"));
+    let store = RedbStore::open(&path).await.unwrap();
+    store.txn(level_three()).await.map(drop).unwrap();
+    std::fs::copy(&path, &crashed).unwrap();
+    let before = std::fs::read(&crashed).unwrap();
+    let refused = RedbStore::peek_format_level(&crashed).await.unwrap_err();
+    assert!(matches!(refused, MetaError::UnknownLevel(3)), "{refused}");
+    assert!(std::fs::read(&crashed).unwrap() == before);
+}
