@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::{MetaError, envelope};
+use holdfast_meta::{FormatLevel, MetaError, envelope, keys};
 use holdfast_proto::persisted::member as pb;
 use prost::Message;
 
 /// Prefix of all members.
-pub(crate) const PREFIX: &str = "member/";
+pub(crate) const PREFIX: &str = keys::MEMBERS;
 
 /// What a process does in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -80,6 +80,8 @@ impl Member {
             weight: self.weight,
             leaving: self.leaving,
             version: self.version.to_string(),
+            // A process writes only its own entry.
+            format_level: FormatLevel::NEWEST.number(),
         };
         envelope::seal(&self.key(), &message.encode_to_vec())
     }
@@ -112,6 +114,7 @@ impl Member {
             weight,
             leaving,
             version,
+            format_level: _,
         } = message;
         if !(weight.is_finite() && weight > 0.0) {
             return Err(damaged(format!(

@@ -38,7 +38,7 @@ const MADE_AGAIN: &str = "the metadata in etcd were made again by `holdfast boot
 
 /// Prefixes of heartbeat keys, which say which processes are alive. They change all the time, and
 /// losing them does no harm. An etcd that lacks only such changes is not outdated.
-const HEARTBEAT_PREFIXES: [&str; 3] = ["member/", "coordinator/", "wal/node/"];
+const HEARTBEAT_PREFIXES: [&str; 4] = ["member/", "coordinator/", "wal/node/", "wal/level/"];
 
 /// Pause before another attempt to follow the changes.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

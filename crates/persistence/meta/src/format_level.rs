@@ -8,15 +8,20 @@
 //! check: the length of the cluster's identity, which every process reads first, and the keys of the
 //! catalog.
 
+pub mod processes;
+
 use std::fmt;
 
 use bytes::Bytes;
 use holdfast_types::{Code, Failure};
 
-use crate::{Expect, MetaError, MetaStore, Txn, envelope, keys};
+use crate::{CollectionMeta, Expect, MetaError, MetaStore, Txn, envelope, keys};
 
 /// Length of the identity of a cluster.
 pub const CLUSTER_ID_BYTES: usize = 16;
+
+/// What the stored definition of an analyzer with a version begins with: see `holdfast_text::version`.
+const VERSIONED_ANALYZER: &str = r#"{"analyzer_version":"#;
 
 /// Which formats may be written to a store. It only ever rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +40,31 @@ impl FormatLevel {
     #[must_use]
     pub fn number(self) -> u32 {
         self as u32
+    }
+
+    /// What this level allows and the one before does not, for `holdfast upgrade status`.
+    #[must_use]
+    pub fn features(self) -> &'static [&'static str] {
+        match self {
+            Self::V1 => &[],
+            Self::V2 => &[
+                "analyzers of version 2, for new fields and in restores",
+                "imports of .npy, .tsv, .txt and compressed files, and the option nullkey",
+                "restores of collections with more than about 60 aliases",
+            ],
+        }
+    }
+
+    /// The lowest level at which a store may have this collection.
+    #[must_use]
+    pub fn needed_by(collection: &CollectionMeta) -> Self {
+        let fields = collection.schema.fields.iter();
+        let analyzed = fields.filter(|field| field.enables_analyzer());
+        let mut params = analyzed.flat_map(|field| &field.type_params);
+        match params.any(|(_, value)| value.starts_with(VERSIONED_ANALYZER)) {
+            true => Self::V2,
+            false => Self::V1,
+        }
     }
 
     /// The level with this number.

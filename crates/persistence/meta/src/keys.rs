@@ -19,6 +19,7 @@
 //! | `replaced/<collection>`              | the collection that had its name before a restore  |
 //! | `import/<id>`                        | a bulk import, and how far it is                   |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
+//! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
 //! | `coordinator/active`                 | the active coordinator, while it is alive          |
 //! | `cluster/outdated`                   | this etcd lost changes, and must not be used       |
 //! | `cluster/store`                      | the object store that all processes must use       |
@@ -66,8 +67,18 @@ pub const CLUSTER_ID: &str = "wal/cluster";
 pub const OUTDATED: &str = "cluster/outdated";
 /// Prefix of all bulk imports.
 pub const IMPORTS: &str = "import/";
+/// Prefix of the entries of all members.
+pub const MEMBERS: &str = "member/";
+/// Prefix of the format levels that log-nodes know.
+pub const LOG_NODE_LEVELS: &str = "wal/level/";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
+
+/// Key of the format level that a log-node knows.
+#[must_use]
+pub fn log_node_level(node: &str) -> String {
+    format!("{LOG_NODE_LEVELS}{node}")
+}
 
 /// Key of a database.
 #[must_use]

@@ -29,7 +29,7 @@ pub mod model;
 pub mod names;
 pub mod property;
 pub mod store;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 pub use catalog::{

@@ -1,10 +1,14 @@
-//! Raises the format level of the store.
+//! Raises the format level of the store, and keeps what older members would get wrong from them.
 
 use bytes::Bytes;
-use holdfast_types::Failure;
+use holdfast_types::{Code, Failure};
 
 use super::Catalog;
-use crate::{FormatLevel, MetaError, Txn, format_level::cluster_id_in, keys};
+use crate::{
+    FormatLevel, MetaError, Txn,
+    format_level::{cluster_id_in, processes::member_levels},
+    keys,
+};
 
 impl Catalog {
     /// Raises the store to the newest level, together with `txn`, whose conditions say that no older
@@ -39,5 +43,25 @@ impl Catalog {
             txn = txn.put(keys::CLUSTER_ID, FormatLevel::NEWEST.cluster_id_value(id));
         }
         self.commit(txn).await
+    }
+
+    /// Refuses a new band of ids while a process of level 1 runs: it would go on handing out the ids
+    /// that it has taken. One that starts later takes ids of the new band.
+    pub(super) async fn refuse_older_members(&self) -> Result<(), Failure> {
+        if self.snapshot().format_level() > FormatLevel::V1 {
+            return Ok(());
+        }
+        let (mut members, _) = member_levels(&*self.store).await?;
+        members.retain(|(_, level)| *level == FormatLevel::V1.number());
+        if members.is_empty() {
+            return Ok(());
+        }
+        let names: Vec<String> = members.into_iter().map(|(name, _)| name).collect();
+        let text = format!(
+            "a collection with auto_id can't be restored while processes of an older release run, \
+             because they could generate its keys again: upgrade {} first",
+            names.join(", ")
+        );
+        Err(Failure::new(Code::Unsupported, text))
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::MutexGuard;
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put, size::too_large};
 use crate::{
-    CollectionMeta, DatabaseMeta, Expect, Txn, TxnOutcome, Versioned,
+    CollectionMeta, DatabaseMeta, Expect, FormatLevel, Txn, TxnOutcome, Versioned,
     codec::{self, NameEntry, Renaming},
     keys::{self, RENAMING},
     store::MAX_VALUE_BYTES,
@@ -106,6 +106,9 @@ impl Catalog {
         let is_done = if fits.is_ok() {
             self.commit_names(whole).await?
         } else {
+            // An older coordinator would not finish it.
+            self.snapshot()
+                .require_level(FormatLevel::V2, "a change of so many aliases at once")?;
             let steps = self.decide_in_steps(database.id, &to, from.as_ref(), with, &added);
             let decided = Box::pin(steps).await;
             match (decided, self.settle_names().await) {

@@ -76,8 +76,11 @@ impl Catalog {
     /// `floor`: see [`crate::band_above_keys`].
     ///
     /// # Errors
-    /// Any error of the store.
+    /// `Unsupported` with a floor while a member does not heed it; any error of the store.
     pub async fn begin_restore(&self, floor: i64) -> Result<CollectionId, Failure> {
+        if floor > 0 {
+            self.refuse_older_members().await?;
+        }
         let id = CollectionId(self.allocate_ids_from(floor, 1).await?);
         let key = keys::restoring(id);
         let note = Txn::new().put(&key, envelope::seal(&key, &[]));

@@ -2,12 +2,19 @@
 
 use std::sync::Arc;
 
+use holdfast_proto::persisted::member as pb;
 use holdfast_types::Timestamp;
+use prost::Message;
 
 use super::*;
-use crate::{Catalog, MemoryStore, RedbStore, contract::put};
+use crate::{
+    Catalog, DEFAULT_DATABASE, MemoryStore, RedbStore, Versioned,
+    contract::put,
+    store::MAX_TXN_OPERATIONS,
+    testing::{new_collection, store_of_level_1},
+};
 
-const ID: [u8; CLUSTER_ID_BYTES] = [b'7'; CLUSTER_ID_BYTES];
+const ID: [u8; CLUSTER_ID_BYTES] = [7; CLUSTER_ID_BYTES];
 const GOLDEN: [u8; 9] = [1, 94, 106, 159, 222, 2, 0, 0, 0];
 
 async fn open(store: &Arc<MemoryStore>) -> Result<Arc<Catalog>, MetaError> {
@@ -16,10 +23,7 @@ async fn open(store: &Arc<MemoryStore>) -> Result<Arc<Catalog>, MetaError> {
 
 /// A store in which a process of level 1 has just begun.
 async fn old_store() -> Arc<MemoryStore> {
-    let store = Arc::new(MemoryStore::new());
-    let id = Txn::new().put(keys::CLUSTER_ID, ID.to_vec().into());
-    store.txn(id).await.map(drop).unwrap();
-    store
+    Arc::new(store_of_level_1().await)
 }
 
 fn level_three() -> Txn {
@@ -109,4 +113,68 @@ async fn the_level_of_a_file_is_read_without_changing_it() {
     let refused = RedbStore::peek_format_level(&crashed).await.unwrap_err();
     assert!(matches!(refused, MetaError::UnknownLevel(3)), "{refused}");
     assert!(std::fs::read(&crashed).unwrap() == before);
+}
+
+#[test]
+fn the_note_of_a_log_node_counts_only_for_the_start_that_wrote_it() {
+    let run = processes::LogNodeRun {
+        node: "a",
+        storage: [1; 16],
+        generation: 5,
+    };
+    let (key, value) = run.note();
+    let payload = [&[1; 16][..], &[5, 0, 0, 0, 0, 0, 0, 0], &[2, 0, 0, 0]].concat();
+    assert_eq!((&*key, &value[5..]), ("wal/level/a", &payload[..]));
+    let notes = [Versioned {
+        key,
+        value,
+        mod_revision: 1,
+    }];
+    assert_eq!((run.level(&notes), run.level(&[])), (2, 1));
+    let (mut restarted, mut other_disk) = (run, run);
+    restarted.generation += 1;
+    other_disk.storage = [2; 16];
+    assert_eq!((restarted.level(&notes), other_disk.level(&notes)), (1, 1));
+}
+
+#[tokio::test]
+async fn a_restore_with_generated_keys_waits_until_older_members_are_gone() {
+    let store = old_store().await;
+    let catalog = open(&store).await.unwrap();
+    let member = |format_level| {
+        let entry = pb::Member {
+            node: "p1".to_owned(),
+            format_level,
+            ..pb::Member::default()
+        };
+        let value = envelope::seal("member/p1", &entry.encode_to_vec());
+        store.txn(Txn::new().put("member/p1", value))
+    };
+    member(0).await.map(drop).unwrap();
+    catalog.begin_restore(0).await.unwrap();
+    let refused = catalog.begin_restore(1 << 32).await.unwrap_err();
+    assert!(refused.message.contains("p1"), "{refused}");
+    member(2).await.map(drop).unwrap();
+    catalog.begin_restore(1 << 32).await.unwrap();
+}
+
+#[tokio::test]
+async fn names_move_in_several_transactions_only_from_level_two_on() {
+    let store = old_store().await;
+    let catalog = open(&store).await.unwrap();
+    let (new, now) = (new_collection("c"), Timestamp(2));
+    let made = catalog.create_collection(DEFAULT_DATABASE, &new, now).await;
+    let id = made.unwrap().id;
+    for n in 0..MAX_TXN_OPERATIONS {
+        let alias = format!("a{n}");
+        let created = catalog.create_alias(DEFAULT_DATABASE, &alias, "c").await;
+        created.unwrap();
+    }
+    let before = store.range("").await.unwrap();
+    let refused = catalog.drop_aliases(DEFAULT_DATABASE, id).await;
+    let refused = refused.unwrap_err();
+    assert!(refused.message.contains("upgrade finish"), "{refused}");
+    assert_eq!(store.range("").await.unwrap(), before);
+    assert!(catalog.raise_format_level(Txn::new()).await.unwrap());
+    catalog.drop_aliases(DEFAULT_DATABASE, id).await.unwrap();
 }

@@ -15,7 +15,8 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_meta::{
-    Catalog, CatalogSnapshot, CollectionMeta, MetaError, MetaStore, Txn, TxnOutcome, ids_above,
+    Catalog, CatalogSnapshot, CollectionMeta, FormatLevel, MetaError, MetaStore, Txn, TxnOutcome,
+    ids_above,
     keys::{self, ERA},
     store::{MAX_TXN_BYTES, MAX_TXN_OPERATIONS},
 };
@@ -113,7 +114,7 @@ pub enum RebuildError {
     /// The object store is unreachable, or what it has is damaged.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// A mirrored value is damaged.
+    /// A mirrored value is damaged, or the format level is unknown.
     #[error(transparent)]
     Meta(#[from] MetaError),
     /// The mirrored definitions can't be changed as the objects demand.
@@ -128,9 +129,11 @@ impl Mirror {
     /// # Errors
     /// [`RebuildError`].
     pub async fn rebuild(&self) -> Result<Option<Rebuilt>, RebuildError> {
-        if self.position().await?.is_none() {
+        let Some(before) = self.read().await? else {
             return Ok(None);
-        }
+        };
+        // Before anything is changed.
+        FormatLevel::decode(before.keys.get(keys::FORMAT_LEVEL))?;
         let era = self.begin_era().await?;
         let Some(mirrored) = self.read().await? else {
             return Ok(None);

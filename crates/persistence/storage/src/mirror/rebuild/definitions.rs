@@ -18,7 +18,13 @@ use super::{RebuildError, write};
 use crate::mirror::Mirror;
 
 /// Prefixes of keys that do not depend on collections. Their changes are never taken back.
-const INDEPENDENT: [&str; 2] = ["access/", "worker/"];
+const INDEPENDENT: [&str; 5] = [
+    "access/",
+    "worker/",
+    keys::FORMAT_LEVEL,
+    keys::CLUSTER_ID,
+    keys::ERA,
+];
 
 /// Definitions in memory, and a catalog over them. The catalog has checked every value.
 pub(super) struct Definitions {
