@@ -55,11 +55,11 @@ fn schema() -> CollectionSchema {
             FieldSchema {
                 dim: Some(2),
                 type_params: vec![("dim".to_owned(), "2".to_owned())],
-                ..field(101, "vector", DataType::FloatVector)
+                ..field(101, "vector", DataType::FLOAT_VECTOR)
             },
             field(102, "text", DataType::VarChar),
             field(103, "price", DataType::Double),
-            field(104, "sparse", DataType::SparseFloatVector),
+            field(104, "sparse", DataType::SPARSE_VECTOR),
             FieldSchema::dynamic(FieldId(105)),
         ],
         functions: Vec::new(),

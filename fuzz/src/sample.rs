@@ -19,17 +19,16 @@ pub const SPARSE: FieldId = FieldId(121);
 /// Dimensions of [`VECTOR`].
 pub const DIM: usize = 4;
 
-/// A field that is not nullable. The elements of arrays are `Int64`.
+/// A field that is not nullable.
 pub fn field(id: i64, name: &str, data_type: DataType) -> FieldSchema {
     FieldSchema {
-        element_type: (data_type == DataType::Array).then_some(DataType::Int64),
         dim: match data_type {
-            DataType::BinaryVector => Some(16),
-            dense if dense.is_dense_vector() => Some(DIM as u32),
+            DataType::BINARY_VECTOR => Some(16),
+            _ if data_type.is_dense_vector() => Some(DIM as u32),
             _ => None,
         },
         max_length: (data_type == DataType::VarChar).then_some(64),
-        max_capacity: (data_type == DataType::Array).then_some(8),
+        max_capacity: data_type.is_array().then_some(8),
         is_primary: id == KEY.0,
         ..FieldSchema::plain(FieldId(id), name, data_type)
     }
@@ -46,9 +45,8 @@ pub fn nullable(field: FieldSchema) -> FieldSchema {
 /// An array of strings.
 pub fn texts(id: i64, name: &str) -> FieldSchema {
     FieldSchema {
-        element_type: Some(DataType::VarChar),
         max_length: Some(16),
-        ..field(id, name, DataType::Array)
+        ..field(id, name, DataType::array(DataType::VarChar))
     }
 }
 
@@ -82,9 +80,9 @@ pub fn every_type() -> Arc<CollectionSchema> {
         nullable(field(107, "score", DataType::Double)),
         nullable(field(108, "text", DataType::VarChar)),
         nullable(field(109, "doc", DataType::Json)),
-        field(110, "ints", DataType::Array),
+        field(110, "ints", DataType::array(DataType::Int64)),
         nullable(texts(111, "tags")),
-        field(VECTOR.0, "v", DataType::FloatVector),
+        field(VECTOR.0, "v", DataType::FLOAT_VECTOR),
         meta,
     ])
 }
@@ -97,9 +95,9 @@ pub fn schema(key: DataType) -> Arc<CollectionSchema> {
         field(107, "score", DataType::Double),
         nullable(field(108, "text", DataType::VarChar)),
         nullable(field(109, "doc", DataType::Json)),
-        field(110, "ints", DataType::Array),
-        field(VECTOR.0, "v", DataType::FloatVector),
-        nullable(field(SPARSE.0, "s", DataType::SparseFloatVector)),
+        field(110, "ints", DataType::array(DataType::Int64)),
+        field(VECTOR.0, "v", DataType::FLOAT_VECTOR),
+        nullable(field(SPARSE.0, "s", DataType::SPARSE_VECTOR)),
     ])
 }
 
@@ -130,7 +128,7 @@ fn column(field: &FieldSchema, count: i64) -> ArrayRef {
             keys.map(|k| (k % 4 != 0).then(|| format!(r#"{{"a":{k},"b":["x",{{"c":null}}]}}"#)))
                 .collect::<StringArray>(),
         ),
-        DataType::Array => {
+        DataType::Array(_) => {
             let item = Arc::new(Field::new("item", arrow_schema::DataType::Int64, false));
             let mut lists = ListBuilder::new(Int64Builder::new()).with_field(item);
             for key in keys {
@@ -138,13 +136,13 @@ fn column(field: &FieldSchema, count: i64) -> ArrayRef {
             }
             Arc::new(lists.finish())
         }
-        DataType::FloatVector => {
+        DataType::FLOAT_VECTOR => {
             let flat = (0..count * DIM as i64).map(|i| (i * 37 % 101) as f32 / 50.0 - 1.0);
             let values: ArrayRef = Arc::new(Float32Array::from_iter_values(flat));
             let item = Arc::new(Field::new("item", arrow_schema::DataType::Float32, false));
             Arc::new(FixedSizeListArray::new(item, DIM as i32, values, None))
         }
-        DataType::SparseFloatVector => Arc::new(
+        DataType::SPARSE_VECTOR => Arc::new(
             keys.map(|k| {
                 (k % 6 != 0).then(|| {
                     (0..k % 5)
@@ -157,6 +155,6 @@ fn column(field: &FieldSchema, count: i64) -> ArrayRef {
             })
             .collect::<BinaryArray>(),
         ),
-        other => unreachable!("{other} is not in the sample"),
+        ref other => unreachable!("{other} is not in the sample"),
     }
 }

@@ -31,7 +31,7 @@ fn valid(key: DataType) -> Valid {
     growing
         .append(&rows, Timestamp(10), Lsn(1))
         .expect("the rows are of the schema");
-    let old = match key {
+    let old = match schema.primary().data_type {
         DataType::Int64 => PkList::Int(vec![3, 5]),
         _ => PkList::Str(vec!["key-0003".into()]),
     };

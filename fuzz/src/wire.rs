@@ -30,16 +30,16 @@ static FIELDS: LazyLock<Vec<FieldSchema>> = LazyLock::new(|| {
         DataType::Double,
         DataType::VarChar,
         DataType::Json,
-        DataType::Array,
-        DataType::FloatVector,
-        DataType::Float16Vector,
-        DataType::BFloat16Vector,
-        DataType::Int8Vector,
-        DataType::BinaryVector,
-        DataType::SparseFloatVector,
+        DataType::array(DataType::Int64),
+        DataType::FLOAT_VECTOR,
+        DataType::FLOAT16_VECTOR,
+        DataType::BFLOAT16_VECTOR,
+        DataType::INT8_VECTOR,
+        DataType::BINARY_VECTOR,
+        DataType::SPARSE_VECTOR,
     ];
     let plain = types.map(|t| sample::field(101, "f", t));
-    let optional = types.map(|t| sample::nullable(sample::field(101, "f", t)));
+    let optional = plain.clone().map(sample::nullable);
     plain
         .into_iter()
         .chain(optional)
@@ -98,7 +98,7 @@ pub fn placeholder(input: &[u8]) {
     let bytes = edits::file(&GROUP, input, |_| {});
     if let Ok(queries) = placeholders::decode(&bytes, field) {
         for query in queries {
-            assert_eq!(query.data_type(), field.data_type);
+            assert_eq!(DataType::Vector(query.data_type()), field.data_type);
             if let Some(dim) = field.dim {
                 assert_eq!(query.dim(), dim as usize);
             }

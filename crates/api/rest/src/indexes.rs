@@ -4,7 +4,7 @@ use holdfast_proto::{
     kv::{self, pair},
     milvus::{common::KeyValuePair, milvus, schema::FieldSchema},
 };
-use holdfast_types::{DataType, Metric};
+use holdfast_types::{Metric, VectorType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -59,7 +59,7 @@ impl Index {
     /// Refuses what is wrong whatever the type of the index, before anything is created.
     pub(crate) fn check(&self, field: &FieldSchema) -> Result<(), Refusal> {
         json::pairs("params", &self.params)?;
-        let vectors = DataType::from_wire_number(field.data_type).filter(|t| t.is_vector());
+        let vectors = VectorType::from_wire(field.data_type);
         let Some(data_type) = vectors.filter(|_| !self.metric_type.is_empty()) else {
             return Ok(());
         };

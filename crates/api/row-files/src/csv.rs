@@ -13,7 +13,7 @@ mod values;
 use std::io::{self, BufRead};
 
 use holdfast_proto::schema::to_wire;
-use holdfast_types::{CollectionSchema, DataType, Failure};
+use holdfast_types::{CollectionSchema, Failure};
 use serde_json::Value;
 
 use crate::{
@@ -144,7 +144,7 @@ pub(crate) fn read(
 /// Whether a line without any value can't be a row, because of this column.
 fn needs_value(target: Target<'_>) -> bool {
     matches!(target, Target::Field(field)
-        if field.is_primary || !(can_be_null(field) || field.data_type == DataType::VarChar))
+        if field.is_primary || !(can_be_null(field) || field.data_type.is_text()))
 }
 
 /// A column without a name is left out if nothing is lost by that: it is empty, or it stands first and

@@ -19,7 +19,7 @@ use holdfast_proto::{
     milvus::schema::{self as wire, FieldData},
     schema::to_wire,
 };
-use holdfast_types::{CollectionSchema, DataType, Failure, schema::DYNAMIC_FIELD};
+use holdfast_types::{Category, CollectionSchema, DataType, Failure, schema::DYNAMIC_FIELD};
 use serde_json::Value;
 
 use crate::{
@@ -178,19 +178,21 @@ fn write_value(
     row: usize,
 ) -> Result<(), String> {
     let data_type = match column.target {
-        Target::Field(field) => Some(field.data_type),
+        Target::Field(field) => Some(&field.data_type),
         Target::DynamicKey | Target::Nothing => None,
     };
-    let is_json = data_type.map_or(column.is_json, |data_type| {
-        data_type.is_vector() || [DataType::Json, DataType::Array].contains(&data_type)
-    });
+    let is_json = match data_type.map(DataType::category) {
+        Some(Category::Json | Category::Array | Category::Vector) => true,
+        Some(Category::Bool | Category::Integer | Category::Floating | Category::Text) => false,
+        None => column.is_json,
+    };
     match values.as_string_view_opt() {
         Some(texts) if is_json && texts.is_valid(row) => match texts.value(row).trim() {
             "" => out.push_str("null"),
             text => out.push_str(checked(text)?),
         },
         // A struct has a member for each index that any row has.
-        _ if data_type == Some(DataType::SparseFloatVector) => {
+        _ if data_type == Some(&DataType::SPARSE_VECTOR) => {
             as_json::write(out, values, row, as_json::Nulls::LeftOut)?;
         }
         _ => as_json::write(out, values, row, as_json::Nulls::Kept)?,

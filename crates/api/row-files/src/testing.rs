@@ -17,9 +17,8 @@ pub(crate) fn schema() -> CollectionSchema {
         ..field(102, "text", DataType::VarChar)
     };
     let tags = FieldSchema {
-        element_type: Some(DataType::Int32),
         max_capacity: Some(8),
-        ..field(105, "tags", DataType::Array)
+        ..field(105, "tags", DataType::array(DataType::Int32))
     };
     CollectionSchema {
         description: String::new(),
@@ -32,7 +31,7 @@ pub(crate) fn schema() -> CollectionSchema {
                 dim: Some(2),
                 nullable: true,
                 type_params: vec![("dim".to_owned(), "2".to_owned())],
-                ..field(101, "vector", DataType::FloatVector)
+                ..field(101, "vector", DataType::FLOAT_VECTOR)
             },
             nullable(text),
             nullable(field(103, "flag", DataType::Bool)),

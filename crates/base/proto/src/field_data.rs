@@ -2,6 +2,7 @@
 //!
 //! | module     | responsibility                             |
 //! |------------|--------------------------------------------|
+//! | `payload`  | the values of a column, by their type      |
 //! | `presence` | which rows have a value, and where it is   |
 //! | `scalar`   | scalars, text, JSON and arrays in requests |
 //! | `vector`   | vectors in requests                        |
@@ -13,6 +14,7 @@
 
 mod encoded;
 mod output;
+pub mod payload;
 mod presence;
 mod scalar;
 mod vector;
@@ -21,7 +23,7 @@ use std::collections::HashSet;
 
 use arrow_array::{ArrayRef, new_null_array};
 use holdfast_types::{
-    CollectionSchema, DataType, Failure, FieldSchema, columns::arrow_type,
+    CollectionSchema, DataType, Failure, FieldSchema, VectorType, columns::arrow_type,
     limits::MAX_MESSAGE_BYTES,
 };
 
@@ -96,23 +98,23 @@ fn convert(
     declared: &HashSet<&str>,
 ) -> Result<ArrayRef, Failure> {
     check_type(&data, field)?;
-    match (field.data_type.is_vector(), data.field) {
-        (false, Some(Field::Scalars(scalars))) => {
+    match (field.data_type.vector(), data.field) {
+        (None, Some(Field::Scalars(scalars))) => {
             let valid = valid_data(field, &data.valid_data, &scalars.valid_data)?;
             let presence = Presence::new(field, rows, valid)?;
             scalar::to_column(scalars.data.as_ref(), &presence, declared)
         }
-        (true, Some(Field::Vectors(vectors))) => {
+        (Some(kind), Some(Field::Vectors(vectors))) => {
             let valid = valid_data(field, &data.valid_data, &vectors.valid_data)?;
             let presence = Presence::new(field, rows, valid)?;
-            vector::to_column(Some(vectors.dim), vectors.data, &presence)
+            vector::to_column(kind, Some(vectors.dim), vectors.data, &presence)
         }
-        (false, None) => {
+        (kind, None) => {
             let presence = Presence::new(field, rows, &data.valid_data)?;
-            scalar::to_column(None, &presence, declared)
-        }
-        (true, None) => {
-            vector::to_column(None, None, &Presence::new(field, rows, &data.valid_data)?)
+            match kind {
+                None => scalar::to_column(None, &presence, declared),
+                Some(kind) => vector::to_column(kind, None, None, &presence),
+            }
         }
         (_, Some(_)) => Err(wrong_payload(field)),
     }
@@ -135,16 +137,13 @@ fn valid_data<'a>(
 }
 
 fn check_type(data: &FieldData, field: &FieldSchema) -> Result<(), Failure> {
-    let given = DataType::from_wire_number(data.r#type);
-    let narrows = given == Some(DataType::FloatVector)
-        && matches!(
-            field.data_type,
-            DataType::Float16Vector | DataType::BFloat16Vector
-        );
-    if given == Some(field.data_type) || narrows {
+    let narrows = data.r#type == DataType::FLOAT_VECTOR.wire_number()
+        && field.data_type.vector().is_some_and(VectorType::is_half);
+    if data.r#type == field.data_type.wire_number() || narrows {
         return Ok(());
     }
-    let given = given.map_or_else(|| data.r#type.to_string(), |t| t.to_string());
+    let given =
+        DataType::name_of(data.r#type).map_or_else(|| data.r#type.to_string(), String::from);
     Err(Failure::invalid(format!(
         "field {}: data type mismatch[expected={}][actual={given}]",
         field.name, field.data_type

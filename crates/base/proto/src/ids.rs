@@ -1,6 +1,6 @@
 //! Primary keys in protobuf messages.
 
-use holdfast_types::{DataType, Failure, FieldSchema, PkList};
+use holdfast_types::{Failure, FieldSchema, PkList};
 
 use crate::milvus::schema::{IDs, LongArray, StringArray, i_ds::IdField};
 
@@ -31,21 +31,21 @@ pub fn none(primary: &FieldSchema) -> IDs {
 /// # Errors
 /// [`holdfast_types::Code::InvalidArgument`]: the keys have the other type.
 pub fn to_domain(ids: IDs, primary: &FieldSchema) -> Result<PkList, Failure> {
-    match (ids.id_field, primary.data_type) {
+    match (ids.id_field, primary.data_type.is_text()) {
         (None, _) => Ok(no_keys(primary)),
-        (Some(IdField::IntId(ids)), DataType::Int64) => Ok(PkList::Int(ids.data)),
-        (Some(IdField::StrId(ids)), DataType::VarChar) => Ok(PkList::Str(
+        (Some(IdField::IntId(ids)), false) => Ok(PkList::Int(ids.data)),
+        (Some(IdField::StrId(ids)), true) => Ok(PkList::Str(
             ids.data.into_iter().map(String::into_boxed_str).collect(),
         )),
-        (Some(IdField::IntId(_)), _) => Err(wrong_kind("integers", primary)),
-        (Some(IdField::StrId(_)), _) => Err(wrong_kind("strings", primary)),
+        (Some(IdField::IntId(_)), true) => Err(wrong_kind("integers", primary)),
+        (Some(IdField::StrId(_)), false) => Err(wrong_kind("strings", primary)),
     }
 }
 
 fn no_keys(primary: &FieldSchema) -> PkList {
-    match primary.data_type {
-        DataType::VarChar => PkList::Str(Vec::new()),
-        _ => PkList::Int(Vec::new()),
+    match primary.data_type.is_text() {
+        true => PkList::Str(Vec::new()),
+        false => PkList::Int(Vec::new()),
     }
 }
 
@@ -58,6 +58,8 @@ fn wrong_kind(got: &str, primary: &FieldSchema) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_types::DataType;
+
     use super::*;
     use crate::testing::field;
 

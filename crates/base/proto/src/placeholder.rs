@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_types::{
-    Code, DataType, Failure, FieldSchema, QueryVector,
+    Code, Failure, FieldSchema, QueryVector, VectorType,
     limits::{MAX_NQ, MAX_VARCHAR_LENGTH},
 };
 use prost::Message;
@@ -52,21 +52,15 @@ fn vectors(
     field: &FieldSchema,
 ) -> Result<Vec<QueryVector>, Failure> {
     let given = vector_type(number, field)?;
-    let narrows = given == DataType::FloatVector
-        && matches!(
-            field.data_type,
-            DataType::Float16Vector | DataType::BFloat16Vector
-        );
-    if given != field.data_type && !narrows {
+    let wanted = field.data_type.vector();
+    let wanted = wanted.filter(|t| *t == given || (given == VectorType::Float && t.is_half()));
+    let Some(wanted) = wanted else {
         return Err(Failure::invalid(format!(
             "vector type must be the same, field {} - type {}, search info type {given}",
             field.name, field.data_type
         )));
-    }
-    let expected = match given {
-        DataType::SparseFloatVector => None,
-        _ => given.vector_bytes(field.dim.unwrap_or(0)),
     };
+    let expected = given.bytes(field.dim.unwrap_or(0));
     values
         .iter()
         .enumerate()
@@ -80,7 +74,7 @@ fn vectors(
                     field.name
                 )));
             }
-            query(value, given, field.data_type).map_err(|problem| {
+            query(value, given, wanted).map_err(|problem| {
                 Failure::invalid(format!("{problem}[field={}][query={i}]", field.name))
             })
         })
@@ -155,32 +149,31 @@ fn queries(bytes: &[u8]) -> Result<(i32, Vec<Bytes>), Failure> {
     Ok((r#type, values))
 }
 
-fn query(value: &[u8], given: DataType, wanted: DataType) -> Result<QueryVector, String> {
-    Ok(match (given, wanted) {
-        (DataType::FloatVector, DataType::Float16Vector) => {
+fn query(value: &[u8], given: VectorType, wanted: VectorType) -> Result<QueryVector, String> {
+    Ok(match wanted {
+        VectorType::Float16 if given == VectorType::Float => {
             QueryVector::F16(elements::to_f16s(&elements::f32s(value)?)?)
         }
-        (DataType::FloatVector, DataType::BFloat16Vector) => {
+        VectorType::BFloat16 if given == VectorType::Float => {
             QueryVector::Bf16(elements::to_bf16s(&elements::f32s(value)?)?)
         }
-        (DataType::FloatVector, _) => QueryVector::F32(elements::f32s(value)?),
-        (DataType::Float16Vector, _) => QueryVector::F16(elements::f16s(value)?),
-        (DataType::BFloat16Vector, _) => QueryVector::Bf16(elements::bf16s(value)?),
-        (DataType::Int8Vector, _) => QueryVector::I8(elements::i8s(value)),
-        (DataType::BinaryVector, _) => QueryVector::Binary(value.to_vec()),
-        (DataType::SparseFloatVector, _) => QueryVector::Sparse(elements::sparse(value)?),
-        (other, _) => return Err(format!("{other} is not a vector type")),
+        VectorType::Float => QueryVector::F32(elements::f32s(value)?),
+        VectorType::Float16 => QueryVector::F16(elements::f16s(value)?),
+        VectorType::BFloat16 => QueryVector::Bf16(elements::bf16s(value)?),
+        VectorType::Int8 => QueryVector::I8(elements::i8s(value)),
+        VectorType::Binary => QueryVector::Binary(value.to_vec()),
+        VectorType::Sparse => QueryVector::Sparse(elements::sparse(value)?),
     })
 }
 
-fn vector_type(number: i32, field: &FieldSchema) -> Result<DataType, Failure> {
+fn vector_type(number: i32, field: &FieldSchema) -> Result<VectorType, Failure> {
     match PlaceholderType::try_from(number) {
-        Ok(PlaceholderType::FloatVector) => Ok(DataType::FloatVector),
-        Ok(PlaceholderType::Float16Vector) => Ok(DataType::Float16Vector),
-        Ok(PlaceholderType::BFloat16Vector) => Ok(DataType::BFloat16Vector),
-        Ok(PlaceholderType::Int8Vector) => Ok(DataType::Int8Vector),
-        Ok(PlaceholderType::BinaryVector) => Ok(DataType::BinaryVector),
-        Ok(PlaceholderType::SparseFloatVector) => Ok(DataType::SparseFloatVector),
+        Ok(PlaceholderType::FloatVector) => Ok(VectorType::Float),
+        Ok(PlaceholderType::Float16Vector) => Ok(VectorType::Float16),
+        Ok(PlaceholderType::BFloat16Vector) => Ok(VectorType::BFloat16),
+        Ok(PlaceholderType::Int8Vector) => Ok(VectorType::Int8),
+        Ok(PlaceholderType::BinaryVector) => Ok(VectorType::Binary),
+        Ok(PlaceholderType::SparseFloatVector) => Ok(VectorType::Sparse),
         Ok(PlaceholderType::VarChar) => Err(Failure::invalid(format!(
             "field {} is searched by vectors: only the output of a function is searched by text",
             field.name
@@ -207,6 +200,7 @@ fn unsupported(what: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use half::{bf16, f16};
+    use holdfast_types::DataType;
     use proptest::{prelude::*, test_runner::RngSeed};
 
     use super::*;
@@ -256,159 +250,157 @@ mod tests {
         let cases = [
             (
                 101,
-                DataType::FloatVector,
+                DataType::FLOAT_VECTOR,
                 f32_bytes(&x),
                 QueryVector::F32(x.into()),
             ),
             (
                 102,
-                DataType::Float16Vector,
+                DataType::FLOAT16_VECTOR,
                 float16_bytes(),
                 QueryVector::F16(float16s.into()),
             ),
             (
                 103,
-                DataType::BFloat16Vector,
+                DataType::BFLOAT16_VECTOR,
                 bfloat16_bytes(),
                 QueryVector::Bf16(bfloat16s.into()),
             ),
             (
                 101,
-                DataType::Float16Vector,
+                DataType::FLOAT16_VECTOR,
                 f32_bytes(&x),
                 QueryVector::F16(float16s.into()),
             ),
             (
                 101,
-                DataType::BFloat16Vector,
+                DataType::BFLOAT16_VECTOR,
                 f32_bytes(&x),
                 QueryVector::Bf16(bfloat16s.into()),
             ),
             (
                 105,
-                DataType::Int8Vector,
+                DataType::INT8_VECTOR,
                 vec![1, 255, 128, 127],
                 QueryVector::I8(vec![1, -1, -128, 127]),
             ),
             (
                 100,
-                DataType::BinaryVector,
+                DataType::BINARY_VECTOR,
                 vec![0xff, 1],
                 QueryVector::Binary(vec![0xff, 1]),
             ),
             (
                 104,
-                DataType::SparseFloatVector,
+                DataType::SPARSE_VECTOR,
                 sparse_bytes,
                 QueryVector::Sparse(vec![(3, 0.5)]),
             ),
             (
                 104,
-                DataType::SparseFloatVector,
+                DataType::SPARSE_VECTOR,
                 vec![],
                 QueryVector::Sparse(vec![]),
             ),
         ];
         for (number, data_type, bytes, expect) in cases {
-            let decoded = decode(
-                &group(number, vec![bytes.clone(), bytes]),
-                &field(data_type),
-            );
-            assert_eq!(decoded, Ok(vec![expect.clone(), expect]), "{data_type}");
+            let field = field(data_type);
+            let decoded = decode(&group(number, vec![bytes.clone(), bytes]), &field);
+            assert_eq!(decoded, Ok(vec![expect.clone(), expect]), "{field:?}");
         }
     }
 
     #[test]
     fn wrong_queries_are_refused() {
         use Code::InvalidArgument;
-        let float = DataType::FloatVector;
+        const FLOAT: DataType = DataType::FLOAT_VECTOR;
         let good = || f32_bytes(&[1.0; 4]);
         refused(
             &group(101, vec![good(), f32_bytes(&[1.0; 3])]),
-            float,
+            FLOAT,
             InvalidArgument,
             "vector dimension mismatch, expected vector size(byte) 16, actual 12[field=f][query=1]",
         );
         refused(
             &group(101, vec![vec![0; 15]]),
-            float,
+            FLOAT,
             InvalidArgument,
             "dimension mismatch",
         );
         refused(
             &group(101, vec![vec![]]),
-            float,
+            FLOAT,
             InvalidArgument,
             "dimension mismatch",
         );
         refused(
             &group(100, vec![vec![0; 3]]),
-            DataType::BinaryVector,
+            DataType::BINARY_VECTOR,
             InvalidArgument,
             "dimension mismatch",
         );
         let nan = f32_bytes(&[0.0, f32::NAN, 0.0, 0.0]);
         refused(
             &group(101, vec![nan]),
-            float,
+            FLOAT,
             InvalidArgument,
             "not a number or infinity[field=f][query=0]",
         );
         let large = f32_bytes(&[1e9, 0.0, 0.0, 0.0]);
         refused(
             &group(101, vec![large]),
-            DataType::Float16Vector,
+            DataType::FLOAT16_VECTOR,
             InvalidArgument,
             "out of the range",
         );
         refused(
             &group(100, vec![good()]),
-            float,
+            FLOAT,
             InvalidArgument,
             "vector type must be the same",
         );
         refused(
             &group(102, vec![vec![0; 8]]),
-            float,
+            FLOAT,
             InvalidArgument,
             "vector type must be the same",
         );
         refused(
             &group(104, vec![vec![0; 7]]),
-            DataType::SparseFloatVector,
+            DataType::SPARSE_VECTOR,
             InvalidArgument,
             "data length",
         );
         refused(
             &group(101, vec![]),
-            float,
+            FLOAT,
             InvalidArgument,
             "nq [0] is invalid",
         );
         refused(
             &group(101, vec![good(); MAX_NQ + 1]),
-            float,
+            FLOAT,
             InvalidArgument,
             "nq [16385]",
         );
         refused(
             &group(9, vec![good()]),
-            float,
+            FLOAT,
             InvalidArgument,
             "9 is not a placeholder type",
         );
-        refused(&[], float, InvalidArgument, "0 placeholders");
-        refused(&[0xff], float, InvalidArgument, "not a PlaceholderGroup");
+        refused(&[], FLOAT, InvalidArgument, "0 placeholders");
+        refused(&[0xff], FLOAT, InvalidArgument, "not a PlaceholderGroup");
         refused(
             &group(21, vec![good()]),
-            float,
+            FLOAT,
             InvalidArgument,
             "searched by vectors",
         );
         for number in [5, 300, 305] {
             refused(
                 &group(number, vec![good()]),
-                float,
+                FLOAT,
                 Code::Unsupported,
                 "not built",
             );
@@ -417,7 +409,7 @@ mod tests {
 
     #[test]
     fn texts_are_read_for_the_output_of_a_function_only() {
-        let sparse = field(DataType::SparseFloatVector);
+        let sparse = field(DataType::SPARSE_VECTOR);
         let given = ["two words", "", "\u{4e2d}\u{6587}"];
         let bytes = group(21, given.map(|text| text.as_bytes().to_vec()).into());
         assert_eq!(texts(&bytes, &sparse).unwrap(), given);
@@ -439,8 +431,8 @@ mod tests {
 
         #[test]
         fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), number in 0..320, each in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..3)) {
-            for data_type in DataType::ALL {
-                drop(decode(&bytes, &field(data_type)));
+            for data_type in DataType::all() {
+                drop(decode(&bytes, &field(data_type.clone())));
                 drop(decode(&group(number, each.clone()), &field(data_type)));
             }
         }

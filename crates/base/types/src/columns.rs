@@ -21,15 +21,22 @@ use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::{DataType as Arrow, Field, Schema, SchemaRef};
 
 use crate::{
-    CollectionSchema, DataType, FieldId, FieldSchema,
+    CollectionSchema, DataType, FieldId, FieldSchema, VectorType,
     schema::{TIMESTAMP_COLUMN, TIMESTAMP_FIELD},
 };
 
 /// Metadata key of an Arrow field that holds the Holdfast field id in decimal.
 pub const FIELD_ID_KEY: &str = "holdfast.field_id";
 
-/// The Arrow type of a scalar, or of an array's element.
-fn scalar(data_type: DataType) -> Arrow {
+/// The Arrow type of a field's column.
+#[must_use]
+pub fn arrow_type(field: &FieldSchema) -> Arrow {
+    let dim = i32::try_from(field.dim.unwrap_or(0)).expect("dim is at most MAX_DIM");
+    layout(&field.data_type, dim)
+}
+
+fn layout(data_type: &DataType, dim: i32) -> Arrow {
+    let item = |item: Arrow| Arc::new(Field::new("item", item, false));
     match data_type {
         DataType::Bool => Arrow::Boolean,
         DataType::Int8 => Arrow::Int8,
@@ -39,45 +46,13 @@ fn scalar(data_type: DataType) -> Arrow {
         DataType::Float => Arrow::Float32,
         DataType::Double => Arrow::Float64,
         DataType::VarChar | DataType::Json => Arrow::Utf8,
-        DataType::Array
-        | DataType::FloatVector
-        | DataType::Float16Vector
-        | DataType::BFloat16Vector
-        | DataType::Int8Vector
-        | DataType::BinaryVector
-        | DataType::SparseFloatVector => unreachable!("{data_type} is not a scalar"),
-    }
-}
-
-/// The Arrow type of a field's column.
-#[must_use]
-pub fn arrow_type(field: &FieldSchema) -> Arrow {
-    let dim = i32::try_from(field.dim.unwrap_or(0)).expect("dim is at most MAX_DIM");
-    let list = |item: Arrow| Arrow::FixedSizeList(Arc::new(Field::new("item", item, false)), dim);
-    match field.data_type {
-        DataType::Array => {
-            let element = scalar(
-                field
-                    .element_type
-                    .expect("a checked array has an element type"),
-            );
-            Arrow::List(Arc::new(Field::new("item", element, false)))
-        }
-        DataType::FloatVector => list(Arrow::Float32),
-        DataType::Float16Vector => list(Arrow::Float16),
-        DataType::Int8Vector => list(Arrow::Int8),
-        DataType::BFloat16Vector => Arrow::FixedSizeBinary(dim * 2),
-        DataType::BinaryVector => Arrow::FixedSizeBinary(dim / 8),
-        DataType::SparseFloatVector => Arrow::Binary,
-        DataType::Bool
-        | DataType::Int8
-        | DataType::Int16
-        | DataType::Int32
-        | DataType::Int64
-        | DataType::Float
-        | DataType::Double
-        | DataType::VarChar
-        | DataType::Json => scalar(field.data_type),
+        DataType::Array(element) => Arrow::List(item(layout(element, dim))),
+        DataType::Vector(VectorType::Float) => Arrow::FixedSizeList(item(Arrow::Float32), dim),
+        DataType::Vector(VectorType::Float16) => Arrow::FixedSizeList(item(Arrow::Float16), dim),
+        DataType::Vector(VectorType::Int8) => Arrow::FixedSizeList(item(Arrow::Int8), dim),
+        DataType::Vector(VectorType::BFloat16) => Arrow::FixedSizeBinary(dim * 2),
+        DataType::Vector(VectorType::Binary) => Arrow::FixedSizeBinary(dim / 8),
+        DataType::Vector(VectorType::Sparse) => Arrow::Binary,
     }
 }
 

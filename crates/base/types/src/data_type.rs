@@ -1,9 +1,14 @@
 //! The data types a field may have, and their numbers in the public API.
+//!
+//! Code that treats types differently matches on [`DataType`], [`Category`] or [`VectorType`] without a
+//! catch-all arm, so that the compiler names it when a type is added.
 
 use std::fmt;
 
-/// Type of a field, or of the elements of an array field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+use crate::limits::{MAX_BINARY_DIM, MAX_DIM};
+
+/// Type of a field or of a value. Dimensions and limits belong to the field: see [`crate::FieldSchema`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum DataType {
     /// True or false.
     Bool,
@@ -23,159 +28,278 @@ pub enum DataType {
     VarChar,
     /// A JSON document as UTF-8 text.
     Json,
-    /// A list of scalars of one type.
-    Array,
+    /// A list of elements of this type.
+    Array(Box<DataType>),
+    /// A vector, dense or sparse.
+    Vector(VectorType),
+}
+
+/// Type of a vector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum VectorType {
     /// `dim` x f32.
-    FloatVector,
+    Float,
     /// `dim` x IEEE 754 binary16.
-    Float16Vector,
+    Float16,
     /// `dim` x bfloat16.
-    BFloat16Vector,
+    BFloat16,
     /// `dim` x i8.
-    Int8Vector,
+    Int8,
     /// `dim` bits.
-    BinaryVector,
+    Binary,
     /// Ascending (u32 index, f32 value) pairs.
-    SparseFloatVector,
+    Sparse,
+}
+
+/// Types that differ only in their width, or in the type of their elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Category {
+    /// `Bool`.
+    Bool,
+    /// `Int8` to `Int64`.
+    Integer,
+    /// `Float` and `Double`.
+    Floating,
+    /// `VarChar`.
+    Text,
+    /// `Json`.
+    Json,
+    /// All arrays.
+    Array,
+    /// All vectors.
+    Vector,
+}
+
+#[expect(missing_docs, reason = "each is short for its value")]
+impl DataType {
+    pub const FLOAT_VECTOR: Self = Self::Vector(VectorType::Float);
+    pub const FLOAT16_VECTOR: Self = Self::Vector(VectorType::Float16);
+    pub const BFLOAT16_VECTOR: Self = Self::Vector(VectorType::BFloat16);
+    pub const INT8_VECTOR: Self = Self::Vector(VectorType::Int8);
+    pub const BINARY_VECTOR: Self = Self::Vector(VectorType::Binary);
+    pub const SPARSE_VECTOR: Self = Self::Vector(VectorType::Sparse);
 }
 
 impl DataType {
-    /// Every type, in the order of [`Self::wire_number`].
-    pub const ALL: [Self; 16] = [
-        Self::Bool,
-        Self::Int8,
-        Self::Int16,
-        Self::Int32,
-        Self::Int64,
-        Self::Float,
-        Self::Double,
-        Self::VarChar,
-        Self::Array,
-        Self::Json,
-        Self::BinaryVector,
-        Self::FloatVector,
-        Self::Float16Vector,
-        Self::BFloat16Vector,
-        Self::SparseFloatVector,
-        Self::Int8Vector,
-    ];
-
-    /// The type's number in the protobuf messages of the public API.
+    /// An array with elements of this type.
     #[must_use]
-    pub fn wire_number(self) -> i32 {
-        match self {
-            Self::Bool => 1,
-            Self::Int8 => 2,
-            Self::Int16 => 3,
-            Self::Int32 => 4,
-            Self::Int64 => 5,
-            Self::Float => 10,
-            Self::Double => 11,
-            Self::VarChar => 21,
-            Self::Array => 22,
-            Self::Json => 23,
-            Self::BinaryVector => 100,
-            Self::FloatVector => 101,
-            Self::Float16Vector => 102,
-            Self::BFloat16Vector => 103,
-            Self::SparseFloatVector => 104,
-            Self::Int8Vector => 105,
+    pub fn array(element: Self) -> Self {
+        Self::Array(Box::new(element))
+    }
+
+    /// One type for each [`Self::wire_number`], in their order. The array holds `Int64`.
+    #[must_use]
+    pub fn all() -> [Self; 16] {
+        [
+            Self::Bool,
+            Self::Int8,
+            Self::Int16,
+            Self::Int32,
+            Self::Int64,
+            Self::Float,
+            Self::Double,
+            Self::VarChar,
+            Self::array(Self::Int64),
+            Self::Json,
+            Self::BINARY_VECTOR,
+            Self::FLOAT_VECTOR,
+            Self::FLOAT16_VECTOR,
+            Self::BFLOAT16_VECTOR,
+            Self::SPARSE_VECTOR,
+            Self::INT8_VECTOR,
+        ]
+    }
+
+    /// The type's number in the protobuf messages of the public API. All arrays have the same.
+    #[must_use]
+    pub fn wire_number(&self) -> i32 {
+        self.identity().0
+    }
+
+    /// The type with this number. `element` is the number of an array's elements, and is ignored for
+    /// other types. `None` if Holdfast does not support it.
+    #[must_use]
+    pub fn from_wire(number: i32, element: i32) -> Option<Self> {
+        let found = Self::find(number)?;
+        match found.is_array() {
+            true => Self::find(element)
+                .filter(Self::is_primitive)
+                .map(Self::array),
+            false => Some(found),
         }
     }
 
-    /// The type with this number in the public API; `None` if Holdfast does not support it.
+    /// The name of the types with this number; `None` if Holdfast supports none.
     #[must_use]
-    pub fn from_wire_number(number: i32) -> Option<Self> {
-        Self::ALL.into_iter().find(|t| t.wire_number() == number)
+    pub fn name_of(number: i32) -> Option<&'static str> {
+        Some(Self::find(number)?.identity().1)
+    }
+
+    /// Which types this one acts like.
+    #[must_use]
+    pub fn category(&self) -> Category {
+        match self {
+            Self::Bool => Category::Bool,
+            Self::Int8 | Self::Int16 | Self::Int32 | Self::Int64 => Category::Integer,
+            Self::Float | Self::Double => Category::Floating,
+            Self::VarChar => Category::Text,
+            Self::Json => Category::Json,
+            Self::Array(_) => Category::Array,
+            Self::Vector(_) => Category::Vector,
+        }
+    }
+
+    /// The type of the elements, if this is an array.
+    #[must_use]
+    pub fn element(&self) -> Option<&Self> {
+        let Self::Array(element) = self else {
+            return None;
+        };
+        Some(element)
+    }
+
+    /// The type of the elements of an array; any other type itself.
+    #[must_use]
+    pub fn element_or_self(&self) -> &Self {
+        self.element().unwrap_or(self)
+    }
+
+    /// Which vector this is, if it is one.
+    #[must_use]
+    pub fn vector(&self) -> Option<VectorType> {
+        let Self::Vector(vector) = self else {
+            return None;
+        };
+        Some(*vector)
+    }
+
+    /// Whether the type is an array.
+    #[must_use]
+    pub fn is_array(&self) -> bool {
+        self.category() == Category::Array
     }
 
     /// Whether the type is a vector, dense or sparse.
     #[must_use]
-    pub fn is_vector(self) -> bool {
-        self.is_dense_vector() || self == Self::SparseFloatVector
+    pub fn is_vector(&self) -> bool {
+        self.category() == Category::Vector
     }
 
     /// Whether the type is a vector with a fixed `dim`.
     #[must_use]
-    pub fn is_dense_vector(self) -> bool {
-        matches!(
-            self,
-            Self::FloatVector
-                | Self::Float16Vector
-                | Self::BFloat16Vector
-                | Self::Int8Vector
-                | Self::BinaryVector
-        )
+    pub fn is_dense_vector(&self) -> bool {
+        self.vector().and_then(VectorType::dim_max).is_some()
+    }
+
+    /// Whether the type is text.
+    #[must_use]
+    pub fn is_text(&self) -> bool {
+        self.category() == Category::Text
     }
 
     /// Whether the type is an integer of any width.
     #[must_use]
-    pub fn is_integer(self) -> bool {
-        matches!(self, Self::Int8 | Self::Int16 | Self::Int32 | Self::Int64)
+    pub fn is_integer(&self) -> bool {
+        self.category() == Category::Integer
     }
 
     /// Whether the type is `Float` or `Double`.
     #[must_use]
-    pub fn is_floating(self) -> bool {
-        matches!(self, Self::Float | Self::Double)
+    pub fn is_floating(&self) -> bool {
+        self.category() == Category::Floating
     }
 
     /// Whether arithmetic applies.
     #[must_use]
-    pub fn is_numeric(self) -> bool {
+    pub fn is_numeric(&self) -> bool {
         self.is_integer() || self.is_floating()
     }
 
-    /// Whether arrays may have elements of this type.
+    /// Whether a value has no parts. Arrays may have elements of such a type.
     #[must_use]
-    pub fn is_array_element(self) -> bool {
-        self.is_numeric() || matches!(self, Self::Bool | Self::VarChar)
+    pub fn is_primitive(&self) -> bool {
+        match self.category() {
+            Category::Bool | Category::Integer | Category::Floating | Category::Text => true,
+            Category::Json | Category::Array | Category::Vector => false,
+        }
     }
 
-    /// Bytes of one vector of `dim` dimensions; `None` for types without a fixed width.
+    fn find(number: i32) -> Option<Self> {
+        Self::all().into_iter().find(|t| t.wire_number() == number)
+    }
+
+    /// The number and the name in the public API.
+    fn identity(&self) -> (i32, &'static str) {
+        match self {
+            Self::Bool => (1, "Bool"),
+            Self::Int8 => (2, "Int8"),
+            Self::Int16 => (3, "Int16"),
+            Self::Int32 => (4, "Int32"),
+            Self::Int64 => (5, "Int64"),
+            Self::Float => (10, "Float"),
+            Self::Double => (11, "Double"),
+            Self::VarChar => (21, "VarChar"),
+            Self::Array(_) => (22, "Array"),
+            Self::Json => (23, "JSON"),
+            Self::Vector(VectorType::Binary) => (100, "BinaryVector"),
+            Self::Vector(VectorType::Float) => (101, "FloatVector"),
+            Self::Vector(VectorType::Float16) => (102, "Float16Vector"),
+            Self::Vector(VectorType::BFloat16) => (103, "BFloat16Vector"),
+            Self::Vector(VectorType::Sparse) => (104, "SparseFloatVector"),
+            Self::Vector(VectorType::Int8) => (105, "Int8Vector"),
+        }
+    }
+}
+
+impl VectorType {
+    /// The vector type with this number in the public API.
     #[must_use]
-    pub fn vector_bytes(self, dim: u32) -> Option<usize> {
+    pub fn from_wire(number: i32) -> Option<Self> {
+        DataType::find(number)?.vector()
+    }
+
+    /// Maximum number of dimensions; `None` for a type without a fixed number.
+    #[must_use]
+    pub fn dim_max(self) -> Option<u32> {
+        match self {
+            Self::Float | Self::Float16 | Self::BFloat16 | Self::Int8 => Some(MAX_DIM),
+            Self::Binary => Some(MAX_BINARY_DIM),
+            Self::Sparse => None,
+        }
+    }
+
+    /// Bytes of one vector of `dim` dimensions; `None` for a type without a fixed width.
+    #[must_use]
+    pub fn bytes(self, dim: u32) -> Option<usize> {
         let dim = dim as usize;
         match self {
-            Self::FloatVector => Some(dim * 4),
-            Self::Float16Vector | Self::BFloat16Vector => Some(dim * 2),
-            Self::Int8Vector => Some(dim),
-            Self::BinaryVector => Some(dim / 8),
-            Self::Bool
-            | Self::Int8
-            | Self::Int16
-            | Self::Int32
-            | Self::Int64
-            | Self::Float
-            | Self::Double
-            | Self::VarChar
-            | Self::Json
-            | Self::Array
-            | Self::SparseFloatVector => None,
+            Self::Float => Some(dim * 4),
+            Self::Float16 | Self::BFloat16 => Some(dim * 2),
+            Self::Int8 => Some(dim),
+            Self::Binary => Some(dim / 8),
+            Self::Sparse => None,
+        }
+    }
+
+    /// Whether the elements are floats of 16 bits, which clients may also send with 32.
+    #[must_use]
+    pub fn is_half(self) -> bool {
+        match self {
+            Self::Float16 | Self::BFloat16 => true,
+            Self::Float | Self::Int8 | Self::Binary | Self::Sparse => false,
         }
     }
 }
 
 impl fmt::Display for DataType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Bool => "Bool",
-            Self::Int8 => "Int8",
-            Self::Int16 => "Int16",
-            Self::Int32 => "Int32",
-            Self::Int64 => "Int64",
-            Self::Float => "Float",
-            Self::Double => "Double",
-            Self::VarChar => "VarChar",
-            Self::Json => "JSON",
-            Self::Array => "Array",
-            Self::FloatVector => "FloatVector",
-            Self::Float16Vector => "Float16Vector",
-            Self::BFloat16Vector => "BFloat16Vector",
-            Self::Int8Vector => "Int8Vector",
-            Self::BinaryVector => "BinaryVector",
-            Self::SparseFloatVector => "SparseFloatVector",
-        })
+        f.write_str(self.identity().1)
+    }
+}
+
+impl fmt::Display for VectorType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        DataType::Vector(*self).fmt(f)
     }
 }
 
@@ -185,11 +309,14 @@ mod tests {
 
     #[test]
     fn wire_numbers_round_trip_and_unknown_ones_are_refused() {
-        for t in DataType::ALL {
-            assert_eq!(DataType::from_wire_number(t.wire_number()), Some(t));
+        for t in DataType::all() {
+            assert_eq!(DataType::from_wire(t.wire_number(), 5), Some(t));
         }
         for unknown in [0, 6, 24, 26, 106, 201, -1] {
-            assert_eq!(DataType::from_wire_number(unknown), None);
+            assert_eq!(DataType::from_wire(unknown, 5), None);
+        }
+        for element in [0, 22, 23, 101] {
+            assert_eq!(DataType::from_wire(22, element), None);
         }
     }
 }

@@ -38,7 +38,7 @@ pub mod time;
 pub mod value;
 
 pub use bm25::Bm25Params;
-pub use data_type::DataType;
+pub use data_type::{Category, DataType, VectorType};
 pub use failure::{Code, Coded, Failure};
 pub use file_role::FileRole;
 pub use ids::{

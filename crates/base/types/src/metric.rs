@@ -5,7 +5,7 @@
 
 use std::{fmt, str::FromStr};
 
-use crate::DataType;
+use crate::VectorType;
 
 /// How two vectors are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,36 +46,25 @@ impl Metric {
 
     /// Whether vectors of this type can be compared by this metric.
     #[must_use]
-    pub fn applies_to(self, data_type: DataType) -> bool {
-        match data_type {
-            DataType::BinaryVector => {
-                matches!(self, Self::Hamming | Self::Jaccard | Self::MhJaccard)
+    pub fn applies_to(self, vector: VectorType) -> bool {
+        match vector {
+            VectorType::Binary => matches!(self, Self::Hamming | Self::Jaccard | Self::MhJaccard),
+            VectorType::Sparse => matches!(self, Self::Ip | Self::Bm25),
+            VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8 => {
+                matches!(self, Self::L2 | Self::Ip | Self::Cosine)
             }
-            DataType::SparseFloatVector => matches!(self, Self::Ip | Self::Bm25),
-            DataType::FloatVector
-            | DataType::Float16Vector
-            | DataType::BFloat16Vector
-            | DataType::Int8Vector => matches!(self, Self::L2 | Self::Ip | Self::Cosine),
-            DataType::Bool
-            | DataType::Int8
-            | DataType::Int16
-            | DataType::Int32
-            | DataType::Int64
-            | DataType::Float
-            | DataType::Double
-            | DataType::VarChar
-            | DataType::Json
-            | DataType::Array => false,
         }
     }
 
     /// The metric used when a client names none.
     #[must_use]
-    pub fn default_for(data_type: DataType) -> Self {
-        match data_type {
-            DataType::BinaryVector => Self::Hamming,
-            DataType::SparseFloatVector => Self::Ip,
-            _ => Self::Cosine,
+    pub fn default_for(vector: VectorType) -> Self {
+        match vector {
+            VectorType::Binary => Self::Hamming,
+            VectorType::Sparse => Self::Ip,
+            VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8 => {
+                Self::Cosine
+            }
         }
     }
 }

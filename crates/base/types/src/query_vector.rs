@@ -2,7 +2,7 @@
 
 use half::{bf16, f16};
 
-use crate::DataType;
+use crate::VectorType;
 
 /// One query vector.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,14 +24,14 @@ pub enum QueryVector {
 impl QueryVector {
     /// The type of the fields that this query can be compared with.
     #[must_use]
-    pub fn data_type(&self) -> DataType {
+    pub fn data_type(&self) -> VectorType {
         match self {
-            Self::F32(_) => DataType::FloatVector,
-            Self::F16(_) => DataType::Float16Vector,
-            Self::Bf16(_) => DataType::BFloat16Vector,
-            Self::I8(_) => DataType::Int8Vector,
-            Self::Binary(_) => DataType::BinaryVector,
-            Self::Sparse(_) => DataType::SparseFloatVector,
+            Self::F32(_) => VectorType::Float,
+            Self::F16(_) => VectorType::Float16,
+            Self::Bf16(_) => VectorType::BFloat16,
+            Self::I8(_) => VectorType::Int8,
+            Self::Binary(_) => VectorType::Binary,
+            Self::Sparse(_) => VectorType::Sparse,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Collections and their fields.
 
 use crate::{
-    DataType, FieldId, FunctionId, Value,
+    Category, DataType, FieldId, FunctionId, Value,
     limits::{MAX_JSON_BYTES, MAX_VARCHAR_LENGTH},
 };
 
@@ -27,8 +27,6 @@ pub struct FieldSchema {
     pub description: String,
     /// Type of the field.
     pub data_type: DataType,
-    /// Type of the elements: present iff `data_type` is `Array`.
-    pub element_type: Option<DataType>,
     /// Dimensions: present iff `data_type` is a dense vector.
     pub dim: Option<u32>,
     /// Maximum length of the text, in bytes: present iff the field, or its element, is `VarChar`.
@@ -55,8 +53,8 @@ pub struct FieldSchema {
 }
 
 impl FieldSchema {
-    /// A field of this type with no other properties. The caller adds dimensions, lengths and the
-    /// element type where the type needs them.
+    /// A field of this type with no other properties. The caller adds dimensions and limits where the
+    /// type needs them.
     #[must_use]
     pub fn plain(id: FieldId, name: &str, data_type: DataType) -> Self {
         Self {
@@ -64,7 +62,6 @@ impl FieldSchema {
             name: name.to_owned(),
             description: String::new(),
             data_type,
-            element_type: None,
             dim: None,
             max_length: None,
             max_capacity: None,
@@ -111,27 +108,20 @@ impl FieldSchema {
     /// are hardly ever as large as their limits allow, and count as the largest text.
     #[must_use]
     pub fn value_bytes_max(&self) -> u64 {
-        let text = u64::from(self.max_length.unwrap_or(MAX_VARCHAR_LENGTH));
-        match self.data_type {
-            DataType::Bool
-            | DataType::Int8
-            | DataType::Int16
-            | DataType::Int32
-            | DataType::Int64
-            | DataType::Float
-            | DataType::Double => 8,
-            DataType::VarChar => text,
-            DataType::Json => MAX_JSON_BYTES as u64,
-            DataType::Array | DataType::SparseFloatVector => MAX_VARCHAR_LENGTH.into(),
-            DataType::FloatVector
-            | DataType::Float16Vector
-            | DataType::BFloat16Vector
-            | DataType::Int8Vector
-            | DataType::BinaryVector => {
-                let bytes = self.data_type.vector_bytes(self.dim.unwrap_or(0));
-                bytes.unwrap_or(0) as u64
+        match self.data_type.category() {
+            Category::Bool | Category::Integer | Category::Floating => 8,
+            Category::Text => self.max_length.unwrap_or(MAX_VARCHAR_LENGTH).into(),
+            Category::Json => MAX_JSON_BYTES as u64,
+            Category::Array | Category::Vector => {
+                self.vector_bytes().unwrap_or(MAX_VARCHAR_LENGTH as usize) as u64
             }
         }
+    }
+
+    /// Bytes of a value, if this is a dense vector.
+    #[must_use]
+    pub fn vector_bytes(&self) -> Option<usize> {
+        self.data_type.vector()?.bytes(self.dim.unwrap_or(0))
     }
 }
 

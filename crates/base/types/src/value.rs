@@ -22,6 +22,39 @@ pub enum Value {
     List(Vec<Value>),
 }
 
+impl Value {
+    /// The boolean, if this is one.
+    #[must_use]
+    pub fn as_bool(&self) -> Option<bool> {
+        let Self::Bool(b) = self else { return None };
+        Some(*b)
+    }
+
+    /// The integer, if this is one that `T` can hold.
+    #[must_use]
+    pub fn as_int<T: TryFrom<i64>>(&self) -> Option<T> {
+        let Self::Int(i) = self else { return None };
+        T::try_from(*i).ok()
+    }
+
+    /// The number, if this is one. Large integers are rounded.
+    #[must_use]
+    pub fn as_float(&self) -> Option<f64> {
+        match self {
+            Self::Int(i) => Some(*i as f64),
+            Self::Float(x) => Some(*x),
+            Self::Null | Self::Bool(_) | Self::Str(_) | Self::List(_) => None,
+        }
+    }
+
+    /// The text, if this is one.
+    #[must_use]
+    pub fn as_str(&self) -> Option<&str> {
+        let Self::Str(text) = self else { return None };
+        Some(text)
+    }
+}
+
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -5,7 +5,7 @@ use holdfast_types::{CollectionSchema, DataType, FieldId, FieldSchema};
 /// A key and a vector of two dimensions.
 pub(crate) fn schema() -> CollectionSchema {
     let field = |id, name: &str, data_type| FieldSchema {
-        dim: (data_type == DataType::FloatVector).then_some(2),
+        dim: (data_type == DataType::FLOAT_VECTOR).then_some(2),
         is_primary: id == 100,
         ..FieldSchema::plain(FieldId(id), name, data_type)
     };
@@ -13,7 +13,7 @@ pub(crate) fn schema() -> CollectionSchema {
         description: String::new(),
         fields: vec![
             field(100, "id", DataType::Int64),
-            field(101, "vector", DataType::FloatVector),
+            field(101, "vector", DataType::FLOAT_VECTOR),
         ],
         functions: Vec::new(),
         enable_dynamic_field: false,

@@ -6,11 +6,8 @@ use holdfast_expr::qualified_path;
 use holdfast_meta::{CollectionMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::{AlterParams, CollectionName};
 use holdfast_types::{
-    CollectionSchema, DataType, Failure, FieldId, FieldSchema,
-    limits::{
-        MAX_ARRAY_CAPACITY, MAX_BINARY_DIM, MAX_DIM, MAX_FIELDS, MAX_VARCHAR_LENGTH,
-        MAX_VECTOR_FIELDS, MIN_DIM,
-    },
+    CollectionSchema, DataType, Failure, FieldId, FieldSchema, VectorType,
+    limits::{MAX_ARRAY_CAPACITY, MAX_FIELDS, MAX_VARCHAR_LENGTH, MAX_VECTOR_FIELDS, MIN_DIM},
 };
 
 use crate::{
@@ -123,9 +120,7 @@ fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Result<(), Fai
     for (key, value) in &change.set {
         match key.as_str() {
             MAX_LENGTH => {
-                let is_text =
-                    [Some(field.data_type), field.element_type].contains(&Some(DataType::VarChar));
-                if !is_text {
+                if *field.data_type.element_or_self() != DataType::VarChar {
                     return Err(Failure::invalid(format!(
                         "{} can not modify the maxlength for non-string types",
                         field.data_type
@@ -139,7 +134,7 @@ fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Result<(), Fai
                 )?);
             }
             MAX_CAPACITY => {
-                if field.data_type != DataType::Array {
+                if !field.data_type.is_array() {
                     return Err(Failure::invalid(format!(
                         "{} can not modify the maxcapacity for non-array types",
                         field.data_type
@@ -273,31 +268,27 @@ fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), 
 fn check_shape(field: &FieldSchema) -> Result<(), Failure> {
     let name = &field.name;
     let refuse = |what: &str| Err(Failure::invalid(format!("field {name}: {what}")));
-    if field.data_type.is_dense_vector() {
-        let max = match field.data_type {
-            DataType::BinaryVector => MAX_BINARY_DIM,
-            _ => MAX_DIM,
-        };
+    if let Some(max) = field.data_type.vector().and_then(VectorType::dim_max) {
         match field.dim {
             Some(dim) if (MIN_DIM..=max).contains(&dim) => {}
             _ => return refuse(&format!("dim should be in range {MIN_DIM} ~ {max}")),
         }
-        if field.data_type == DataType::BinaryVector && field.dim.is_some_and(|d| d % 8 != 0) {
+        if field.data_type == DataType::BINARY_VECTOR && field.dim.is_some_and(|d| d % 8 != 0) {
             return refuse("the dim of a binary vector should be a multiple of 8");
         }
         if field.default.is_some() {
             return refuse("a vector has no default value");
         }
     }
-    if field.data_type == DataType::Array
-        && !(field.element_type.is_some_and(DataType::is_array_element)
+    if let Some(element) = field.data_type.element()
+        && !(element.is_primitive()
             && field
                 .max_capacity
                 .is_some_and(|c| (1..=MAX_ARRAY_CAPACITY).contains(&c)))
     {
         return refuse("an array needs an element type and a max_capacity");
     }
-    let is_text = [Some(field.data_type), field.element_type].contains(&Some(DataType::VarChar));
+    let is_text = *field.data_type.element_or_self() == DataType::VarChar;
     let length_is_good = field
         .max_length
         .is_some_and(|l| (1..=MAX_VARCHAR_LENGTH).contains(&l));

@@ -142,7 +142,7 @@ fn check_fields(
     let is_taken = others.any(|(_, f)| f.name == function.name || f.output == function.output);
     let fits = function.kind == FunctionKind::TextEmbedding
         && has(function.input, DataType::VarChar)
-        && has(function.output, DataType::FloatVector);
+        && has(function.output, DataType::FLOAT_VECTOR);
     match fits && !is_taken {
         true => Ok(()),
         false => Err(Failure::invalid(format!(

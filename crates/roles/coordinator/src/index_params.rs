@@ -61,8 +61,8 @@ pub(crate) fn resolve(
     }
     let given = params.get(INDEX_TYPE).map_or("", |name| name.as_str());
     let index_type = if given.is_empty() { AUTOINDEX } else { given };
-    let mut resolved = if field.data_type.is_vector() {
-        vector::resolve(field, schema, index_type, &params)?
+    let mut resolved = if let Some(vector) = field.data_type.vector() {
+        vector::resolve(field, vector, schema, index_type, &params)?
     } else {
         scalar::resolve(field, schema, index_type, &params)?
     };

@@ -170,8 +170,8 @@ pub(crate) fn with_index(
     Ok(Some(new))
 }
 
-fn cast(json: Option<&JsonPathMeta>) -> Option<DataType> {
-    json.map(|json| json.cast)
+fn cast(json: Option<&JsonPathMeta>) -> Option<&DataType> {
+    json.map(|json| &json.cast)
 }
 
 /// The field of this name. For an index on a JSON path, the name may also be a dynamic key; then

@@ -171,7 +171,7 @@ impl CoordinatorService {
             busy.extend(all.filter(|id| failures.must_wait((meta.id, *id), monotonic)));
         }
         let sparse = meta.schema.vectors();
-        let sparse = sparse.filter(|f| f.data_type == DataType::SparseFloatVector);
+        let sparse = sparse.filter(|f| f.data_type == DataType::SPARSE_VECTOR);
         let fields = merge_plans::Fields {
             outputs: functions::outputs(&meta.schema),
             sparse: sparse.map(|f| f.id).collect(),

@@ -151,7 +151,7 @@ pub(crate) fn schema() -> CollectionSchema {
                 is_primary: true,
                 ..field(first, "id", DataType::Int64)
             },
-            field(first + 1, "vector", DataType::FloatVector),
+            field(first + 1, "vector", DataType::FLOAT_VECTOR),
             field(first + 2, "price", DataType::Double),
             FieldSchema::dynamic(FieldId(first + 3)),
         ],

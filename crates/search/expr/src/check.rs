@@ -267,18 +267,16 @@ impl Checker<'_> {
                 "the right side of `in` is a list of constants, as in `field in [1, 2]`",
             ));
         };
-        let wanted = match operand.result_type() {
-            Some(DataType::Array) => {
-                return Err(ExprError::new(
-                    left_at,
-                    format!(
-                        "{} cannot be used with `in`; use array_contains_any, or one element as in `field[0]`",
-                        self.describe(&operand)
-                    ),
-                ));
-            }
-            wanted => wanted,
-        };
+        let wanted = operand.result_type();
+        if wanted.is_some_and(DataType::is_array) {
+            return Err(ExprError::new(
+                left_at,
+                format!(
+                    "{} cannot be used with `in`; use array_contains_any, or one element as in `field[0]`",
+                    self.describe(&operand)
+                ),
+            ));
+        }
         let mut cast = Vec::with_capacity(values.len());
         for value in values {
             let value = match wanted {
@@ -308,7 +306,7 @@ impl Checker<'_> {
         let (left_at, right_at) = (left.at, right.at);
         let operand = match self.typed(left)? {
             Typed::Operand(Operand::Column(access))
-                if matches!(access.result_type(), None | Some(DataType::VarChar)) =>
+                if access.result_type().is_none_or(DataType::is_text) =>
             {
                 Operand::Column(access)
             }
@@ -342,7 +340,7 @@ impl Checker<'_> {
     ) -> Result<Typed, ExprError> {
         let at = access.at;
         let access = self.access_among(*access, name::AllowedFields::Any)?;
-        if access.data_type == DataType::Array && !access.path.is_empty() {
+        if access.data_type.is_array() && !access.path.is_empty() {
             return Err(ExprError::new(
                 at,
                 "an array element is never null; ask for the field, or compare array_length",
@@ -383,7 +381,7 @@ impl Checker<'_> {
                 ));
             }
         };
-        let values: Result<Vec<Value>, Value> = match access.element {
+        let values: Result<Vec<Value>, Value> = match access.data_type.element() {
             Some(element) => values
                 .into_iter()
                 .map(|value| literal::cast(value, element))
@@ -412,7 +410,7 @@ impl Checker<'_> {
         let at = expr.at;
         let found = match self.typed(expr)? {
             Typed::Operand(Operand::Column(access)) => {
-                if matches!(access.result_type(), None | Some(DataType::Array)) {
+                if access.result_type().is_none_or(DataType::is_array) {
                     return Ok(access);
                 }
                 self.describe(&Operand::Column(access))

@@ -13,7 +13,7 @@ mod number;
 mod plan;
 mod text;
 
-use holdfast_types::{DataType, FieldId, Value};
+use holdfast_types::{Category, DataType, FieldId, Value};
 
 pub use in_list::InList;
 pub use like::LikePattern;
@@ -145,29 +145,31 @@ pub enum Operand {
 
 impl Operand {
     /// Type of the value. `None` for JSON, whose type can differ from row to row; an
-    /// [`Operand::Arith`] without a type is still a number.
+    /// [`Operand::Arith`] without a type is still a number. A literal null or list has none either.
     #[must_use]
-    pub fn result_type(&self) -> Option<DataType> {
+    pub fn result_type(&self) -> Option<&DataType> {
         match self {
             Self::Literal(value) => literal_type(value),
             Self::Column(access) => access.result_type(),
-            Self::Arith { left, right, .. } => match (left.result_type()?, right.result_type()?) {
-                (l, r) if l.is_integer() && r.is_integer() => Some(DataType::Int64),
-                _ => Some(DataType::Double),
-            },
-            Self::ArrayLength(_) => Some(DataType::Int64),
+            Self::Arith { left, right, .. } => {
+                let (left, right) = (left.result_type()?, right.result_type()?);
+                match left.is_integer() && right.is_integer() {
+                    true => Some(&DataType::Int64),
+                    false => Some(&DataType::Double),
+                }
+            }
+            Self::ArrayLength(_) => Some(&DataType::Int64),
         }
     }
 }
 
-fn literal_type(value: &Value) -> Option<DataType> {
+fn literal_type(value: &Value) -> Option<&'static DataType> {
     match value {
-        Value::Null => None,
-        Value::Bool(_) => Some(DataType::Bool),
-        Value::Int(_) => Some(DataType::Int64),
-        Value::Float(_) => Some(DataType::Double),
-        Value::Str(_) => Some(DataType::VarChar),
-        Value::List(_) => Some(DataType::Array),
+        Value::Null | Value::List(_) => None,
+        Value::Bool(_) => Some(&DataType::Bool),
+        Value::Int(_) => Some(&DataType::Int64),
+        Value::Float(_) => Some(&DataType::Double),
+        Value::Str(_) => Some(&DataType::VarChar),
     }
 }
 
@@ -178,8 +180,6 @@ pub struct FieldAccess {
     pub field: FieldId,
     /// Type of the field. A vector type only in [`Predicate::IsNull`].
     pub data_type: DataType,
-    /// Type of the elements: present iff `data_type` is `Array`.
-    pub element: Option<DataType>,
     /// Empty for the whole column. An array column has at most one step, an `Index`. Only a JSON
     /// column can have more.
     pub path: Vec<PathStep>,
@@ -191,8 +191,7 @@ impl FieldAccess {
     pub fn column(field: &holdfast_types::FieldSchema) -> Self {
         Self {
             field: field.id,
-            data_type: field.data_type,
-            element: field.element_type,
+            data_type: field.data_type.clone(),
             path: Vec::new(),
         }
     }
@@ -200,11 +199,25 @@ impl FieldAccess {
     /// Type of the value: that of the field or of its element. `None` for JSON, whose type can
     /// differ from row to row.
     #[must_use]
-    pub fn result_type(&self) -> Option<DataType> {
-        match self.data_type {
-            DataType::Json => None,
-            DataType::Array if !self.path.is_empty() => self.element,
-            other => Some(other),
+    pub fn result_type(&self) -> Option<&DataType> {
+        match self.path.is_empty() && self.data_type != DataType::Json {
+            true => Some(&self.data_type),
+            false => self.data_type.element(),
+        }
+    }
+
+    /// Whether a value of the field's type has such a path.
+    #[must_use]
+    pub fn has_valid_path(&self) -> bool {
+        match self.data_type.category() {
+            _ if self.path.is_empty() => true,
+            Category::Json => true,
+            Category::Array => matches!(self.path[..], [PathStep::Index(_)]),
+            Category::Bool
+            | Category::Integer
+            | Category::Floating
+            | Category::Text
+            | Category::Vector => false,
         }
     }
 }

@@ -34,10 +34,7 @@ fn body() -> FieldSchema {
 }
 
 fn array(id: i64, name: &str, element: DataType) -> FieldSchema {
-    FieldSchema {
-        element_type: Some(element),
-        ..field(id, name, DataType::Array)
-    }
+    field(id, name, DataType::array(element))
 }
 
 /// Integers `id`, `i8`, `i32`, `i64`; floats `f`, `d`; booleans `b`, `b2`; text `tenant`, `s`, and
@@ -60,7 +57,7 @@ fn schema() -> CollectionSchema {
             array(111, "floats", DataType::Float),
             array(112, "words", DataType::VarChar),
             array(113, "flags", DataType::Bool),
-            field(114, "vector", DataType::FloatVector),
+            field(114, "vector", DataType::FLOAT_VECTOR),
             field(115, "b2", DataType::Bool),
             body(),
         ],

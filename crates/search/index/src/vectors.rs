@@ -2,7 +2,7 @@
 
 use half::{bf16, f16};
 pub use holdfast_types::QueryVector;
-use holdfast_types::{DataType, Metric};
+use holdfast_types::{Metric, VectorType};
 
 /// The vectors of one field, row-major and without nulls. Callers remove the null rows of a
 /// nullable column.
@@ -83,14 +83,14 @@ impl VectorData<'_> {
 
     /// The type of the field that these vectors belong to.
     #[must_use]
-    pub fn data_type(&self) -> DataType {
+    pub fn data_type(&self) -> VectorType {
         match self {
-            Self::F32 { .. } => DataType::FloatVector,
-            Self::F16 { .. } => DataType::Float16Vector,
-            Self::Bf16 { .. } => DataType::BFloat16Vector,
-            Self::I8 { .. } => DataType::Int8Vector,
-            Self::Binary { .. } => DataType::BinaryVector,
-            Self::Sparse(_) => DataType::SparseFloatVector,
+            Self::F32 { .. } => VectorType::Float,
+            Self::F16 { .. } => VectorType::Float16,
+            Self::Bf16 { .. } => VectorType::BFloat16,
+            Self::I8 { .. } => VectorType::Int8,
+            Self::Binary { .. } => VectorType::Binary,
+            Self::Sparse(_) => VectorType::Sparse,
         }
     }
 
@@ -142,14 +142,14 @@ impl VectorData<'_> {
 pub enum QueryMismatch {
     /// The metric does not apply to vectors of this type.
     #[error("metric_type: {0} does not apply to {1}")]
-    Metric(Metric, DataType),
+    Metric(Metric, VectorType),
     /// The query and the field have different types.
     #[error("query vector is a {query}, the field is a {rows}")]
     Type {
         /// Type of the field.
-        rows: DataType,
+        rows: VectorType,
         /// Type of the query.
-        query: DataType,
+        query: VectorType,
     },
     /// The query and the field have different dimensions.
     #[error("query vector has {query} dimensions, the field has {rows}")]

@@ -3,7 +3,7 @@
 use holdfast_index::{HnswLayout, HnswParams, ScalarIndexKind};
 use holdfast_meta::{IndexKind, SegmentIndex};
 use holdfast_segment::{IndexBuild, JsonCast};
-use holdfast_types::{CollectionSchema, DataType, Failure};
+use holdfast_types::{Category, CollectionSchema, Failure};
 
 /// How a segment builds an index; `None` for kinds without a file (FLAT, BIN_FLAT).
 ///
@@ -22,11 +22,13 @@ pub fn index_build(
         Some(json) => {
             let access = holdfast_expr::parse_json_path(&json.path, schema)
                 .map_err(|e| defect(&e.to_string()))?;
-            let cast = match json.cast {
-                DataType::Bool => JsonCast::Bool,
-                DataType::Double => JsonCast::Double,
-                DataType::VarChar => JsonCast::VarChar,
-                other => return Err(defect(&format!("no JSON value is read as {other}"))),
+            let cast = match json.cast.category() {
+                Category::Bool => JsonCast::Bool,
+                Category::Floating => JsonCast::Double,
+                Category::Text => JsonCast::VarChar,
+                Category::Integer | Category::Json | Category::Array | Category::Vector => {
+                    return Err(defect(&format!("no JSON value is read as {}", json.cast)));
+                }
             };
             Ok(Some(IndexBuild::JsonPath {
                 path: access.path,

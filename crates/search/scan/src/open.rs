@@ -7,7 +7,7 @@ use holdfast_meta::CollectionMeta;
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{IndexFile, SealedSegment, SegmentFile};
 use holdfast_storage::{DeleteLogEntry, ObjectInfo, SegmentEntry, Store, delete_log};
-use holdfast_types::{Code, DataType, Failure, FileRole, Lsn};
+use holdfast_types::{Code, Failure, FileRole, Lsn};
 
 use crate::index_build;
 
@@ -96,7 +96,7 @@ fn is_checked_while_read(role: FileRole, meta: &CollectionMeta) -> bool {
         FileRole::Keys | FileRole::Deletes => true,
         FileRole::Vector(field) => {
             let field = meta.schema.field_by_id(field);
-            field.is_some_and(|field| field.data_type != DataType::SparseFloatVector)
+            field.is_some_and(|field| field.data_type.is_dense_vector())
         }
         FileRole::Columns => false,
     }

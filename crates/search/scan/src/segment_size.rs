@@ -20,7 +20,7 @@ const LIKELY: HnswParams = HnswParams {
 #[must_use]
 pub fn segment_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilder) -> SegmentSize {
     let fields = meta.schema.vectors();
-    let fields = fields.filter(|field| HnswParams::supports(field.data_type));
+    let fields = fields.filter(|field| field.data_type.vector().is_some_and(HnswParams::supports));
     let rows = fields.map(|field| {
         let bytes = graph_bytes(meta, field, builder).max(SAMPLE);
         budget / BUDGET_DIVISOR / (bytes / SAMPLE)

@@ -10,7 +10,7 @@ use holdfast_index::{
     ScalarIndexKind, SparseValues, VectorData, build_scalar, build_sparse, lay_out_fast,
 };
 use holdfast_text::inverted::TextIndexBuilder;
-use holdfast_types::{CollectionSchema, DataType, FieldId, IndexId};
+use holdfast_types::{Category, CollectionSchema, DataType, FieldId, IndexId};
 use serde_json::Value as Json;
 
 use crate::{
@@ -135,7 +135,11 @@ fn build_from(
             build_scalar(ScalarIndexKind::Sorted, &signatures.band_hashes())?
         }
         IndexBuild::Scalar(kind) => {
-            if definition.data_type.is_vector() || definition.data_type == DataType::Json {
+            let is_indexed = match definition.data_type.element_or_self().category() {
+                Category::Bool | Category::Integer | Category::Floating | Category::Text => true,
+                Category::Json | Category::Array | Category::Vector => false,
+            };
+            if !is_indexed {
                 return Err(BuildError::Unsupported {
                     what: format!("a scalar index over {}", definition.data_type),
                 });

@@ -55,44 +55,29 @@ pub(crate) fn column(
 
 /// The column of a field that was added after these rows were written: its default value, or null.
 pub(crate) fn default_column(field: &FieldSchema, rows: usize) -> ArrayRef {
-    let column: Option<ArrayRef> = match (field.data_type, &field.default) {
-        (DataType::Bool, Some(Value::Bool(b))) => {
-            Some(Arc::new(BooleanArray::from(vec![*b; rows])))
+    let column = field
+        .default
+        .as_ref()
+        .and_then(|value| repeated(&field.data_type, value, rows));
+    column.unwrap_or_else(|| new_null_array(&columns::arrow_type(field), rows))
+}
+
+fn repeated(data_type: &DataType, value: &Value, rows: usize) -> Option<ArrayRef> {
+    let column: ArrayRef = match data_type {
+        DataType::Bool => Arc::new(BooleanArray::from(vec![value.as_bool()?; rows])),
+        DataType::Int8 => Arc::new(Int8Array::from_value(value.as_int()?, rows)),
+        DataType::Int16 => Arc::new(Int16Array::from_value(value.as_int()?, rows)),
+        DataType::Int32 => Arc::new(Int32Array::from_value(value.as_int()?, rows)),
+        DataType::Int64 => Arc::new(Int64Array::from_value(value.as_int()?, rows)),
+        DataType::Float => Arc::new(Float32Array::from_value(value.as_float()? as f32, rows)),
+        DataType::Double => Arc::new(Float64Array::from_value(value.as_float()?, rows)),
+        DataType::VarChar | DataType::Json => {
+            let texts = std::iter::repeat_n(value.as_str()?, rows);
+            Arc::new(StringArray::from_iter_values(texts))
         }
-        (DataType::Int8, Some(Value::Int(i))) => i8::try_from(*i)
-            .ok()
-            .map(|i| Arc::new(Int8Array::from(vec![i; rows])) as ArrayRef),
-        (DataType::Int16, Some(Value::Int(i))) => i16::try_from(*i)
-            .ok()
-            .map(|i| Arc::new(Int16Array::from(vec![i; rows])) as ArrayRef),
-        (DataType::Int32, Some(Value::Int(i))) => i32::try_from(*i)
-            .ok()
-            .map(|i| Arc::new(Int32Array::from(vec![i; rows])) as ArrayRef),
-        (DataType::Int64, Some(Value::Int(i))) => Some(Arc::new(Int64Array::from(vec![*i; rows]))),
-        (DataType::Float, Some(Value::Float(x))) => {
-            Some(Arc::new(Float32Array::from(vec![*x as f32; rows])))
-        }
-        (DataType::Float, Some(Value::Int(i))) => {
-            Some(Arc::new(Float32Array::from(vec![*i as f32; rows])))
-        }
-        (DataType::Double, Some(Value::Float(x))) => {
-            Some(Arc::new(Float64Array::from(vec![*x; rows])))
-        }
-        (DataType::Double, Some(Value::Int(i))) => {
-            Some(Arc::new(Float64Array::from(vec![*i as f64; rows])))
-        }
-        (DataType::VarChar | DataType::Json, Some(Value::Str(s))) => Some(Arc::new(
-            StringArray::from_iter_values(std::iter::repeat_n(s, rows)),
-        )),
-        _ => None,
+        DataType::Array(_) | DataType::Vector(_) => return None,
     };
-    column.unwrap_or_else(|| {
-        let nullable = FieldSchema {
-            nullable: true,
-            ..field.clone()
-        };
-        new_null_array(&columns::arrow_type(&nullable), rows)
-    })
+    Some(column)
 }
 
 /// The column as its concrete array type.

@@ -34,7 +34,7 @@ use std::{
 use arrow_array::{ArrayRef, RecordBatch};
 use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::Cancel;
-use holdfast_types::{CollectionSchema, DataType, FieldId};
+use holdfast_types::{Category, CollectionSchema, DataType, FieldId};
 
 use self::json::JsonColumn;
 pub(crate) use self::text::TextMatches;
@@ -298,11 +298,11 @@ pub(crate) fn cost(predicate: &Predicate) -> u32 {
                 _ => 0,
             };
             leaf.visit_accesses(&mut |access| {
-                sum = sum.saturating_add(match access.data_type {
-                    DataType::Json => 200,
-                    DataType::Array => 10,
-                    DataType::VarChar => 4,
-                    _ => 1,
+                sum = sum.saturating_add(match access.data_type.category() {
+                    Category::Json => 200,
+                    Category::Array => 10,
+                    Category::Text => 4,
+                    Category::Bool | Category::Integer | Category::Floating | Category::Vector => 1,
                 });
             });
             sum

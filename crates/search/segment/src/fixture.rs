@@ -44,10 +44,9 @@ pub(crate) fn vector(id: i64, name: &str, data_type: DataType, dim: u32) -> Fiel
 
 fn list(id: i64, name: &str, element: DataType) -> FieldSchema {
     FieldSchema {
-        element_type: Some(element),
         max_capacity: Some(16),
         max_length: (element == DataType::VarChar).then_some(64),
-        ..field(id, name, DataType::Array)
+        ..field(id, name, DataType::array(element))
     }
 }
 
@@ -88,13 +87,13 @@ pub(crate) fn every_type(key_type: DataType) -> Arc<CollectionSchema> {
         nullable(field(109, "doc", DataType::Json)),
         list(111, "ints", DataType::Int64),
         nullable(list(112, "texts", DataType::VarChar)),
-        vector(120, "v", DataType::FloatVector, DIM),
-        nullable(vector(121, "v16", DataType::Float16Vector, DIM)),
-        vector(122, "vb16", DataType::BFloat16Vector, DIM),
-        nullable(vector(123, "v8", DataType::Int8Vector, DIM)),
-        vector(124, "vbin", DataType::BinaryVector, 16),
-        nullable(vector(125, "vsparse", DataType::SparseFloatVector, 0)),
-        nullable(vector(126, "vnull", DataType::FloatVector, DIM)),
+        vector(120, "v", DataType::FLOAT_VECTOR, DIM),
+        nullable(vector(121, "v16", DataType::FLOAT16_VECTOR, DIM)),
+        vector(122, "vb16", DataType::BFLOAT16_VECTOR, DIM),
+        nullable(vector(123, "v8", DataType::INT8_VECTOR, DIM)),
+        vector(124, "vbin", DataType::BINARY_VECTOR, 16),
+        nullable(vector(125, "vsparse", DataType::SPARSE_VECTOR, 0)),
+        nullable(vector(126, "vnull", DataType::FLOAT_VECTOR, DIM)),
         meta,
     ])
 }
@@ -190,7 +189,7 @@ fn column(field: &FieldSchema, keys: &[i64], seed: u64) -> ArrayRef {
         DataType::Double => scalars!(Float64Array, |k| (value(k) % 100) as f64 / 10.0),
         DataType::VarChar => scalars!(StringArray, |k| format!("t{}", value(k) % 30)),
         DataType::Json => scalars!(StringArray, |k| document(value(k))),
-        DataType::Array if field.element_type == Some(DataType::VarChar) => {
+        DataType::Array(ref element) if element.is_text() => {
             let item = Arc::new(Field::new("item", arrow_schema::DataType::Utf8, false));
             let mut builder = ListBuilder::new(StringBuilder::new()).with_field(item);
             for key in keys {
@@ -203,7 +202,7 @@ fn column(field: &FieldSchema, keys: &[i64], seed: u64) -> ArrayRef {
             }
             Arc::new(builder.finish()) as ArrayRef
         }
-        DataType::Array => {
+        DataType::Array(_) => {
             let item = Arc::new(Field::new("item", arrow_schema::DataType::Int64, false));
             let mut builder = ListBuilder::new(Int64Builder::new()).with_field(item);
             for key in keys {
@@ -217,10 +216,10 @@ fn column(field: &FieldSchema, keys: &[i64], seed: u64) -> ArrayRef {
             let array: ListArray = builder.finish();
             Arc::new(array)
         }
-        DataType::FloatVector => vectors!(Float32Array, f32, |x| x),
-        DataType::Float16Vector => vectors!(Float16Array, f16, f16::from_f32),
-        DataType::Int8Vector => vectors!(Int8Array, i8, |x: f32| (x * 100.0) as i8),
-        DataType::BFloat16Vector => {
+        DataType::FLOAT_VECTOR => vectors!(Float32Array, f32, |x| x),
+        DataType::FLOAT16_VECTOR => vectors!(Float16Array, f16, f16::from_f32),
+        DataType::INT8_VECTOR => vectors!(Int8Array, i8, |x: f32| (x * 100.0) as i8),
+        DataType::BFLOAT16_VECTOR => {
             let bytes = keys.iter().map(|k| {
                 floats(seed, *k, salt, dim)
                     .into_iter()
@@ -229,13 +228,13 @@ fn column(field: &FieldSchema, keys: &[i64], seed: u64) -> ArrayRef {
             });
             Arc::new(FixedSizeBinaryArray::try_from_iter(bytes).unwrap())
         }
-        DataType::BinaryVector => {
+        DataType::BINARY_VECTOR => {
             let bytes = keys
                 .iter()
                 .map(|k| value(*k).to_le_bytes()[..dim / 8].to_vec());
             Arc::new(FixedSizeBinaryArray::try_from_iter(bytes).unwrap())
         }
-        DataType::SparseFloatVector => Arc::new(
+        DataType::SPARSE_VECTOR => Arc::new(
             keys.iter()
                 .map(|k| {
                     some(*k).then(|| match &*field.name {
@@ -290,17 +289,17 @@ pub(crate) fn query_vector(field: &FieldSchema, seed: u64) -> QueryVector {
     let dim = field.dim.unwrap_or(0) as usize;
     let values = floats(seed, -7, 9, dim);
     match field.data_type {
-        DataType::FloatVector => QueryVector::F32(values),
-        DataType::Float16Vector => {
+        DataType::FLOAT_VECTOR => QueryVector::F32(values),
+        DataType::FLOAT16_VECTOR => {
             QueryVector::F16(values.into_iter().map(f16::from_f32).collect())
         }
-        DataType::BFloat16Vector => {
+        DataType::BFLOAT16_VECTOR => {
             QueryVector::Bf16(values.into_iter().map(bf16::from_f32).collect())
         }
-        DataType::Int8Vector => {
+        DataType::INT8_VECTOR => {
             QueryVector::I8(values.into_iter().map(|x| (x * 100.0) as i8).collect())
         }
-        DataType::BinaryVector => {
+        DataType::BINARY_VECTOR => {
             QueryVector::Binary(number(seed, 1, 1).to_le_bytes()[..dim / 8].to_vec())
         }
         _ => QueryVector::Sparse(vec![(0, 1.0), (7, 0.5), (21, 2.0), (63, 0.25)]),

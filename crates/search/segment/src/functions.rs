@@ -8,9 +8,7 @@ use std::sync::Arc;
 use arrow_array::{Array, ArrayRef, StringArray, builder::BinaryBuilder, cast::AsArray};
 use holdfast_index::Cancel;
 use holdfast_text::{FieldAnalyzer, term_frequencies};
-use holdfast_types::{
-    CollectionSchema, DataType, FieldId, FieldSchema, FunctionKind, FunctionSchema,
-};
+use holdfast_types::{CollectionSchema, FieldId, FieldSchema, FunctionKind, FunctionSchema};
 
 use crate::{SegmentError, cancellable, fields, vectors::VectorColumn, write::Source};
 
@@ -32,7 +30,7 @@ pub fn analyzers(
         return Ok((analyzers, None));
     };
     match schema.field(name) {
-        Some(by) if by.data_type == DataType::VarChar => Ok((analyzers, Some(by.id))),
+        Some(by) if by.data_type.is_text() => Ok((analyzers, Some(by.id))),
         Some(by) => Err(invalid(format!(
             "multi_analyzer_params.by_field: {name} must be a VARCHAR field, but is {}",
             by.data_type

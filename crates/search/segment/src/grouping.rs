@@ -33,8 +33,7 @@ pub(crate) fn group_values(
             json_group(at_path(text.value(row), &access.path))
         }));
     }
-    if let (DataType::Array, Some(PathStep::Index(index))) = (access.data_type, access.path.first())
-    {
+    if let Some(PathStep::Index(index)) = access.path.first() {
         let list: &ListArray = downcast(&**column)?;
         return (0..list.len())
             .map(|row| {

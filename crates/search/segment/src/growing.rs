@@ -67,7 +67,7 @@ impl GrowingSegment {
         partition: PartitionId,
         schema: Arc<CollectionSchema>,
     ) -> Self {
-        let keys = KeyMap::new(schema.primary().data_type);
+        let keys = KeyMap::new(&schema.primary().data_type);
         Self {
             id,
             shard,

@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn the_stored_hashes_of_bands_never_change() {
         let column =
-            VectorColumn::all_null(&vector(120, "v", DataType::BinaryVector, 19 * 8), 0).unwrap();
+            VectorColumn::all_null(&vector(120, "v", DataType::BINARY_VECTOR, 19 * 8), 0).unwrap();
         let signatures = Signatures::of(
             &column,
             MinHashParams {

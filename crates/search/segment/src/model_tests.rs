@@ -65,8 +65,8 @@ impl World {
         let schema = schema_of(vec![
             field(ID.0, "id", key_type),
             field(101, "n", DataType::Int64),
-            vector(120, "v", DataType::FloatVector, 3),
-            vector(121, "terms", DataType::SparseFloatVector, 0),
+            vector(120, "v", DataType::FLOAT_VECTOR, 3),
+            vector(121, "terms", DataType::SPARSE_VECTOR, 0),
         ]);
         Self {
             growing: growing(&schema, 0),

@@ -1,12 +1,13 @@
 //! Reads a stored vector as a query vector.
 
 use arrow_array::{
-    Array, ArrayRef, BinaryArray, FixedSizeBinaryArray, FixedSizeListArray, Float16Array,
-    Float32Array, Int8Array, cast::AsArray,
+    Array, ArrayRef, ArrowPrimitiveType, BinaryArray, FixedSizeBinaryArray,
+    cast::AsArray,
+    types::{Float16Type, Float32Type, Int8Type},
 };
 use half::bf16;
 use holdfast_index::QueryVector;
-use holdfast_types::{DataType, FieldSchema};
+use holdfast_types::{FieldSchema, VectorType};
 
 use crate::SegmentError;
 
@@ -28,23 +29,11 @@ pub fn query_vector(
     if column.is_null(row) {
         return Ok(None);
     }
-    let vector = match field.data_type {
-        DataType::FloatVector => list(column, row).and_then(|v| {
-            v.as_any()
-                .downcast_ref::<Float32Array>()
-                .map(|v| QueryVector::F32(v.values().to_vec()))
-        }),
-        DataType::Float16Vector => list(column, row).and_then(|v| {
-            v.as_any()
-                .downcast_ref::<Float16Array>()
-                .map(|v| QueryVector::F16(v.values().to_vec()))
-        }),
-        DataType::Int8Vector => list(column, row).and_then(|v| {
-            v.as_any()
-                .downcast_ref::<Int8Array>()
-                .map(|v| QueryVector::I8(v.values().to_vec()))
-        }),
-        DataType::BFloat16Vector => fixed(column, row).map(|bytes| {
+    let vector = field.data_type.vector().and_then(|kind| match kind {
+        VectorType::Float => list::<Float32Type>(column, row).map(QueryVector::F32),
+        VectorType::Float16 => list::<Float16Type>(column, row).map(QueryVector::F16),
+        VectorType::Int8 => list::<Int8Type>(column, row).map(QueryVector::I8),
+        VectorType::BFloat16 => fixed(column, row).map(|bytes| {
             QueryVector::Bf16(
                 bytes
                     .as_chunks::<2>()
@@ -54,10 +43,8 @@ pub fn query_vector(
                     .collect(),
             )
         }),
-        DataType::BinaryVector => {
-            fixed(column, row).map(|bytes| QueryVector::Binary(bytes.to_vec()))
-        }
-        DataType::SparseFloatVector => column.as_any().downcast_ref::<BinaryArray>().map(|c| {
+        VectorType::Binary => fixed(column, row).map(|bytes| QueryVector::Binary(bytes.to_vec())),
+        VectorType::Sparse => column.as_any().downcast_ref::<BinaryArray>().map(|c| {
             let pairs = c.value(row).as_chunks::<8>().0;
             QueryVector::Sparse(
                 pairs
@@ -73,8 +60,7 @@ pub fn query_vector(
                     .collect(),
             )
         }),
-        _ => None,
-    };
+    });
     vector.map(Some).ok_or_else(|| {
         SegmentError::Internal(format!(
             "field {} has a column of {}",
@@ -84,11 +70,9 @@ pub fn query_vector(
     })
 }
 
-fn list(column: &ArrayRef, row: usize) -> Option<ArrayRef> {
-    column
-        .as_any()
-        .downcast_ref::<FixedSizeListArray>()
-        .map(|c| c.value(row))
+fn list<T: ArrowPrimitiveType>(column: &ArrayRef, row: usize) -> Option<Vec<T::Native>> {
+    let elements = column.as_fixed_size_list_opt()?.value(row);
+    Some(elements.as_primitive_opt::<T>()?.values().to_vec())
 }
 
 fn fixed(column: &ArrayRef, row: usize) -> Option<&[u8]> {

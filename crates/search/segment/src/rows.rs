@@ -14,7 +14,8 @@ pub(crate) fn check_search<'s>(
     let field = schema
         .field_by_id(spec.field)
         .ok_or(SegmentError::UnknownField(spec.field))?;
-    if !spec.metric.applies_to(field.data_type) {
+    let vector = field.data_type.vector();
+    if !vector.is_some_and(|vector| spec.metric.applies_to(vector)) {
         return Err(SegmentError::Invalid(format!(
             "metric_type: {} does not apply to field {}, a {}",
             spec.metric, field.name, field.data_type
@@ -31,7 +32,7 @@ pub(crate) fn check_search<'s>(
     }
     let dim = field.dim.unwrap_or(0) as usize;
     for query in spec.queries.iter() {
-        if query.data_type() != field.data_type || query.dim() != dim {
+        if Some(query.data_type()) != vector || query.dim() != dim {
             return Err(SegmentError::Invalid(format!(
                 "query vector is a {} of {} dimensions, field {} is a {} of {dim}",
                 query.data_type(),

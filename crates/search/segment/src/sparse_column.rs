@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn columns_of_both_kinds_have_the_same_vectors() {
-        let field = FieldSchema::plain(FieldId(100), "terms", DataType::SparseFloatVector);
+        let field = FieldSchema::plain(FieldId(100), "terms", DataType::SPARSE_VECTOR);
         let small: BinaryArray = [3, 5, 7].map(|dim| Some(entry(dim))).into_iter().collect();
         let places = [(0, 2), (0, 0)];
         let large = gather_up_to(8, &[&small], &places).unwrap();

@@ -14,7 +14,7 @@ use holdfast_index::{
     AllowedRows, BitSet, Cancel, Neighbor, QueryVector, TermStatistics, VectorData, flat_search,
     flat_sparse_search, flat_term_statistics,
 };
-use holdfast_types::{DataType, FieldSchema, columns};
+use holdfast_types::{FieldSchema, VectorType, columns};
 use roaring::RoaringBitmap;
 
 use crate::{SearchSpec, SegmentError, fields::downcast, minhash::Signatures, sparse_column};
@@ -23,7 +23,7 @@ use crate::{SearchSpec, SegmentError, fields::downcast, minhash::Signatures, spa
 /// counting nulls. A *row* is the number of a row, counting nulls.
 #[derive(Clone, Debug)]
 pub(crate) struct VectorColumn {
-    data_type: DataType,
+    data_type: VectorType,
     dim: usize,
     /// The row of each position, ascending. `None` if every row has a vector.
     rows: Option<UInt32Array>,
@@ -70,8 +70,11 @@ impl VectorColumn {
         len: usize,
     ) -> Result<Self, SegmentError> {
         let wrong = |problem: String| Err(SegmentError::Internal(problem));
+        let Some(data_type) = field.data_type.vector() else {
+            return wrong(format!("{} is not a vector type", field.data_type));
+        };
         let is_type = match values.data_type() {
-            Arrow::LargeBinary => field.data_type == DataType::SparseFloatVector,
+            Arrow::LargeBinary => data_type == VectorType::Sparse,
             other => *other == columns::arrow_type(field),
         };
         if !is_type || values.null_count() > 0 {
@@ -97,9 +100,9 @@ impl VectorColumn {
             _ => {}
         }
         let column = Self {
-            data_type: field.data_type,
+            data_type,
             dim: field.dim.unwrap_or(0) as usize,
-            bits: half_bits(field.data_type, &*values)?,
+            bits: half_bits(data_type, &*values)?,
             rows,
             values,
             len,
@@ -173,19 +176,19 @@ impl VectorColumn {
         let dim = self.dim;
         let values = &*self.values;
         Ok(match self.data_type {
-            DataType::FloatVector => VectorData::F32 {
+            VectorType::Float => VectorData::F32 {
                 dim,
                 data: downcast::<Float32Array>(list_values(values)?)?.values(),
             },
-            DataType::Float16Vector => VectorData::F16 {
+            VectorType::Float16 => VectorData::F16 {
                 dim,
                 data: downcast::<Float16Array>(list_values(values)?)?.values(),
             },
-            DataType::Int8Vector => VectorData::I8 {
+            VectorType::Int8 => VectorData::I8 {
                 dim,
                 data: downcast::<Int8Array>(list_values(values)?)?.values(),
             },
-            DataType::BFloat16Vector => VectorData::Bf16 {
+            VectorType::BFloat16 => VectorData::Bf16 {
                 dim,
                 data: self
                     .bits
@@ -193,17 +196,12 @@ impl VectorColumn {
                     .unwrap_or_default()
                     .reinterpret_cast::<bf16>(),
             },
-            DataType::BinaryVector => VectorData::Binary {
+            VectorType::Binary => VectorData::Binary {
                 dim,
                 data: downcast::<FixedSizeBinaryArray>(values)?.value_data(),
             },
             // Checked when the column was made. Each search would look at all rows otherwise.
-            DataType::SparseFloatVector => VectorData::Sparse(sparse_column::rows(values)?),
-            other => {
-                return Err(SegmentError::Internal(format!(
-                    "{other} is not a vector type"
-                )));
-            }
+            VectorType::Sparse => VectorData::Sparse(sparse_column::rows(values)?),
         })
     }
 
@@ -285,10 +283,10 @@ impl VectorColumn {
 
 /// The values of a bfloat16 column as aligned 16-bit numbers. `None` for other types.
 fn half_bits(
-    data_type: DataType,
+    data_type: VectorType,
     values: &dyn Array,
 ) -> Result<Option<ScalarBuffer<u16>>, SegmentError> {
-    if data_type != DataType::BFloat16Vector {
+    if data_type != VectorType::BFloat16 {
         return Ok(None);
     }
     let bytes: &FixedSizeBinaryArray = downcast(values)?;
@@ -336,9 +334,9 @@ pub(crate) fn gather(
             found.unwrap_or((parts.len(), 0))
         })
         .collect();
-    match field.data_type {
-        DataType::SparseFloatVector => sparse_column::gather(&arrays, &addresses),
-        _ => Ok(interleave(&arrays, &addresses)?),
+    match field.data_type.is_dense_vector() {
+        false => sparse_column::gather(&arrays, &addresses),
+        true => Ok(interleave(&arrays, &addresses)?),
     }
 }
 

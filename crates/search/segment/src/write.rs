@@ -8,7 +8,7 @@ use arrow_select::interleave::interleave;
 use bytes::Bytes;
 use holdfast_index::Cancel;
 use holdfast_types::{
-    CollectionSchema, DataType, FieldSchema, FileRole, PkList, Timestamp, columns,
+    Category, CollectionSchema, FieldSchema, FileRole, PkList, Timestamp, columns,
     schema::TIMESTAMP_FIELD,
 };
 
@@ -185,7 +185,7 @@ fn scalar_batches(
     let arrow = Arc::new(Schema::new(
         columns.iter().map(|(f, _)| f.clone()).collect::<Vec<_>>(),
     ));
-    let step = batch_rows(&columns, &addresses);
+    let step = batch_rows(schema, &columns, &addresses);
     let mut batches = Vec::with_capacity(addresses.len().div_ceil(step));
     for addresses in addresses.chunks(step) {
         cancel.check()?;
@@ -203,19 +203,32 @@ fn scalar_batches(
 
 /// The number of rows per batch: a multiple of 64, and small enough that no text column exceeds its
 /// maximum size.
-fn batch_rows(columns: &[(Field, Vec<ArrayRef>)], addresses: &[(usize, usize)]) -> usize {
+fn batch_rows(
+    schema: &CollectionSchema,
+    columns: &[(Field, Vec<ArrayRef>)],
+    addresses: &[(usize, usize)],
+) -> usize {
     let mut rows = BATCH_ROWS;
     for (field, arrays) in columns {
-        let length: &dyn Fn(usize, usize) -> usize = match field.data_type() {
-            Arrow::Utf8 => &|array, row| text_len(arrays[array].as_string::<i32>(), row),
-            Arrow::List(item) if *item.data_type() == Arrow::Utf8 => &|array, row| {
-                let list = arrays[array].as_list::<i32>();
-                let offsets = list.value_offsets();
-                let text = list.values().as_string::<i32>().value_offsets();
-                (text[offsets[row + 1] as usize] - text[offsets[row] as usize]) as usize
-            },
-            _ => continue,
+        // The timestamps have no field.
+        let Some(field) = columns::field_id(field).and_then(|id| schema.field_by_id(id)) else {
+            continue;
         };
+        let length: &dyn Fn(usize, usize) -> usize =
+            match field.data_type.element_or_self().category() {
+                Category::Bool | Category::Integer | Category::Floating => continue,
+                // Vectors have files of their own, and arrays hold no arrays.
+                Category::Array | Category::Vector => continue,
+                Category::Text | Category::Json if !field.data_type.is_array() => {
+                    &|array, row| text_len(arrays[array].as_string::<i32>(), row)
+                }
+                Category::Text | Category::Json => &|array, row| {
+                    let list = arrays[array].as_list::<i32>();
+                    let offsets = list.value_offsets();
+                    let text = list.values().as_string::<i32>().value_offsets();
+                    (text[offsets[row + 1] as usize] - text[offsets[row] as usize]) as usize
+                },
+            };
         while rows > 64
             && addresses.chunks(rows).any(|batch| {
                 batch
@@ -271,10 +284,10 @@ fn vector_file(
         }
     }
     let arrays: Vec<&dyn Array> = columns.iter().map(|(_, _, c)| &**c.values()).collect();
-    let values = match field.data_type {
+    let values = match field.data_type.is_dense_vector() {
         _ if addresses.is_empty() => arrow_array::new_empty_array(&columns::arrow_type(field)),
-        DataType::SparseFloatVector => sparse_column::gather(&arrays, &addresses)?,
-        _ => interleave(&arrays, &addresses)?,
+        false => sparse_column::gather(&arrays, &addresses)?,
+        true => interleave(&arrays, &addresses)?,
     };
     let column = columns::arrow_field(field).with_nullable(false);
     let mut fields = vec![column.with_data_type(values.data_type().clone())];

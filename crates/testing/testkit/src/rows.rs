@@ -37,7 +37,7 @@ pub fn map(rows: &[(i64, i64)]) -> BTreeMap<i64, i64> {
 
 fn field(id: FieldId, name: &str, data_type: DataType) -> FieldSchema {
     FieldSchema {
-        dim: (data_type == DataType::FloatVector).then_some(DIM as u32),
+        dim: (data_type == DataType::FLOAT_VECTOR).then_some(DIM as u32),
         max_length: (data_type == DataType::VarChar).then_some(64),
         is_primary: id == ID,
         nullable: id == LATER,
@@ -62,7 +62,7 @@ pub fn schema(text_keys: bool) -> CollectionSchema {
             ),
             field(NUMBER, "number", DataType::Int64),
             field(TEXT, "text", DataType::VarChar),
-            field(VECTOR, "vector", DataType::FloatVector),
+            field(VECTOR, "vector", DataType::FLOAT_VECTOR),
         ],
         functions: Vec::new(),
         enable_dynamic_field: false,

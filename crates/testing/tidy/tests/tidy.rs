@@ -4,7 +4,7 @@ use std::{path::PathBuf, process::Command};
 
 use holdfast_tidy::{
     arrows::{self, ARROWS},
-    metrics,
+    data_types, metrics,
     sources::{self, LONGER, Source},
     tree, words,
 };
@@ -56,6 +56,21 @@ fn source_files_have_module_docs_and_tests_do_not_sleep() {
     let findings: Vec<String> = ours
         .iter()
         .flat_map(|(path, text)| sources::check_rust(Source { path, text }))
+        .collect();
+    assert_tidy(&findings);
+}
+
+#[test]
+fn matches_on_data_types_have_no_catch_all_arm() {
+    let is_test = |path: &str| {
+        ["test", "fixture", "fuzz/"]
+            .iter()
+            .any(|part| path.contains(part))
+    };
+    let findings: Vec<String> = files()
+        .iter()
+        .filter(|(path, _)| is_ours(path) && !is_test(path))
+        .flat_map(|(path, text)| data_types::check(Source { path, text }))
         .collect();
     assert_tidy(&findings);
 }

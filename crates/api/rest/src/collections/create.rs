@@ -8,7 +8,7 @@ use holdfast_proto::{
         schema::{CollectionSchema, DataType, FieldSchema},
     },
 };
-use holdfast_types::Metric;
+use holdfast_types::{Metric, VectorType};
 use prost::Message;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -283,9 +283,8 @@ async fn drop_unused(call: &Call, db_name: String, collection: String) -> Result
 }
 
 /// The type of a field that must hold vectors.
-fn vector_type(field: &FieldSchema) -> Result<holdfast_types::DataType, Refusal> {
-    let found = holdfast_types::DataType::from_wire_number(field.data_type);
-    found.filter(|found| found.is_vector()).ok_or_else(|| {
+fn vector_type(field: &FieldSchema) -> Result<VectorType, Refusal> {
+    VectorType::from_wire(field.data_type).ok_or_else(|| {
         Refusal::invalid(
             "vectorFieldType can only be [FloatVector, Float16Vector, BFloat16Vector, Int8Vector, BinaryVector, SparseFloatVector], default: FloatVector",
         )

@@ -1,10 +1,14 @@
 //! Values in answers as JSON, in the form that Milvus gives them.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use holdfast_proto::milvus::schema::{
-    FieldData, IDs, ScalarField, field_data::Field, i_ds::IdField, scalar_field::Data as Scalars,
-    vector_field::Data as Vectors,
+use holdfast_proto::{
+    field_data::payload,
+    milvus::schema::{
+        FieldData, IDs, ScalarField, field_data::Field, i_ds::IdField,
+        scalar_field::Data as Scalars, vector_field::Data as Vectors,
+    },
 };
+use holdfast_types::DataType;
 use serde::Serialize;
 
 use crate::caller::Int64;
@@ -12,6 +16,8 @@ use crate::caller::Int64;
 /// The values of one output field, which are read row by row.
 #[derive(Debug)]
 pub(super) struct Cells {
+    /// `None` for a column that names no type, which has no values either.
+    data_type: Option<DataType>,
     values: Field,
     /// Which rows have a value. Empty if all have one.
     valid: Vec<bool>,
@@ -27,7 +33,15 @@ impl Cells {
         let values = data
             .field
             .unwrap_or_else(|| Field::Scalars(ScalarField::default()));
+        let element = match &values {
+            Field::Scalars(ScalarField {
+                data: Some(Scalars::ArrayData(lists)),
+                ..
+            }) => lists.element_type,
+            Field::Scalars(_) | Field::Vectors(_) | Field::StructArrays(_) => 0,
+        };
         Self {
+            data_type: DataType::from_wire(data.r#type, element),
             has_placeholders: length(&values) == data.valid_data.len(),
             values,
             valid: data.valid_data,
@@ -55,30 +69,49 @@ impl Cells {
 
     /// Writes the value of the next row.
     pub(super) fn write_next(&mut self, out: &mut Vec<u8>, int64: Int64) {
-        let written = self.advance().and_then(|at| match &self.values {
-            Field::Scalars(values) => write_scalar(out, values.data.as_ref()?, at, int64),
-            Field::Vectors(vectors) => {
-                let dim = usize::try_from(vectors.dim).ok()?;
-                write_vector(out, vectors.data.as_ref()?, dim, at)
-            }
-            Field::StructArrays(_) => None,
-        });
-        if written.is_none() {
+        let at = self.advance();
+        if at.and_then(|at| self.write(out, at, int64)).is_none() {
             out.extend(b"null");
         }
+    }
+
+    /// Writes one value. `None` if there is no such value.
+    fn write(&self, out: &mut Vec<u8>, at: usize, int64: Int64) -> Option<()> {
+        let values = match &self.values {
+            Field::Scalars(values) => values.data.as_ref()?,
+            Field::Vectors(vectors) => {
+                let dim = usize::try_from(vectors.dim).ok()?;
+                return write_vector(out, vectors.data.as_ref()?, dim, at);
+            }
+            Field::StructArrays(_) => return None,
+        };
+        match self.data_type.as_ref()? {
+            DataType::Bool => put(out, payload::bools(values)?.get(at)?),
+            DataType::Int8 | DataType::Int16 | DataType::Int32 => {
+                put(out, payload::ints(values)?.get(at)?);
+            }
+            DataType::Int64 => put_int64(out, *payload::longs(values)?.get(at)?, int64),
+            DataType::Float => put(out, payload::floats(values)?.get(at)?),
+            DataType::Double => put(out, payload::doubles(values)?.get(at)?),
+            DataType::VarChar => put(out, payload::strings(values)?.get(at)?),
+            // Milvus sends JSON fields as text, and lists as its messages have them.
+            DataType::Json => put(out, str::from_utf8(payload::jsons(values)?.get(at)?).ok()?),
+            DataType::Array(element) => {
+                let list = payload::lists(values)?.get(at)?;
+                write_list(out, element, list.data.as_ref()?)?;
+            }
+            DataType::Vector(_) => return None,
+        }
+        Some(())
     }
 
     /// The text of the next row, if this is a column of JSON.
     pub(super) fn next_json(&mut self) -> Option<&str> {
         let at = self.advance()?;
-        let Field::Scalars(ScalarField {
-            data: Some(Scalars::JsonData(texts)),
-            ..
-        }) = &self.values
-        else {
+        let Field::Scalars(values) = &self.values else {
             return None;
         };
-        std::str::from_utf8(texts.data.get(at)?).ok()
+        std::str::from_utf8(payload::jsons(values.data.as_ref()?)?.get(at)?).ok()
     }
 }
 
@@ -119,37 +152,22 @@ pub(super) fn write_id(out: &mut Vec<u8>, ids: &IDs, at: usize, int64: Int64) {
     }
 }
 
-/// Writes one value. `None` if there is no such value.
-fn write_scalar(out: &mut Vec<u8>, values: &Scalars, at: usize, int64: Int64) -> Option<()> {
-    match values {
-        Scalars::BoolData(values) => put(out, values.data.get(at)?),
-        Scalars::IntData(values) => put(out, values.data.get(at)?),
-        Scalars::LongData(values) => put_int64(out, *values.data.get(at)?, int64),
-        Scalars::FloatData(values) => put(out, values.data.get(at)?),
-        Scalars::DoubleData(values) => put(out, values.data.get(at)?),
-        Scalars::StringData(values) => put(out, values.data.get(at)?),
-        // Milvus sends JSON fields as text, and lists as its messages have them.
-        Scalars::JsonData(values) => put(out, std::str::from_utf8(values.data.get(at)?).ok()?),
-        Scalars::ArrayData(lists) => write_list(out, lists.data.get(at)?.data.as_ref()?)?,
-        _ => return None,
-    }
-    Some(())
-}
-
-fn write_list(out: &mut Vec<u8>, list: &Scalars) -> Option<()> {
+fn write_list(out: &mut Vec<u8>, element: &DataType, list: &Scalars) -> Option<()> {
     fn wrap<T: Serialize>(out: &mut Vec<u8>, name: &str, data: &[T]) {
         out.extend(format!("{{\"Data\":{{\"{name}\":{{\"data\":").bytes());
         put(out, data);
         out.extend(b"}}}");
     }
-    match list {
-        Scalars::BoolData(values) => wrap(out, "BoolData", &values.data),
-        Scalars::IntData(values) => wrap(out, "IntData", &values.data),
-        Scalars::LongData(values) => wrap(out, "LongData", &values.data),
-        Scalars::FloatData(values) => wrap(out, "FloatData", &values.data),
-        Scalars::DoubleData(values) => wrap(out, "DoubleData", &values.data),
-        Scalars::StringData(values) => wrap(out, "StringData", &values.data),
-        _ => return None,
+    match element {
+        DataType::Bool => wrap(out, "BoolData", payload::bools(list)?),
+        DataType::Int8 | DataType::Int16 | DataType::Int32 => {
+            wrap(out, "IntData", payload::ints(list)?);
+        }
+        DataType::Int64 => wrap(out, "LongData", payload::longs(list)?),
+        DataType::Float => wrap(out, "FloatData", payload::floats(list)?),
+        DataType::Double => wrap(out, "DoubleData", payload::doubles(list)?),
+        DataType::VarChar => wrap(out, "StringData", payload::strings(list)?),
+        DataType::Json | DataType::Array(_) | DataType::Vector(_) => return None,
     }
     Some(())
 }
@@ -201,7 +219,15 @@ fn length(values: &Field) -> usize {
             Some(Scalars::StringData(values)) => values.data.len(),
             Some(Scalars::JsonData(values)) => values.data.len(),
             Some(Scalars::ArrayData(lists)) => lists.data.len(),
-            _ => 0,
+            Some(Scalars::BytesData(values)) => values.data.len(),
+            Some(Scalars::GeometryData(values)) => values.data.len(),
+            Some(Scalars::GeometryWktData(values)) => values.data.len(),
+            Some(Scalars::TimestamptzData(values)) => values.data.len(),
+            Some(Scalars::DateData(values)) => values.data.len(),
+            Some(Scalars::TimeData(values)) => values.data.len(),
+            Some(Scalars::MolData(values)) => values.data.len(),
+            Some(Scalars::MolSmilesData(values)) => values.data.len(),
+            None => 0,
         },
         Field::Vectors(vectors) => {
             let dim = usize::try_from(vectors.dim).unwrap_or(0).max(1);

@@ -7,11 +7,11 @@ use holdfast_proto::{
     milvus::{
         common::{DslType, KeyValuePair, PlaceholderGroup, PlaceholderType, PlaceholderValue},
         milvus::{self, search_request::SearchInput},
-        schema::{CollectionSchema, DataType, FieldSchema, FunctionType},
+        schema::{CollectionSchema, FieldSchema, FunctionType},
     },
 };
 use holdfast_runtime::Reservation;
-use holdfast_types::limits::MAX_HYBRID_REQUESTS;
+use holdfast_types::{VectorType, limits::MAX_HYBRID_REQUESTS};
 use prost::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, de::IgnoredAny};
@@ -445,7 +445,7 @@ fn vector_field<'s>(schema: &'s CollectionSchema, name: &str) -> Result<&'s Fiel
     let mut vectors = schema
         .fields
         .iter()
-        .filter(|field| is_vector(field.data_type()));
+        .filter(|field| VectorType::from_wire(field.data_type).is_some());
     if !name.is_empty() {
         return vectors.find(|field| field.name == name).ok_or_else(|| {
             Refusal::invalid(format!(
@@ -461,44 +461,36 @@ fn vector_field<'s>(schema: &'s CollectionSchema, name: &str) -> Result<&'s Fiel
     }
 }
 
-fn is_vector(data_type: DataType) -> bool {
-    matches!(
-        data_type,
-        DataType::FloatVector
-            | DataType::BinaryVector
-            | DataType::Float16Vector
-            | DataType::BFloat16Vector
-            | DataType::SparseFloatVector
-            | DataType::Int8Vector
-    )
-}
-
 /// What a field is searched for.
 #[derive(Clone, Copy)]
 enum Queries {
-    /// Vectors of this type, or texts.
-    One(DataType),
+    Texts,
+    Vectors(VectorType),
     /// Vectors of this type, or texts that a model turns into such.
-    VectorsOrTexts(DataType),
+    VectorsOrTexts(VectorType),
 }
 
 impl Queries {
     fn of(schema: &CollectionSchema, field: &FieldSchema) -> Self {
         let mut functions = schema.functions.iter();
         let function = functions.find(|f| f.output_field_names.contains(&field.name));
-        match function.map(|f| f.r#type()) {
-            Some(FunctionType::Bm25) => Self::One(DataType::VarChar),
-            Some(FunctionType::TextEmbedding) => Self::VectorsOrTexts(field.data_type()),
-            _ => Self::One(field.data_type()),
+        match (
+            function.map(|f| f.r#type()),
+            VectorType::from_wire(field.data_type),
+        ) {
+            (Some(FunctionType::Bm25), _) | (_, None) => Self::Texts,
+            (Some(FunctionType::TextEmbedding), Some(vector)) => Self::VectorsOrTexts(vector),
+            (_, Some(vector)) => Self::Vectors(vector),
         }
     }
 
-    /// The type of a list of queries.
-    fn data_type(self, data: &str) -> DataType {
+    /// The type of the vectors in a list of queries. `None` if it has texts.
+    fn vector_type(self, data: &str) -> Option<VectorType> {
         let first = data.trim_start().strip_prefix('[').unwrap_or("");
         match self {
-            Self::VectorsOrTexts(_) if first.trim_start().starts_with('"') => DataType::VarChar,
-            Self::One(data_type) | Self::VectorsOrTexts(data_type) => data_type,
+            Self::Texts => None,
+            Self::VectorsOrTexts(_) if first.trim_start().starts_with('"') => None,
+            Self::Vectors(vector) | Self::VectorsOrTexts(vector) => Some(vector),
         }
     }
 }
@@ -529,21 +521,21 @@ fn placeholders(
     memory: &Memory,
     used: &mut usize,
 ) -> Result<bytes::Bytes, Refusal> {
-    let data_type = queries.data_type(data);
-    let kind = match data_type {
-        DataType::FloatVector => PlaceholderType::FloatVector,
-        DataType::BinaryVector => PlaceholderType::BinaryVector,
-        DataType::Float16Vector => PlaceholderType::Float16Vector,
-        DataType::BFloat16Vector => PlaceholderType::BFloat16Vector,
-        DataType::SparseFloatVector => PlaceholderType::SparseFloatVector,
-        DataType::Int8Vector => PlaceholderType::Int8Vector,
-        _ => PlaceholderType::VarChar,
+    let vector_type = queries.vector_type(data);
+    let kind = match vector_type {
+        Some(VectorType::Float) => PlaceholderType::FloatVector,
+        Some(VectorType::Binary) => PlaceholderType::BinaryVector,
+        Some(VectorType::Float16) => PlaceholderType::Float16Vector,
+        Some(VectorType::BFloat16) => PlaceholderType::BFloat16Vector,
+        Some(VectorType::Sparse) => PlaceholderType::SparseFloatVector,
+        Some(VectorType::Int8) => PlaceholderType::Int8Vector,
+        None => PlaceholderType::VarChar,
     };
     let mut values = Vec::new();
     json::each_item(data, |i, query| {
-        let value = match kind {
-            PlaceholderType::VarChar => scalar::string(query).map(String::into_bytes),
-            _ => vector::encode(data_type, query),
+        let value = match vector_type {
+            None => scalar::string(query).map(String::into_bytes),
+            Some(vector_type) => vector::encode(vector_type, query),
         };
         let value = value.map_err(|problem| Refusal::invalid(format!("data[{i}]: {problem}")))?;
         *used += COPIES * (ENTRY_BYTES + value.len());

@@ -100,11 +100,11 @@ pub(super) fn read_keys(primary: &FieldSchema, keys: &str) -> Result<IDs, Refusa
         })?;
         Ok(all)
     }
-    let keys = match primary.data_type() {
-        DataType::Int64 => IdField::IntId(LongArray {
+    let keys = match primary.data_type() == DataType::Int64 {
+        true => IdField::IntId(LongArray {
             data: collect(keys, scalar::integer)?,
         }),
-        _ => IdField::StrId(StringArray {
+        false => IdField::StrId(StringArray {
             data: collect(keys, scalar::string)?,
         }),
     };

@@ -1,6 +1,6 @@
 //! The values of a CSV file as JSON.
 
-use holdfast_types::{DataType, FieldSchema};
+use holdfast_types::{Category, FieldSchema};
 use serde_json::Value;
 
 use super::records::Cell;
@@ -28,29 +28,30 @@ pub(super) fn write(
     cell: Cell<'_>,
     null: Null<'_>,
 ) -> Result<(), String> {
-    let field = match target {
-        Target::Field(field) if field.data_type != DataType::VarChar => field,
-        // Nothing says which type a dynamic key has, so it is text, as in Milvus.
-        _ => {
-            let is_required = matches!(target, Target::Field(field) if !can_be_null(field));
-            let is_text = is_required || (cell.is_quoted && null.quotes_make_text);
-            match cell.text == null.key && !is_text {
-                true => row.push_str("null"),
-                false => row.push_str(&Value::from(cell.text).to_string()),
-            }
-            return Ok(());
+    let mut push_text = |is_required: bool| {
+        let is_text = is_required || (cell.is_quoted && null.quotes_make_text);
+        match cell.text == null.key && !is_text {
+            true => row.push_str("null"),
+            false => row.push_str(&Value::from(cell.text).to_string()),
         }
     };
+    // Nothing says which type a dynamic key has, so it is text, as in Milvus.
+    let Target::Field(field) = target else {
+        push_text(false);
+        return Ok(());
+    };
     let text = cell.text.trim();
-    if text.is_empty() || text == null.key.trim() || text.eq_ignore_ascii_case("nan") {
-        row.push_str("null");
-    } else if field.data_type.is_numeric() {
-        check_number(field, text)?;
-        row.extend(["\"", text, "\""]);
-    } else if field.data_type == DataType::Bool {
-        row.push_str(&Value::from(text.to_ascii_lowercase()).to_string());
-    } else {
-        row.push_str(checked(text)?);
+    match field.data_type.category() {
+        Category::Text => push_text(!can_be_null(field)),
+        _ if text.is_empty() || text == null.key.trim() || text.eq_ignore_ascii_case("nan") => {
+            row.push_str("null");
+        }
+        Category::Integer | Category::Floating => {
+            check_number(field, text)?;
+            row.extend(["\"", text, "\""]);
+        }
+        Category::Bool => row.push_str(&Value::from(text.to_ascii_lowercase()).to_string()),
+        Category::Json | Category::Array | Category::Vector => row.push_str(checked(text)?),
     }
     Ok(())
 }

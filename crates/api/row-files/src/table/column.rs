@@ -13,12 +13,12 @@ use bytes::Bytes;
 use holdfast_proto::{
     json::vector,
     milvus::schema::{
-        self, ArrayArray, BoolArray, DoubleArray, FieldData, FloatArray, IntArray, JsonArray,
-        LongArray, ScalarField, SparseFloatArray, StringArray, VectorField, field_data::Field,
+        ArrayArray, BoolArray, DoubleArray, FieldData, FloatArray, IntArray, JsonArray, LongArray,
+        ScalarField, SparseFloatArray, StringArray, VectorField, field_data::Field,
         scalar_field::Data as Scalars, vector_field::Data as Vectors,
     },
 };
-use holdfast_types::{DataType, FieldSchema};
+use holdfast_types::{DataType, FieldSchema, VectorType};
 
 use super::as_json::is_null;
 use crate::names::can_be_null;
@@ -46,7 +46,7 @@ pub(super) fn convert(
     field: &FieldSchema,
     column: &ArrayRef,
 ) -> Option<Result<FieldData, WrongValue>> {
-    let is_json = [DataType::Json, DataType::SparseFloatVector].contains(&field.data_type);
+    let is_json = [DataType::Json, DataType::SPARSE_VECTOR].contains(&field.data_type);
     let texts = column.as_string_view_opt();
     let texts = texts.filter(|_| is_json && can_be_null(field));
     let is_valid = |row| {
@@ -56,10 +56,10 @@ pub(super) fn convert(
     let rows: Vec<usize> = (0..column.len()).filter(|row| is_valid(*row)).collect();
     let first = *rows.first()?;
     if let Some(advice) = ambiguity(field, column.data_type()) {
-        let problem = unfit(column, field.data_type).problem;
+        let problem = unfit(column, &field.data_type).problem;
         return Some(Err(wrong(first, format!("{problem}: {advice}"))));
     }
-    if !fits(field, column.data_type()) {
+    if !fits(&field.data_type, column.data_type()) {
         return None;
     }
     if !can_be_null(field)
@@ -76,12 +76,12 @@ pub(super) fn convert(
 
 /// What to do about a column whose numbers may not be what they seem.
 fn ambiguity(field: &FieldSchema, found: &Arrow) -> Option<&'static str> {
-    let is_half = [DataType::Float16Vector, DataType::BFloat16Vector].contains(&field.data_type);
+    let is_half = field.data_type.vector().is_some_and(VectorType::is_half);
     match found {
         Arrow::List(item) if is_half => [Arrow::Int16, Arrow::UInt16]
             .contains(item.data_type())
             .then_some("these may be numbers or their bits, so write floats, or bytes as uint8"),
-        _ if found.is_floating() && (field.is_primary || field.data_type == DataType::VarChar) => {
+        _ if found.is_floating() && (field.is_primary || field.data_type.is_text()) => {
             Some("floats may have lost digits, so write it as whole numbers or text")
         }
         _ => None,
@@ -89,30 +89,27 @@ fn ambiguity(field: &FieldSchema, found: &Arrow) -> Option<&'static str> {
 }
 
 /// Whether a column of this type can be copied.
-fn fits(field: &FieldSchema, found: &Arrow) -> bool {
+fn fits(data_type: &DataType, found: &Arrow) -> bool {
     let item = match found {
         Arrow::List(item) => item.data_type(),
         _ => &Arrow::Null,
     };
     let is_bytes = matches!(found, Arrow::BinaryView | Arrow::FixedSizeBinary(_));
-    match field.data_type {
-        DataType::Array => field.element_type.is_some_and(|kind| is_of(kind, item)),
-        DataType::FloatVector => item.is_floating(),
-        DataType::Float16Vector | DataType::BFloat16Vector => {
-            is_bytes || item.is_floating() || *item == Arrow::UInt8
-        }
-        DataType::BinaryVector => is_bytes || *item == Arrow::UInt8,
-        DataType::Int8Vector => is_bytes || *item == Arrow::Int8,
-        other => is_of(other, found),
-    }
-}
-
-fn is_of(data_type: DataType, found: &Arrow) -> bool {
     match data_type {
         DataType::Bool => *found == Arrow::Boolean,
+        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::Int64 => {
+            found.is_integer() || found.is_floating()
+        }
         DataType::Float | DataType::Double => matches!(found, Arrow::Float32 | Arrow::Float64),
-        _ if data_type.is_integer() => found.is_integer() || found.is_floating(),
-        _ => *found == Arrow::Utf8View,
+        DataType::VarChar | DataType::Json => *found == Arrow::Utf8View,
+        DataType::Array(element) => fits(element, item),
+        DataType::Vector(VectorType::Float) => item.is_floating(),
+        DataType::Vector(VectorType::Float16 | VectorType::BFloat16) => {
+            is_bytes || item.is_floating() || *item == Arrow::UInt8
+        }
+        DataType::Vector(VectorType::Binary) => is_bytes || *item == Arrow::UInt8,
+        DataType::Vector(VectorType::Int8) => is_bytes || *item == Arrow::Int8,
+        DataType::Vector(VectorType::Sparse) => *found == Arrow::Utf8View,
     }
 }
 
@@ -122,22 +119,18 @@ fn copy(
     rows: &[usize],
     valid_data: Vec<bool>,
 ) -> Result<FieldData, WrongValue> {
-    let (data_type, data) = match field.data_type.is_vector() {
-        true => vectors(field, column, rows)?,
-        false => {
-            let data = match field.data_type {
-                DataType::Array => lists(field, column, rows)?,
-                other => scalars(other, column, rows)?,
-            };
+    let (number, data) = match field.data_type.vector() {
+        Some(kind) => vectors(field, kind, column, rows)?,
+        None => {
             let data = Field::Scalars(ScalarField {
-                data: Some(data),
+                data: Some(scalars(&field.data_type, column, rows)?),
                 valid_data: Vec::new(),
             });
-            (field.data_type, data)
+            (field.data_type.wire_number(), data)
         }
     };
     Ok(FieldData {
-        r#type: data_type.wire_number(),
+        r#type: number,
         field_name: field.name.clone(),
         field_id: field.id.0,
         is_dynamic: field.is_dynamic,
@@ -157,7 +150,11 @@ fn unfit(column: &dyn Array, expected: impl std::fmt::Display) -> WrongValue {
 }
 
 /// Single values of these rows, all of which have one.
-fn scalars(data_type: DataType, column: &dyn Array, rows: &[usize]) -> Result<Scalars, WrongValue> {
+fn scalars(
+    data_type: &DataType,
+    column: &dyn Array,
+    rows: &[usize],
+) -> Result<Scalars, WrongValue> {
     Ok(match data_type {
         DataType::Bool => {
             let values = column
@@ -199,7 +196,8 @@ fn scalars(data_type: DataType, column: &dyn Array, rows: &[usize]) -> Result<Sc
                 data: data.collect(),
             })
         }
-        _ => return Err(unfit(column, data_type)),
+        DataType::Array(element) => lists(element, column, rows)?,
+        DataType::Vector(_) => return Err(unfit(column, data_type)),
     })
 }
 
@@ -238,7 +236,7 @@ fn all_floats(items: &dyn Array) -> Option<Vec<f32>> {
 
 /// Whole numbers from a column of any width.
 fn whole<N: TryFrom<i128>>(
-    data_type: DataType,
+    data_type: &DataType,
     column: &dyn Array,
     rows: &[usize],
 ) -> Result<Vec<N>, WrongValue> {
@@ -263,7 +261,7 @@ fn whole<N: TryFrom<i128>>(
 
 /// Whole numbers from a column of floats. pandas makes one of whole numbers with a gap among them.
 fn whole_floats(
-    data_type: DataType,
+    data_type: &DataType,
     column: &dyn Array,
     rows: &[usize],
 ) -> Result<Vec<i128>, WrongValue> {
@@ -298,7 +296,7 @@ fn whole_floats(
 }
 
 fn texts<'c>(
-    data_type: DataType,
+    data_type: &DataType,
     column: &'c dyn Array,
     rows: &'c [usize],
 ) -> Result<impl Iterator<Item = &'c str>, WrongValue> {
@@ -316,11 +314,14 @@ fn items(list: &ListArray, row: usize) -> Result<ArrayRef, WrongValue> {
     }
 }
 
-fn lists(field: &FieldSchema, column: &dyn Array, rows: &[usize]) -> Result<Scalars, WrongValue> {
+fn lists(
+    element_type: &DataType,
+    column: &dyn Array,
+    rows: &[usize],
+) -> Result<Scalars, WrongValue> {
     let list = column
         .as_list_opt::<i32>()
-        .ok_or_else(|| unfit(column, field.data_type))?;
-    let element_type = field.element_type.unwrap_or(DataType::Json);
+        .ok_or_else(|| unfit(column, "Array"))?;
     let data = rows.iter().map(|row| {
         let items = items(list, *row)?;
         let all: Vec<usize> = (0..items.len()).collect();
@@ -339,49 +340,43 @@ fn lists(field: &FieldSchema, column: &dyn Array, rows: &[usize]) -> Result<Scal
     }))
 }
 
-/// Vectors, and the type that they have: half-precision ones may be written as 32-bit numbers.
+/// Vectors, and the number of their type: half-precision ones may be written as 32-bit numbers.
 fn vectors(
     field: &FieldSchema,
+    mut kind: VectorType,
     column: &dyn Array,
     rows: &[usize],
-) -> Result<(DataType, Field), WrongValue> {
+) -> Result<(i32, Field), WrongValue> {
     let dim = field.dim.unwrap_or(0);
     let elements = dim as usize;
-    let (data_type, data) = match field.data_type {
-        DataType::SparseFloatVector => {
-            let texts = texts(field.data_type, column, rows)?;
+    let data = match kind {
+        VectorType::Sparse => {
+            let texts = texts(&field.data_type, column, rows)?;
             let contents = texts.zip(rows).map(|(text, row)| {
-                let vector = vector::encode(schema::DataType::SparseFloatVector, text);
+                let vector = vector::encode(kind, text);
                 vector
                     .map(Bytes::from)
                     .map_err(|problem| wrong(*row, problem))
             });
             let contents = contents.collect::<Result<_, _>>()?;
-            let data = Vectors::SparseFloatVector(SparseFloatArray { contents, dim: 0 });
-            (field.data_type, data)
+            Vectors::SparseFloatVector(SparseFloatArray { contents, dim: 0 })
         }
-        DataType::BinaryVector => {
-            let bytes = packed(field, column, rows, elements / 8, bytes)?;
-            (field.data_type, Vectors::BinaryVector(bytes.into()))
+        VectorType::Binary => {
+            Vectors::BinaryVector(packed(field, column, rows, elements / 8, bytes)?.into())
         }
-        DataType::Int8Vector => {
-            let bytes = packed(field, column, rows, elements, int8s)?;
-            (field.data_type, Vectors::Int8Vector(bytes.into()))
+        VectorType::Int8 => {
+            Vectors::Int8Vector(packed(field, column, rows, elements, int8s)?.into())
         }
-        DataType::Float16Vector if has_bytes(column) => {
-            let bytes = packed(field, column, rows, 2 * elements, bytes)?;
-            (field.data_type, Vectors::Float16Vector(bytes.into()))
+        VectorType::Float16 if has_bytes(column) => {
+            Vectors::Float16Vector(packed(field, column, rows, 2 * elements, bytes)?.into())
         }
-        DataType::BFloat16Vector if has_bytes(column) => {
-            let bytes = packed(field, column, rows, 2 * elements, bytes)?;
-            (field.data_type, Vectors::Bfloat16Vector(bytes.into()))
+        VectorType::BFloat16 if has_bytes(column) => {
+            Vectors::Bfloat16Vector(packed(field, column, rows, 2 * elements, bytes)?.into())
         }
-        _ => {
+        VectorType::Float | VectorType::Float16 | VectorType::BFloat16 => {
+            kind = VectorType::Float;
             let data = numbers(field, column, rows, elements, all_floats)?;
-            (
-                DataType::FloatVector,
-                Vectors::FloatVector(FloatArray { data }),
-            )
+            Vectors::FloatVector(FloatArray { data })
         }
     };
     let data = Field::Vectors(VectorField {
@@ -389,7 +384,7 @@ fn vectors(
         data: Some(data),
         valid_data: Vec::new(),
     });
-    Ok((data_type, data))
+    Ok((DataType::Vector(kind).wire_number(), data))
 }
 
 fn has_bytes(column: &dyn Array) -> bool {
@@ -440,7 +435,7 @@ fn numbers<N>(
 ) -> Result<Vec<N>, WrongValue> {
     let list = column
         .as_list_opt::<i32>()
-        .ok_or_else(|| unfit(column, field.data_type))?;
+        .ok_or_else(|| unfit(column, &field.data_type))?;
     let mut all = Vec::with_capacity(rows.len().saturating_mul(length).min(list.values().len()));
     for row in rows {
         let items = items(list, *row)?;
@@ -453,7 +448,7 @@ fn numbers<N>(
                 ),
             ));
         }
-        all.extend(read(&items).ok_or_else(|| unfit(column, field.data_type))?);
+        all.extend(read(&items).ok_or_else(|| unfit(column, &field.data_type))?);
     }
     Ok(all)
 }

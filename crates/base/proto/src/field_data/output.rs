@@ -6,7 +6,7 @@ use arrow_array::{
     types::{Float16Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type},
 };
 use bytes::Bytes;
-use holdfast_types::{DataType, Failure, FieldSchema};
+use holdfast_types::{DataType, Failure, FieldSchema, VectorType};
 
 use crate::milvus::schema::{
     ArrayArray, BoolArray, DoubleArray, FieldData, FloatArray, IntArray, JsonArray, LongArray,
@@ -26,14 +26,10 @@ const NO_KEYS: &str = "{}";
 /// # Errors
 /// [`holdfast_types::Code::Internal`]: the column does not have the field's type.
 pub fn from_column(column: &ArrayRef, field: &FieldSchema) -> Result<FieldData, Failure> {
-    let data = if field.data_type.is_vector() {
-        vectors(column.as_ref(), field).map(Field::Vectors)
+    let data = if let Some(kind) = field.data_type.vector() {
+        vectors(column.as_ref(), kind, field).map(Field::Vectors)
     } else {
-        let scalars = match field.data_type {
-            DataType::Array => arrays(column.as_ref(), field).map(Scalars::ArrayData),
-            data_type => scalars(column.as_ref(), data_type, field.is_dynamic),
-        };
-        scalars.map(|data| {
+        scalars(column.as_ref(), &field.data_type, field.is_dynamic).map(|data| {
             Field::Scalars(ScalarField {
                 data: Some(data),
                 valid_data: Vec::new(),
@@ -64,7 +60,7 @@ pub fn from_column(column: &ArrayRef, field: &FieldSchema) -> Result<FieldData, 
 }
 
 /// One value per row, or a placeholder if it has none. `None` if the column has another type.
-fn scalars(column: &dyn Array, data_type: DataType, is_dynamic: bool) -> Option<Scalars> {
+fn scalars(column: &dyn Array, data_type: &DataType, is_dynamic: bool) -> Option<Scalars> {
     Some(match data_type {
         DataType::Bool => Scalars::BoolData(BoolArray {
             data: column
@@ -102,13 +98,8 @@ fn scalars(column: &dyn Array, data_type: DataType, is_dynamic: bool) -> Option<
                     .collect(),
             })
         }
-        DataType::Array
-        | DataType::FloatVector
-        | DataType::Float16Vector
-        | DataType::BFloat16Vector
-        | DataType::Int8Vector
-        | DataType::BinaryVector
-        | DataType::SparseFloatVector => return None,
+        DataType::Array(element) => Scalars::ArrayData(arrays(column, element)?),
+        DataType::Vector(_) => return None,
     })
 }
 
@@ -125,8 +116,7 @@ fn ints(values: impl Iterator<Item = impl Into<i32>>) -> Scalars {
     })
 }
 
-fn arrays(column: &dyn Array, field: &FieldSchema) -> Option<ArrayArray> {
-    let element = field.element_type?;
+fn arrays(column: &dyn Array, element: &DataType) -> Option<ArrayArray> {
     let lists = column.as_list_opt::<i32>()?;
     let data = lists
         .iter()
@@ -150,29 +140,29 @@ fn arrays(column: &dyn Array, field: &FieldSchema) -> Option<ArrayArray> {
 }
 
 /// The vectors of the rows that have one. `None` if the column has another type.
-fn vectors(column: &dyn Array, field: &FieldSchema) -> Option<VectorField> {
+fn vectors(column: &dyn Array, kind: VectorType, field: &FieldSchema) -> Option<VectorField> {
     let mut dim = i64::from(field.dim.unwrap_or(0));
-    let data = match field.data_type {
-        DataType::FloatVector => Vectors::FloatVector(FloatArray {
+    let data = match kind {
+        VectorType::Float => Vectors::FloatVector(FloatArray {
             data: present::<Float32Type>(column)?.concat(),
         }),
-        DataType::Float16Vector => Vectors::Float16Vector(
+        VectorType::Float16 => Vectors::Float16Vector(
             present::<Float16Type>(column)?
                 .into_iter()
                 .flatten()
                 .flat_map(|x| x.to_le_bytes())
                 .collect(),
         ),
-        DataType::Int8Vector => Vectors::Int8Vector(
+        VectorType::Int8 => Vectors::Int8Vector(
             present::<Int8Type>(column)?
                 .into_iter()
                 .flatten()
                 .flat_map(|x| x.to_le_bytes())
                 .collect(),
         ),
-        DataType::BFloat16Vector => Vectors::Bfloat16Vector(fixed(column)?),
-        DataType::BinaryVector => Vectors::BinaryVector(fixed(column)?),
-        DataType::SparseFloatVector => {
+        VectorType::BFloat16 => Vectors::Bfloat16Vector(fixed(column)?),
+        VectorType::Binary => Vectors::BinaryVector(fixed(column)?),
+        VectorType::Sparse => {
             let rows = column.as_binary_opt::<i32>()?;
             let contents: Vec<Bytes> = rows.iter().flatten().map(Bytes::copy_from_slice).collect();
             dim = contents
@@ -182,16 +172,6 @@ fn vectors(column: &dyn Array, field: &FieldSchema) -> Option<VectorField> {
                 .unwrap_or(0);
             Vectors::SparseFloatVector(SparseFloatArray { contents, dim })
         }
-        DataType::Bool
-        | DataType::Int8
-        | DataType::Int16
-        | DataType::Int32
-        | DataType::Int64
-        | DataType::Float
-        | DataType::Double
-        | DataType::VarChar
-        | DataType::Json
-        | DataType::Array => return None,
     };
     Some(VectorField {
         dim,

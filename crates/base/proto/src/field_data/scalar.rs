@@ -1,6 +1,6 @@
 //! Scalars, text, JSON and arrays in requests.
 
-use std::{cell::Cell, collections::HashSet, sync::Arc};
+use std::{cell::Cell, collections::HashSet, fmt::Display, sync::Arc};
 
 use arrow_array::{
     ArrayRef, BooleanArray, ListArray, PrimitiveArray, StringArray,
@@ -16,7 +16,12 @@ use holdfast_types::{
     schema::DYNAMIC_FIELD,
 };
 
-use super::{MAX_COLUMN_BYTES, bad_row, check_size, presence::Presence, wrong_payload};
+use super::{
+    MAX_COLUMN_BYTES, bad_row, check_size,
+    payload::{bools, doubles, floats, ints, jsons, longs, strings},
+    presence::Presence,
+    wrong_payload,
+};
 use crate::milvus::schema::{ScalarField, scalar_field::Data};
 
 /// The keys of the dynamic field must not be in `declared`.
@@ -27,14 +32,14 @@ pub(super) fn to_column(
 ) -> Result<ArrayRef, Failure> {
     let field = presence.field;
     let reader = Reader { data, presence };
-    match field.data_type {
+    match &field.data_type {
         DataType::Bool => reader.booleans(),
-        DataType::Int8 => reader.numbers::<Int8Type, _>(ints, |x| narrow(*x)),
-        DataType::Int16 => reader.numbers::<Int16Type, _>(ints, |x| narrow(*x)),
-        DataType::Int32 => reader.numbers::<Int32Type, _>(ints, |x| Ok(*x)),
-        DataType::Int64 => reader.numbers::<Int64Type, _>(longs, |x| Ok(*x)),
-        DataType::Float => reader.numbers::<Float32Type, _>(floats, |x| finite32(*x)),
-        DataType::Double => reader.numbers::<Float64Type, _>(doubles, |x| finite64(*x)),
+        DataType::Int8 => reader.numbers::<Int8Type, _>(ints, narrow, Value::as_int),
+        DataType::Int16 => reader.numbers::<Int16Type, _>(ints, narrow, Value::as_int),
+        DataType::Int32 => reader.numbers::<Int32Type, _>(ints, |x| Ok(*x), Value::as_int),
+        DataType::Int64 => reader.numbers::<Int64Type, _>(longs, |x| Ok(*x), Value::as_int),
+        DataType::Float => reader.numbers::<Float32Type, _>(floats, finite, as_f32),
+        DataType::Double => reader.numbers::<Float64Type, _>(doubles, finite, Value::as_float),
         DataType::VarChar => {
             let max = field.max_length.unwrap_or(0) as usize;
             reader.texts(strings, |row, text: &String| {
@@ -56,13 +61,8 @@ pub(super) fn to_column(
             let checked = check_json(text).map_err(|problem| bad_row(field, row, problem));
             checked.map(drop)
         }),
-        DataType::Array => reader.arrays(),
-        DataType::FloatVector
-        | DataType::Float16Vector
-        | DataType::BFloat16Vector
-        | DataType::Int8Vector
-        | DataType::BinaryVector
-        | DataType::SparseFloatVector => Err(wrong_payload(field)),
+        DataType::Array(element) => reader.arrays(element),
+        DataType::Vector(_) => Err(wrong_payload(field)),
     }
 }
 
@@ -87,10 +87,7 @@ impl<'a> Reader<'a> {
     fn booleans(&self) -> Result<ArrayRef, Failure> {
         let values = self.payload(bools)?;
         let layout = self.presence.layout(values.len())?;
-        let fill = match self.field().default {
-            Some(Value::Bool(b)) => Some(b),
-            _ => None,
-        };
+        let fill = self.field().default.as_ref().and_then(Value::as_bool);
         let column: BooleanArray = layout
             .iter()
             .map(|position| position.map_or(fill, |p| Some(values[p])))
@@ -102,15 +99,13 @@ impl<'a> Reader<'a> {
         &self,
         pick: fn(&Data) -> Option<&[W]>,
         convert: impl Fn(&W) -> Result<T::Native, String>,
-    ) -> Result<ArrayRef, Failure>
-    where
-        T::Native: FromDefault,
-    {
+        default: fn(&Value) -> Option<T::Native>,
+    ) -> Result<ArrayRef, Failure> {
         let field = self.field();
         let values = self.payload(pick)?;
         let layout = self.presence.layout(values.len())?;
         check_size(field, self.presence.rows, size_of::<T::Native>())?;
-        let fill = field.default.as_ref().and_then(T::Native::from_default);
+        let fill = field.default.as_ref().and_then(default);
         let mut column = Vec::with_capacity(self.presence.rows);
         for (row, position) in layout.iter().enumerate() {
             column.push(match position {
@@ -135,10 +130,7 @@ impl<'a> Reader<'a> {
         let empty_is_null = field.data_type == DataType::Json && field.nullable;
         let values = self.payload(pick)?;
         let layout = self.presence.layout(values.len())?;
-        let fill = match &field.default {
-            Some(Value::Str(text)) => Some(text.as_str()),
-            _ => None,
-        };
+        let fill = field.default.as_ref().and_then(Value::as_str);
         let rows = self.presence.rows;
         // Offsets are 32-bit. The size limit also keeps them from overflowing.
         let mut bytes: usize = values.iter().map(|v| v.as_ref().len()).sum();
@@ -170,12 +162,12 @@ impl<'a> Reader<'a> {
         Ok(Arc::new(column.finish()))
     }
 
-    fn arrays(&self) -> Result<ArrayRef, Failure> {
+    fn arrays(&self, element: &DataType) -> Result<ArrayRef, Failure> {
         let field = self.field();
         let values: &[ScalarField] = match self.data {
             None => &[],
             Some(Data::ArrayData(arrays)) => {
-                let element = field.element_type.map_or(0, DataType::wire_number);
+                let element = element.wire_number();
                 if arrays.element_type != 0 && arrays.element_type != element {
                     return Err(Failure::invalid(format!(
                         "field {}: element type mismatch[expected={element}][actual={}]",
@@ -194,17 +186,15 @@ impl<'a> Reader<'a> {
             presence: self.presence,
             rows: &rows,
         };
-        match field.element_type {
-            Some(DataType::Bool) => {
-                lists.column(bools, |x| Ok(*x), |v| Arc::new(BooleanArray::from(v)))
-            }
-            Some(DataType::Int8) => lists.numbers::<Int8Type, _>(ints, |x| narrow(*x)),
-            Some(DataType::Int16) => lists.numbers::<Int16Type, _>(ints, |x| narrow(*x)),
-            Some(DataType::Int32) => lists.numbers::<Int32Type, _>(ints, |x| Ok(*x)),
-            Some(DataType::Int64) => lists.numbers::<Int64Type, _>(longs, |x| Ok(*x)),
-            Some(DataType::Float) => lists.numbers::<Float32Type, _>(floats, |x| finite32(*x)),
-            Some(DataType::Double) => lists.numbers::<Float64Type, _>(doubles, |x| finite64(*x)),
-            Some(DataType::VarChar) => {
+        match element {
+            DataType::Bool => lists.column(bools, |x| Ok(*x), |v| Arc::new(BooleanArray::from(v))),
+            DataType::Int8 => lists.numbers::<Int8Type, _>(ints, narrow),
+            DataType::Int16 => lists.numbers::<Int16Type, _>(ints, narrow),
+            DataType::Int32 => lists.numbers::<Int32Type, _>(ints, |x| Ok(*x)),
+            DataType::Int64 => lists.numbers::<Int64Type, _>(longs, |x| Ok(*x)),
+            DataType::Float => lists.numbers::<Float32Type, _>(floats, finite),
+            DataType::Double => lists.numbers::<Float64Type, _>(doubles, finite),
+            DataType::VarChar => {
                 let max = field.max_length.unwrap_or(0) as usize;
                 let total = Cell::new(0_usize);
                 lists.column(
@@ -221,7 +211,7 @@ impl<'a> Reader<'a> {
                     |v: Vec<&'a str>| Arc::new(StringArray::from(v)),
                 )
             }
-            _ => Err(wrong_payload(field)),
+            DataType::Json | DataType::Array(_) | DataType::Vector(_) => Err(wrong_payload(field)),
         }
     }
 }
@@ -289,127 +279,21 @@ impl<'a> Lists<'a, '_> {
     }
 }
 
-/// Converts a checked default value to a native number.
-pub(super) trait FromDefault: Sized {
-    fn from_default(value: &Value) -> Option<Self>;
+#[expect(clippy::cast_possible_truncation, reason = "it was widened from f32")]
+fn as_f32(default: &Value) -> Option<f32> {
+    Some(default.as_float()? as f32)
 }
 
-macro_rules! from_default {
-    ($pattern:path: $($name:ty),*) => {$(
-        impl FromDefault for $name {
-            fn from_default(value: &Value) -> Option<Self> {
-                match value {
-                    $pattern(x) => Self::try_from(*x).ok(),
-                    _ => None,
-                }
-            }
-        }
-    )*};
-}
-from_default!(Value::Int: i8, i16, i32, i64);
-from_default!(Value::Float: f64);
-
-impl FromDefault for f32 {
-    fn from_default(value: &Value) -> Option<Self> {
-        match value {
-            #[expect(
-                clippy::cast_possible_truncation,
-                reason = "the default of a Float field was widened from f32"
-            )]
-            Value::Float(x) => Some(*x as f32),
-            _ => None,
-        }
-    }
+/// The value as a narrower signed integer.
+fn narrow<T: TryFrom<i32>>(value: &i32) -> Result<T, String> {
+    let max = (1_i32 << (8 * size_of::<T>() - 1)) - 1;
+    T::try_from(*value).map_err(|_| format!("value {value} out of range: [{}, {max}]", -max - 1))
 }
 
-fn bools(data: &Data) -> Option<&[bool]> {
-    match data {
-        Data::BoolData(a) => Some(&a.data),
-        _ => None,
-    }
-}
-
-fn ints(data: &Data) -> Option<&[i32]> {
-    match data {
-        Data::IntData(a) => Some(&a.data),
-        _ => None,
-    }
-}
-
-fn longs(data: &Data) -> Option<&[i64]> {
-    match data {
-        Data::LongData(a) => Some(&a.data),
-        _ => None,
-    }
-}
-
-fn floats(data: &Data) -> Option<&[f32]> {
-    match data {
-        Data::FloatData(a) => Some(&a.data),
-        _ => None,
-    }
-}
-
-fn doubles(data: &Data) -> Option<&[f64]> {
-    match data {
-        Data::DoubleData(a) => Some(&a.data),
-        _ => None,
-    }
-}
-
-fn strings(data: &Data) -> Option<&[String]> {
-    match data {
-        Data::StringData(a) => Some(&a.data),
-        _ => None,
-    }
-}
-
-fn jsons(data: &Data) -> Option<&[bytes::Bytes]> {
-    match data {
-        Data::JsonData(a) => Some(&a.data),
-        _ => None,
-    }
-}
-
-fn narrow<T: TryFrom<i32> + Bounds>(value: i32) -> Result<T, String> {
-    T::try_from(value).map_err(|_| {
-        format!(
-            "value {value} out of range: [{}, {}]",
-            T::LOWEST,
-            T::HIGHEST
-        )
-    })
-}
-
-/// The range of a type, for error messages.
-trait Bounds {
-    const LOWEST: i32;
-    const HIGHEST: i32;
-}
-
-impl Bounds for i8 {
-    const LOWEST: i32 = i8::MIN as i32;
-    const HIGHEST: i32 = i8::MAX as i32;
-}
-
-impl Bounds for i16 {
-    const LOWEST: i32 = i16::MIN as i32;
-    const HIGHEST: i32 = i16::MAX as i32;
-}
-
-fn finite32(value: f32) -> Result<f32, String> {
-    if value.is_finite() {
-        Ok(value)
-    } else {
-        Err(format!("value '{value}' is not a number or infinity"))
-    }
-}
-
-fn finite64(value: f64) -> Result<f64, String> {
-    if value.is_finite() {
-        Ok(value)
-    } else {
-        Err(format!("value '{value}' is not a number or infinity"))
+fn finite<T: Copy + Into<f64> + Display>(value: &T) -> Result<T, String> {
+    match (*value).into().is_finite() {
+        true => Ok(*value),
+        false => Err(format!("value '{value}' is not a number or infinity")),
     }
 }
 

@@ -23,7 +23,7 @@ use crate::{
     testing::{array_of, field, nullable},
 };
 
-fn scalars(data_type: DataType, data: Scalars, valid: &[bool]) -> FieldData {
+fn scalars(data_type: &DataType, data: Scalars, valid: &[bool]) -> FieldData {
     FieldData {
         r#type: data_type.wire_number(),
         field_name: "f".to_owned(),
@@ -36,7 +36,7 @@ fn scalars(data_type: DataType, data: Scalars, valid: &[bool]) -> FieldData {
     }
 }
 
-fn vectors(data_type: DataType, dim: i64, data: Vectors, valid: &[bool]) -> FieldData {
+fn vectors(data_type: &DataType, dim: i64, data: Vectors, valid: &[bool]) -> FieldData {
     FieldData {
         r#type: data_type.wire_number(),
         field_name: "f".to_owned(),
@@ -129,10 +129,10 @@ fn rows_without_a_value_may_be_missing_or_have_a_placeholder() {
     let expect: ArrayRef = Arc::new(Int64Array::from(vec![Some(1), None, Some(3)]));
     let valid = [true, false, true];
     for payload in [longs(&[1, 3]), longs(&[1, 99, 3])] {
-        let column = to_column(scalars(DataType::Int64, payload, &valid), &field, 3);
+        let column = to_column(scalars(&DataType::Int64, payload, &valid), &field, 3);
         assert_eq!(column.expect("valid").as_ref(), expect.as_ref());
     }
-    let mut none = scalars(DataType::Int64, longs(&[]), &[false; 2]);
+    let mut none = scalars(&DataType::Int64, longs(&[]), &[false; 2]);
     assert_eq!(
         to_column(none.clone(), &field, 2)
             .expect("all null")
@@ -151,7 +151,7 @@ fn rows_without_a_value_may_be_missing_or_have_a_placeholder() {
 #[test]
 fn presence_is_found_in_every_place_clients_put_it() {
     let valid = vec![true, false];
-    let mut inner = scalars(DataType::Int64, longs(&[7]), &[]);
+    let mut inner = scalars(&DataType::Int64, longs(&[7]), &[]);
     if let Some(Field::Scalars(s)) = &mut inner.field {
         s.valid_data.clone_from(&valid);
     }
@@ -172,11 +172,11 @@ fn presence_is_found_in_every_place_clients_put_it() {
     inner.valid_data = vec![false, true];
     refused(&inner, &int, 2, "valid_data is given twice and differs");
 
-    let mut vector = vectors(DataType::FloatVector, 4, floats(&[1.0; 4]), &[]);
+    let mut vector = vectors(&DataType::FLOAT_VECTOR, 4, floats(&[1.0; 4]), &[]);
     if let Some(Field::Vectors(v)) = &mut vector.field {
         v.valid_data = valid;
     }
-    let float = nullable(field(DataType::FloatVector));
+    let float = nullable(field(DataType::FLOAT_VECTOR));
     assert_eq!(
         to_column(vector.clone(), &float, 2)
             .expect("inner")
@@ -187,7 +187,7 @@ fn presence_is_found_in_every_place_clients_put_it() {
 
 #[test]
 fn rows_without_a_value_get_the_default() {
-    let data = scalars(DataType::Int8, ints(&[5]), &[false, true]);
+    let data = scalars(&DataType::Int8, ints(&[5]), &[false, true]);
     let column = to_column(
         data.clone(),
         &with_default(DataType::Int8, Value::Int(-1)),
@@ -212,7 +212,11 @@ fn rows_without_a_value_get_the_default() {
 
 #[test]
 fn an_empty_json_value_is_null_if_the_field_is_nullable() {
-    let rows = scalars(DataType::Json, jsons(&["{}", "", "1"]), &[true, true, true]);
+    let rows = scalars(
+        &DataType::Json,
+        jsons(&["{}", "", "1"]),
+        &[true, true, true],
+    );
     let column = to_column(rows.clone(), &nullable(field(DataType::Json)), 3).expect("one is null");
     let expect = StringArray::from(vec![Some("{}"), None, Some("1")]);
     assert_eq!(column.as_string::<i32>(), &expect);
@@ -221,11 +225,12 @@ fn an_empty_json_value_is_null_if_the_field_is_nullable() {
 
 #[test]
 fn a_field_left_out_is_null_or_an_error() {
-    for data_type in DataType::ALL {
-        let column = absent_column(&nullable(field(data_type)), 3).expect("nullable");
-        assert_eq!((column.len(), column.null_count()), (3, 3), "{data_type}");
-        assert_eq!(column.data_type(), &arrow_type(&field(data_type)));
-        let failure = absent_column(&field(data_type), 3).expect_err("required");
+    for data_type in DataType::all() {
+        let field = field(data_type);
+        let column = absent_column(&nullable(field.clone()), 3).expect("nullable");
+        assert_eq!((column.len(), column.null_count()), (3, 3), "{field:?}");
+        assert_eq!(column.data_type(), &arrow_type(&field));
+        let failure = absent_column(&field, 3).expect_err("required");
         assert_eq!(
             failure.message,
             "field f is required, but the request has no data for it"
@@ -237,13 +242,13 @@ fn a_field_left_out_is_null_or_an_error() {
 fn a_small_request_cannot_allocate_gigabytes() {
     let wide = FieldSchema {
         dim: Some(32_768),
-        ..nullable(field(DataType::FloatVector))
+        ..nullable(field(DataType::FLOAT_VECTOR))
     };
     let nothing = vec![false; 10_000];
-    let data = vectors(DataType::FloatVector, 0, floats(&[]), &nothing);
+    let data = vectors(&DataType::FLOAT_VECTOR, 0, floats(&[]), &nothing);
     refused(&data, &wide, nothing.len(), "send fewer rows");
     let many = usize::try_from(u32::MAX).expect("64 bits");
-    for data_type in DataType::ALL {
+    for data_type in DataType::all() {
         let failure = absent_column(&nullable(field(data_type)), many).expect_err("huge");
         assert!(failure.message.contains("send fewer rows"), "{failure}");
     }
@@ -255,7 +260,7 @@ fn a_small_request_cannot_allocate_gigabytes() {
 #[test]
 fn numbers_of_rows_and_types_have_to_match() {
     let int = field(DataType::Int64);
-    let data = |payload| scalars(DataType::Int64, payload, &[]);
+    let data = |payload| scalars(&DataType::Int64, payload, &[]);
     refused(
         &data(longs(&[1, 2])),
         &int,
@@ -265,7 +270,7 @@ fn numbers_of_rows_and_types_have_to_match() {
     refused(&data(longs(&[])), &int, 1, "the num_rows (0)");
     refused(&data(ints(&[1])), &int, 1, "the data is not that of Int64");
     refused(
-        &scalars(DataType::Int32, ints(&[1]), &[]),
+        &scalars(&DataType::Int32, ints(&[1]), &[]),
         &int,
         1,
         "data type mismatch[expected=Int64][actual=Int32]",
@@ -280,43 +285,43 @@ fn numbers_of_rows_and_types_have_to_match() {
         "[actual=777]",
     );
     refused(
-        &vectors(DataType::Int64, 4, floats(&[1.0; 4]), &[]),
+        &vectors(&DataType::Int64, 4, floats(&[1.0; 4]), &[]),
         &int,
         1,
         "the data is not that of Int64",
     );
     refused(
-        &scalars(DataType::FloatVector, longs(&[1]), &[]),
-        &field(DataType::FloatVector),
+        &scalars(&DataType::FLOAT_VECTOR, longs(&[1]), &[]),
+        &field(DataType::FLOAT_VECTOR),
         1,
         "not that of FloatVector",
     );
     refused(
-        &scalars(DataType::Int64, longs(&[1]), &[true]),
+        &scalars(&DataType::Int64, longs(&[1]), &[true]),
         &int,
         2,
         "the length of valid_data of field(f) is wrong",
     );
     refused(
-        &scalars(DataType::Int64, longs(&[1]), &[true, false]),
+        &scalars(&DataType::Int64, longs(&[1]), &[true, false]),
         &int,
         2,
         "null value is not allowed[field=f][row number=1]",
     );
     let null = nullable(int.clone());
     refused(
-        &scalars(DataType::Int64, longs(&[1, 2]), &[true, false, false]),
+        &scalars(&DataType::Int64, longs(&[1, 2]), &[true, false, false]),
         &null,
         3,
         "the num_rows (2)",
     );
-    assert!(to_column(scalars(DataType::Int64, longs(&[1]), &[true]), &int, 1).is_ok());
+    assert!(to_column(scalars(&DataType::Int64, longs(&[1]), &[true]), &int, 1).is_ok());
 }
 
 #[test]
 fn scalars_out_of_bounds_are_refused() {
     let check = |t: DataType, payload, expect: &str| {
-        refused(&scalars(t, payload, &[]), &field(t), 2, expect);
+        refused(&scalars(&t, payload, &[]), &field(t), 2, expect);
     };
     check(
         DataType::Int8,
@@ -371,7 +376,7 @@ fn arrays_are_checked_by_length_and_by_element() {
     let check = |element: DataType, rows: Vec<Scalars>, expect: &str| {
         let n = rows.len();
         refused(
-            &scalars(DataType::Array, arrays(rows, 0), &[]),
+            &scalars(&DataType::array(DataType::Int64), arrays(rows, 0), &[]),
             &array_of(element),
             n,
             expect,
@@ -400,7 +405,11 @@ fn arrays_are_checked_by_length_and_by_element() {
         })],
         "not a number",
     );
-    let wrong = scalars(DataType::Array, arrays(vec![longs(&[1])], 4), &[]);
+    let wrong = scalars(
+        &DataType::array(DataType::Int64),
+        arrays(vec![longs(&[1])], 4),
+        &[],
+    );
     refused(
         &wrong,
         &array_of(DataType::Int64),
@@ -409,7 +418,11 @@ fn arrays_are_checked_by_length_and_by_element() {
     );
 
     let empty = ScalarField::default();
-    let mut data = scalars(DataType::Array, arrays(vec![longs(&[1, 2])], 5), &[]);
+    let mut data = scalars(
+        &DataType::array(DataType::Int64),
+        arrays(vec![longs(&[1, 2])], 5),
+        &[],
+    );
     if let Some(Field::Scalars(ScalarField {
         data: Some(Scalars::ArrayData(a)),
         ..
@@ -424,8 +437,8 @@ fn arrays_are_checked_by_length_and_by_element() {
 
 #[test]
 fn vectors_are_checked_by_dimension_and_by_element() {
-    let float = field(DataType::FloatVector);
-    let data = |dim, values: &[f32]| vectors(DataType::FloatVector, dim, floats(values), &[]);
+    let float = field(DataType::FLOAT_VECTOR);
+    let data = |dim, values: &[f32]| vectors(&DataType::FLOAT_VECTOR, dim, floats(values), &[]);
     refused(
         &data(3, &[0.0; 3]),
         &float,
@@ -445,63 +458,58 @@ fn vectors_are_checked_by_dimension_and_by_element() {
         "value '-inf' is not a number or infinity[field=f][row number=1]",
     );
     let gap = vectors(
-        DataType::FloatVector,
+        &DataType::FLOAT_VECTOR,
         4,
         floats(&late),
         &[true, false, true],
     );
     refused(&gap, &nullable(float), 3, "[row number=2]");
 
-    let half = field(DataType::Float16Vector);
+    let half = field(DataType::FLOAT16_VECTOR);
     let bytes = |n: usize| Vectors::Float16Vector(Bytes::from(vec![0; n]));
     refused(
-        &vectors(DataType::Float16Vector, 4, bytes(7), &[]),
+        &vectors(&DataType::FLOAT16_VECTOR, 4, bytes(7), &[]),
         &half,
         1,
         "multiple of 8",
     );
     refused(
-        &vectors(DataType::Float16Vector, 4, bytes(9), &[]),
+        &vectors(&DataType::FLOAT16_VECTOR, 4, bytes(9), &[]),
         &half,
         1,
         "multiple of 8",
     );
     let infinite = Vectors::Float16Vector(f16::INFINITY.to_le_bytes().repeat(4).into());
     refused(
-        &vectors(DataType::Float16Vector, 4, infinite, &[]),
+        &vectors(&DataType::FLOAT16_VECTOR, 4, infinite, &[]),
         &half,
         1,
         "not a number or infinity",
     );
     let bits = |n: usize| Vectors::BinaryVector(Bytes::from(vec![0; n]));
     refused(
-        &vectors(DataType::BinaryVector, 16, bits(3), &[]),
-        &field(DataType::BinaryVector),
+        &vectors(&DataType::BINARY_VECTOR, 16, bits(3), &[]),
+        &field(DataType::BINARY_VECTOR),
         1,
         "multiple of 2",
     );
     refused(
-        &vectors(DataType::BinaryVector, 16, bytes(2), &[]),
-        &field(DataType::BinaryVector),
+        &vectors(&DataType::BINARY_VECTOR, 16, bytes(2), &[]),
+        &field(DataType::BINARY_VECTOR),
         1,
         "not that of BinaryVector",
     );
     let small = Vectors::Int8Vector(Bytes::from(vec![0; 5]));
     refused(
-        &vectors(DataType::Int8Vector, 4, small, &[]),
-        &field(DataType::Int8Vector),
+        &vectors(&DataType::INT8_VECTOR, 4, small, &[]),
+        &field(DataType::INT8_VECTOR),
         1,
         "multiple of 4",
     );
 
     let check_sparse = |rows: &[&[(u32, f32)]], expect: &str| {
-        let data = vectors(DataType::SparseFloatVector, 0, sparse(rows), &[]);
-        refused(
-            &data,
-            &field(DataType::SparseFloatVector),
-            rows.len(),
-            expect,
-        );
+        let data = vectors(&DataType::SPARSE_VECTOR, 0, sparse(rows), &[]);
+        refused(&data, &field(DataType::SPARSE_VECTOR), rows.len(), expect);
     };
     check_sparse(
         &[&[(1, 1.0)], &[(2, 1.0), (1, 1.0)]],
@@ -514,18 +522,19 @@ fn vectors_are_checked_by_dimension_and_by_element() {
 #[test]
 fn f32_data_is_narrowed_for_16_bit_fields() {
     let x = [1.0, -0.5, 65_504.0, 0.0];
-    for data_type in [DataType::Float16Vector, DataType::BFloat16Vector] {
-        for named in [data_type, DataType::FloatVector] {
-            let data = vectors(named, 4, floats(&x), &[]);
+    for data_type in [DataType::FLOAT16_VECTOR, DataType::BFLOAT16_VECTOR] {
+        let field = field(data_type.clone());
+        for named in [data_type.clone(), DataType::FLOAT_VECTOR] {
+            let data = vectors(&named, 4, floats(&x), &[]);
             let wire = from_column(
-                &to_column(data.clone(), &field(data_type), 1).expect("in range"),
-                &field(data_type),
+                &to_column(data.clone(), &field, 1).expect("in range"),
+                &field,
             );
             let Some(Field::Vectors(v)) = wire.expect("same type").field else {
                 panic!("vectors");
             };
             let expect: Vec<u8> = match data_type {
-                DataType::Float16Vector => x
+                DataType::FLOAT16_VECTOR => x
                     .iter()
                     .flat_map(|x| f16::from_f32(*x).to_le_bytes())
                     .collect(),
@@ -543,20 +552,20 @@ fn f32_data_is_narrowed_for_16_bit_fields() {
         }
     }
     let large = vectors(
-        DataType::Float16Vector,
+        &DataType::FLOAT16_VECTOR,
         4,
         floats(&[0.0, 1e6, 0.0, 0.0]),
         &[],
     );
     refused(
         &large,
-        &field(DataType::Float16Vector),
+        &field(DataType::FLOAT16_VECTOR),
         1,
         "value 1000000 is out of the range of float16[field=f][row number=0]",
     );
     refused(
-        &vectors(DataType::FloatVector, 4, floats(&[0.0; 4]), &[]),
-        &field(DataType::Int8Vector),
+        &vectors(&DataType::FLOAT_VECTOR, 4, floats(&[0.0; 4]), &[]),
+        &field(DataType::INT8_VECTOR),
         1,
         "data type mismatch",
     );
@@ -574,7 +583,7 @@ fn the_dynamic_field_holds_objects_whose_keys_are_free() {
     let data = |text: &str| FieldData {
         field_name: DYNAMIC_FIELD.to_owned(),
         is_dynamic: true,
-        ..scalars(DataType::Json, jsons(&[text]), &[])
+        ..scalars(&DataType::Json, jsons(&[text]), &[])
     };
     let good = r#"{"a": 1, "g": {"f": 2}}"#;
     let column = dynamic_to_column(data(good), &schema, 1).expect("free keys");

@@ -11,19 +11,20 @@ use arrow_array::{
 use arrow_buffer::Buffer;
 use arrow_schema::{ArrowError, DataType as Arrow};
 use bytes::Bytes;
-use holdfast_types::{DataType, Failure, columns::arrow_type};
+use holdfast_types::{Failure, VectorType, columns::arrow_type};
 
 use super::{bad_row, check_size, presence::Presence, wrong_payload};
 use crate::{elements, milvus::schema::vector_field::Data};
 
 /// `given_dim` is the dimension that the request states.
 pub(super) fn to_column(
+    kind: VectorType,
     given_dim: Option<i64>,
     data: Option<Data>,
     presence: &Presence<'_>,
 ) -> Result<ArrayRef, Failure> {
     let field = presence.field;
-    if field.data_type == DataType::SparseFloatVector {
+    if kind == VectorType::Sparse {
         return match data {
             None => sparse(&[], presence),
             Some(Data::SparseFloatVector(rows)) => sparse(&rows.contents, presence),
@@ -48,20 +49,28 @@ pub(super) fn to_column(
         presence,
         dim: dim as usize,
     };
-    match (field.data_type, data) {
-        (DataType::FloatVector, None) => dense.floats(Vec::new()),
-        (DataType::FloatVector, Some(Data::FloatVector(a))) => dense.floats(a.data),
-        (DataType::Float16Vector, None) => dense.float16s(&[]),
-        (DataType::Float16Vector, Some(Data::Float16Vector(bytes))) => dense.float16s(&bytes),
-        (DataType::Float16Vector, Some(Data::FloatVector(a))) => dense.narrowed_float16s(&a.data),
-        (DataType::BFloat16Vector, None) => dense.bfloat16s(&[]),
-        (DataType::BFloat16Vector, Some(Data::Bfloat16Vector(bytes))) => dense.bfloat16s(&bytes),
-        (DataType::BFloat16Vector, Some(Data::FloatVector(a))) => dense.narrowed_bfloat16s(&a.data),
-        (DataType::Int8Vector, None) => dense.int8s(&[]),
-        (DataType::Int8Vector, Some(Data::Int8Vector(bytes))) => dense.int8s(&bytes),
-        (DataType::BinaryVector, None) => dense.bits(&[]),
-        (DataType::BinaryVector, Some(Data::BinaryVector(bytes))) => dense.bits(&bytes),
-        _ => Err(wrong_payload(field)),
+    match (kind, data) {
+        (VectorType::Float, None) => dense.floats(Vec::new()),
+        (VectorType::Float, Some(Data::FloatVector(a))) => dense.floats(a.data),
+        (VectorType::Float16, None) => dense.float16s(&[]),
+        (VectorType::Float16, Some(Data::Float16Vector(bytes))) => dense.float16s(&bytes),
+        (VectorType::Float16, Some(Data::FloatVector(a))) => dense.narrowed_float16s(&a.data),
+        (VectorType::BFloat16, None) => dense.bfloat16s(&[]),
+        (VectorType::BFloat16, Some(Data::Bfloat16Vector(bytes))) => dense.bfloat16s(&bytes),
+        (VectorType::BFloat16, Some(Data::FloatVector(a))) => dense.narrowed_bfloat16s(&a.data),
+        (VectorType::Int8, None) => dense.int8s(&[]),
+        (VectorType::Int8, Some(Data::Int8Vector(bytes))) => dense.int8s(&bytes),
+        (VectorType::Binary, None) => dense.bits(&[]),
+        (VectorType::Binary, Some(Data::BinaryVector(bytes))) => dense.bits(&bytes),
+        (
+            VectorType::Float
+            | VectorType::Float16
+            | VectorType::BFloat16
+            | VectorType::Int8
+            | VectorType::Binary
+            | VectorType::Sparse,
+            _,
+        ) => Err(wrong_payload(field)),
     }
 }
 

@@ -1,13 +1,13 @@
 //! One column of rows that are written as JSON.
 
 use bytes::Bytes;
-use holdfast_types::limits::MAX_ARRAY_CAPACITY;
+use holdfast_types::{DataType, VectorType, limits::MAX_ARRAY_CAPACITY};
 
 use super::{Problem, read, scalar, vector};
 use crate::{
     kv,
     milvus::schema::{
-        ArrayArray, BoolArray, DataType, DoubleArray, FieldData, FieldSchema, FloatArray, IntArray,
+        ArrayArray, BoolArray, DoubleArray, FieldData, FieldSchema, FloatArray, IntArray,
         JsonArray, LongArray, ScalarField, SparseFloatArray, StringArray, VectorField,
         field_data::Field, scalar_field::Data as Scalars, vector_field::Data as Vectors,
     },
@@ -19,6 +19,7 @@ const ENTRY_BYTES: usize = 32;
 /// The values of one field.
 pub(super) struct Column<'s> {
     field: &'s FieldSchema,
+    data_type: DataType,
     dim: usize,
     values: Values,
     /// Rows so far.
@@ -32,8 +33,8 @@ pub(super) struct Column<'s> {
 enum Values {
     Scalars(Scalars),
     Floats(Vec<f32>),
-    /// Vectors of a fixed size, one after the other.
-    Packed(Vec<u8>),
+    /// Vectors of a fixed size, one after the other, and what makes a payload of them.
+    Packed(VectorType, Vec<u8>, fn(Bytes) -> Vectors),
     Sparse(Vec<Bytes>),
 }
 
@@ -45,19 +46,13 @@ impl<'s> Column<'s> {
     /// The end of an error message, for a type that is not built.
     pub(super) fn new(field: &'s FieldSchema, is_partial: bool) -> Result<Self, String> {
         let dim = kv::get(&field.type_params, "dim").and_then(|dim| dim.parse().ok());
-        let values = match field.data_type() {
-            DataType::FloatVector => Values::Floats(Vec::new()),
-            DataType::SparseFloatVector => Values::Sparse(Vec::new()),
-            DataType::BinaryVector
-            | DataType::Float16Vector
-            | DataType::BFloat16Vector
-            | DataType::Int8Vector => Values::Packed(Vec::new()),
-            data_type => Values::Scalars(no_scalars(data_type, field.element_type())?),
-        };
+        let data_type = DataType::from_wire(field.data_type, field.element_type)
+            .ok_or_else(|| format!("the type {} is not built", field.data_type().as_str_name()))?;
         Ok(Self {
             field,
+            values: Values::empty(&data_type),
+            data_type,
             dim: dim.unwrap_or(0),
-            values,
             rows: 0,
             valid: Vec::new(),
             is_optional: !is_partial && can_be_null(field),
@@ -107,7 +102,6 @@ impl<'s> Column<'s> {
 
     /// Adds a value to those of the rows that have one.
     fn add(&mut self, value: &str) -> Result<usize, String> {
-        let data_type = self.field.data_type();
         let check = |given: usize, expected: usize, unit: &str| match given == expected {
             true => Ok(given),
             false => Err(format!(
@@ -115,24 +109,27 @@ impl<'s> Column<'s> {
             )),
         };
         match &mut self.values {
-            Values::Scalars(values) => add_scalar(values, value),
+            Values::Scalars(values) => add_scalar(&self.data_type, values, value),
             Values::Floats(values) => {
                 let added = read::floats(value, values).map_err(|error| error.to_string())?;
                 Ok(4 * check(added, self.dim, "dimensions")?)
             }
             Values::Sparse(values) => {
-                let vector = vector::encode(data_type, value)?;
+                let vector = vector::encode(VectorType::Sparse, value)?;
                 let bytes = vector.len();
                 values.push(vector.into());
                 Ok(ENTRY_BYTES + bytes)
             }
-            Values::Packed(values) => {
-                let vector = vector::encode(data_type, value)?;
+            Values::Packed(kind, values, _) => {
+                let vector = vector::encode(*kind, value)?;
                 values.extend(&vector);
-                match data_type {
-                    DataType::BinaryVector => check(8 * vector.len(), self.dim, "dimensions"),
-                    DataType::Int8Vector => check(vector.len(), self.dim, "dimensions"),
-                    _ => check(vector.len(), 2 * self.dim, "bytes"),
+                match kind {
+                    VectorType::Binary => check(8 * vector.len(), self.dim, "dimensions"),
+                    VectorType::Int8 => check(vector.len(), self.dim, "dimensions"),
+                    VectorType::Float16 | VectorType::BFloat16 => {
+                        check(vector.len(), 2 * self.dim, "bytes")
+                    }
+                    VectorType::Float | VectorType::Sparse => unreachable!("{kind} is not packed"),
                 }
             }
         }
@@ -153,12 +150,7 @@ impl<'s> Column<'s> {
             Values::Sparse(contents) => {
                 Vectors::SparseFloatVector(SparseFloatArray { contents, dim: 0 })
             }
-            Values::Packed(bytes) => match self.field.data_type() {
-                DataType::BinaryVector => Vectors::BinaryVector(bytes.into()),
-                DataType::Float16Vector => Vectors::Float16Vector(bytes.into()),
-                DataType::BFloat16Vector => Vectors::Bfloat16Vector(bytes.into()),
-                _ => Vectors::Int8Vector(bytes.into()),
-            },
+            Values::Packed(_, bytes, payload) => payload(bytes.into()),
         };
         let data = Field::Vectors(VectorField {
             dim: i64::try_from(self.dim).unwrap_or(0),
@@ -185,26 +177,41 @@ fn can_be_null(field: &FieldSchema) -> bool {
     field.nullable || field.default_value.is_some()
 }
 
-/// The values of a field that has none, or the end of an error message.
-fn no_scalars(data_type: DataType, element_type: DataType) -> Result<Scalars, String> {
-    Ok(match data_type {
-        DataType::Bool => Scalars::BoolData(BoolArray::default()),
-        DataType::Int8 | DataType::Int16 | DataType::Int32 => Scalars::IntData(IntArray::default()),
-        DataType::Int64 => Scalars::LongData(LongArray::default()),
-        DataType::Float => Scalars::FloatData(FloatArray::default()),
-        DataType::Double => Scalars::DoubleData(DoubleArray::default()),
-        DataType::VarChar => Scalars::StringData(StringArray::default()),
-        DataType::Json => Scalars::JsonData(JsonArray::default()),
-        DataType::Array => Scalars::ArrayData(ArrayArray {
-            data: Vec::new(),
-            element_type: element_type.into(),
-        }),
-        other => return Err(format!("the type {} is not built", other.as_str_name())),
-    })
+impl Values {
+    fn empty(data_type: &DataType) -> Self {
+        let packed = |kind: &VectorType, payload: fn(Bytes) -> Vectors| {
+            Self::Packed(*kind, Vec::new(), payload)
+        };
+        Self::Scalars(match data_type {
+            DataType::Bool => Scalars::BoolData(BoolArray::default()),
+            DataType::Int8 | DataType::Int16 | DataType::Int32 => {
+                Scalars::IntData(IntArray::default())
+            }
+            DataType::Int64 => Scalars::LongData(LongArray::default()),
+            DataType::Float => Scalars::FloatData(FloatArray::default()),
+            DataType::Double => Scalars::DoubleData(DoubleArray::default()),
+            DataType::VarChar => Scalars::StringData(StringArray::default()),
+            DataType::Json => Scalars::JsonData(JsonArray::default()),
+            DataType::Array(element) => Scalars::ArrayData(ArrayArray {
+                data: Vec::new(),
+                element_type: element.wire_number(),
+            }),
+            DataType::Vector(kind) => {
+                return match kind {
+                    VectorType::Float => Self::Floats(Vec::new()),
+                    VectorType::Sparse => Self::Sparse(Vec::new()),
+                    VectorType::Float16 => packed(kind, Vectors::Float16Vector),
+                    VectorType::BFloat16 => packed(kind, Vectors::Bfloat16Vector),
+                    VectorType::Int8 => packed(kind, Vectors::Int8Vector),
+                    VectorType::Binary => packed(kind, Vectors::BinaryVector),
+                };
+            }
+        })
+    }
 }
 
 /// Adds one value. Returns the memory that it takes, or the end of an error message.
-fn add_scalar(values: &mut Scalars, value: &str) -> Result<usize, String> {
+fn add_scalar(data_type: &DataType, values: &mut Scalars, value: &str) -> Result<usize, String> {
     match values {
         Scalars::BoolData(values) => values.data.push(scalar::boolean(value)?),
         Scalars::IntData(values) => values.data.push(scalar::int32(value)?),
@@ -222,8 +229,7 @@ fn add_scalar(values: &mut Scalars, value: &str) -> Result<usize, String> {
             return Ok(ENTRY_BYTES + value.len());
         }
         Scalars::ArrayData(lists) => {
-            let element_type = lists.element_type();
-            let (list, bytes) = list(element_type, value)?;
+            let (list, bytes) = list(data_type.element_or_self(), value)?;
             lists.data.push(ScalarField {
                 data: Some(list),
                 valid_data: Vec::new(),
@@ -236,8 +242,10 @@ fn add_scalar(values: &mut Scalars, value: &str) -> Result<usize, String> {
 }
 
 /// The elements of a list, and the memory that they take.
-fn list(element_type: DataType, value: &str) -> Result<(Scalars, usize), String> {
-    let mut list = no_scalars(element_type, DataType::None)?;
+fn list(element_type: &DataType, value: &str) -> Result<(Scalars, usize), String> {
+    let Values::Scalars(mut list) = Values::empty(element_type) else {
+        return Err(format!("arrays of {element_type} are not built"));
+    };
     let mut bytes = 0;
     read::each_item::<Problem>(read::unwrapped_list(value), |at, element| {
         if at == MAX_ARRAY_CAPACITY as usize {
@@ -245,7 +253,7 @@ fn list(element_type: DataType, value: &str) -> Result<(Scalars, usize), String>
                 "the length of array exceeds max capacity, which is at most {MAX_ARRAY_CAPACITY}"
             )));
         }
-        let added = add_scalar(&mut list, element);
+        let added = add_scalar(element_type, &mut list, element);
         bytes += added.map_err(|problem| format!("element {at}: {problem}"))?;
         Ok(())
     })

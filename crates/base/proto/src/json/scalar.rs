@@ -5,8 +5,10 @@
 
 use std::{fmt::Display, str::FromStr};
 
+use holdfast_types::DataType;
+
 use super::read;
-use crate::milvus::schema::{DataType, ValueField, value_field::Data};
+use crate::milvus::schema::{DataType as Wire, ValueField, value_field::Data};
 
 /// Whole numbers below this value have exactly one double.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
@@ -140,22 +142,29 @@ fn unfit(value: &str, expected: impl Display) -> String {
 ///
 /// # Errors
 /// The end of an error message.
-pub fn default_value(data_type: DataType, value: &str) -> Result<ValueField, String> {
+pub fn default_value(given: Wire, value: &str) -> Result<ValueField, String> {
+    let refused = || {
+        format!(
+            "a field of type {} can't have a default",
+            given.as_str_name()
+        )
+    };
+    let data_type = match DataType::from_wire(given.into(), 0) {
+        Some(data_type) => data_type,
+        // The proxy refuses these, and says why.
+        None if [Wire::String, Wire::Timestamptz, Wire::Geometry].contains(&given) => {
+            DataType::VarChar
+        }
+        None => return Err(refused()),
+    };
     let data = match data_type {
         DataType::Bool => Data::BoolData(boolean(value)?),
         DataType::Int8 | DataType::Int16 | DataType::Int32 => Data::IntData(int32(value)?),
         DataType::Int64 => Data::LongData(integer(value)?),
         DataType::Float => Data::FloatData(float(value)?),
         DataType::Double => Data::DoubleData(double(value)?),
-        DataType::VarChar | DataType::String | DataType::Timestamptz | DataType::Geometry => {
-            Data::StringData(string(value)?)
-        }
-        other => {
-            return Err(format!(
-                "a field of type {} can't have a default",
-                other.as_str_name()
-            ));
-        }
+        DataType::VarChar => Data::StringData(string(value)?),
+        DataType::Json | DataType::Array(_) | DataType::Vector(_) => return Err(refused()),
     };
     Ok(ValueField { data: Some(data) })
 }
@@ -233,15 +242,15 @@ mod tests {
     fn default_values_have_the_type_of_their_field() {
         let data = |data_type, value| default_value(data_type, value).map(|v| v.data.unwrap());
         assert_eq!(
-            data(DataType::Int64, "9007199254740993"),
+            data(Wire::Int64, "9007199254740993"),
             Ok(Data::LongData(9_007_199_254_740_993))
         );
         assert_eq!(
-            data(DataType::VarChar, "\"x\""),
+            data(Wire::VarChar, "\"x\""),
             Ok(Data::StringData("x".into()))
         );
         assert!(
-            data(DataType::FloatVector, "[1]")
+            data(Wire::FloatVector, "[1]")
                 .unwrap_err()
                 .contains("FloatVector")
         );

@@ -4,9 +4,9 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use half::{bf16, f16};
+use holdfast_types::VectorType;
 
 use super::{Problem, read, scalar};
-use crate::milvus::schema::DataType;
 
 /// Maximum length of the text of one vector, in bytes. That is 64 for each entry of the longest sparse one.
 const TEXT_BYTES_MAX: usize = 4 << 20;
@@ -16,39 +16,36 @@ const TEXT_BYTES_MAX: usize = 4 << 20;
 ///
 /// # Errors
 /// The end of an error message.
-pub fn encode(data_type: DataType, value: &str) -> Result<Vec<u8>, String> {
+pub fn encode(data_type: VectorType, value: &str) -> Result<Vec<u8>, String> {
     if value.len() > TEXT_BYTES_MAX {
         return Err(format!(
             "the vector is written in {} bytes, and at most {TEXT_BYTES_MAX} are allowed",
             value.len()
         ));
     }
-    if data_type == DataType::SparseFloatVector {
-        return sparse(value);
-    }
-    if data_type != DataType::FloatVector && value.starts_with('"') {
-        let text = read::plain(value).map_err(text_of)?;
-        let bytes = BASE64_STANDARD.decode(&*text);
-        return bytes.map_err(|error| format!("the text is not base64: {error}"));
-    }
     match data_type {
-        DataType::BinaryVector => serde_json::from_str(value).map_err(text_of),
-        DataType::Int8Vector => {
+        VectorType::Sparse => sparse(value),
+        VectorType::Float => numbers(value, f32::to_le_bytes, |_| true),
+        _ if value.starts_with('"') => {
+            let text = read::plain(value).map_err(text_of)?;
+            let bytes = BASE64_STANDARD.decode(&*text);
+            bytes.map_err(|error| format!("the text is not base64: {error}"))
+        }
+        VectorType::Binary => serde_json::from_str(value).map_err(text_of),
+        VectorType::Int8 => {
             let numbers: Vec<i8> = serde_json::from_str(value).map_err(text_of)?;
             Ok(numbers.into_iter().map(i8::cast_unsigned).collect())
         }
-        DataType::Float16Vector => numbers(
+        VectorType::Float16 => numbers(
             value,
             |x| f16::from_f32(x).to_le_bytes(),
             |x| f16::from_le_bytes(x).is_finite(),
         ),
-        DataType::BFloat16Vector => numbers(
+        VectorType::BFloat16 => numbers(
             value,
             |x| bf16::from_f32(x).to_le_bytes(),
             |x| bf16::from_le_bytes(x).is_finite(),
         ),
-        DataType::FloatVector => numbers(value, f32::to_le_bytes, |_| true),
-        other => Err(format!("{} is not a type of vectors", other.as_str_name())),
     }
 }
 
@@ -121,34 +118,30 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(data_type: DataType, value: &str, expect: &[u8]) {
+    fn check(data_type: VectorType, value: &str, expect: &[u8]) {
         assert_eq!(encode(data_type, value).as_deref(), Ok(expect), "{value}");
     }
 
     #[test]
     fn numbers_become_elements_of_the_field() {
         check(
-            DataType::FloatVector,
+            VectorType::Float,
             "[1, -2.5]",
             &[0, 0, 128, 63, 0, 0, 32, 192],
         );
-        check(DataType::Float16Vector, "[1.0]", &f16::ONE.to_le_bytes());
-        check(DataType::BFloat16Vector, "[1.0]", &bf16::ONE.to_le_bytes());
-        check(DataType::Int8Vector, "[-1, 127]", &[255, 127]);
-        check(DataType::BinaryVector, "[255, 0]", &[255, 0]);
+        check(VectorType::Float16, "[1.0]", &f16::ONE.to_le_bytes());
+        check(VectorType::BFloat16, "[1.0]", &bf16::ONE.to_le_bytes());
+        check(VectorType::Int8, "[-1, 127]", &[255, 127]);
+        check(VectorType::Binary, "[255, 0]", &[255, 0]);
     }
 
     #[test]
     fn text_is_base64() {
-        for data_type in [
-            DataType::BinaryVector,
-            DataType::Float16Vector,
-            DataType::Int8Vector,
-        ] {
+        for data_type in [VectorType::Binary, VectorType::Float16, VectorType::Int8] {
             check(data_type, "\"AP8=\"", &[0, 255]);
             assert!(encode(data_type, "\"*\"").unwrap_err().contains("base64"));
         }
-        assert!(encode(DataType::FloatVector, "\"AP8=\"").is_err());
+        assert!(encode(VectorType::Float, "\"AP8=\"").is_err());
     }
 
     #[test]
@@ -160,17 +153,13 @@ mod tests {
             1_f32.to_le_bytes(),
         ]
         .concat();
+        check(VectorType::Sparse, r#"{"9": 1, "2": 0.5}"#, &expect);
         check(
-            DataType::SparseFloatVector,
-            r#"{"9": 1, "2": 0.5}"#,
-            &expect,
-        );
-        check(
-            DataType::SparseFloatVector,
+            VectorType::Sparse,
             r#"{"indices": [9, 2], "values": [1, 0.5]}"#,
             &expect,
         );
-        check(DataType::SparseFloatVector, "{}", &[]);
+        check(VectorType::Sparse, "{}", &[]);
         for wrong in [
             r#"{"x": 1}"#,
             r#"{"1": 1, "01": 2}"#,
@@ -178,20 +167,17 @@ mod tests {
             r#"{"-1": 1}"#,
             "[1]",
         ] {
-            assert!(
-                encode(DataType::SparseFloatVector, wrong).is_err(),
-                "{wrong}"
-            );
+            assert!(encode(VectorType::Sparse, wrong).is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn numbers_out_of_range_are_refused() {
         for (data_type, value) in [
-            (DataType::Float16Vector, "[70000]"),
-            (DataType::Int8Vector, "[128]"),
-            (DataType::BinaryVector, "[256]"),
-            (DataType::FloatVector, "[1e40]"),
+            (VectorType::Float16, "[70000]"),
+            (VectorType::Int8, "[128]"),
+            (VectorType::Binary, "[256]"),
+            (VectorType::Float, "[1e40]"),
         ] {
             assert!(encode(data_type, value).is_err(), "{value}");
         }

@@ -18,7 +18,20 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
     if field.is_primary {
         return refused("a primary key can not have one");
     }
-    let integer = |value: i64, min: i64, max: i64| {
+    let mismatch = || {
+        refused(&format!(
+            "type ({}) of field ({name}) is not equal to the type ({}) of the value",
+            field.data_type,
+            kind(data)
+        ))
+    };
+    let integer = |min: i64, max: i64| {
+        // pymilvus derives the type from the Python value, so it sends every integer as a long.
+        let value = match data {
+            Data::IntData(i) => i64::from(*i),
+            Data::LongData(i) => *i,
+            _ => return mismatch(),
+        };
         if (min..=max).contains(&value) {
             Ok(Some(Value::Int(value)))
         } else {
@@ -32,27 +45,13 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
             refused(&format!("{value} is not a number or infinity"))
         }
     };
-    match (field.data_type, data) {
+    match (&field.data_type, data) {
         (DataType::Bool, Data::BoolData(b)) => Ok(Some(Value::Bool(*b))),
-        (DataType::Int8, Data::IntData(i)) => {
-            integer(i64::from(*i), i64::from(i8::MIN), i64::from(i8::MAX))
-        }
-        (DataType::Int16, Data::IntData(i)) => {
-            integer(i64::from(*i), i64::from(i16::MIN), i64::from(i16::MAX))
-        }
-        (DataType::Int32, Data::IntData(i)) => Ok(Some(Value::Int(i64::from(*i)))),
-        // pymilvus derives the type from the Python value, so it sends every integer as a long.
-        (DataType::Int8, Data::LongData(i)) => integer(*i, i64::from(i8::MIN), i64::from(i8::MAX)),
-        (DataType::Int16, Data::LongData(i)) => {
-            integer(*i, i64::from(i16::MIN), i64::from(i16::MAX))
-        }
-        (DataType::Int32, Data::LongData(i)) => {
-            integer(*i, i64::from(i32::MIN), i64::from(i32::MAX))
-        }
-        (DataType::Int64, Data::IntData(i)) => Ok(Some(Value::Int(i64::from(*i)))),
-        (DataType::Double, Data::FloatData(x)) => float(f64::from(*x)),
-        (DataType::Int64, Data::LongData(i)) => Ok(Some(Value::Int(*i))),
-        (DataType::Float, Data::FloatData(x)) => float(f64::from(*x)),
+        (DataType::Int8, _) => integer(i8::MIN.into(), i8::MAX.into()),
+        (DataType::Int16, _) => integer(i16::MIN.into(), i16::MAX.into()),
+        (DataType::Int32, _) => integer(i32::MIN.into(), i32::MAX.into()),
+        (DataType::Int64, _) => integer(i64::MIN, i64::MAX),
+        (DataType::Float | DataType::Double, Data::FloatData(x)) => float(f64::from(*x)),
         (DataType::Double, Data::DoubleData(x)) => float(*x),
         (DataType::VarChar, Data::StringData(text)) => {
             let max = field.max_length.unwrap_or(0) as usize;
@@ -64,32 +63,8 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
             }
             Ok(Some(Value::Str(text.clone())))
         }
-        (
-            DataType::Bool
-            | DataType::Int8
-            | DataType::Int16
-            | DataType::Int32
-            | DataType::Int64
-            | DataType::Float
-            | DataType::Double
-            | DataType::VarChar,
-            _,
-        ) => refused(&format!(
-            "type ({}) of field ({name}) is not equal to the type ({}) of the value",
-            field.data_type,
-            kind(data)
-        )),
-        (
-            DataType::Json
-            | DataType::Array
-            | DataType::FloatVector
-            | DataType::Float16Vector
-            | DataType::BFloat16Vector
-            | DataType::Int8Vector
-            | DataType::BinaryVector
-            | DataType::SparseFloatVector,
-            _,
-        ) => refused(&format!(
+        (DataType::Bool | DataType::Float | DataType::Double | DataType::VarChar, _) => mismatch(),
+        (DataType::Json | DataType::Array(_) | DataType::Vector(_), _) => refused(&format!(
             "type not support default_value: {}",
             field.data_type
         )),
@@ -97,20 +72,16 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
 }
 
 /// Converts a default value to protobuf.
-pub(super) fn to_wire(value: &Value, data_type: DataType) -> Option<ValueField> {
-    let data = match (value, data_type) {
-        (Value::Bool(b), _) => Data::BoolData(*b),
-        (Value::Int(i), DataType::Int64) => Data::LongData(*i),
-        // The default was checked, so it fits the field.
-        (Value::Int(i), _) => Data::IntData(i32::try_from(*i).ok()?),
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "it was widened from f32 when it was set"
-        )]
-        (Value::Float(x), DataType::Float) => Data::FloatData(*x as f32),
-        (Value::Float(x), _) => Data::DoubleData(*x),
-        (Value::Str(s), _) => Data::StringData(s.clone()),
-        (Value::Null | Value::List(_), _) => return None,
+pub(super) fn to_wire(value: &Value, data_type: &DataType) -> Option<ValueField> {
+    let data = match data_type {
+        DataType::Bool => Data::BoolData(value.as_bool()?),
+        DataType::Int8 | DataType::Int16 | DataType::Int32 => Data::IntData(value.as_int()?),
+        DataType::Int64 => Data::LongData(value.as_int()?),
+        #[expect(clippy::cast_possible_truncation, reason = "it was widened from f32")]
+        DataType::Float => Data::FloatData(value.as_float()? as f32),
+        DataType::Double => Data::DoubleData(value.as_float()?),
+        DataType::VarChar | DataType::Json => Data::StringData(value.as_str()?.to_owned()),
+        DataType::Array(_) | DataType::Vector(_) => return None,
     };
     Some(ValueField { data: Some(data) })
 }

@@ -3,14 +3,14 @@
 use std::{collections::HashSet, ops::RangeInclusive};
 
 use holdfast_types::{
-    Code, DataType, Failure, FieldId, FieldSchema,
-    limits::{MAX_ARRAY_CAPACITY, MAX_BINARY_DIM, MAX_DIM, MAX_VARCHAR_LENGTH, MIN_DIM},
+    Code, DataType, Failure, FieldId, FieldSchema, VectorType,
+    limits::{MAX_ARRAY_CAPACITY, MAX_VARCHAR_LENGTH, MIN_DIM},
 };
 
 use super::{default_value, name::check_field_name};
 use crate::{
     kv,
-    milvus::{common::KeyValuePair, schema as wire},
+    milvus::{common::KeyValuePair, schema as wire, schema::DataType as Wire},
 };
 
 /// Converts and checks one field. [`super::check_fields`] checks the rules between fields.
@@ -48,25 +48,27 @@ pub fn field_to_domain(field: &wire::FieldSchema, id: FieldId) -> Result<FieldSc
         return Err(unsupported(name, "a field of an external source"));
     }
 
-    let data_type = read_type(name, "data_type", *data_type)?;
+    type_name(name, "data_type", *data_type)?;
     check_distinct_keys(name, type_params)?;
-    let element_type = match data_type {
-        DataType::Array => Some(read_element_type(name, *element_type)?),
-        _ => None, // clients send arbitrary values here
+    let Some(data_type) = DataType::from_wire(*data_type, *element_type) else {
+        let element = type_name(name, "element_type", *element_type)?;
+        return Err(Failure::invalid(format!(
+            "field {name}: element type {element} is not supported"
+        )));
     };
     let mut domain = FieldSchema {
         id,
         name: name.clone(),
         description: description.clone(),
-        data_type,
-        element_type,
-        dim: read_dim(name, data_type, type_params)?,
-        max_length: (data_type == DataType::VarChar || element_type == Some(DataType::VarChar))
+        dim: read_dim(name, &data_type, type_params)?,
+        max_length: (*data_type.element_or_self() == DataType::VarChar)
             .then(|| read_max_length(name, type_params))
             .transpose()?,
-        max_capacity: (data_type == DataType::Array)
+        max_capacity: data_type
+            .is_array()
             .then(|| read_max_capacity(name, type_params))
             .transpose()?,
+        data_type,
         is_primary: *is_primary_key,
         auto_id: *auto_id,
         is_partition_key: *is_partition_key,
@@ -100,11 +102,11 @@ pub fn field_to_wire(field: &FieldSchema) -> wire::FieldSchema {
                 .map(|(k, v)| (k.as_str(), v.as_str())),
         ),
         auto_id: field.auto_id,
-        element_type: field.element_type.map_or(0, DataType::wire_number),
+        element_type: field.data_type.element().map_or(0, DataType::wire_number),
         default_value: field
             .default
             .as_ref()
-            .and_then(|value| default_value::to_wire(value, field.data_type)),
+            .and_then(|value| default_value::to_wire(value, &field.data_type)),
         is_dynamic: field.is_dynamic,
         is_partition_key: field.is_partition_key,
         is_clustering_key: field.is_clustering_key,
@@ -134,9 +136,7 @@ fn check_roles(field: &FieldSchema) -> Result<(), Failure> {
         )
     } else if field.is_partition_key && field.nullable {
         format!("partition key field not support nullable, field name = {name}")
-    } else if field.is_clustering_key
-        && (data_type.is_vector() || matches!(data_type, DataType::Json | DataType::Array))
-    {
+    } else if field.is_clustering_key && !data_type.is_primitive() {
         format!("the data type of clustering key can not be {data_type}, field name = {name}")
     } else {
         return Ok(());
@@ -156,7 +156,7 @@ fn check_text(field: &FieldSchema) -> Result<(), Failure> {
         .any(|(key, _)| key == "multi_analyzer_params");
     let problem = if !field.enables_match() && !field.enables_analyzer() {
         return Ok(());
-    } else if *data_type != DataType::VarChar {
+    } else if !data_type.is_text() {
         format!(
             "field {name}: enable_analyzer and enable_match are for VarChar, not for {data_type}"
         )
@@ -172,54 +172,42 @@ fn check_text(field: &FieldSchema) -> Result<(), Failure> {
     Err(Failure::invalid(problem))
 }
 
-fn read_type(name: &str, what: &str, number: i32) -> Result<DataType, Failure> {
-    if let Some(data_type) = DataType::from_wire_number(number) {
-        return Ok(data_type);
+/// The name of the type with this number, which must be supported.
+fn type_name(name: &str, what: &str, number: i32) -> Result<&'static str, Failure> {
+    if let Some(found) = DataType::name_of(number) {
+        return Ok(found);
     }
-    match wire::DataType::try_from(number) {
-        Ok(wire::DataType::String) => Err(Failure::invalid(format!(
+    match Wire::try_from(number) {
+        Ok(Wire::String) => Err(Failure::invalid(format!(
             "field {name}: string data type not supported yet, please use VarChar type instead"
         ))),
-        Ok(wire::DataType::None) | Err(_) => Err(Failure::invalid(format!(
+        Ok(Wire::None) | Err(_) => Err(Failure::invalid(format!(
             "field {name}: {what} {number} is not a data type"
         ))),
         Ok(known) => Err(unsupported(name, known.as_str_name())),
     }
 }
 
-fn read_element_type(name: &str, number: i32) -> Result<DataType, Failure> {
-    let element = read_type(name, "element_type", number)?;
-    if element.is_array_element() {
-        return Ok(element);
-    }
-    Err(Failure::invalid(format!(
-        "field {name}: element type {element} is not supported"
-    )))
-}
-
 fn read_dim(
     name: &str,
-    data_type: DataType,
+    data_type: &DataType,
     params: &[KeyValuePair],
 ) -> Result<Option<u32>, Failure> {
     let given = kv::get(params, "dim");
-    if data_type == DataType::SparseFloatVector && given.is_some() {
+    if *data_type == DataType::SPARSE_VECTOR && given.is_some() {
         return Err(Failure::invalid(format!(
             "dim should not be specified for sparse vector field {name}"
         )));
     }
-    if !data_type.is_dense_vector() {
+    let Some(max) = data_type.vector().and_then(VectorType::dim_max) else {
         return Ok(None);
-    }
+    };
     let Some(text) = given else {
         return Err(Failure::invalid(format!(
             "dimension is not defined in field type params, check type param `dim` for vector field `{name}`"
         )));
     };
-    let range = match data_type {
-        DataType::BinaryVector => MIN_DIM..=MAX_BINARY_DIM,
-        _ => MIN_DIM..=MAX_DIM,
-    };
+    let range = MIN_DIM..=max;
     let dim = text
         .trim()
         .parse::<u32>()
@@ -232,7 +220,7 @@ fn read_dim(
             range.end()
         )));
     };
-    if data_type == DataType::BinaryVector && dim % 8 != 0 {
+    if *data_type == DataType::BINARY_VECTOR && dim % 8 != 0 {
         return Err(Failure::invalid(format!(
             "invalid dimension: {dim} of field {name}. binary vector dimension should be multiple of 8"
         )));

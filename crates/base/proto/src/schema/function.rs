@@ -199,7 +199,7 @@ fn check_bm25(
             input.name
         ));
     }
-    if output.data_type != DataType::SparseFloatVector {
+    if output.data_type != DataType::SPARSE_VECTOR {
         return refuse(format!(
             "the output of a BM25 function must be a SparseFloatVector field, but {} is {}",
             output.name, output.data_type
@@ -227,33 +227,33 @@ fn check_embedding(
             input.name
         ));
     }
-    match output.data_type {
-        DataType::FloatVector => Ok(()),
-        DataType::Int8Vector => Err(Failure::new(
+    if output.data_type == DataType::INT8_VECTOR {
+        return Err(Failure::new(
             Code::Unsupported,
             format!(
                 "function {function}: the output field {} is Int8Vector, but the models of the providers that are built answer with floats: use a FloatVector field",
                 output.name
             ),
-        )),
-        other => refuse(format!(
-            "the output of a TextEmbedding function must be a FloatVector field, but {} is {other}",
-            output.name
-        )),
+        ));
     }
+    if output.data_type != DataType::FLOAT_VECTOR {
+        return refuse(format!(
+            "the output of a TextEmbedding function must be a FloatVector field, but {} is {}",
+            output.name, output.data_type
+        ));
+    }
+    Ok(())
 }
 
 fn check_text(function: &str, kind: &str, input: &FieldSchema) -> Result<(), Failure> {
-    match input.data_type {
-        DataType::VarChar => Ok(()),
-        other => Err(refused(
-            function,
-            &format!(
-                "the input of a {kind} function must be a VARCHAR field, but {} is {other}",
-                input.name
-            ),
-        )),
+    if input.data_type.is_text() {
+        return Ok(());
     }
+    let problem = format!(
+        "the input of a {kind} function must be a VARCHAR field, but {} is {}",
+        input.name, input.data_type
+    );
+    Err(refused(function, &problem))
 }
 
 fn refused(function: &str, problem: &str) -> Failure {

@@ -289,7 +289,7 @@ fn text_match_from_wire(wire: pb::TextMatch) -> Result<Predicate, Malformed> {
     let pb::TextMatch { access, text, mode } = wire;
     let access = present("text_match.access", access)?;
     let access = access_from_wire(access, AllowedFields::Scalars)?;
-    if access.data_type != DataType::VarChar {
+    if !access.data_type.is_text() {
         return Err(Malformed::new("text_match.access", "not a text"));
     }
     let mode = match present("text_match.mode", mode)? {
@@ -403,7 +403,6 @@ fn access_to_wire(access: &FieldAccess) -> pb::Access {
     let FieldAccess {
         field,
         data_type,
-        element,
         path,
     } = access;
     let step = |step: &PathStep| match step {
@@ -414,7 +413,7 @@ fn access_to_wire(access: &FieldAccess) -> pb::Access {
     pb::Access {
         field: field.0,
         data_type: data_type.wire_number(),
-        element: element.map(DataType::wire_number),
+        element: data_type.element().map(DataType::wire_number),
         path: steps
             .map(|step| pb::PathStep { step: Some(step) })
             .collect(),
@@ -435,32 +434,25 @@ fn access_from_wire(wire: pb::Access, allowed: AllowedFields) -> Result<FieldAcc
         element,
         path,
     } = wire;
-    let known = |path, number| DataType::from_wire_number(number).ok_or(unknown(path, number));
-    let data_type = known("access.data_type", data_type)?;
-    let element = element.map(|e| known("access.element", e)).transpose()?;
-    let is_array = data_type == DataType::Array;
-    if element.is_some() != is_array || element.is_some_and(|e| !e.is_array_element()) {
-        return Err(Malformed::new("access.element", "not that of the type"));
-    }
+    let known = |path, number| DataType::name_of(number).ok_or_else(|| unknown(path, number));
+    known("access.data_type", data_type)?;
+    element.map(|e| known("access.element", e)).transpose()?;
+    let data_type = DataType::from_wire(data_type, element.unwrap_or(0))
+        .filter(|t| t.is_array() == element.is_some())
+        .ok_or_else(|| Malformed::new("access.element", "not that of the type"))?;
     if data_type.is_vector() && allowed == AllowedFields::Scalars {
         return Err(Malformed::new("access.data_type", "a vector"));
     }
     let steps = path.into_iter().map(step_from_wire);
-    let path = steps.collect::<Result<Vec<_>, _>>()?;
-    let fits = match data_type {
-        DataType::Json => true,
-        DataType::Array => matches!(path[..], [] | [PathStep::Index(_)]),
-        _ => path.is_empty(),
-    };
-    if !fits {
-        return Err(Malformed::new("access.path", "not one into the type"));
-    }
-    Ok(FieldAccess {
+    let access = FieldAccess {
         field: FieldId(field),
         data_type,
-        element,
-        path,
-    })
+        path: steps.collect::<Result<_, _>>()?,
+    };
+    match access.has_valid_path() {
+        true => Ok(access),
+        false => Err(Malformed::new("access.path", "not one into the type")),
+    }
 }
 
 fn step_from_wire(pb::PathStep { step }: pb::PathStep) -> Result<PathStep, Malformed> {

@@ -106,7 +106,7 @@ fn coordinators_that_do_not_know_functions_refuse_a_schema_with_some() {
     let mut schema = schema();
     schema.fields.extend([
         FieldSchema::plain(input, "words", DataType::VarChar),
-        FieldSchema::plain(output, "terms", DataType::SparseFloatVector),
+        FieldSchema::plain(output, "terms", DataType::SPARSE_VECTOR),
     ]);
     schema.functions.push(FunctionSchema {
         id: FunctionId(100),

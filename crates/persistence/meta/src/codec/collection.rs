@@ -266,7 +266,7 @@ fn index_from_wire(wire: pb::Index) -> Result<IndexMeta, InvalidField> {
     let json_path = json_path
         .map(|json_path| {
             let pb::JsonPath { path, cast } = json_path;
-            let cast = schema::data_type_from_wire("json_path.cast", cast)?;
+            let cast = schema::data_type_from_wire("json_path.cast", cast, None)?;
             Ok(JsonPathMeta { path, cast })
         })
         .transpose()?;

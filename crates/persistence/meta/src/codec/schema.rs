@@ -170,8 +170,8 @@ fn check_function(
 ) -> Result<FunctionSchema, InvalidField> {
     positive("id", function.id.0)?;
     let output = match function.kind {
-        FunctionKind::Bm25 => DataType::SparseFloatVector,
-        FunctionKind::TextEmbedding => DataType::FloatVector,
+        FunctionKind::Bm25 => DataType::SPARSE_VECTOR,
+        FunctionKind::TextEmbedding => DataType::FLOAT_VECTOR,
     };
     for (path, id, data_type) in [
         ("input", function.input, DataType::VarChar),
@@ -192,7 +192,6 @@ fn field_to_wire(field: &FieldSchema) -> pb::Field {
         name,
         description,
         data_type,
-        element_type,
         dim,
         max_length,
         max_capacity,
@@ -210,7 +209,7 @@ fn field_to_wire(field: &FieldSchema) -> pb::Field {
         name: name.clone(),
         description: description.clone(),
         data_type: data_type.wire_number(),
-        element_type: element_type.map(DataType::wire_number),
+        element_type: data_type.element().map(DataType::wire_number),
         dim: *dim,
         max_length: *max_length,
         max_capacity: *max_capacity,
@@ -244,20 +243,8 @@ fn field_from_wire(wire: pb::Field) -> Result<FieldSchema, InvalidField> {
         is_dynamic,
         type_params,
     } = wire;
-    let data_type = data_type_from_wire("data_type", data_type)?;
-    let element_type = element_type
-        .map(|number| data_type_from_wire("element_type", number))
-        .transpose()?;
-    // The column layout relies on the checks below.
-    if element_type.is_some() != (data_type == DataType::Array) {
-        return Err(InvalidField::new(
-            "element_type",
-            format!("present or absent against the type {data_type}"),
-        ));
-    }
-    if element_type.is_some_and(|t| !t.is_array_element()) {
-        return Err(InvalidField::new("element_type", "not a scalar"));
-    }
+    // The column layout relies on these checks.
+    let data_type = data_type_from_wire("data_type", data_type, element_type)?;
     let dim_fits = match (dim, data_type.is_dense_vector()) {
         (Some(dim), true) => (1..=holdfast_types::limits::MAX_BINARY_DIM).contains(&dim),
         (dim, is_dense) => dim.is_some() == is_dense,
@@ -273,7 +260,6 @@ fn field_from_wire(wire: pb::Field) -> Result<FieldSchema, InvalidField> {
         name,
         description,
         data_type,
-        element_type,
         dim,
         max_length,
         max_capacity,
@@ -291,9 +277,23 @@ fn field_from_wire(wire: pb::Field) -> Result<FieldSchema, InvalidField> {
     })
 }
 
-pub(super) fn data_type_from_wire(path: &str, number: i32) -> Result<DataType, InvalidField> {
-    DataType::from_wire_number(number)
-        .ok_or_else(|| InvalidField::new(path, format!("data type {number} is not known")))
+pub(super) fn data_type_from_wire(
+    path: &str,
+    number: i32,
+    element: Option<i32>,
+) -> Result<DataType, InvalidField> {
+    let known = |path, number| {
+        DataType::name_of(number)
+            .ok_or_else(|| InvalidField::new(path, format!("data type {number} is not known")))
+    };
+    let name = known(path, number)?;
+    element.map(|e| known("element_type", e)).transpose()?;
+    let problem = match DataType::from_wire(number, element.unwrap_or(0)) {
+        Some(found) if found.is_array() == element.is_some() => return Ok(found),
+        None if element.is_some() => "not a scalar".to_owned(),
+        Some(_) | None => format!("present or absent against the type {name}"),
+    };
+    Err(InvalidField::new("element_type", problem))
 }
 
 fn value_to_wire(value: &Value) -> pb::Value {

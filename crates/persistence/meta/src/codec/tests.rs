@@ -38,15 +38,14 @@ pub(crate) fn full_collection() -> CollectionMeta {
         FieldSchema {
             dim: Some(8),
             type_params: vec![pair("dim", "8"), pair("mmap.enabled", "true")],
-            ..field(101, "vector", DataType::FloatVector)
+            ..field(101, "vector", DataType::FLOAT_VECTOR)
         },
         FieldSchema {
-            element_type: Some(DataType::VarChar),
             max_length: Some(16),
             max_capacity: Some(4),
             nullable: true,
             default: Some(default),
-            ..field(102, "tags", DataType::Array)
+            ..field(102, "tags", DataType::array(DataType::VarChar))
         },
         FieldSchema {
             max_length: Some(16),
@@ -303,7 +302,7 @@ fn with_function() -> CollectionMeta {
     });
     schema
         .fields
-        .push(field(111, "sparse", DataType::SparseFloatVector));
+        .push(field(111, "sparse", DataType::SPARSE_VECTOR));
     schema.functions.push(FunctionSchema {
         id: FunctionId(100),
         name: "bm25".to_owned(),
@@ -332,7 +331,7 @@ fn a_collection_with_functions_is_refused_by_readers_that_do_not_know_them() {
 fn a_function_that_calls_a_model_keeps_its_parameters() {
     let mut meta = with_function();
     let schema = Arc::make_mut(&mut meta.schema);
-    let mut vector = field(112, "dense", DataType::FloatVector);
+    let mut vector = field(112, "dense", DataType::FLOAT_VECTOR);
     vector.dim = Some(4);
     schema.fields.push(vector);
     schema.functions.push(FunctionSchema {

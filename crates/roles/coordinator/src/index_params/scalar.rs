@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use holdfast_expr::{PathStep, qualified_path};
 use holdfast_meta::{IndexKind, JsonPathMeta};
-use holdfast_types::{Code, CollectionSchema, DataType, Failure, FieldSchema};
+use holdfast_types::{Category, Code, CollectionSchema, DataType, Failure, FieldSchema};
 
 use super::{
     AUTOINDEX, JSON_CAST_TYPE, JSON_PATH, ParamMap, ResolvedIndex, unknown_type, unsupported,
@@ -39,15 +39,15 @@ pub(super) fn resolve(
             unknown_type(index_type)
         });
     }
-    let (kind, json_path, suffix) = match field.data_type {
-        DataType::Json => {
+    let (kind, json_path, suffix) = match field.data_type == DataType::Json {
+        true => {
             let (path, suffix) = json_path(field, schema, params)?;
-            check_cast(index_type, path.cast)?;
+            check_cast(index_type, &path.cast)?;
             // The kind is the same for every index type, because an inverted index answers
             // everything that sorted values and bitmaps do.
             (IndexKind::Inverted, Some(path), suffix)
         }
-        _ => (kind(field, index_type)?, None, String::new()),
+        false => (kind(field, index_type)?, None, String::new()),
     };
     Ok(ResolvedIndex {
         kind,
@@ -59,23 +59,22 @@ pub(super) fn resolve(
 }
 
 fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
-    let data_type = field.data_type;
-    // The type of the indexed values: the elements of an array, or the field itself.
-    let value = field.element_type.unwrap_or(data_type);
+    let data_type = &field.data_type;
     let refuse = |why: &str| Err(Failure::invalid(why));
     match index_type {
-        AUTOINDEX => Ok(match data_type {
-            DataType::Bool => IndexKind::Bitmap,
-            _ if data_type.is_numeric() => IndexKind::StlSort,
-            _ => IndexKind::Inverted,
+        AUTOINDEX => Ok(match data_type.category() {
+            Category::Bool => IndexKind::Bitmap,
+            Category::Integer | Category::Floating => IndexKind::StlSort,
+            Category::Text | Category::Json | Category::Array => IndexKind::Inverted,
+            Category::Vector => return Err(wrong_field(field, index_type)),
         }),
         "INVERTED" => Ok(IndexKind::Inverted),
         "BITMAP" => {
             if field.is_primary {
                 return refuse("create bitmap index on primary key not supported");
             }
-            if value.is_floating() {
-                return refuse(if data_type == DataType::Array {
+            if data_type.element_or_self().is_floating() {
+                return refuse(if data_type.is_array() {
                     "bitmap index are only supported on bool, int, string for array field"
                 } else {
                     "bitmap index are only supported on bool, int, string and array field"
@@ -84,14 +83,14 @@ fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
             Ok(IndexKind::Bitmap)
         }
         "STL_SORT" => {
-            if !data_type.is_numeric() && data_type != DataType::VarChar {
+            if !data_type.is_numeric() && !data_type.is_text() {
                 return refuse("STL_SORT are only supported on numeric or varchar field");
             }
             Ok(IndexKind::StlSort)
         }
         // The only other supported type is Trie.
         _ => {
-            if data_type != DataType::VarChar {
+            if !data_type.is_text() {
                 return refuse("TRIE are only supported on varchar field");
             }
             Ok(IndexKind::Inverted)
@@ -100,10 +99,10 @@ fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
 }
 
 /// Refuses an index type that values of this type do not support.
-fn check_cast(index_type: &str, cast: DataType) -> Result<(), Failure> {
+fn check_cast(index_type: &str, cast: &DataType) -> Result<(), Failure> {
     let has = match index_type {
-        "BITMAP" => cast != DataType::Double,
-        "STL_SORT" => cast != DataType::Bool,
+        "BITMAP" => *cast != DataType::Double,
+        "STL_SORT" => *cast != DataType::Bool,
         "Trie" | "TRIE" => false,
         _ => true,
     };

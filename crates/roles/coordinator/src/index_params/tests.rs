@@ -10,29 +10,25 @@ use crate::tests::fixtures::{field, schema};
 /// A field for each name that the tables below use.
 fn field_of(name: &str) -> FieldSchema {
     let data_type = match name {
-        "float" => DataType::FloatVector,
-        "half" => DataType::Float16Vector,
-        "bhalf" => DataType::BFloat16Vector,
-        "int8v" => DataType::Int8Vector,
-        "binary" => DataType::BinaryVector,
-        "sparse" => DataType::SparseFloatVector,
+        "float" => DataType::FLOAT_VECTOR,
+        "half" => DataType::FLOAT16_VECTOR,
+        "bhalf" => DataType::BFLOAT16_VECTOR,
+        "int8v" => DataType::INT8_VECTOR,
+        "binary" => DataType::BINARY_VECTOR,
+        "sparse" => DataType::SPARSE_VECTOR,
         "pk" | "int" => DataType::Int64,
         "bool" => DataType::Bool,
         "double" => DataType::Double,
         "text" => DataType::VarChar,
         "json" => DataType::Json,
-        "ints" | "doubles" => DataType::Array,
+        "ints" => DataType::array(DataType::Int32),
+        "doubles" => DataType::array(DataType::Double),
         _ => panic!("no field {name}"),
     };
     let mut field = field(name, data_type);
     field.id = FIRST_USER_FIELD;
     field.is_primary = name == "pk";
-    match name {
-        "ints" => field.element_type = Some(DataType::Int32),
-        "doubles" => field.element_type = Some(DataType::Double),
-        "float" => field.dim = Some(8),
-        _ => {}
-    }
+
     field
 }
 

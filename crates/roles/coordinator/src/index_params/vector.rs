@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use holdfast_meta::IndexKind;
 use holdfast_types::{
-    Bm25Params, Code, CollectionSchema, DataType, Failure, FieldSchema, Metric, MinHashParams,
+    Bm25Params, Code, CollectionSchema, Failure, FieldSchema, Metric, MinHashParams, VectorType,
 };
 
 use super::{
@@ -53,14 +53,15 @@ pub(super) fn is_known(index_type: &str) -> bool {
 
 pub(super) fn resolve(
     field: &FieldSchema,
+    vector: VectorType,
     schema: &CollectionSchema,
     index_type: &str,
     params: &ParamMap,
 ) -> Result<ResolvedIndex, Failure> {
-    let types: &[&str] = match field.data_type {
-        DataType::BinaryVector => &BINARY,
-        DataType::SparseFloatVector => &SPARSE,
-        _ => &DENSE,
+    let types: &[&str] = match vector {
+        VectorType::Binary => &BINARY,
+        VectorType::Sparse => &SPARSE,
+        VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8 => &DENSE,
     };
     if !types.contains(&index_type) {
         let known = is_known(index_type) || scalar::is_known(index_type);
@@ -80,30 +81,32 @@ pub(super) fn resolve(
         }
     }
     let metric = match schema.bm25_of(field.id) {
-        None => metric(field.data_type, params)?,
+        None => metric(vector, params)?,
         Some(_) => metric_of_texts(field, params)?,
     };
-    let kind = match field.data_type {
+    let kind = match vector {
         _ if (index_type == MINHASH_LSH) != (metric == Metric::MhJaccard) => {
             return Err(Failure::invalid(
                 "the index type MINHASH_LSH and the metric type MHJACCARD only go together: set both",
             ));
         }
-        DataType::BinaryVector if index_type == MINHASH_LSH => {
+        VectorType::Binary if index_type == MINHASH_LSH => {
             IndexKind::MinHashLsh(minhash_params(field, params)?)
         }
-        DataType::BinaryVector => {
+        VectorType::Binary => {
             integer(params, "nlist", 1, 65_536)?;
             IndexKind::BinFlat
         }
-        DataType::SparseFloatVector => {
+        VectorType::Sparse => {
             check_sparse(params)?;
             match metric {
                 Metric::Bm25 => IndexKind::SparseBm25(bm25_params(params)?),
                 _ => IndexKind::SparseInverted,
             }
         }
-        _ => dense(field, index_type, params)?,
+        VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8 => {
+            dense(field, index_type, params)?
+        }
     };
     Ok(ResolvedIndex {
         kind,
@@ -115,7 +118,7 @@ pub(super) fn resolve(
 }
 
 /// The metric that the client gave, or the default one.
-fn metric(data_type: DataType, params: &ParamMap) -> Result<Metric, Failure> {
+fn metric(data_type: VectorType, params: &ParamMap) -> Result<Metric, Failure> {
     let Some(name) = params.get(METRIC_TYPE).filter(|name| !name.is_empty()) else {
         return Ok(Metric::default_for(data_type));
     };
@@ -128,13 +131,13 @@ fn metric(data_type: DataType, params: &ParamMap) -> Result<Metric, Failure> {
             ),
         ))
     };
-    match (data_type, name.to_ascii_uppercase().as_str()) {
-        (DataType::SparseFloatVector, "BM25") => {
+    match name.to_ascii_uppercase().as_str() {
+        "BM25" if data_type == VectorType::Sparse => {
             return Err(Failure::invalid(
                 "only the output field of a BM25 function supports the metric type BM25",
             ));
         }
-        (DataType::BinaryVector, "SUBSTRUCTURE" | "SUPERSTRUCTURE") => {
+        "SUBSTRUCTURE" | "SUPERSTRUCTURE" if data_type == VectorType::Binary => {
             return unsupported("use HAMMING or JACCARD");
         }
         _ => {}
@@ -144,18 +147,20 @@ fn metric(data_type: DataType, params: &ParamMap) -> Result<Metric, Failure> {
         Ok(_) | Err(_) => {
             let shown: String = name.chars().take(64).collect();
             Err(Failure::invalid(match data_type {
-                DataType::SparseFloatVector => {
+                VectorType::Sparse => {
                     format!(
                         "only IP&BM25 is the supported metric type for sparse index, not {shown}"
                     )
                 }
-                DataType::BinaryVector => {
+                VectorType::Binary => {
                     format!("binary vector index does not support metric type: {shown}")
                 }
-                DataType::Int8Vector => {
+                VectorType::Int8 => {
                     format!("int vector index does not support metric type: {shown}")
                 }
-                _ => format!("float vector index does not support metric type: {shown}"),
+                VectorType::Float | VectorType::Float16 | VectorType::BFloat16 => {
+                    format!("float vector index does not support metric type: {shown}")
+                }
             }))
         }
     }

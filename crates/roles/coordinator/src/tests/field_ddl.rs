@@ -30,7 +30,7 @@ async fn a_field_is_added_before_the_dynamic_one_with_an_id_never_used() {
         .await
         .unwrap();
     w.service
-        .add_field(&on("c"), nullable("vec2", DataType::FloatVector))
+        .add_field(&on("c"), nullable("vec2", DataType::FLOAT_VECTOR))
         .await
         .unwrap();
     let c = w.c();
@@ -108,19 +108,19 @@ async fn fields_that_existing_rows_could_not_lack_are_refused() {
         (
             FieldSchema {
                 dim: Some(1),
-                ..nullable("v", DataType::FloatVector)
+                ..nullable("v", DataType::FLOAT_VECTOR)
             },
             "field v: dim should be in range 2 ~ 32768",
         ),
         (
             FieldSchema {
                 dim: Some(12),
-                ..nullable("v", DataType::BinaryVector)
+                ..nullable("v", DataType::BINARY_VECTOR)
             },
             "field v: the dim of a binary vector should be a multiple of 8",
         ),
         (
-            nullable("l", DataType::Array),
+            nullable("l", DataType::array(DataType::Int64)),
             "field l: an array needs an element type and a max_capacity",
         ),
     ] {
@@ -129,13 +129,13 @@ async fn fields_that_existing_rows_could_not_lack_are_refused() {
     for i in 0..9 {
         let name = format!("v{i}");
         w.service
-            .add_field(&on("c"), nullable(&name, DataType::FloatVector))
+            .add_field(&on("c"), nullable(&name, DataType::FLOAT_VECTOR))
             .await
             .unwrap();
     }
     refused(
         w.service
-            .add_field(&on("c"), nullable("v9", DataType::FloatVector))
+            .add_field(&on("c"), nullable("v9", DataType::FLOAT_VECTOR))
             .await,
         "maximum vector field's number should be limited to 10",
     );

@@ -21,7 +21,7 @@ pub(crate) fn field(name: &str, data_type: DataType) -> FieldSchema {
 pub(crate) fn schema() -> CollectionSchema {
     let mut fields = vec![
         field("id", DataType::Int64),
-        field("vec", DataType::FloatVector),
+        field("vec", DataType::FLOAT_VECTOR),
         field("name", DataType::VarChar),
         field("$meta", DataType::Json),
     ];

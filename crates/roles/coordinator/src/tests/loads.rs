@@ -68,7 +68,7 @@ async fn every_vector_needs_an_index() {
         2,
         FieldSchema {
             id: holdfast_types::FieldId(110),
-            ..field("vec2", DataType::FloatVector)
+            ..field("vec2", DataType::FLOAT_VECTOR)
         },
     );
     w.service.create_collection(new("c", two)).await.unwrap();

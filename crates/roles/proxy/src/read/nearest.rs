@@ -64,7 +64,7 @@ impl Compared {
             }
             Input::Keys(keys) => {
                 let field = &search.plan.field;
-                let bytes = field.data_type.vector_bytes(field.dim.unwrap_or(0));
+                let bytes = field.vector_bytes();
                 memory.reserve(
                     VECTOR_COPIES * (bytes.unwrap_or(0) * keys.len()) as u64,
                     "ids: search for fewer at a time, or raise memory_budget",

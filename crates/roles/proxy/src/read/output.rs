@@ -123,18 +123,9 @@ impl Output {
                 | DataType::Int32
                 | DataType::Float => 4,
                 DataType::Int64 | DataType::Double => 8,
-                DataType::VarChar
-                | DataType::Json
-                | DataType::Array
-                | DataType::SparseFloatVector => VARIABLE,
-                DataType::FloatVector
-                | DataType::Float16Vector
-                | DataType::BFloat16Vector
-                | DataType::Int8Vector
-                | DataType::BinaryVector => field
-                    .data_type
-                    .vector_bytes(field.dim.unwrap_or(0))
-                    .unwrap_or(0) as u64,
+                DataType::VarChar | DataType::Json | DataType::Array(_) | DataType::Vector(_) => {
+                    field.vector_bytes().map_or(VARIABLE, |bytes| bytes as u64)
+                }
             })
             .sum()
     }

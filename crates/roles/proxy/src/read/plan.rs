@@ -8,7 +8,7 @@ use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_proto::kv::Params;
 use holdfast_segment::{Explanation, GroupBy, SearchParams, SearchSpec};
 use holdfast_types::{
-    Bm25Params, DataType, Failure, FieldSchema, Metric, Timestamp,
+    Bm25Params, Category, DataType, Failure, FieldSchema, Metric, Timestamp, VectorType,
     limits::{MAX_GROUP_SIZE, MAX_TOP_K},
 };
 
@@ -224,16 +224,20 @@ pub(crate) fn vector_field<'a>(
             "anns_field: failed to get field schema by name: fieldName({name}) not found"
         ))
     })?;
-    if !field.data_type.is_vector() {
-        return Err(Failure::invalid(format!(
-            "anns_field: field ({name}) to search is not of vector data type but {}",
-            field.data_type
-        )));
-    }
-    Ok(field)
+    vector_type(field).map(|_| field)
+}
+
+fn vector_type(field: &FieldSchema) -> Result<VectorType, Failure> {
+    field.data_type.vector().ok_or_else(|| {
+        Failure::invalid(format!(
+            "anns_field: field ({}) to search is not of vector data type but {}",
+            field.name, field.data_type
+        ))
+    })
 }
 
 fn metric(meta: &CollectionMeta, field: &FieldSchema, params: &Params) -> Result<Metric, Failure> {
+    let vector = vector_type(field)?;
     let of_function = meta.schema.bm25_of(field.id).map(|_| Metric::Bm25);
     let of_index = meta.indexes_on(field.id).find_map(|i| i.metric);
     let of_index = of_function.or(of_index);
@@ -256,7 +260,7 @@ fn metric(meta: &CollectionMeta, field: &FieldSchema, params: &Params) -> Result
         }
         (asked, of_index) => asked
             .or(of_index)
-            .unwrap_or_else(|| Metric::default_for(field.data_type)),
+            .unwrap_or_else(|| Metric::default_for(vector)),
     };
     if metric == Metric::Bm25 && of_function.is_none() {
         return Err(Failure::invalid(format!(
@@ -264,7 +268,7 @@ fn metric(meta: &CollectionMeta, field: &FieldSchema, params: &Params) -> Result
             field.name
         )));
     }
-    if metric.applies_to(field.data_type) {
+    if metric.applies_to(vector) {
         Ok(metric)
     } else {
         Err(Failure::invalid(format!(
@@ -456,9 +460,12 @@ fn group_by(meta: &CollectionMeta, params: &Params) -> Result<Option<GroupBy>, F
             format_args!("groupBy field not found in schema: {}", e.message),
         )
     })?;
-    let groupable = match access.result_type() {
-        None => true,
-        Some(t) => t.is_integer() || matches!(t, DataType::Bool | DataType::VarChar),
+    let groupable = match access
+        .result_type()
+        .map_or(Category::Json, DataType::category)
+    {
+        Category::Bool | Category::Integer | Category::Text | Category::Json => true,
+        Category::Floating | Category::Array | Category::Vector => false,
     };
     if !groupable {
         return Err(params.invalid(
@@ -470,7 +477,7 @@ fn group_by(meta: &CollectionMeta, params: &Params) -> Result<Option<GroupBy>, F
         ));
     }
     if vector_field(meta, params.text("anns_field").unwrap_or(""))?.data_type
-        == DataType::BinaryVector
+        == DataType::BINARY_VECTOR
     {
         return Err(params.invalid(
             "group_by_field",

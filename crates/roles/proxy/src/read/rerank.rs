@@ -8,9 +8,7 @@ use holdfast_proto::{
 };
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_segment::{Hit, RowRef};
-use holdfast_types::{
-    CollectionSchema, DataType, Failure, FieldId, FieldSchema, Metric, limits::MAX_NQ,
-};
+use holdfast_types::{CollectionSchema, Failure, FieldId, FieldSchema, Metric, limits::MAX_NQ};
 
 use crate::{
     Proxy,
@@ -85,7 +83,7 @@ impl Functions {
                 "model" => {
                     let ranker = model_ranker(&params).map_err(|f| f.within("function_score"))?;
                     let field = input(function, schema)?;
-                    if field.data_type != DataType::VarChar {
+                    if !field.data_type.is_text() {
                         return Err(Failure::invalid(format!(
                             "function_score: a model reads texts, but field {} is {}",
                             field.name, field.data_type

@@ -225,33 +225,34 @@ fn group_values<'a>(
         Some(GroupValue::Bool(b)) => b.to_string(),
         Some(GroupValue::Null) | None => String::new(),
     };
-    let (data_type, data) = match group_by.access.result_type() {
-        Some(DataType::Bool) => {
+    // The groups of JSON are sent as text.
+    let data_type = group_by.access.result_type().unwrap_or(&DataType::VarChar);
+    let data = match data_type {
+        DataType::Bool => {
             let data = groups
                 .iter()
                 .map(|g| matches!(g, Some(GroupValue::Bool(true))))
                 .collect();
-            (DataType::Bool, Data::BoolData(schema::BoolArray { data }))
+            Data::BoolData(schema::BoolArray { data })
         }
-        Some(DataType::Int64) => (
-            DataType::Int64,
-            Data::LongData(schema::LongArray {
-                data: groups.iter().map(int).collect(),
-            }),
-        ),
-        Some(t) if t.is_integer() => {
+        DataType::Int8 | DataType::Int16 | DataType::Int32 => {
             let data = groups
                 .iter()
                 .map(|g| i32::try_from(int(g)).unwrap_or_default())
                 .collect();
-            (t, Data::IntData(schema::IntArray { data }))
+            Data::IntData(schema::IntArray { data })
         }
-        _ => (
-            DataType::VarChar,
-            Data::StringData(schema::StringArray {
-                data: groups.iter().map(text).collect(),
-            }),
-        ),
+        DataType::Int64 => Data::LongData(schema::LongArray {
+            data: groups.iter().map(int).collect(),
+        }),
+        DataType::VarChar => Data::StringData(schema::StringArray {
+            data: groups.iter().map(text).collect(),
+        }),
+        DataType::Float
+        | DataType::Double
+        | DataType::Json
+        | DataType::Array(_)
+        | DataType::Vector(_) => return Err(Failure::internal(format!("groups of {data_type}"))),
     };
     let nullable = field.nullable || groups.iter().any(Option::is_none);
     Ok(schema::FieldData {

@@ -7,14 +7,14 @@ use std::{
 };
 
 use arrow_array::{
-    Array, ArrayRef, ListArray, UInt32Array,
+    Array, ArrayRef, ArrowPrimitiveType, ListArray, UInt32Array,
     cast::AsArray,
     types::{Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type},
 };
 use arrow_buffer::{NullBuffer, OffsetBuffer};
 use arrow_schema::DataType as Arrow;
 use arrow_select::{concat::concat, take::take};
-use holdfast_types::{Failure, FieldSchema, columns::arrow_type};
+use holdfast_types::{DataType, Failure, FieldSchema, columns::arrow_type};
 
 /// What the given elements do to the stored ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,9 +56,8 @@ pub(crate) fn apply(
     let first_given = stored.values().len();
     let equal = match op {
         ArrayOp::Append => Vec::new(),
-        ArrayOp::Remove => {
-            equality_classes(elements.as_ref()).ok_or_else(|| defect(&elements.data_type()))?
-        }
+        ArrayOp::Remove => equality_classes(elements.as_ref(), field.data_type.element_or_self())
+            .ok_or_else(|| defect(&elements.data_type()))?,
     };
     let capacity = field.max_capacity.unwrap_or(0) as usize;
 
@@ -130,57 +129,32 @@ enum Element<'a> {
 }
 
 /// A number for each element. Equal elements have the same number.
-fn equality_classes(elements: &dyn Array) -> Option<Vec<u32>> {
+fn equality_classes(elements: &dyn Array, data_type: &DataType) -> Option<Vec<u32>> {
     use Element::{Float, Int, Str};
+    fn numbers<T: ArrowPrimitiveType>(
+        elements: &dyn Array,
+        convert: impl Fn(T::Native) -> Element<'static>,
+    ) -> Option<Vec<Element<'static>>> {
+        let values = elements.as_primitive_opt::<T>()?.values();
+        Some(values.iter().copied().map(convert).collect())
+    }
     let float = |x: f64| Float((x + 0.0).to_bits());
-    let all: Vec<Element<'_>> = match elements.data_type() {
-        Arrow::Boolean => elements
-            .as_boolean_opt()?
-            .values()
-            .iter()
-            .map(|b| Int(b.into()))
-            .collect(),
-        Arrow::Int8 => elements
-            .as_primitive_opt::<Int8Type>()?
-            .values()
-            .iter()
-            .map(|&x| Int(x.into()))
-            .collect(),
-        Arrow::Int16 => elements
-            .as_primitive_opt::<Int16Type>()?
-            .values()
-            .iter()
-            .map(|&x| Int(x.into()))
-            .collect(),
-        Arrow::Int32 => elements
-            .as_primitive_opt::<Int32Type>()?
-            .values()
-            .iter()
-            .map(|&x| Int(x.into()))
-            .collect(),
-        Arrow::Int64 => elements
-            .as_primitive_opt::<Int64Type>()?
-            .values()
-            .iter()
-            .map(|&x| Int(x))
-            .collect(),
-        Arrow::Float32 => elements
-            .as_primitive_opt::<Float32Type>()?
-            .values()
-            .iter()
-            .map(|&x| float(x.into()))
-            .collect(),
-        Arrow::Float64 => elements
-            .as_primitive_opt::<Float64Type>()?
-            .values()
-            .iter()
-            .map(|&x| float(x))
-            .collect(),
-        Arrow::Utf8 => {
+    let all: Vec<Element<'_>> = match data_type {
+        DataType::Bool => {
+            let values = elements.as_boolean_opt()?.values();
+            values.iter().map(|b| Int(b.into())).collect()
+        }
+        DataType::Int8 => numbers::<Int8Type>(elements, |x| Int(x.into()))?,
+        DataType::Int16 => numbers::<Int16Type>(elements, |x| Int(x.into()))?,
+        DataType::Int32 => numbers::<Int32Type>(elements, |x| Int(x.into()))?,
+        DataType::Int64 => numbers::<Int64Type>(elements, Int)?,
+        DataType::Float => numbers::<Float32Type>(elements, |x| float(x.into()))?,
+        DataType::Double => numbers::<Float64Type>(elements, float)?,
+        DataType::VarChar => {
             let texts = elements.as_string_opt::<i32>()?;
             (0..texts.len()).map(|i| Str(texts.value(i))).collect()
         }
-        _ => return None,
+        DataType::Json | DataType::Array(_) | DataType::Vector(_) => return None,
     };
     let mut known: HashMap<Element<'_>, u32> = HashMap::new();
     all.into_iter()

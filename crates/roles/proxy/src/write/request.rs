@@ -70,10 +70,8 @@ pub(crate) async fn new_keys(
 
 /// Generated keys of the type of the collection's primary key.
 pub(crate) fn generated_keys(meta: &CollectionMeta, ids: impl Iterator<Item = i64>) -> PkList {
-    match meta.schema.primary().data_type {
-        holdfast_types::DataType::VarChar => {
-            PkList::Str(ids.map(|id| id.to_string().into()).collect())
-        }
-        _ => PkList::Int(ids.collect()),
+    match meta.schema.primary().data_type.is_text() {
+        true => PkList::Str(ids.map(|id| id.to_string().into()).collect()),
+        false => PkList::Int(ids.collect()),
     }
 }

@@ -223,10 +223,9 @@ pub(crate) fn field_of<'a>(
 fn absent_bytes(field: &FieldSchema) -> usize {
     /// An offset, or the widest number.
     const FIXED: usize = 8;
-    let vector = field.dim.and_then(|dim| field.data_type.vector_bytes(dim));
     match &field.default {
         Some(Value::Str(text)) => FIXED + text.len(),
-        _ => vector.unwrap_or(FIXED),
+        _ => field.vector_bytes().unwrap_or(FIXED),
     }
 }
 

@@ -13,7 +13,7 @@ use holdfast_proto::milvus::{
     schema::{FieldData, FieldPartialUpdateOp, field_partial_update_op::OpType},
 };
 use holdfast_segment::CancelOnDrop;
-use holdfast_types::{DataType, Failure, FieldId, PkList};
+use holdfast_types::{Failure, FieldId, PkList};
 
 use crate::{
     Proxy,
@@ -176,7 +176,7 @@ fn array_ops(
             Ok(OpType::ArrayRemove) => ArrayOp::Remove,
             Err(_) => return Err(bad(&format!("{} is no operation", op.op))),
         };
-        if field.data_type != DataType::Array {
+        if !field.data_type.is_array() {
             return Err(bad(&format!(
                 "it is {}, but only the elements of an Array can be added and removed",
                 field.data_type

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use holdfast_types::{DataType, Value};
+use holdfast_types::{Category, DataType, Value};
 
 use super::{Checker, Typed, constant, is_number, literal, logic};
 use crate::{
@@ -98,14 +98,10 @@ impl Checker<'_> {
     ) -> Result<Predicate, ExprError> {
         let wanted = left.result_type();
         let fitted = match (wanted, value) {
-            (Some(DataType::Bool), value @ Value::Bool(_)) if op.is_equality() => Ok((op, value)),
             (Some(wanted), Value::Float(float)) if wanted.is_integer() => {
                 Ok(with_integer_literal(op, float))
             }
-            (Some(DataType::Array), Value::List(values)) if op.is_equality() => {
-                self.array_literal(&left, values).map(|value| (op, value))
-            }
-            (Some(DataType::Bool | DataType::Array), value) => Err(value),
+            (Some(wanted), value) if !has_operator(wanted, op) => Err(value),
             (Some(wanted), value) => literal::cast(value, wanted).map(|value| (op, value)),
             (None, value @ (Value::Int(_) | Value::Float(_))) => Ok((op, value)),
             (None, value) if is_plain(&left) => match value {
@@ -122,14 +118,14 @@ impl Checker<'_> {
                 right: Operand::Literal(value),
             }),
             Err(value) => {
-                let hint = match wanted {
-                    Some(DataType::Bool) => "; compare with `== true` or `== false`",
-                    Some(DataType::VarChar) => "; write a string in quotes",
-                    Some(DataType::Array) => {
+                let hint = match wanted.map(DataType::category) {
+                    Some(Category::Bool) => "; compare with `== true` or `== false`",
+                    Some(Category::Text) => "; write a string in quotes",
+                    Some(Category::Array) => {
                         "; use array_contains, or one element as in `field[0]`"
                     }
-                    Some(wanted) if wanted.is_numeric() => "; write a number",
-                    _ => "",
+                    Some(Category::Integer | Category::Floating) => "; write a number",
+                    Some(Category::Json | Category::Vector) | None => "",
                 };
                 Err(ExprError::new(
                     at,
@@ -143,20 +139,6 @@ impl Checker<'_> {
         }
     }
 
-    fn array_literal(&self, left: &Operand, values: Vec<Value>) -> Result<Value, Value> {
-        let Operand::Column(access) = left else {
-            return Err(Value::List(values));
-        };
-        let Some(element) = access.element else {
-            return Err(Value::List(values));
-        };
-        values
-            .into_iter()
-            .map(|value| literal::cast(value, element))
-            .collect::<Result<Vec<_>, _>>()
-            .map(Value::List)
-    }
-
     fn columns(
         &self,
         at: usize,
@@ -165,9 +147,10 @@ impl Checker<'_> {
         right: Operand,
     ) -> Result<Predicate, ExprError> {
         let comparable = match (left.result_type(), right.result_type()) {
-            (Some(DataType::Bool), Some(DataType::Bool)) => op.is_equality(),
-            (Some(DataType::VarChar), Some(DataType::VarChar)) => true,
-            (Some(l), Some(r)) => l.is_numeric() && r.is_numeric(),
+            (Some(l), Some(r)) if l.is_numeric() => r.is_numeric(),
+            (Some(l), Some(r)) => {
+                l.is_primitive() && l.category() == r.category() && has_operator(l, op)
+            }
             _ => !is_plain(&left) && !is_plain(&right) || is_json_arith_and_number(&left, &right),
         };
         if comparable {
@@ -187,6 +170,15 @@ impl Checker<'_> {
 /// Whether the operand is a column, not computed.
 fn is_plain(operand: &Operand) -> bool {
     matches!(operand, Operand::Column(_))
+}
+
+/// Whether values of this type can be compared by `op`.
+fn has_operator(data_type: &DataType, op: CompareOp) -> bool {
+    match data_type.category() {
+        Category::Integer | Category::Floating | Category::Text => true,
+        Category::Bool | Category::Array => op.is_equality(),
+        Category::Json | Category::Vector => false,
+    }
 }
 
 /// Whether one side is arithmetic on JSON, and so a number, and the other is a numeric column.

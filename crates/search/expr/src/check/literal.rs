@@ -1,7 +1,7 @@
 //! Literals and template values, and their conversion to the type of the field they are compared
 //! with.
 
-use holdfast_types::{DataType, Value};
+use holdfast_types::{Category, DataType, Value};
 
 use crate::{
     MAX_DEPTH, MAX_LIST_VALUES,
@@ -52,14 +52,26 @@ fn validate(value: &Value, levels: usize) -> Result<(), &'static str> {
 /// Converts the value to the type `wanted`; if that is impossible, returns it as the error.
 /// Integers become floats for a float type. Floats are rounded to what a `Float` field can hold, so
 /// that `field == 0.1` finds 0.1.
-pub(super) fn cast(value: Value, wanted: DataType) -> Result<Value, Value> {
-    match value {
-        Value::Bool(_) if wanted == DataType::Bool => Ok(value),
-        Value::Int(_) if wanted.is_integer() => Ok(value),
-        Value::Int(int) if wanted.is_floating() => Ok(Value::Float(rounded(int as f64, wanted))),
-        Value::Float(float) if wanted.is_floating() => Ok(Value::Float(rounded(float, wanted))),
-        Value::Str(_) if wanted == DataType::VarChar => Ok(value),
-        other => Err(other),
+pub(super) fn cast(value: Value, wanted: &DataType) -> Result<Value, Value> {
+    match wanted.category() {
+        Category::Bool if matches!(value, Value::Bool(_)) => Ok(value),
+        Category::Integer if matches!(value, Value::Int(_)) => Ok(value),
+        Category::Text if matches!(value, Value::Str(_)) => Ok(value),
+        Category::Bool | Category::Integer | Category::Text => Err(value),
+        Category::Floating => {
+            let float = value.as_float().ok_or(value)?;
+            Ok(Value::Float(rounded(float, wanted)))
+        }
+        Category::Array => {
+            let Value::List(values) = value else {
+                return Err(value);
+            };
+            let values = values
+                .into_iter()
+                .map(|v| cast(v, wanted.element_or_self()));
+            values.collect::<Result<_, _>>().map(Value::List)
+        }
+        Category::Json | Category::Vector => Err(value),
     }
 }
 
@@ -79,10 +91,10 @@ pub(super) fn number(value: Value) -> Result<Value, Value> {
     }
 }
 
-fn rounded(float: f64, wanted: DataType) -> f64 {
+fn rounded(float: f64, wanted: &DataType) -> f64 {
     let single = f64::from(float as f32);
     // A number beyond the range of `Float` is not rounded: it is above or below every stored value.
-    if wanted == DataType::Float && single.is_finite() {
+    if *wanted == DataType::Float && single.is_finite() {
         single
     } else {
         float

@@ -100,22 +100,21 @@ fn check_path(at: usize, field: &FieldSchema, access: &FieldAccess) -> Result<()
             ),
         ))
     };
-    match (field.data_type, access.path.as_slice()) {
-        (DataType::Json, _) | (_, []) | (DataType::Array, [PathStep::Index(_)]) => Ok(()),
-        (DataType::Array, _) => wrong("which takes one integer index, as in `field[0]`"),
-        _ => wrong("which has no parts; only JSON and array fields take [...]"),
+    match access.has_valid_path() {
+        true => Ok(()),
+        false if field.data_type.is_array() => {
+            wrong("which takes one integer index, as in `field[0]`")
+        }
+        false => wrong("which has no parts; only JSON and array fields take [...]"),
     }
 }
 
 fn type_name(access: &FieldAccess) -> String {
-    match access.element {
+    let data_type = &access.data_type;
+    match data_type.element() {
         Some(element) => format!("an Array of {element}"),
-        None => match access.data_type {
-            DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::Int64 => {
-                format!("an {}", access.data_type)
-            }
-            other => format!("a {other}"),
-        },
+        None if data_type.is_integer() => format!("an {data_type}"),
+        None => format!("a {data_type}"),
     }
 }
 
@@ -159,8 +158,8 @@ impl Checker<'_> {
             Operand::Arith { .. } => "a computed number".into(),
             Operand::Column(access) => {
                 let name = self.name_of(access);
-                match access.result_type() {
-                    Some(DataType::Array) | None => format!("{name} ({})", type_name(access)),
+                match access.result_type().filter(|t| !t.is_array()) {
+                    None => format!("{name} ({})", type_name(access)),
                     Some(data_type) => format!("{name} ({data_type})"),
                 }
             }
@@ -179,9 +178,9 @@ impl Checker<'_> {
             PathStep::Index(index) => format!("[{index}]"),
         };
         let more = if access.path.len() > 1 { "[...]" } else { "" };
-        let kind = match access.data_type {
-            DataType::Json => "JSON path",
-            _ => "element",
+        let kind = match access.data_type == DataType::Json {
+            true => "JSON path",
+            false => "element",
         };
         format!("{kind} {name}{step}{more}")
     }

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use holdfast_types::{DataType, Value, limits::MAX_VARCHAR_LENGTH};
+use holdfast_types::{Value, limits::MAX_VARCHAR_LENGTH};
 
 use super::{Checker, Typed, literal};
 use crate::{
@@ -59,7 +59,7 @@ impl Checker<'_> {
         };
         let at = column.at;
         let found = match self.typed(column)? {
-            Typed::Operand(Operand::Column(access)) if access.data_type == DataType::VarChar => {
+            Typed::Operand(Operand::Column(access)) if access.data_type.is_text() => {
                 let field = self.schema.field_by_id(access.field);
                 if field.is_some_and(|field| field.enables_match()) {
                     return Ok(access);

@@ -1,6 +1,6 @@
 //! The rows that a filter does not pass. `not` alone misses those for which it is unknown.
 
-use holdfast_types::{DataType, Value};
+use holdfast_types::Value;
 
 use super::{ArithOp, CompareOp, ContainsMode, FieldAccess, Operand, PathStep, Predicate};
 use crate::check::logic::{and, not, or};
@@ -73,7 +73,7 @@ fn unknown(operand: &Operand, cases: &mut Vec<Predicate>) {
 /// Adds the cases in which a row has nothing at a place.
 fn missing(access: &FieldAccess, cases: &mut Vec<Predicate>) {
     let mut access = access.clone();
-    if access.data_type == DataType::Array
+    if access.data_type.is_array()
         && let Some(PathStep::Index(index)) = access.path.pop()
     {
         let length = Operand::ArrayLength(access.clone());

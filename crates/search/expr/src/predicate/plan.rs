@@ -70,15 +70,17 @@ impl Predicate {
                 left: Operand::Column(access),
                 op: CompareOp::Eq,
                 right: Operand::Literal(value),
-            } if access.is_column(pk_field) => match (access.data_type, value) {
-                (DataType::Int64, Value::Int(i)) => Some(PkList::Int(vec![*i])),
-                (DataType::VarChar, Value::Str(s)) => Some(PkList::Str(vec![s.as_str().into()])),
+            } if access.is_column(pk_field) => match value {
+                Value::Int(i) if access.data_type == DataType::Int64 => Some(PkList::Int(vec![*i])),
+                Value::Str(s) if access.data_type.is_text() => {
+                    Some(PkList::Str(vec![s.as_str().into()]))
+                }
                 _ => None,
             },
             Self::In {
                 operand: Operand::Column(access),
                 values,
-            } if access.is_column(pk_field) => keys(access.data_type, values),
+            } if access.is_column(pk_field) => keys(&access.data_type, values),
             _ => None,
         }
     }
@@ -195,11 +197,12 @@ impl FieldAccess {
     }
 }
 
-fn keys(data_type: DataType, values: &InList) -> Option<PkList> {
-    match data_type {
-        DataType::Int64 => Some(PkList::Int(values.ints().to_vec())),
-        DataType::VarChar => Some(PkList::Str(values.strs().to_vec())),
-        _ => None,
+fn keys(data_type: &DataType, values: &InList) -> Option<PkList> {
+    match *data_type == DataType::Int64 {
+        true => Some(PkList::Int(values.ints().to_vec())),
+        false => data_type
+            .is_text()
+            .then(|| PkList::Str(values.strs().to_vec())),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter, Write as _};
 
-use holdfast_types::{CollectionSchema, DataType, Value};
+use holdfast_types::{CollectionSchema, Value};
 
 use super::{
     ArithOp, CompareOp, ContainsMode, FieldAccess, MatchMode, Operand, PathStep, Predicate,
@@ -118,9 +118,9 @@ impl Printer<'_> {
                 mode,
                 values,
             } => {
-                f.write_str(match access.data_type {
-                    DataType::Array => "array_contains",
-                    _ => "json_contains",
+                f.write_str(match access.data_type.is_array() {
+                    true => "array_contains",
+                    false => "json_contains",
                 })?;
                 f.write_str(match mode {
                     ContainsMode::One => "(",

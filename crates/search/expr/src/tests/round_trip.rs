@@ -71,7 +71,7 @@ fn arith() -> impl Strategy<Value = Operand> {
     let leaf = prop_oneof![
         columns(|f| f.data_type == DataType::Int64).prop_map(Operand::Column),
         json_path().prop_map(Operand::Column),
-        columns(|f| f.data_type == DataType::Array).prop_map(Operand::ArrayLength),
+        columns(|f| f.data_type.is_array()).prop_map(Operand::ArrayLength),
     ];
     let literal = option::of(prop_oneof![1i64.., ..0i64]);
     (leaf.clone(), op, leaf, literal).prop_map(|(left, op, right, literal)| Operand::Arith {

@@ -12,7 +12,7 @@
 
 use std::ops::Bound;
 
-use holdfast_types::{DataType, Metric};
+use holdfast_types::{Metric, VectorType};
 
 use super::{ROWS_PER_POLL, flat_search};
 use crate::{
@@ -103,7 +103,7 @@ impl FlatCodes {
     #[must_use]
     pub fn build(data: &VectorData<'_>, metric: Metric) -> Option<Self> {
         let (dim, data_type) = (data.dim(), data.data_type());
-        let helps = dim >= DIM_MIN && data_type != DataType::Int8Vector && !data.is_empty();
+        let helps = dim >= DIM_MIN && data_type != VectorType::Int8 && !data.is_empty();
         let source =
             FloatRows::new(*data, metric).filter(|_| helps && metric.applies_to(data_type))?;
         let mean = sample_mean(&source);

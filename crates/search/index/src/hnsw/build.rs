@@ -33,7 +33,7 @@ mod reuse;
 mod sample;
 mod search;
 
-use holdfast_types::{DataType, Metric};
+use holdfast_types::{Metric, VectorType};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::codes::RowCodes;
@@ -95,8 +95,13 @@ impl HnswParams {
 
     /// Whether a graph can be built over vectors of this type.
     #[must_use]
-    pub fn supports(data_type: DataType) -> bool {
-        data_type.is_dense_vector() && data_type != DataType::BinaryVector
+    pub fn supports(vector: VectorType) -> bool {
+        match vector {
+            VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8 => {
+                true
+            }
+            VectorType::Binary | VectorType::Sparse => false,
+        }
     }
 }
 

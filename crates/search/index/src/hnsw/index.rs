@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_types::{DataType, Metric};
+use holdfast_types::{Metric, VectorType};
 
 use super::{
     blind_spots::BlindSpots,
@@ -41,7 +41,7 @@ const LEVELS_MAX: usize = 64;
 #[derive(Clone)]
 pub struct HnswIndex {
     metric: Metric,
-    data_type: DataType,
+    data_type: VectorType,
     dim: usize,
     len: usize,
     entry: usize,
@@ -185,7 +185,7 @@ impl HnswIndex {
         let word = |i: usize| head.get()[i];
         let metric = metric_of(word(meta::METRIC))
             .ok_or_else(|| head.damaged(meta::METRIC, "unknown metric"))?;
-        let data_type = DataType::from_wire_number(word(meta::DATA_TYPE).cast_signed())
+        let data_type = VectorType::from_wire(word(meta::DATA_TYPE).cast_signed())
             .filter(|&t| metric.applies_to(t))
             .ok_or_else(|| {
                 head.damaged(meta::DATA_TYPE, "the metric does not apply to this type")
@@ -297,7 +297,7 @@ impl HnswIndex {
 
     /// Type of the indexed vectors.
     #[must_use]
-    pub fn data_type(&self) -> DataType {
+    pub fn data_type(&self) -> VectorType {
         self.data_type
     }
 

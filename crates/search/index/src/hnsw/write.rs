@@ -240,7 +240,8 @@ pub(super) fn write_index(
     head[meta::ROWS] = narrow(n);
     head[meta::DIM] = narrow(data.dim());
     head[meta::METRIC] = metric_number(metric).unwrap_or(0);
-    head[meta::DATA_TYPE] = DataType::wire_number(data.data_type()).cast_unsigned();
+    let data_type = DataType::Vector(data.data_type());
+    head[meta::DATA_TYPE] = data_type.wire_number().cast_unsigned();
     head[meta::M] = narrow(params.m);
     head[meta::EF_CONSTRUCTION] = narrow(params.ef_construction);
     head[meta::LEVELS] = u32::from(top);

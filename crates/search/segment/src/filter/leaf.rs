@@ -75,7 +75,7 @@ impl Evaluation<'_> {
             if let Value::List(items) = literal {
                 return self.compare_list(access, op, items, selected);
             }
-            let float_column = access.result_type() == Some(DataType::Float);
+            let float_column = access.result_type() == Some(&DataType::Float);
             let literal = match literal {
                 Value::Float(x) if float_column => Some(Scalar::Float(rounded(*x))),
                 other => Scalar::of_value(other),
@@ -123,7 +123,7 @@ impl Evaluation<'_> {
         }
         let list: &ListArray = downcast(self.column(access)?)?;
         let elements = ScalarColumn::new(list.values())?;
-        let items = prepared(items, access.element);
+        let items = prepared(items, access.data_type.element());
         Ok(self.each(selected, |row| {
             let range = list_range(list, row)?;
             let equal = range.len() == items.len()
@@ -141,7 +141,7 @@ impl Evaluation<'_> {
         selected: &[u64],
     ) -> Result<Truth, SegmentError> {
         let reader = self.reader(operand)?;
-        let float_column = operand.result_type() == Some(DataType::Float);
+        let float_column = operand.result_type() == Some(&DataType::Float);
         if float_column {
             // Rounded like the column's values. Rounding does not change their order.
             let floats: Vec<f64> = values.floats().iter().map(|x| rounded(*x)).collect();
@@ -201,7 +201,7 @@ impl Evaluation<'_> {
         selected: &[u64],
     ) -> Result<Truth, SegmentError> {
         let are_many = values.len() > members::COMPARED_MAX;
-        let mut members = are_many.then(|| Members::new(values, access.element, mode));
+        let mut members = are_many.then(|| Members::new(values, access.data_type.element(), mode));
         if access.data_type == DataType::Json {
             let (column, slot) = self.json(access)?;
             return Ok(self.each(selected, |row| {
@@ -226,7 +226,7 @@ impl Evaluation<'_> {
                 Some(members.are_in(row, keys))
             }));
         }
-        let values = prepared(values, access.element);
+        let values = prepared(values, access.data_type.element());
         Ok(self.each(selected, |row| {
             let range = list_range(list, row)?;
             let found = values.iter().map(|value| {
@@ -259,11 +259,13 @@ fn list_range(list: &ListArray, row: usize) -> Option<std::ops::Range<usize>> {
 }
 
 /// Converts literals for the comparison with elements of this type.
-fn prepared(values: &[Value], element: Option<DataType>) -> Vec<Option<Scalar<'_>>> {
+fn prepared<'a>(values: &'a [Value], element: Option<&DataType>) -> Vec<Option<Scalar<'a>>> {
     values
         .iter()
         .map(|value| match value {
-            Value::Float(x) if element == Some(DataType::Float) => Some(Scalar::Float(rounded(*x))),
+            Value::Float(x) if element == Some(&DataType::Float) => {
+                Some(Scalar::Float(rounded(*x)))
+            }
             other => Scalar::of_value(other),
         })
         .collect()

@@ -48,15 +48,15 @@ impl<'a> Key<'a> {
     }
 
     /// The key of a literal that is compared with elements of this type.
-    fn of_value(value: &'a Value, element: Option<DataType>) -> Self {
+    fn of_value(value: &'a Value, element: Option<&DataType>) -> Self {
         match value {
             Value::Null => Self::Null,
             Value::Bool(b) => Self::Bool(*b),
             Value::Int(i) => Self::Int(*i),
             Value::Float(x) => {
-                let x = match element {
-                    Some(DataType::Float) => rounded(*x),
-                    _ => *x,
+                let x = match element == Some(&DataType::Float) {
+                    true => rounded(*x),
+                    false => *x,
                 };
                 exact_int(x).map_or(Self::Float(x.to_bits()), Self::Int)
             }
@@ -78,7 +78,7 @@ pub(super) struct Members<'a> {
 
 impl<'a> Members<'a> {
     /// For at least one value.
-    pub(super) fn new(values: &'a [Value], element: Option<DataType>, mode: ContainsMode) -> Self {
+    pub(super) fn new(values: &'a [Value], element: Option<&DataType>, mode: ContainsMode) -> Self {
         let mut keys = HashMap::new();
         for value in values {
             keys.insert(Key::of_value(value, element), None);

@@ -8,7 +8,7 @@ use arrow_array::{
 };
 use arrow_schema::DataType as Arrow;
 use holdfast_expr::{ArithOp, FieldAccess, Operand, PathStep, predicate::compare_int_float};
-use holdfast_types::{DataType, Value};
+use holdfast_types::{Category, DataType, Value};
 use serde_json::Value as Json;
 
 use super::{
@@ -249,12 +249,12 @@ impl Evaluation<'_> {
         &'a self,
         access: &'a FieldAccess,
     ) -> Result<Reader<'a>, SegmentError> {
-        Ok(match (access.data_type, access.path.first()) {
-            (DataType::Json, _) => {
+        Ok(match access.data_type.category() {
+            Category::Json => {
                 let (column, slot) = self.json(access)?;
                 Reader::Json { column, slot }
             }
-            (DataType::Array, Some(PathStep::Index(index))) => {
+            Category::Array if let Some(PathStep::Index(index)) = access.path.first() => {
                 let list: &ListArray = downcast(self.column(access)?)?;
                 Reader::Element {
                     list,
@@ -262,7 +262,12 @@ impl Evaluation<'_> {
                     index: *index,
                 }
             }
-            _ => Reader::Column(ScalarColumn::new(self.column(access)?)?),
+            Category::Bool
+            | Category::Integer
+            | Category::Floating
+            | Category::Text
+            | Category::Array
+            | Category::Vector => Reader::Column(ScalarColumn::new(self.column(access)?)?),
         })
     }
 }

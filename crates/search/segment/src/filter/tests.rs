@@ -23,9 +23,8 @@ fn nullable(field: FieldSchema) -> FieldSchema {
 
 fn schema() -> Arc<CollectionSchema> {
     let list = FieldSchema {
-        element_type: Some(DataType::Int64),
         max_capacity: Some(8),
-        ..nullable(field(106, "l", DataType::Array))
+        ..nullable(field(106, "l", DataType::array(DataType::Int64)))
     };
     schema_of(vec![
         field(ID.0, "id", DataType::Int64),
@@ -37,7 +36,7 @@ fn schema() -> Arc<CollectionSchema> {
         list,
         nullable(field(107, "b", DataType::Bool)),
         nullable(field(108, "i8", DataType::Int8)),
-        fixture::vector(120, "v", DataType::FloatVector, 2),
+        fixture::vector(120, "v", DataType::FLOAT_VECTOR, 2),
     ])
 }
 

@@ -27,8 +27,8 @@ enum Newest {
 }
 
 impl KeyMap {
-    pub(super) fn new(key_type: DataType) -> Self {
-        let newest = if key_type == DataType::VarChar {
+    pub(super) fn new(key_type: &DataType) -> Self {
+        let newest = if key_type.is_text() {
             Newest::Str(HashMap::new())
         } else {
             Newest::Int(HashMap::new())

@@ -20,7 +20,7 @@ fn plain() -> Arc<CollectionSchema> {
     schema_of(vec![
         field(ID.0, "id", DataType::Int64),
         field(101, "n", DataType::Int64),
-        vector(120, "v", DataType::FloatVector, 8),
+        vector(120, "v", DataType::FLOAT_VECTOR, 8),
     ])
 }
 
@@ -195,7 +195,7 @@ fn rows_that_do_not_fit_the_schema_are_refused_and_nothing_is_added() {
     let other = schema_of(vec![
         field(ID.0, "id", DataType::Int64),
         field(101, "n", DataType::VarChar),
-        vector(120, "v", DataType::FloatVector, 8),
+        vector(120, "v", DataType::FLOAT_VECTOR, 8),
     ]);
     let batch = rows(&other, &[1], 1);
     segment.append(&batch, Timestamp(1), Lsn(1)).unwrap_err();
@@ -211,7 +211,7 @@ fn fields_added_later_are_read_from_older_rows() {
     newer.version += 1;
     let mut number = field(130, "later", DataType::Int64);
     number.default = Some(holdfast_types::Value::Int(7));
-    let mut vector = vector(131, "w", DataType::FloatVector, 4);
+    let mut vector = vector(131, "w", DataType::FLOAT_VECTOR, 4);
     (number.nullable, vector.nullable) = (true, true);
     newer.fields.extend([number.clone(), vector.clone()]);
     let newer = Arc::new(newer);
@@ -282,7 +282,7 @@ fn a_flush_keeps_dead_rows_apart_and_leaves_out_those_that_no_read_sees() {
 
 #[test]
 fn rows_that_are_searched_often_get_codes_and_the_same_hits() {
-    let vectors = vector(120, "v", DataType::FloatVector, 128);
+    let vectors = vector(120, "v", DataType::FLOAT_VECTOR, 128);
     let schema = schema_of(vec![field(ID.0, "id", DataType::Int64), vectors.clone()]);
     let segment = growing(&schema, 1);
     put(&segment, &(0..1_000).collect::<Vec<_>>(), 10);

@@ -26,7 +26,7 @@ fn file(files: &SegmentFiles, role: FileRole) -> SegmentFile {
 fn check(changes: &[(i64, bool)], sealed: usize, at: u64) {
     let schema = schema_of(vec![
         field(ID.0, "id", DataType::Int64),
-        vector(120, "v", DataType::FloatVector, 3),
+        vector(120, "v", DataType::FLOAT_VECTOR, 3),
     ]);
     let segment = growing(&schema, 1);
     let write = |keys: &[i64], now: u64| {
@@ -116,7 +116,7 @@ proptest! {
 fn rows_from_before_a_truncation_are_gone() {
     let schema = schema_of(vec![
         field(ID.0, "id", DataType::Int64),
-        vector(120, "v", DataType::FloatVector, 3),
+        vector(120, "v", DataType::FLOAT_VECTOR, 3),
     ]);
     let segment = growing(&schema, 1);
     for now in [2, 4, 6] {

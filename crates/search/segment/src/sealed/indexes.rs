@@ -367,7 +367,7 @@ fn literal_for(access: &FieldAccess, cast: Option<JsonCast>, literal: &Value) ->
 
 /// Rounds a float literal to binary32 if it is compared with a `Float` column or element.
 fn rounded_for(access: &FieldAccess, literal: &Value) -> Value {
-    let binary32 = access.data_type == DataType::Float || access.element == Some(DataType::Float);
+    let binary32 = *access.data_type.element_or_self() == DataType::Float;
     match literal {
         Value::Float(x) if binary32 => Value::Float(f64::from(*x as f32)),
         other => other.clone(),

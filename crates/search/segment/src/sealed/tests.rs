@@ -29,7 +29,7 @@ fn dense() -> Arc<CollectionSchema> {
         field(101, "n", DataType::Int64),
         FieldSchema {
             nullable: true,
-            ..vector(120, "v", DataType::FloatVector, 16)
+            ..vector(120, "v", DataType::FLOAT_VECTOR, 16)
         },
     ])
 }
@@ -112,7 +112,7 @@ fn growing_and_sealed_segments_find_the_same_for_every_vector_type_and_metric() 
             Metric::Jaccard,
         ] {
             let mut spec = search_spec(field, metric, 15);
-            if !metric.applies_to(field.data_type) {
+            if !metric.applies_to(field.data_type.vector().unwrap()) {
                 memory.search(&spec, &Cancel::new()).unwrap_err();
                 files.search(&spec, &Cancel::new()).unwrap_err();
                 continue;
@@ -299,7 +299,7 @@ fn queries_are_ordered_limited_and_continued_by_key() {
             segment.count(&spec, &Cancel::new()).unwrap(),
             all.len() as u64
         );
-        spec.keys = Some(match key_type {
+        spec.keys = Some(match schema.primary().data_type {
             DataType::Int64 => PkList::Int(vec![1_999, 3, 3, -1]),
             _ => PkList::Str(vec!["key-01999".into(), "key-00003".into(), "x".into()]),
         });
@@ -374,7 +374,7 @@ fn old_files_can_be_read_with_a_newer_schema() {
     });
     fields.push(FieldSchema {
         nullable: true,
-        ..vector(131, "w", DataType::Int8Vector, 4)
+        ..vector(131, "w", DataType::INT8_VECTOR, 4)
     });
     let young = schema_of(fields);
     let segment = open(&young, 1, sealed_files(&old, &descending(100), 5));
@@ -400,7 +400,7 @@ fn columns_longer_than_a_batch_are_read_across_batches() {
     let schema = schema_of(vec![
         field(ID.0, "id", DataType::Int64),
         field(101, "n", DataType::Int64),
-        vector(120, "v", DataType::BinaryVector, 8),
+        vector(120, "v", DataType::BINARY_VECTOR, 8),
     ]);
     let segment = sealed(&schema, &descending(70_000), 5);
     let spec = QuerySpec {

@@ -116,20 +116,20 @@ fn column() -> impl Strategy<Value = (FieldSchema, ArrayRef)> {
             )
         }),
         rows(prop::collection::vec(real(), 4))
-            .prop_map(|r| dense::<Float32Type>(DataType::FloatVector, r)),
-        rows(float16s).prop_map(|r| dense::<Float16Type>(DataType::Float16Vector, r)),
+            .prop_map(|r| dense::<Float32Type>(DataType::FLOAT_VECTOR, r)),
+        rows(float16s).prop_map(|r| dense::<Float16Type>(DataType::FLOAT16_VECTOR, r)),
         rows(prop::collection::vec(any::<i8>(), 4))
-            .prop_map(|r| dense::<Int8Type>(DataType::Int8Vector, r)),
-        rows(bfloat16s).prop_map(|r| fixed(DataType::BFloat16Vector, 8, &r)),
+            .prop_map(|r| dense::<Int8Type>(DataType::INT8_VECTOR, r)),
+        rows(bfloat16s).prop_map(|r| fixed(DataType::BFLOAT16_VECTOR, 8, &r)),
         rows(prop::collection::vec(any::<u8>(), 2)).prop_map(|r| fixed(
-            DataType::BinaryVector,
+            DataType::BINARY_VECTOR,
             2,
             &r
         )),
         rows(sparse_row()).prop_map(|r| {
             let column: BinaryArray = r.iter().map(Option::as_deref).collect();
             (
-                nullable(field(DataType::SparseFloatVector)),
+                nullable(field(DataType::SPARSE_VECTOR)),
                 Arc::new(column) as ArrayRef,
             )
         }),
@@ -262,7 +262,7 @@ proptest! {
 
     #[test]
     fn a_column_is_never_longer_than_asked_for(
-        number in prop::sample::select(DataType::ALL.to_vec()),
+        number in prop::sample::select(DataType::all().to_vec()),
         scalars in hostile_scalars(),
         vectors in hostile_vectors(),
         is_vector in any::<bool>(),
@@ -281,7 +281,7 @@ proptest! {
             valid_data: valid,
             ..FieldData::default()
         };
-        for base in [field(number), FieldSchema::dynamic(FieldId(9))] {
+        for base in [field(number.clone()), FieldSchema::dynamic(FieldId(9))] {
             for field in [base.clone(), nullable(base)] {
                 if let Ok(column) = to_column(data.clone(), &field, rows) {
                     prop_assert_eq!(column.len(), rows);
@@ -295,7 +295,7 @@ proptest! {
     #[test]
     fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..120), rows in 0_usize..4) {
         if let Ok(data) = FieldData::decode(bytes.as_slice()) {
-            for data_type in DataType::ALL {
+            for data_type in DataType::all() {
                 drop(to_column(data.clone(), &nullable(field(data_type)), rows));
             }
         }

@@ -69,7 +69,7 @@ pub(crate) fn schema() -> CollectionSchema {
         fields: vec![
             field(100, "id", DataType::Int64),
             field(101, "price", DataType::Double),
-            field(102, "vector", DataType::FloatVector),
+            field(102, "vector", DataType::FLOAT_VECTOR),
         ],
         functions: Vec::new(),
         enable_dynamic_field: false,
@@ -88,27 +88,21 @@ fn access() -> impl Strategy<Value = FieldAccess> {
         DataType::Double,
         DataType::VarChar,
     ];
-    let plain = select(&DataType::ALL[..])
-        .prop_filter("one without a path", |t| {
-            !t.is_vector() && *t != DataType::Array
-        })
-        .prop_map(|t| (t, None, Vec::new()));
+    let plain = select(DataType::all().to_vec())
+        .prop_filter("one without a path", |t| !t.is_vector() && !t.is_array())
+        .prop_map(|t| (t, Vec::new()));
     let array = (select(scalars.to_vec()), option::of(any::<u8>())).prop_map(|(t, at)| {
-        (
-            DataType::Array,
-            Some(t),
-            at.map(|i| PathStep::Index(i.into())).into_iter().collect(),
-        )
+        let path = at.map(|i| PathStep::Index(i.into()));
+        (DataType::array(t), path.into_iter().collect())
     });
-    let json = vec(json, 1..4).prop_map(|path| (DataType::Json, None, path));
-    (any::<i64>(), prop_oneof![plain, array, json]).prop_map(
-        |(field, (data_type, element, path))| FieldAccess {
+    let json = vec(json, 1..4).prop_map(|path| (DataType::Json, path));
+    (any::<i64>(), prop_oneof![plain, array, json]).prop_map(|(field, (data_type, path))| {
+        FieldAccess {
             field: FieldId(field),
             data_type,
-            element,
             path,
-        },
-    )
+        }
+    })
 }
 
 fn value() -> impl Strategy<Value = Value> {

@@ -6,7 +6,7 @@ use holdfast_proto::milvus::schema::{
     self as wire, FunctionChainStage, FunctionParamValue, function_chain_expr_arg::Arg,
     function_param_value::Value,
 };
-use holdfast_types::{CollectionSchema, DataType, Failure};
+use holdfast_types::{Category, CollectionSchema, Failure};
 
 use super::{
     Chain, Column, SCORE, Step,
@@ -71,7 +71,7 @@ struct Parser<'s> {
 
 impl<'s> Parser<'s> {
     fn new(schema: &'s CollectionSchema) -> Self {
-        let key_is_number = schema.primary().data_type != DataType::VarChar;
+        let key_is_number = !schema.primary().data_type.is_text();
         Self {
             schema,
             fields: Vec::new(),
@@ -100,13 +100,16 @@ impl<'s> Parser<'s> {
                 else {
                     continue;
                 };
-                let data_type = field.data_type;
-                let is_number = data_type.is_numeric() || data_type == DataType::Bool;
-                if !is_number && data_type != DataType::VarChar {
-                    return Err(Failure::invalid(format!(
-                        "function_chains: field {name} is {data_type}; a chain reads numbers and texts"
-                    )));
-                }
+                let data_type = &field.data_type;
+                let is_number = match data_type.category() {
+                    Category::Bool | Category::Integer | Category::Floating => true,
+                    Category::Text => false,
+                    Category::Json | Category::Array | Category::Vector => {
+                        return Err(Failure::invalid(format!(
+                            "function_chains: field {name} is {data_type}; a chain reads numbers and texts"
+                        )));
+                    }
+                };
                 self.fields.push(field.id);
                 self.columns.push((field.name.clone(), is_number));
             }

@@ -19,7 +19,7 @@ async fn articles() -> World {
     let fields = vec![
         key(field("id", DataType::Int64)),
         text,
-        field("terms", DataType::SparseFloatVector),
+        field("terms", DataType::SPARSE_VECTOR),
         field("n", DataType::Int64),
     ];
     let mut schema = schema(fields, false);

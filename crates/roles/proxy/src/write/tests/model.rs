@@ -214,7 +214,7 @@ proptest! {
             let fields = vec![
                 key(field("id", holdfast_types::DataType::Int64)),
                 nullable(field("n", holdfast_types::DataType::Int64)),
-                field("v", holdfast_types::DataType::FloatVector),
+                field("v", holdfast_types::DataType::FLOAT_VECTOR),
                 nullable(array("tags", holdfast_types::DataType::Int64)),
             ];
             let world = world(Setup {

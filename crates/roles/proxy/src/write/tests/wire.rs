@@ -58,10 +58,9 @@ pub(super) fn text(name: &str) -> FieldSchema {
 pub(super) fn array(name: &str, element: DataType) -> FieldSchema {
     let max_length = (element == DataType::VarChar).then_some(8);
     FieldSchema {
-        element_type: Some(element),
         max_capacity: Some(6),
         max_length,
-        ..field(name, DataType::Array)
+        ..field(name, DataType::array(element))
     }
 }
 
@@ -113,7 +112,7 @@ pub(super) fn rich() -> CollectionSchema {
     let plain = holdfast_types::Value::Str("plain".to_owned());
     let fields = vec![
         key(field("id", DataType::Int64)),
-        field("v", DataType::FloatVector),
+        field("v", DataType::FLOAT_VECTOR),
         nullable(field("n", DataType::Int64)),
         with_default(text("s"), plain),
         nullable(array("tags", DataType::Int64)),
@@ -123,7 +122,7 @@ pub(super) fn rich() -> CollectionSchema {
 
 /// These fields, and `v`, nullable, which a model fills from the text.
 pub(super) fn notes(id: FieldSchema, text: FieldSchema) -> CollectionSchema {
-    let vector = nullable(field("v", DataType::FloatVector));
+    let vector = nullable(field("v", DataType::FLOAT_VECTOR));
     let mut notes = schema(vec![id, text, vector], false);
     notes.functions.push(FunctionSchema {
         id: FunctionId(100),
@@ -137,7 +136,7 @@ pub(super) fn notes(id: FieldSchema, text: FieldSchema) -> CollectionSchema {
     notes
 }
 
-fn scalars(name: &str, data_type: DataType, data: Scalars) -> FieldData {
+fn scalars(name: &str, data_type: &DataType, data: Scalars) -> FieldData {
     FieldData {
         r#type: data_type.wire_number(),
         field_name: name.to_owned(),
@@ -152,7 +151,7 @@ fn scalars(name: &str, data_type: DataType, data: Scalars) -> FieldData {
 pub(super) fn longs(name: &str, data: impl IntoIterator<Item = i64>) -> FieldData {
     scalars(
         name,
-        DataType::Int64,
+        &DataType::Int64,
         Scalars::LongData(LongArray {
             data: data.into_iter().collect(),
         }),
@@ -162,7 +161,7 @@ pub(super) fn longs(name: &str, data: impl IntoIterator<Item = i64>) -> FieldDat
 pub(super) fn doubles(name: &str, data: &[f64]) -> FieldData {
     scalars(
         name,
-        DataType::Double,
+        &DataType::Double,
         Scalars::DoubleData(DoubleArray {
             data: data.to_vec(),
         }),
@@ -173,7 +172,7 @@ pub(super) fn texts(name: &str, data: &[&str]) -> FieldData {
     let data = data.iter().map(|t| (*t).to_owned()).collect();
     scalars(
         name,
-        DataType::VarChar,
+        &DataType::VarChar,
         Scalars::StringData(StringArray { data }),
     )
 }
@@ -184,7 +183,7 @@ pub(super) fn vectors(name: &str, data: &[[f32; 2]]) -> FieldData {
         data: data.concat(),
     });
     FieldData {
-        r#type: DataType::FloatVector.wire_number(),
+        r#type: DataType::FLOAT_VECTOR.wire_number(),
         field_name: name.to_owned(),
         field: Some(Field::Vectors(VectorField {
             dim: 2,
@@ -202,7 +201,7 @@ pub(super) fn long_lists(name: &str, rows: &[&[i64]]) -> FieldData {
     };
     scalars(
         name,
-        DataType::Array,
+        &DataType::array(DataType::Int64),
         Scalars::ArrayData(ArrayArray {
             data: rows.iter().map(row).collect(),
             element_type: 0,
@@ -219,7 +218,7 @@ pub(super) fn text_lists(name: &str, rows: &[&[&str]]) -> FieldData {
     };
     scalars(
         name,
-        DataType::Array,
+        &DataType::array(DataType::VarChar),
         Scalars::ArrayData(ArrayArray {
             data: rows.iter().map(row).collect(),
             element_type: 0,
@@ -234,7 +233,7 @@ pub(super) fn dynamic(rows: &[&str]) -> FieldData {
         .collect();
     let data = scalars(
         DYNAMIC_FIELD,
-        DataType::Json,
+        &DataType::Json,
         Scalars::JsonData(JsonArray { data }),
     );
     FieldData {

@@ -323,7 +323,7 @@ fn grouping_returns_the_best_groups_with_at_most_the_requested_size() {
 fn a_remembered_filter_sees_later_deletes_and_earlier_times() {
     let schema = schema_of(vec![
         field(ID.0, "id", DataType::Int64),
-        vector(120, "v", DataType::FloatVector, 16),
+        vector(120, "v", DataType::FLOAT_VECTOR, 16),
     ]);
     let segment = sealed(&schema, &descending(2_000), 5);
     let spec = |filter: &str, at| crate::SearchSpec {
