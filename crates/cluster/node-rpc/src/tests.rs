@@ -6,18 +6,22 @@ mod echo;
 mod lagging;
 mod lost;
 mod samples;
+mod wire;
 
 use std::{future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
+use futures::StreamExt;
 use holdfast_meta::{Catalog, MemoryStore, MetaStore};
 use holdfast_types::{Code, Timestamp};
 use holdfast_wal_protocol::messages::ClusterId;
 use tokio::{net::TcpListener, runtime::Runtime, time::timeout};
 use tonic::transport::server::TcpIncoming;
+use tower::util::{MapRequestLayer, MapResponseLayer};
 
 use crate::{RemoteNodes, Services, handshake::PROTOCOL, routes, server};
 use echo::Echo;
 use holdfast_node_api::{NodeClients, QueryNode, StreamNode};
+use wire::Wire;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
@@ -40,6 +44,7 @@ async fn separate_catalog() -> Arc<Catalog> {
 struct Process {
     runtime: Option<Runtime>,
     address: SocketAddr,
+    wire: Wire,
 }
 
 impl Process {
@@ -52,16 +57,23 @@ impl Process {
         let listener = std::net::TcpListener::bind(at).unwrap();
         listener.set_nonblocking(true).unwrap();
         let address = listener.local_addr().unwrap();
+        let wire = Wire::default();
+        let [connections, requests, answers] = [(); 3].map(|()| wire.clone());
         runtime.spawn(async move {
             let listener = TcpListener::from_std(listener).unwrap();
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
             let routes = routes(services, CLUSTER, catalog);
-            let served = server().add_routes(routes).serve_with_incoming(incoming);
+            let served = server()
+                .layer(MapRequestLayer::new(move |r| requests.record_request(r)))
+                .layer(MapResponseLayer::new(move |r| answers.record_answer(r)))
+                .add_routes(routes)
+                .serve_with_incoming(incoming.inspect(move |_| connections.record_connection()));
             served.await.unwrap();
         });
         Self {
             runtime: Some(runtime),
             address,
+            wire,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Every call and every answer arrives unchanged.
 
-use std::{fmt::Debug, time::Instant};
+use std::fmt::Debug;
 
 use holdfast_node_api::{
     Coordinator, Worker,
@@ -13,8 +13,9 @@ use holdfast_node_api::{
     worker::{CompactionJob, IndexJob},
 };
 use holdfast_types::{
-    CollectionId, FieldId, FunctionId, FunctionKind, FunctionSchema, IndexId, ManifestVersion,
-    PartitionId, PkList, SegmentId, ShardId,
+    ChannelId, CollectionId, FieldId, FunctionId, FunctionKind, FunctionSchema, IndexId,
+    ManifestVersion, PartitionId, PkList, SegmentId, ShardId,
+    backup::{BackupJobRequest, BackupTask},
 };
 
 use super::*;
@@ -51,6 +52,8 @@ async fn ask_stream_node(node: &dyn StreamNode) -> Vec<String> {
         debug(&node.drop_partition(all(), PartitionId(4)).await),
         debug(&node.drop_collection(CollectionId(5)).await),
         debug(&node.fresh_segments(all()).await),
+        debug(&node.channel_point(ChannelId(2), Timestamp(3)).await),
+        debug(&node.export(some(), Timestamp(3)).await),
     ]
 }
 
@@ -161,6 +164,14 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
         params: pairs(),
         ..function.function.clone()
     };
+    let task = BackupTask::Undo {
+        database: "db".to_owned(),
+        collection: "books".to_owned(),
+    };
+    let job = BackupJobRequest {
+        id: 7,
+        cancel: true,
+    };
     let partitions = ["a".to_owned(), "b".to_owned()];
     vec![
         debug(&node.create_database("db", pairs()).await),
@@ -225,6 +236,8 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
         debug(&node.stored_segments(name).await),
         debug(&node.statistics(name, Some("a")).await),
         debug(&node.timestamp().await),
+        debug(&node.start_backup_task(task).await),
+        debug(&node.backup_job(job).await),
     ]
 }
 
@@ -252,25 +265,37 @@ async fn remote_calls_are_the_same_as_local_ones() {
         ask_coordinator(&*local).await
     );
     assert_eq!(remote_echo.recorded(), local.recorded());
-    assert_eq!(remote_echo.recorded().len(), 14 + 10 + 2 + 42);
+    assert_eq!(remote_echo.recorded().len(), 16 + 10 + 2 + 44);
 }
 
-/// Prints a duration for the reader, and asserts nothing about it.
+/// Processes of different releases call each other during an upgrade, so the lines of the file never
+/// change.
 #[tokio::test]
-async fn how_long_a_remote_search_takes() {
+async fn calls_and_answers_have_the_bytes_that_earlier_releases_send() {
     let process = Process::start(all(&Arc::default()), separate_catalog().await);
     let remote = RemoteNodes::new(CLUSTER, "proxy-0", separate_catalog().await);
-    let node = remote.query_node(&process.address());
-    let search = samples::search_of(vec![0.25; 128]);
-    let mut times = Vec::new();
-    for _ in 0..200 {
-        let began = Instant::now();
-        in_time(node.search(search.clone())).await.unwrap();
-        times.push(began.elapsed());
+    let at = &process.address();
+    in_time(ask_stream_node(&*remote.stream_node(at))).await;
+    in_time(ask_query_node(&*remote.query_node(at))).await;
+    in_time(ask_worker(&*remote.worker(at))).await;
+    in_time(ask_coordinator(&*remote.coordinator(at))).await;
+
+    let sent = process.wire.lines();
+    let golden: Vec<&str> = include_str!("../../testdata/calls.txt").lines().collect();
+    assert_eq!(sent.len(), golden.len());
+    for (sent, golden) in sent.iter().zip(golden) {
+        assert_eq!(sent, golden);
     }
-    times.sort_unstable();
-    println!(
-        "a search of 128 dimensions, 10 hits: {:?} at the median",
-        times[100]
-    );
+}
+
+#[tokio::test]
+async fn remote_searches_share_one_connection() {
+    let process = Process::start(all(&Arc::default()), separate_catalog().await);
+    let remote = RemoteNodes::new(CLUSTER, "proxy-0", separate_catalog().await);
+    for _ in 0..20 {
+        let node = remote.query_node(&process.address());
+        let hits = in_time(node.search(samples::search_of(vec![0.25; 128]))).await;
+        assert_eq!(debug(&hits.unwrap()), debug(&samples::hits()));
+    }
+    assert_eq!(process.wire.traffic().connections, 1);
 }

@@ -16,14 +16,15 @@ use holdfast_node_api::{
         Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
         TermStatistics,
     },
-    stream_node::{Flushed, FreshSegment, Shards},
+    stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
     write::{WriteAck, WriteRequest},
 };
 use holdfast_segment::Rows;
 use holdfast_types::{
-    Code, CollectionId, Failure, FieldSchema, IndexId, ManifestVersion, PartitionId, SegmentId,
-    Timestamp,
+    ChannelId, Code, CollectionId, Failure, FieldSchema, IndexId, Lsn, ManifestVersion,
+    PartitionId, SegmentId, Timestamp,
+    backup::{BackupJob, BackupJobRequest, BackupTask},
 };
 
 use super::samples;
@@ -49,6 +50,22 @@ const TS: Timestamp = Timestamp(77);
 
 #[async_trait]
 impl StreamNode for Echo {
+    async fn channel_point(&self, id: ChannelId, ts: Timestamp) -> Result<ChannelPoint, Failure> {
+        self.record(format_args!("channel_point {id:?} {ts:?}"))?;
+        Ok(ChannelPoint {
+            lsn: Lsn(4),
+            ts: TS,
+        })
+    }
+
+    async fn export(&self, shards: Shards, at: Timestamp) -> Result<Vec<ExportedShard>, Failure> {
+        self.record(format_args!("export {shards:?} {at:?}"))?;
+        Ok(vec![ExportedShard {
+            shard: 1,
+            manifest: Some("rows".into()),
+        }])
+    }
+
     async fn write(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
         self.record(format_args!("write {request:?}"))?;
         Ok(WriteAck { ts: TS })
@@ -210,6 +227,16 @@ impl Worker for Echo {
 
 #[async_trait]
 impl Coordinator for Echo {
+    async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
+        self.record(format_args!("start_backup_task {task:?}"))?;
+        Ok(samples::backup_job())
+    }
+
+    async fn backup_job(&self, request: BackupJobRequest) -> Result<BackupJob, Failure> {
+        self.record(format_args!("backup_job {request:?}"))?;
+        Ok(samples::backup_job())
+    }
+
     async fn create_database(&self, name: &str, properties: Params) -> Result<(), Failure> {
         self.record(format_args!("create_database {name:?} {properties:?}"))
     }

@@ -19,7 +19,7 @@ use holdfast_segment::{
 };
 use holdfast_types::{
     CollectionId, CollectionSchema, DataType, FieldId, FieldSchema, Lsn, ManifestVersion, Metric,
-    PartitionId, Pk, PkList, RowIdx, SegmentId, ShardId, Timestamp, Value,
+    PartitionId, Pk, PkList, RowIdx, SegmentId, ShardId, Timestamp, Value, backup::BackupJob,
 };
 
 pub(super) fn key_field() -> FieldSchema {
@@ -226,4 +226,11 @@ pub(super) fn compaction() -> CompactionProgress {
         failed: 1,
         plans: vec![plan],
     }
+}
+
+pub(super) fn backup_job() -> BackupJob {
+    holdfast_proto::backup::job_from_wire(holdfast_proto::admin::Job {
+        id: 7,
+        ..Default::default()
+    })
 }
