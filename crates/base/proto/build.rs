@@ -13,7 +13,9 @@ use std::{
 
 use prost::Message;
 use prost_types::{
-    DescriptorProto, FileDescriptorSet, field_descriptor_proto::Type, source_code_info::Location,
+    DescriptorProto, FileDescriptorSet,
+    field_descriptor_proto::{Label, Type},
+    source_code_info::Location,
 };
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -43,6 +45,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         let tables = Path::new(descriptor).with_extension("layouts.rs");
         fs::write(out_dir.join(tables), layouts::of_services(&set))?;
+        if descriptor == "internal.bin" {
+            prepare_calls_between_roles(&mut set);
+        }
         // Whoever serves the public API measures its requests before they are decoded.
         let codec = match descriptor {
             "public.bin" => "crate::codec::SizedCodec",
@@ -73,6 +78,24 @@ fn proto_files(folder: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     }
     files.sort();
     Ok(files)
+}
+
+/// Leaves out the services that `holdfast-node-api` generates, and makes the nested messages in the
+/// coordinator's calls plain fields, unless they are `optional`. One that is absent is read as empty.
+fn prepare_calls_between_roles(set: &mut FileDescriptorSet) {
+    for file in &mut set.file {
+        if file.dependency.iter().any(|name| name == "options.proto") {
+            file.service.clear();
+        }
+        if file.name() == "coordinator.proto" {
+            for field in file.message_type.iter_mut().flat_map(|m| &mut m.field) {
+                let is_single = field.label() == Label::Optional && field.oneof_index.is_none();
+                if is_single && field.r#type() == Type::Message {
+                    field.set_label(Label::Required);
+                }
+            }
+        }
+    }
 }
 
 /// In messages that a response can contain, turns maps with message values into lists of entries.

@@ -1,4 +1,4 @@
-//! The calls between roles, in domain types.
+//! The calls between roles: traits that are generated from proto/internal, and their domain types.
 //!
 //! Services depend on these traits, never on each other. Within one process the trait object is the
 //! service itself; between processes it is a client that sends the same calls.
@@ -12,19 +12,24 @@
 //! | [`query_node`]  | the server of flushed segments                              |
 //! | [`worker`]      | index builds and compaction                                 |
 //! | [`coordinator`] | DDL, load and release, flush, compaction, progress          |
+//! | [`calls`]       | calls as types, for clients, servers and routers            |
+//! | `fake`          | fakes of the roles (feature `testing`)                      |
 //! | [`clients`]     | clients for the roles of other processes                    |
 
+pub mod calls;
 pub mod clients;
 pub mod coordinator;
+#[cfg(feature = "testing")]
+pub mod fake;
 pub mod placement;
 pub mod query_node;
 pub mod read;
+#[doc(hidden)]
+pub mod signatures;
 pub mod stream_node;
+mod traits;
 pub mod worker;
 pub mod write;
 
 pub use clients::NodeClients;
-pub use coordinator::Coordinator;
-pub use query_node::QueryNode;
-pub use stream_node::StreamNode;
-pub use worker::Worker;
+pub use traits::{Coordinator, QueryNode, Reader, StreamNode, Topology, Worker};

@@ -1,7 +1,6 @@
 //! Index builds and compaction. Jobs are idempotent: their result is one manifest commit.
 
-use async_trait::async_trait;
-use holdfast_types::{Failure, IndexId, SegmentId, ShardId, Timestamp};
+use holdfast_types::{IndexId, SegmentId, ShardId, Timestamp};
 
 /// A request to build one index of one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,21 +43,4 @@ pub struct Compacted {
     pub outcome: JobOutcome,
     /// The merged segment; `None` when no row was left.
     pub target: Option<SegmentId>,
-}
-
-/// A worker, which builds indexes and merges segments.
-#[async_trait]
-pub trait Worker: Send + Sync {
-    /// Builds one index of one segment and commits it to the shard's manifest.
-    ///
-    /// # Errors
-    /// `QuotaExceeded` (out of memory budget: try later), `Corrupt`, `Unavailable`,
-    /// `InvalidArgument` (this data can't be indexed in this way: final).
-    async fn build_index(&self, job: IndexJob) -> Result<JobOutcome, Failure>;
-
-    /// Merges segments and commits the result to the shard's manifest.
-    ///
-    /// # Errors
-    /// As [`Self::build_index`].
-    async fn compact(&self, job: CompactionJob) -> Result<Compacted, Failure>;
 }

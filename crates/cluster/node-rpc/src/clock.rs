@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_proto::internal::node::{self as pb, clock_client::ClockClient, clock_server};
+use holdfast_node_api::calls::Idempotency;
+use holdfast_proto::internal::node::{self as pb, clock_server};
 use holdfast_runtime::{SteadyClock, steady_clock::Reading};
 use holdfast_types::Failure;
 use holdfast_wal_protocol::messages::ClusterId;
@@ -14,18 +15,14 @@ use tonic::{Request, Response, Status, metadata::MetadataMap};
 
 use crate::{
     codec::{ReadClock, WireMessage},
-    connection::{CallConnection, origin},
     failure::to_status,
     handshake::Handshake,
-    remote::{Effect, Peer},
+    remote::Peer,
 };
 
 pub(crate) async fn read(peer: &Peer) -> Result<Reading, Failure> {
-    let send = |connection: CallConnection, request| async move {
-        let mut client = ClockClient::with_origin(connection, origin());
-        client.read(request).await
-    };
-    peer.call(Effect::Reads, ReadClock, send).await
+    let path = format!("/{}/Read", clock_server::SERVICE_NAME);
+    peer.call(path, Idempotency::NoSideEffects, ReadClock).await
 }
 
 pub(crate) struct ClockService {

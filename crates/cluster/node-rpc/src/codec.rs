@@ -11,7 +11,7 @@
 //! | `filter`        | the typed filter                                          |
 //! | `read`          | searches, queries and fetches, with their view            |
 //! | `hits`          | the hits of a search                                      |
-//! | `explained`     | hits with the work of each segment                        |
+//! | `explained`     | the work of a search in each segment                      |
 //! | `backup`        | backups, and the shards in them                           |
 //! | `clock`         | the reading of a clock                                    |
 //! | `stream_node`, `query_node`, `worker`, `coordinator` | messages of one role only |
@@ -30,10 +30,12 @@ mod stream_node;
 mod tests;
 mod worker;
 
+use holdfast_node_api::calls::AsIs;
 use holdfast_proto::internal::node as pb;
+use holdfast_segment::Explanation;
 use holdfast_types::{CollectionId, Failure, Timestamp};
 
-pub(crate) use self::{clock::ReadClock, explained::ExplainedHits};
+pub(crate) use self::clock::ReadClock;
 
 /// A type that is sent as a protobuf message.
 pub(crate) trait WireMessage: Sized {
@@ -50,6 +52,21 @@ pub(crate) trait WireMessage: Sized {
     /// The collection of a read or a write of rows. Such a call depends on no other definition.
     fn only_collection(&self) -> Option<CollectionId> {
         None
+    }
+
+    /// Of a request: where the work that it takes is noted, if the caller wants to know.
+    fn explanation(&self) -> Option<Explanation> {
+        None
+    }
+
+    /// Of an answer: its message, with the work that the node has noted.
+    fn into_answer(self, _: Option<&Explanation>) -> Result<Self::Wire, Failure> {
+        self.into_wire()
+    }
+
+    /// The reverse of [`Self::into_answer`]: notes the node's work at the caller.
+    fn from_answer(wire: Self::Wire, _: Option<&Explanation>) -> Result<Self, Malformed> {
+        Self::from_wire(wire)
     }
 }
 
@@ -119,6 +136,18 @@ fn size(path: &str, number: u64) -> Result<usize, Malformed> {
 
 fn unknown(path: &str, number: i32) -> Malformed {
     Malformed::new(path, format!("this version does not know {number}"))
+}
+
+impl<M: prost::Message + Default> WireMessage for AsIs<M> {
+    type Wire = M;
+
+    fn into_wire(self) -> Result<M, Failure> {
+        Ok(self.0)
+    }
+
+    fn from_wire(wire: M) -> Result<Self, Malformed> {
+        Ok(Self(wire))
+    }
 }
 
 impl WireMessage for () {

@@ -8,7 +8,7 @@
 //! |-----------------|-------------------------------------------------------------------|
 //! | [`remote`]      | the client                                                        |
 //! | [`services`]    | the server                                                        |
-//! | `stream_node`, `query_node`, `coordinator`, `worker` | client and server for one role |
+//! | `dispatch`      | passes each request on to the method of its call                  |
 //! | `clock`         | client and server of the call that compares clocks                |
 //! | `codec`         | domain types as protobuf messages                                 |
 //! | `handshake`     | protocol version, cluster and caller                              |
@@ -23,10 +23,7 @@ pub mod remote;
 pub mod services;
 
 mod clock;
-mod coordinator;
-mod query_node;
-mod stream_node;
-mod worker;
+mod dispatch;
 
 mod catalog_sync;
 mod codec;

@@ -2,33 +2,33 @@
 
 use std::{
     collections::HashMap,
-    future::Future,
     sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
+use async_trait::async_trait;
 use holdfast_meta::Catalog;
-use holdfast_node_api::{Coordinator, NodeClients, QueryNode, StreamNode, Worker};
+use holdfast_node_api::{
+    Coordinator, NodeClients, QueryNode, StreamNode, Topology, Worker,
+    calls::{Call, Handle, Idempotency, Service},
+};
+use holdfast_proto::{codec::BoundedCodec, decoded_size::Measured};
 use holdfast_runtime::{blocking::SHORT_MESSAGE_BYTES_MAX, steady_clock::Reading, trace_context};
 use holdfast_tls::Connector;
 use holdfast_types::{Code, Failure};
 use holdfast_wal_protocol::messages::ClusterId;
 use prost::Message;
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::{Request, client::Grpc};
 
 use crate::{
     catalog_sync::CatalogSync,
     codec::WireMessage,
-    connection::{CallConnection, Connection},
-    coordinator::RemoteCoordinator,
+    connection::{CallConnection, Connection, origin},
     failure::from_status,
     handshake::{self, Handshake, PROTOCOL},
     large_calls,
     limits::MESSAGE_BYTES_MAX,
-    query_node::RemoteQueryNode,
-    stream_node::RemoteStreamNode,
-    worker::RemoteWorker,
 };
 
 /// When a new node is contacted, nodes that were not called for this long and are not referenced
@@ -104,6 +104,13 @@ impl RemoteNodes {
         crate::clock::read(&self.peer(address)).await
     }
 
+    fn client<S: Service + ?Sized>(&self, address: &str) -> Arc<Client> {
+        Arc::new(Client {
+            peer: self.peer(address),
+            service: S::NAME,
+        })
+    }
+
     fn peer(&self, address: &str) -> Arc<Peer> {
         let now = Instant::now();
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -130,29 +137,40 @@ impl RemoteNodes {
 
 impl NodeClients for RemoteNodes {
     fn stream_node(&self, address: &str) -> Arc<dyn StreamNode> {
-        Arc::new(RemoteStreamNode(self.peer(address)))
+        self.client::<dyn StreamNode>(address)
     }
 
     fn query_node(&self, address: &str) -> Arc<dyn QueryNode> {
-        Arc::new(RemoteQueryNode(self.peer(address)))
+        self.client::<dyn QueryNode>(address)
     }
 
     fn coordinator(&self, address: &str) -> Arc<dyn Coordinator> {
-        Arc::new(RemoteCoordinator(self.peer(address)))
+        self.client::<dyn Coordinator>(address)
     }
 
     fn worker(&self, address: &str) -> Arc<dyn Worker> {
-        Arc::new(RemoteWorker(self.peer(address)))
+        self.client::<dyn Worker>(address)
     }
 }
 
-/// What a call does on the other side.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
-    /// It only reads. If there is no answer, it can be repeated.
-    Reads,
-    /// It changes something. If there is no answer, the change may have happened.
-    Changes,
+/// A service in another process.
+struct Client {
+    peer: Arc<Peer>,
+    service: &'static str,
+}
+
+impl Topology for Client {}
+
+#[async_trait]
+impl<C: Call> Handle<C> for Client
+where
+    C::Request: WireMessage<Wire = C::WireRequest>,
+    C::Answer: WireMessage<Wire = C::WireAnswer>,
+{
+    async fn handle(&self, request: C::Request) -> Result<C::Answer, Failure> {
+        let path = format!("/{}/{}", self.service, C::NAME);
+        self.peer.call(path, C::IDEMPOTENCY, request).await
+    }
 }
 
 /// Another process.
@@ -174,19 +192,21 @@ impl Peer {
         }
     }
 
-    /// Makes a call. `send` selects the RPC.
-    pub(crate) async fn call<Q, A, F>(
+    /// Makes the call with this gRPC path.
+    pub(crate) async fn call<Q, A>(
         &self,
-        effect: Effect,
+        path: String,
+        idempotency: Idempotency,
         question: Q,
-        send: impl FnOnce(CallConnection, Request<Q::Wire>) -> F,
     ) -> Result<A, Failure>
     where
-        Q: WireMessage,
-        A: WireMessage,
-        F: Future<Output = Result<Response<A::Wire>, Status>>,
+        Q: WireMessage<Wire: 'static>,
+        A: WireMessage<Wire: Measured + 'static>,
     {
-        let only = question.only_collection();
+        let path = http::uri::PathAndQuery::try_from(path)
+            .map_err(|error| Failure::internal(format!("the path of a call: {error}")))?;
+        let only_reads = idempotency == Idempotency::NoSideEffects;
+        let (only, explanation) = (question.only_collection(), question.explanation());
         let message = question.into_wire()?;
         let bytes = message.encoded_len();
         if bytes > MESSAGE_BYTES_MAX {
@@ -211,7 +231,12 @@ impl Peer {
         };
         let call = CallConnection::new(connection);
         let sent = call.sent();
-        let answer = send(call, request).await;
+        // The connection is always ready.
+        let mut grpc = Grpc::with_origin(call, origin())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let codec = BoundedCodec::<Q::Wire, A::Wire>::default();
+        let answer = grpc.unary(request, path, codec).await;
 
         let metadata = match &answer {
             Ok(response) => response.metadata(),
@@ -222,20 +247,22 @@ impl Peer {
             tracing::debug!(node = &*self.address, %behind, "using an answer although this node's catalog is behind");
         }
         match answer {
-            Ok(response) => A::from_wire(response.into_inner()).map_err(|malformed| {
-                let code = match effect {
-                    Effect::Reads => Code::Internal,
-                    Effect::Changes => Code::OutcomeUnknown,
-                };
-                self.failure(code, format_args!("its answer is malformed: {malformed}"))
-            }),
+            Ok(response) => {
+                A::from_answer(response.into_inner(), explanation.as_ref()).map_err(|malformed| {
+                    let code = match only_reads {
+                        true => Code::Internal,
+                        false => Code::OutcomeUnknown,
+                    };
+                    self.failure(code, format_args!("its answer is malformed: {malformed}"))
+                })
+            }
             Err(status) => Err(from_status(&status).unwrap_or_else(|| {
                 let begun = sent.load(Ordering::Acquire)
                     // A process without this service.
                     && status.code() != tonic::Code::Unimplemented;
-                let code = match (begun, effect) {
-                    (true, Effect::Changes) => Code::OutcomeUnknown,
-                    _ => Code::Unavailable,
+                let code = match begun && !only_reads {
+                    true => Code::OutcomeUnknown,
+                    false => Code::Unavailable,
                 };
                 self.failure(code, format_args!("{}", status.message()))
             })),

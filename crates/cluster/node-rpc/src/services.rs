@@ -4,11 +4,7 @@ use std::{future::Future, sync::Arc};
 
 use holdfast_meta::Catalog;
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
-use holdfast_proto::internal::node::{
-    clock_server::ClockServer, coordinator_server::CoordinatorServer,
-    query_node_server::QueryNodeServer, stream_node_server::StreamNodeServer,
-    worker_server::WorkerServer,
-};
+use holdfast_proto::internal::node::clock_server::ClockServer;
 use holdfast_runtime::{SteadyClock, trace_context};
 use holdfast_types::Failure;
 use holdfast_wal_protocol::messages::ClusterId;
@@ -20,6 +16,7 @@ use crate::{
     catalog_sync::CatalogSync,
     clock::ClockService,
     codec::WireMessage,
+    dispatch::Dispatcher,
     failure::to_status,
     handshake::{self, Handshake},
     large_calls::LargeCalls,
@@ -78,30 +75,17 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
     });
     let mut routes = Routes::builder();
     macro_rules! serve {
-        ($service:ident as $server:ident) => {
-            if let Some(service) = $service {
-                let gate = Arc::clone(&gate);
-                let server = $server::new(GrpcService { service, gate })
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                    .max_encoding_message_size(MESSAGE_BYTES_MAX);
-                routes.add_service(LargeCalls(server));
-            }
+        ($($service:ident),*) => {
+            $(if let Some(service) = $service {
+                routes.add_service(LargeCalls(Dispatcher::new(service, Arc::clone(&gate))));
+            })*
         };
     }
-    serve!(stream_node as StreamNodeServer);
-    serve!(query_node as QueryNodeServer);
-    serve!(coordinator as CoordinatorServer);
-    serve!(worker as WorkerServer);
+    serve!(stream_node, query_node, coordinator, worker);
     if let Some(clock) = clock {
         routes.add_service(ClockServer::new(ClockService { clock, cluster }));
     }
     routes.routes()
-}
-
-/// A service with the gate that its calls pass.
-pub(crate) struct GrpcService<S: ?Sized> {
-    pub(crate) service: Arc<S>,
-    pub(crate) gate: Arc<Gate>,
 }
 
 /// Checks every call before it reaches the service.
@@ -156,7 +140,9 @@ impl Gate {
             Failure::internal(format!("malformed request from {}: {e}", caller.node))
         })?;
         let span = tracing::debug_span!("call", from = caller.node);
-        let answer = work(question).instrument(span).await?.into_wire()?;
+        let explanation = question.explanation();
+        let answer = work(question).instrument(span).await?;
+        let answer = answer.into_answer(explanation.as_ref())?;
         let bytes = answer.encoded_len();
         if bytes > MESSAGE_BYTES_MAX {
             return Err(Failure::invalid(format!(

@@ -2,11 +2,7 @@
 
 use holdfast_expr::Predicate;
 use holdfast_node_api::{
-    coordinator::{
-        AddFunction, AlterParams, CollectionName, CompactionProgress, CreateCollection,
-        CreateIndex, FlushReport, FunctionChange, GroupChange, IndexProgress, Load, LoadState,
-        Params, Relocation, Statistics, StoredSegment, Transfer,
-    },
+    coordinator::{AddFunction, CollectionName, CreateCollection, FunctionChange, LoadState},
     query_node::{LoadProgress, LoadedSegment},
     read::{
         Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, TermStatistics,
@@ -45,7 +41,7 @@ fn read<T: WireMessage>(bytes: &[u8]) -> bool {
     true
 }
 
-/// One decoder per message. Requests with rows or filters come first.
+/// One decoder per message that is converted. Requests with rows or filters come first.
 pub const DECODERS: &[fn(&[u8]) -> bool] = &[
     read::<NodeSearch>,
     read::<NodeQuery>,
@@ -73,21 +69,7 @@ pub const DECODERS: &[fn(&[u8]) -> bool] = &[
     read::<CompactionJob>,
     read::<JobOutcome>,
     read::<Compacted>,
-    read::<(String, Params)>,
-    read::<(CollectionName, AlterParams)>,
-    read::<(CollectionName, String, AlterParams)>,
-    read::<CreateIndex>,
-    read::<(CollectionName, Option<Timestamp>)>,
-    read::<Vec<IndexProgress>>,
-    read::<(CollectionName, Load)>,
     read::<LoadState>,
-    read::<FlushReport>,
-    read::<CompactionProgress>,
-    read::<Vec<StoredSegment>>,
-    read::<Statistics>,
-    read::<GroupChange>,
-    read::<Transfer>,
-    read::<(CollectionName, Relocation)>,
     read::<(ChannelId, Timestamp)>,
     read::<ChannelPoint>,
     read::<(Shards, Timestamp)>,

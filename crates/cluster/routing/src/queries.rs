@@ -23,7 +23,7 @@ use futures::{
 use holdfast_members::{Member, MemberRole, Members, available_query_nodes, placement};
 use holdfast_meta::Catalog;
 use holdfast_node_api::{
-    NodeClients, QueryNode,
+    NodeClients, QueryNode, Reader, Topology,
     placement::{Candidate, Placement, SegmentFilter},
     query_node::{LoadProgress, LoadedSegment},
     read::{HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, RowSet, TermStatistics},
@@ -322,15 +322,17 @@ impl RouterState {
     }
 }
 
-#[async_trait]
-impl QueryNode for QueryRouter {
+impl Topology for QueryRouter {
     fn nodes(&self) -> Vec<Arc<str>> {
         let members = self.0.members.now();
         available_query_nodes(&members)
             .map(|node| Arc::clone(&node.node))
             .collect()
     }
+}
 
+#[async_trait]
+impl QueryNode for QueryRouter {
     /// Notifies all nodes that the catalog has changed. A node that does not answer finds out from
     /// the catalog later.
     async fn load(&self, collection: CollectionId) -> Result<(), Failure> {
@@ -426,6 +428,53 @@ impl QueryNode for QueryRouter {
         }
     }
 
+    async fn segments(&self, collection: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
+        let nodes = self.0.nodes()?;
+        let answers = nodes.iter().map(|node| async {
+            let service = self.0.clients.query_node(&node.address);
+            let answer = timeout(NODE_TIMEOUT, service.segments(collection)).await;
+            let mut segments = answer.unwrap_or_else(|_| Err(node_timed_out(node)))?;
+            for segment in &mut segments {
+                segment.nodes = vec![node.node.to_string()];
+            }
+            Ok(segments)
+        });
+        let mut all: BTreeMap<SegmentId, LoadedSegment> = BTreeMap::new();
+        let (mut answered, mut failures) = (0, Vec::new());
+        for answer in join_all(answers).await {
+            match answer {
+                Err(failure) => failures.push(failure),
+                Ok(segments) => {
+                    answered += 1;
+                    for segment in segments {
+                        match all.get_mut(&segment.id) {
+                            Some(known) => known.nodes.extend(segment.nodes),
+                            None => drop(all.insert(segment.id, segment)),
+                        }
+                    }
+                }
+            }
+        }
+        if answered == 0 {
+            return Err(most_telling(failures));
+        }
+        // A node keeps a segment open for a while after it moved elsewhere, but is not asked for it
+        // any more.
+        let placement = self.0.placement(collection, &nodes);
+        let prepared = placement.prepare();
+        for segment in all.values_mut() {
+            let holders = prepared.nodes(segment.id);
+            let (here, spare): (Vec<String>, _) = std::mem::take(&mut segment.nodes)
+                .into_iter()
+                .partition(|node| holders.contains(&&**node));
+            segment.nodes = if here.is_empty() { spare } else { here };
+        }
+        Ok(all.into_values().collect())
+    }
+}
+
+#[async_trait]
+impl Reader for QueryRouter {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
         let found = self.0.ask(search.view.collection, |node, segment_filter| {
             let search = NodeSearch {
@@ -491,50 +540,6 @@ impl QueryNode for QueryRouter {
             Some(async move { Ok((mine, node.fetch(fetch).await?)) }.boxed())
         });
         merge_fetched(&parts.await?).map_err(Failure::from)
-    }
-
-    async fn segments(&self, collection: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
-        let nodes = self.0.nodes()?;
-        let answers = nodes.iter().map(|node| async {
-            let service = self.0.clients.query_node(&node.address);
-            let answer = timeout(NODE_TIMEOUT, service.segments(collection)).await;
-            let mut segments = answer.unwrap_or_else(|_| Err(node_timed_out(node)))?;
-            for segment in &mut segments {
-                segment.nodes = vec![node.node.to_string()];
-            }
-            Ok(segments)
-        });
-        let mut all: BTreeMap<SegmentId, LoadedSegment> = BTreeMap::new();
-        let (mut answered, mut failures) = (0, Vec::new());
-        for answer in join_all(answers).await {
-            match answer {
-                Err(failure) => failures.push(failure),
-                Ok(segments) => {
-                    answered += 1;
-                    for segment in segments {
-                        match all.get_mut(&segment.id) {
-                            Some(known) => known.nodes.extend(segment.nodes),
-                            None => drop(all.insert(segment.id, segment)),
-                        }
-                    }
-                }
-            }
-        }
-        if answered == 0 {
-            return Err(most_telling(failures));
-        }
-        // A node keeps a segment open for a while after it moved elsewhere, but is not asked for it
-        // any more.
-        let placement = self.0.placement(collection, &nodes);
-        let prepared = placement.prepare();
-        for segment in all.values_mut() {
-            let holders = prepared.nodes(segment.id);
-            let (here, spare): (Vec<String>, _) = std::mem::take(&mut segment.nodes)
-                .into_iter()
-                .partition(|node| holders.contains(&&**node));
-            segment.nodes = if here.is_empty() { spare } else { here };
-        }
-        Ok(all.into_values().collect())
     }
 }
 

@@ -21,7 +21,8 @@ use futures::{
 use holdfast_members::{MemberRole, Members, Owners};
 use holdfast_meta::{Catalog, CollectionMeta};
 use holdfast_node_api::{
-    NodeClients, StreamNode,
+    NodeClients, Reader, StreamNode, Topology,
+    calls::{Call, Idempotency, stream_node as calls},
     read::{
         Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, ReadView,
         RowSet, TermStatistics,
@@ -37,30 +38,6 @@ use crate::retry::{Retries, RetryTimeout};
 /// How long a former owner may still take to answer earlier calls: it decides the writes that are
 /// under way.
 const FORMER_OWNER_MAX: Duration = Duration::from_millis(100);
-
-/// What a call does, which decides whether it may be repeated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CallKind {
-    /// It only reads.
-    Read,
-    /// It changes data; repeating it has no further effect.
-    RepeatableWrite,
-    /// It changes data, and must not be repeated if it may have taken effect.
-    SingleWrite,
-}
-
-impl CallKind {
-    /// Whether the call may be repeated after this failure, which must be one of the node that was
-    /// asked, or of the moment.
-    fn may_repeat(self, failure: &Failure) -> bool {
-        match failure.code {
-            // Certainly nothing was done.
-            Code::NotOwner | Code::Unavailable => true,
-            Code::OutcomeUnknown => self != Self::SingleWrite,
-            _ => false,
-        }
-    }
-}
 
 /// All stream-nodes, behind the interface of one.
 pub struct StreamRouter {
@@ -137,13 +114,13 @@ impl StreamRouter {
     async fn unless_taken_over<T>(
         &self,
         (channels, address): (&[ChannelId], &str),
-        kind: CallKind,
+        idempotency: Idempotency,
         answer: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let code = match kind {
-            CallKind::Read => Code::Unavailable,
-            CallKind::RepeatableWrite => Code::OutcomeUnknown,
-            CallKind::SingleWrite => return answer.await,
+        let code = match idempotency {
+            Idempotency::NoSideEffects => Code::Unavailable,
+            Idempotency::Idempotent => Code::OutcomeUnknown,
+            Idempotency::NotIdempotent => return answer.await,
         };
         tokio::select! {
             answer = answer => answer,
@@ -160,7 +137,7 @@ impl StreamRouter {
         &self,
         collection: CollectionId,
         shards: Vec<u32>,
-        kind: CallKind,
+        idempotency: Idempotency,
         call: impl Fn(Arc<dyn StreamNode>, Shards) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync,
     ) -> Result<Vec<T>, Failure> {
         let mut retries = Retries::new(self.retry_timeout);
@@ -201,13 +178,13 @@ impl StreamRouter {
                         only: Some(shards.as_slice().into()),
                     };
                     let answer = call(node, wanted);
-                    let answer = self.unless_taken_over((&channels, &address), kind, answer);
+                    let answer = self.unless_taken_over((&channels, &address), idempotency, answer);
                     (shards, answer.await)
                 });
             for (shards, answer) in join_all(asked).await {
                 match answer {
                     Ok(answer) => answers.push(answer),
-                    Err(failure) if kind.may_repeat(&failure) => {
+                    Err(failure) if idempotency.allows_retry(&failure) => {
                         again.extend(shards);
                         last = Some(failure);
                     }
@@ -227,12 +204,12 @@ impl StreamRouter {
     async fn call_owners_of<'c, T: Send>(
         &self,
         shards: &Shards,
-        kind: CallKind,
+        idempotency: Idempotency,
         call: impl Fn(Arc<dyn StreamNode>, Shards) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync,
     ) -> Result<Vec<T>, Failure> {
         let all = 0..u32::try_from(self.meta(shards.collection)?.shards.len()).unwrap_or(u32::MAX);
         let wanted = all.filter(|shard| shards.contains(*shard)).collect();
-        self.call_owners(shards.collection, wanted, kind, call)
+        self.call_owners(shards.collection, wanted, idempotency, call)
             .await
     }
 
@@ -242,7 +219,7 @@ impl StreamRouter {
         call: impl Fn(Arc<dyn StreamNode>, Shards) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync,
     ) -> Result<Vec<T>, Failure> {
         let shards = view.shards.iter().map(|shard| shard.shard).collect();
-        self.call_owners(view.collection, shards, CallKind::Read, call)
+        self.call_owners(view.collection, shards, Idempotency::NoSideEffects, call)
             .await
     }
 
@@ -251,7 +228,7 @@ impl StreamRouter {
         wanted: &Shards,
         guarantee: Guarantee,
     ) -> Result<Vec<ReadPoint>, Failure> {
-        self.call_owners_of(wanted, CallKind::Read, |node, shards| {
+        self.call_owners_of(wanted, Idempotency::NoSideEffects, |node, shards| {
             async move { node.read_point(shards, guarantee).await }.boxed()
         })
         .await
@@ -287,26 +264,33 @@ fn restrict(view: &ReadView, shards: &Shards) -> ReadView {
     }
 }
 
-#[async_trait]
-impl StreamNode for StreamRouter {
+impl Topology for StreamRouter {
     fn owner(&self, channel: ChannelId) -> Option<Arc<str>> {
         let owners = self.owners.now();
         owners.get(&channel).map(|owner| Arc::clone(&owner.node))
     }
+}
 
+#[async_trait]
+impl StreamNode for StreamRouter {
     async fn write(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
         let Some(first) = request.parts.first() else {
             return Err(Failure::invalid("a write without any part"));
         };
         // Without a number, an owner can't recognise a repeated write.
-        let kind = match request.request {
-            Some(_) => CallKind::RepeatableWrite,
-            None => CallKind::SingleWrite,
+        let idempotency = match request.request {
+            Some(_) => Idempotency::Idempotent,
+            None => Idempotency::NotIdempotent,
         };
-        let acks = self.call_owners(request.collection, vec![first.shard], kind, |node, _| {
-            let request = request.clone();
-            async move { node.write(request).await }.boxed()
-        });
+        let acks = self.call_owners(
+            request.collection,
+            vec![first.shard],
+            idempotency,
+            |node, _| {
+                let request = request.clone();
+                async move { node.write(request).await }.boxed()
+            },
+        );
         let ack = acks.await?.pop();
         ack.ok_or_else(|| Failure::internal("no owner was asked to write"))
     }
@@ -327,6 +311,108 @@ impl StreamNode for StreamRouter {
         Ok(ReadPoint { ts, shards })
     }
 
+    async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
+        let flushed = self.call_owners_of(&shards, calls::Flush::IDEMPOTENCY, |node, shards| {
+            async move { node.flush(shards).await }.boxed()
+        });
+        let mut all = Flushed {
+            segments: Vec::new(),
+            ts: Timestamp::MAX,
+        };
+        for flushed in flushed.await? {
+            all.segments.extend(flushed.segments);
+            all.ts = all.ts.min(flushed.ts);
+        }
+        Ok(all)
+    }
+
+    async fn truncate(&self, shards: Shards) -> Result<Timestamp, Failure> {
+        let timestamps =
+            self.call_owners_of(&shards, calls::Truncate::IDEMPOTENCY, |node, shards| {
+                async move { node.truncate(shards).await }.boxed()
+            });
+        Ok(timestamps
+            .await?
+            .into_iter()
+            .max()
+            .unwrap_or(Timestamp::ZERO))
+    }
+
+    async fn drop_partition(&self, shards: Shards, partition: PartitionId) -> Result<(), Failure> {
+        let dropped = self.call_owners_of(
+            &shards,
+            calls::DropPartition::IDEMPOTENCY,
+            |node, shards| async move { node.drop_partition(shards, partition).await }.boxed(),
+        );
+        dropped.await.map(drop)
+    }
+
+    async fn drop_collection(&self, collection: CollectionId) -> Result<(), Failure> {
+        // Standbys have its rows as well. A node that does not answer finds out from the catalog.
+        let nodes = self.members.of(MemberRole::StreamNode).into_iter();
+        let notified = nodes.map(|member| async move {
+            let node = self.clients.stream_node(&member.address);
+            if let Err(error) = node.drop_collection(collection).await {
+                tracing::info!(node = %member.node, %collection, %error, "a stream-node was not notified that a collection is dropped; it will learn it from the catalog");
+            }
+        });
+        join_all(notified).await;
+        Ok(())
+    }
+
+    async fn fresh_segments(&self, shards: Shards) -> Result<Vec<FreshSegment>, Failure> {
+        let segments = self.call_owners_of(
+            &shards,
+            calls::FreshSegments::IDEMPOTENCY,
+            |node, shards| async move { node.fresh_segments(shards).await }.boxed(),
+        );
+        Ok(segments.await?.into_iter().flatten().collect())
+    }
+
+    async fn point_of_channel(
+        &self,
+        channel: ChannelId,
+        ts: Timestamp,
+    ) -> Result<ChannelPoint, Failure> {
+        let mut retries = Retries::new(self.retry_timeout);
+        let (mut members, mut owners) = (self.members.clone(), self.owners.clone());
+        loop {
+            members.mark_seen();
+            owners.mark_seen();
+            let answer = match self.owner_address(channel) {
+                Ok(address) => {
+                    let node = self.clients.stream_node(&address);
+                    let point = node.point_of_channel(channel, ts);
+                    let asked = [channel];
+                    let asked = (asked.as_slice(), &*address);
+                    self.unless_taken_over(asked, calls::PointOfChannel::IDEMPOTENCY, point)
+                        .await
+                }
+                Err(no_owner) => Err(no_owner),
+            };
+            let failure = match answer {
+                Err(failure) if calls::PointOfChannel::IDEMPOTENCY.allows_retry(&failure) => {
+                    failure
+                }
+                answer => return answer.map_err(|failure| retries.final_failure(failure)),
+            };
+            let change = owner_change(&mut members, &mut owners);
+            retries.wait(failure, change).await?;
+        }
+    }
+
+    async fn export(&self, shards: Shards, at: Timestamp) -> Result<Vec<ExportedShard>, Failure> {
+        let exported = self.call_owners_of(&shards, calls::Export::IDEMPOTENCY, |node, shards| {
+            async move { node.export(shards, at).await }.boxed()
+        });
+        let mut exported: Vec<_> = exported.await?.into_iter().flatten().collect();
+        exported.sort_unstable_by_key(|shard| shard.shard);
+        Ok(exported)
+    }
+}
+
+#[async_trait]
+impl Reader for StreamRouter {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
         let found = self.read_in_view(&search.view, |node, shards| {
             let search = NodeSearch {
@@ -388,7 +474,7 @@ impl StreamNode for StreamRouter {
         let parts = self.call_owners(
             fetch.view.collection,
             wanted.into_iter().collect(),
-            CallKind::Read,
+            Idempotency::NoSideEffects,
             |node, owned| {
                 let places = (0..shards.len()).filter(|place| owned.contains(shards[*place]));
                 let places: Vec<usize> = places.collect();
@@ -405,97 +491,6 @@ impl StreamNode for StreamRouter {
             1 => Ok(parts.remove(0).1),
             _ => merge_fetched(&parts).map_err(Failure::from),
         }
-    }
-
-    async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
-        let flushed = self.call_owners_of(&shards, CallKind::RepeatableWrite, |node, shards| {
-            async move { node.flush(shards).await }.boxed()
-        });
-        let mut all = Flushed {
-            segments: Vec::new(),
-            ts: Timestamp::MAX,
-        };
-        for flushed in flushed.await? {
-            all.segments.extend(flushed.segments);
-            all.ts = all.ts.min(flushed.ts);
-        }
-        Ok(all)
-    }
-
-    async fn truncate(&self, shards: Shards) -> Result<Timestamp, Failure> {
-        let timestamps = self.call_owners_of(&shards, CallKind::RepeatableWrite, |node, shards| {
-            async move { node.truncate(shards).await }.boxed()
-        });
-        Ok(timestamps
-            .await?
-            .into_iter()
-            .max()
-            .unwrap_or(Timestamp::ZERO))
-    }
-
-    async fn drop_partition(&self, shards: Shards, partition: PartitionId) -> Result<(), Failure> {
-        let dropped = self.call_owners_of(&shards, CallKind::RepeatableWrite, |node, shards| {
-            async move { node.drop_partition(shards, partition).await }.boxed()
-        });
-        dropped.await.map(drop)
-    }
-
-    async fn drop_collection(&self, collection: CollectionId) -> Result<(), Failure> {
-        // Standbys have its rows as well. A node that does not answer finds out from the catalog.
-        let nodes = self.members.of(MemberRole::StreamNode).into_iter();
-        let notified = nodes.map(|member| async move {
-            let node = self.clients.stream_node(&member.address);
-            if let Err(error) = node.drop_collection(collection).await {
-                tracing::info!(node = %member.node, %collection, %error, "a stream-node was not notified that a collection is dropped; it will learn it from the catalog");
-            }
-        });
-        join_all(notified).await;
-        Ok(())
-    }
-
-    async fn fresh_segments(&self, shards: Shards) -> Result<Vec<FreshSegment>, Failure> {
-        let segments = self.call_owners_of(&shards, CallKind::Read, |node, shards| {
-            async move { node.fresh_segments(shards).await }.boxed()
-        });
-        Ok(segments.await?.into_iter().flatten().collect())
-    }
-
-    async fn channel_point(
-        &self,
-        channel: ChannelId,
-        ts: Timestamp,
-    ) -> Result<ChannelPoint, Failure> {
-        let mut retries = Retries::new(self.retry_timeout);
-        let (mut members, mut owners) = (self.members.clone(), self.owners.clone());
-        loop {
-            members.mark_seen();
-            owners.mark_seen();
-            let answer = match self.owner_address(channel) {
-                Ok(address) => {
-                    let node = self.clients.stream_node(&address);
-                    let point = node.channel_point(channel, ts);
-                    let asked = [channel];
-                    let asked = (asked.as_slice(), &*address);
-                    self.unless_taken_over(asked, CallKind::Read, point).await
-                }
-                Err(no_owner) => Err(no_owner),
-            };
-            let failure = match answer {
-                Err(failure) if CallKind::Read.may_repeat(&failure) => failure,
-                answer => return answer.map_err(|failure| retries.final_failure(failure)),
-            };
-            let change = owner_change(&mut members, &mut owners);
-            retries.wait(failure, change).await?;
-        }
-    }
-
-    async fn export(&self, shards: Shards, at: Timestamp) -> Result<Vec<ExportedShard>, Failure> {
-        let exported = self.call_owners_of(&shards, CallKind::Read, |node, shards| {
-            async move { node.export(shards, at).await }.boxed()
-        });
-        let mut exported: Vec<_> = exported.await?.into_iter().flatten().collect();
-        exported.sort_unstable_by_key(|shard| shard.shard);
-        Ok(exported)
     }
 }
 

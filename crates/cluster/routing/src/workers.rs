@@ -6,11 +6,10 @@ use std::{
 };
 
 use async_trait::async_trait;
-use futures::{FutureExt, future::BoxFuture};
 use holdfast_members::{Member, MemberRole, Members};
 use holdfast_node_api::{
     NodeClients, Worker,
-    worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
+    calls::{Call, Handle},
 };
 use holdfast_types::{Code, Failure};
 use parking_lot::Mutex;
@@ -55,17 +54,21 @@ impl WorkerRouter {
         jobs.push(Arc::downgrade(&job));
         Some((chosen, job))
     }
+}
 
-    async fn run<T: Send>(
-        &self,
-        job: impl Fn(Arc<dyn Worker>) -> BoxFuture<'static, Result<T, Failure>> + Send + Sync,
-    ) -> Result<T, Failure> {
+#[async_trait]
+impl<C: Call> Handle<C> for WorkerRouter
+where
+    dyn Worker: Handle<C>,
+{
+    async fn handle(&self, request: C::Request) -> Result<C::Answer, Failure> {
         let mut failed = Vec::new();
         let mut last = None;
         while let Some((member, _place)) = self.choose(&failed) {
-            match job(self.clients.worker(&member.address)).await {
+            let worker = self.clients.worker(&member.address);
+            match Handle::<C>::handle(&*worker, request.clone()).await {
                 Err(failure)
-                    if matches!(failure.code, Code::Unavailable | Code::OutcomeUnknown) =>
+                    if failure.code != Code::NotOwner && C::IDEMPOTENCY.allows_retry(&failure) =>
                 {
                     tracing::warn!(node = %member.node, error = %failure, "a worker does not answer; giving its job to another one");
                     failed.push(member.node);
@@ -80,24 +83,5 @@ impl WorkerRouter {
                 "there is no worker: start a process with that role",
             )
         }))
-    }
-}
-
-#[async_trait]
-impl Worker for WorkerRouter {
-    async fn build_index(&self, job: IndexJob) -> Result<JobOutcome, Failure> {
-        self.run(|worker| {
-            let job = job.clone();
-            async move { worker.build_index(job).await }.boxed()
-        })
-        .await
-    }
-
-    async fn compact(&self, job: CompactionJob) -> Result<Compacted, Failure> {
-        self.run(|worker| {
-            let job = job.clone();
-            async move { worker.compact(job).await }.boxed()
-        })
-        .await
     }
 }

@@ -36,11 +36,11 @@ pub use self::users::{restore_users, users_of};
 use crate::CoordinatorService;
 
 impl CoordinatorService {
-    pub(crate) fn start_backup_job(&self, task: BackupTask) -> Result<BackupJob, Failure> {
+    pub(crate) async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
         self.backup_jobs.start(task)
     }
 
-    pub(crate) fn state_of_backup_job(
+    pub(crate) async fn backup_job_state(
         &self,
         request: BackupJobRequest,
     ) -> Result<BackupJob, Failure> {

@@ -1,4 +1,4 @@
-//! DDL of databases and collections, and the two phases of a drop.
+//! DDL of databases, collections and aliases, and the two phases of a drop.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use holdfast_meta::{
     CollectionMeta, NewCollection,
     property::{DYNAMIC, ISOLATION, is_on},
 };
-use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateCollection, Params};
+use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateCollection, Pair, Params};
 use holdfast_types::{
     ChannelId, Code, CollectionSchema, Failure, FieldId, FieldSchema,
     limits::{MAX_PARTITIONS, MAX_SHARDS},
@@ -20,7 +20,12 @@ const KEY_PARTITIONS_DEFAULT: u32 = 16;
 pub(crate) const DEFAULT_PARTITION: &str = "_default";
 
 impl CoordinatorService {
-    pub(crate) async fn add_database(&self, name: &str, settings: Params) -> Result<(), Failure> {
+    pub(crate) async fn create_database(
+        &self,
+        name: &str,
+        settings: &[Pair],
+    ) -> Result<(), Failure> {
+        let settings = Pair::tuples(settings);
         for (key, value) in &settings {
             properties::check_database(key, value)?;
         }
@@ -29,12 +34,12 @@ impl CoordinatorService {
         created.await.map(drop)
     }
 
-    pub(crate) async fn change_database(
+    pub(crate) async fn alter_database(
         &self,
         name: &str,
         change: &AlterParams,
     ) -> Result<(), Failure> {
-        for (key, value) in &change.set {
+        for Pair { key, value } in &change.set {
             properties::check_database(key, value)?;
         }
         let changed = self.parts.catalog.alter_database(name, |old| {
@@ -45,7 +50,12 @@ impl CoordinatorService {
         changed.await.map(drop)
     }
 
-    pub(crate) async fn add_collection(&self, create: CreateCollection) -> Result<(), Failure> {
+    pub(crate) async fn drop_database(&self, name: &str) -> Result<(), Failure> {
+        // A missing database is no error.
+        self.parts.catalog.drop_database(name).await.map(drop)
+    }
+
+    pub(crate) async fn create_collection(&self, create: CreateCollection) -> Result<(), Failure> {
         let CreateCollection {
             name:
                 CollectionName {
@@ -126,7 +136,7 @@ impl CoordinatorService {
         channels.take(shards as usize).collect()
     }
 
-    pub(crate) async fn change_collection(
+    pub(crate) async fn alter_collection(
         &self,
         name: &CollectionName,
         change: &AlterParams,
@@ -136,7 +146,7 @@ impl CoordinatorService {
                 "cannot delete key {DYNAMIC}, dynamic field schema could support set to true/false"
             )));
         }
-        if let Some((key, value)) = change.set.iter().find(|(key, _)| key == DYNAMIC) {
+        if let Some(Pair { key, value }) = change.set.iter().find(|pair| pair.key == DYNAMIC) {
             properties::check_collection(key, value)?;
             if change.set.len() > 1 {
                 return Err(Failure::invalid(
@@ -147,17 +157,14 @@ impl CoordinatorService {
         }
         let mut consistency = None;
         let mut description = None;
-        let mut kept = AlterParams {
-            set: Vec::new(),
-            remove: change.remove.clone(),
-        };
-        for (key, value) in &change.set {
+        let mut kept = Params::new();
+        for Pair { key, value } in &change.set {
             match key.as_str() {
                 properties::CONSISTENCY => consistency = Some(properties::consistency(value)?),
                 properties::DESCRIPTION => description = Some(value.clone()),
                 _ => {
                     properties::check_collection(key, value)?;
-                    kept.set.push((key.clone(), value.clone()));
+                    kept.push((key.clone(), value.clone()));
                 }
             }
         }
@@ -166,10 +173,10 @@ impl CoordinatorService {
         let changed = self.parts.catalog.update_collection(id, timestamp, |old| {
             check_change(old, &kept)?;
             let mut new = old.clone();
-            for key in &kept.remove {
+            for key in &change.remove {
                 new.properties.remove(key);
             }
-            new.properties.extend(kept.set.iter().cloned());
+            new.properties.extend(kept.iter().cloned());
             new.consistency = consistency.unwrap_or(old.consistency);
             if let Some(description) = &description {
                 let schema = Arc::make_mut(&mut new.schema);
@@ -183,7 +190,48 @@ impl CoordinatorService {
         Ok(())
     }
 
-    pub(crate) async fn remove_collection(&self, name: &CollectionName) -> Result<(), Failure> {
+    pub(crate) async fn rename_collection(
+        &self,
+        name: &CollectionName,
+        to: &CollectionName,
+    ) -> Result<(), Failure> {
+        let renamed = self.parts.catalog.rename_collection(
+            &name.database,
+            &name.collection,
+            &to.database,
+            &to.collection,
+            self.hlc.next(),
+        );
+        renamed.await.map(drop)
+    }
+
+    pub(crate) async fn create_alias(
+        &self,
+        name: &CollectionName,
+        alias: &str,
+    ) -> Result<(), Failure> {
+        let catalog = &self.parts.catalog;
+        catalog
+            .create_alias(&name.database, alias, &name.collection)
+            .await
+    }
+
+    pub(crate) async fn alter_alias(
+        &self,
+        name: &CollectionName,
+        alias: &str,
+    ) -> Result<(), Failure> {
+        let catalog = &self.parts.catalog;
+        catalog
+            .alter_alias(&name.database, alias, &name.collection)
+            .await
+    }
+
+    pub(crate) async fn drop_alias(&self, database: &str, alias: &str) -> Result<(), Failure> {
+        self.parts.catalog.drop_alias(database, alias).await
+    }
+
+    pub(crate) async fn drop_collection(&self, name: &CollectionName) -> Result<(), Failure> {
         let now = self.hlc.next();
         let catalog = &self.parts.catalog;
         let begun = catalog
@@ -219,7 +267,7 @@ impl CoordinatorService {
         self.parts.catalog.finish_drop_collection(meta.id).await
     }
 
-    pub(crate) async fn remove_all_rows(&self, name: &CollectionName) -> Result<(), Failure> {
+    pub(crate) async fn truncate_collection(&self, name: &CollectionName) -> Result<(), Failure> {
         let id = self.resolve(name)?.id;
         // The rows are gone with the first step, and the later ones need both stores.
         self.parts.catalog.confirm(id).await?;
@@ -286,11 +334,11 @@ fn check_schema_supports(
 }
 
 /// Refuses a change of properties that would have no effect on this collection.
-fn check_change(meta: &CollectionMeta, change: &AlterParams) -> Result<(), Failure> {
-    check_schema_supports(&meta.schema, &change.set)?;
+fn check_change(meta: &CollectionMeta, set: &[(String, String)]) -> Result<(), Failure> {
+    check_schema_supports(&meta.schema, set)?;
     let becomes_enabled = |key: &str| {
         let is_set = meta.properties.get(key).is_some_and(|v| is_on(v));
-        !is_set && change.set.iter().any(|(k, value)| k == key && is_on(value))
+        !is_set && set.iter().any(|(k, value)| k == key && is_on(value))
     };
     // Milvus refuses this because its index depends on it. Switching isolation off is always
     // allowed.
@@ -303,10 +351,7 @@ fn check_change(meta: &CollectionMeta, change: &AlterParams) -> Result<(), Failu
         properties::COLLECTION_REPLICAS,
         properties::COLLECTION_RESOURCE_GROUPS,
     ];
-    let changed_key = change
-        .set
-        .iter()
-        .find(|(k, _)| replica_keys.contains(&k.as_str()));
+    let changed_key = set.iter().find(|(k, _)| replica_keys.contains(&k.as_str()));
     if let (Some((key, _)), Some(_)) = (changed_key, &meta.load) {
         return Err(Failure::invalid(format!(
             "{key} counts when a collection is loaded: release it first, or load it again with the number of replicas and the resource groups"
@@ -318,7 +363,7 @@ fn check_change(meta: &CollectionMeta, change: &AlterParams) -> Result<(), Failu
 /// Removes keys and sets others. Existing keys keep their place.
 pub(crate) fn alter(params: &mut Params, change: &AlterParams) {
     params.retain(|(key, _)| !change.remove.contains(key));
-    for (key, value) in &change.set {
+    for Pair { key, value } in &change.set {
         match params.iter_mut().find(|(k, _)| k == key) {
             Some((_, old)) => old.clone_from(value),
             None => params.push((key.clone(), value.clone())),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use holdfast_node_api::{
-    coordinator::{CompactionProgress, MergePlan, MergeState},
+    coordinator::{CompactionProgress, Done, MergePlan, MergeState},
     worker::CompactionJob,
 };
 use holdfast_types::{CollectionId, Failure, PartitionId, SegmentId};
@@ -32,9 +32,13 @@ struct Compaction {
 
 impl Compaction {
     fn is_done(&self) -> bool {
-        let open =
-            |plan: &MergePlan| matches!(plan.state, MergeState::Waiting | MergeState::Running);
-        !self.plans.iter().any(open)
+        let has_ended = |plan: &MergePlan| {
+            matches!(
+                plan.state,
+                Some(MergeState::Done(_) | MergeState::Failed(_))
+            )
+        };
+        self.plans.iter().all(has_ended)
     }
 }
 
@@ -87,11 +91,12 @@ impl Compactions {
             plans.push(MergePlan {
                 id: number,
                 compaction: id,
-                shard: job.shard,
-                partition,
-                sources: job.sources.clone(),
+                collection: job.shard.collection.0,
+                shard: job.shard.index,
+                partition: partition.0,
+                sources: job.sources.iter().map(|id| id.0).collect(),
                 target: None,
-                state: MergeState::Waiting,
+                state: Some(MergeState::Waiting(Done {})),
             });
             self.queue.push_back(QueuedMerge {
                 job,
@@ -118,7 +123,7 @@ impl Compactions {
     pub(crate) fn start_next(&mut self) -> Option<QueuedMerge> {
         let next = self.queue.pop_front()?;
         self.running.clone_from(&next.job.sources);
-        self.set_state(&next, MergeState::Running, None);
+        self.set_state(&next, MergeState::Running(Done {}), None);
         Some(next)
     }
 
@@ -132,13 +137,13 @@ impl Compactions {
             }
         }
         let target = target.unwrap_or(SegmentId(0));
-        self.set_state(merge, MergeState::Done, Some(target));
+        self.set_state(merge, MergeState::Done(Done {}), Some(target));
     }
 
     /// The running merge did not find its segments: they were merged or dropped before.
     pub(crate) fn obsolete(&mut self, merge: &QueuedMerge) {
         self.running.clear();
-        self.set_state(merge, MergeState::Done, None);
+        self.set_state(merge, MergeState::Done(Done {}), None);
     }
 
     /// The running merge has failed for good.
@@ -150,7 +155,7 @@ impl Compactions {
     /// The running merge has failed, and goes to the end of the queue.
     pub(crate) fn requeue(&mut self, mut merge: QueuedMerge) {
         self.running.clear();
-        self.set_state(&merge, MergeState::Waiting, None);
+        self.set_state(&merge, MergeState::Waiting(Done {}), None);
         merge.attempts += 1;
         self.queue.push_back(merge);
     }
@@ -159,8 +164,8 @@ impl Compactions {
         let (id, at) = merge.plan;
         // A compaction that is not done is never forgotten.
         if let Some(plan) = self.by_id.get_mut(&id).and_then(|r| r.plans.get_mut(at)) {
-            plan.state = state;
-            plan.target = target;
+            plan.state = Some(state);
+            plan.target = target.map(|id| id.0);
         }
     }
 
@@ -211,9 +216,9 @@ fn progress<'r>(compactions: impl Iterator<Item = &'r Compaction>) -> Compaction
     let mut progress = CompactionProgress::default();
     for plan in compactions.flat_map(|compaction| &compaction.plans) {
         match plan.state {
-            MergeState::Waiting | MergeState::Running => progress.executing += 1,
-            MergeState::Done => progress.completed += 1,
-            MergeState::Failed(_) => progress.failed += 1,
+            Some(MergeState::Waiting(_) | MergeState::Running(_)) | None => progress.executing += 1,
+            Some(MergeState::Done(_)) => progress.completed += 1,
+            Some(MergeState::Failed(_)) => progress.failed += 1,
         }
         progress.plans.push(plan.clone());
     }
@@ -278,11 +283,8 @@ mod tests {
             (0, 3, 1)
         );
         let targets: Vec<_> = progress.plans.iter().map(|p| p.target).collect();
-        assert_eq!(
-            targets,
-            [Some(SegmentId(10)), None, Some(SegmentId(0)), None]
-        );
-        let why = MergeState::Failed("a bad block".to_owned());
+        assert_eq!(targets, [Some(10), None, Some(0), None]);
+        let why = Some(MergeState::Failed("a bad block".to_owned()));
         assert_eq!((progress.plans[1].id, &progress.plans[1].state), (11, &why));
         assert_eq!(compactions.progress_of(COLLECTION), progress);
         let other = compactions.progress_of(CollectionId(2));
@@ -326,7 +328,10 @@ mod tests {
         compactions.done(&started, Some(SegmentId(6)));
         let states: Vec<_> = compactions.progress_of(COLLECTION).plans;
         let states: Vec<_> = states.into_iter().map(|p| p.state).collect();
-        assert_eq!(states, [MergeState::Done, MergeState::Waiting]);
+        assert_eq!(
+            states,
+            [MergeState::Done(Done {}), MergeState::Waiting(Done {})].map(Some)
+        );
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_expr::qualified_path;
 use holdfast_meta::{CollectionMeta, NameOf, check_name};
-use holdfast_node_api::coordinator::{AlterParams, CollectionName};
+use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, VectorType,
     limits::{MAX_ARRAY_CAPACITY, MAX_FIELDS, MAX_VARCHAR_LENGTH, MAX_VECTOR_FIELDS, MIN_DIM},
@@ -23,7 +23,7 @@ const DESCRIPTION: &str = "field.description";
 const MMAP_ALIAS: &str = "mmap_enabled";
 
 impl CoordinatorService {
-    pub(crate) async fn change_field(
+    pub(crate) async fn alter_field(
         &self,
         name: &CollectionName,
         field: &str,
@@ -43,7 +43,7 @@ impl CoordinatorService {
         .await
     }
 
-    pub(crate) async fn append_field(
+    pub(crate) async fn add_field(
         &self,
         name: &CollectionName,
         field: FieldSchema,
@@ -52,7 +52,7 @@ impl CoordinatorService {
             .await
     }
 
-    pub(crate) async fn remove_field(
+    pub(crate) async fn drop_field(
         &self,
         name: &CollectionName,
         field: &str,
@@ -104,7 +104,7 @@ impl CoordinatorService {
 /// Changes a field's type parameters.
 fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Result<(), Failure> {
     let mut change = change.clone();
-    let keys = change.set.iter_mut().map(|(key, _)| key);
+    let keys = change.set.iter_mut().map(|pair| &mut pair.key);
     for key in keys.chain(&mut change.remove) {
         if key == MMAP_ALIAS {
             MMAP.clone_into(key);
@@ -117,7 +117,7 @@ fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Result<(), Fai
             )));
         }
     }
-    for (key, value) in &change.set {
+    for Pair { key, value } in &change.set {
         match key.as_str() {
             MAX_LENGTH => {
                 if *field.data_type.element_or_self() != DataType::VarChar {
@@ -153,7 +153,7 @@ fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Result<(), Fai
             }
         }
     }
-    change.set.retain(|(key, _)| key != DESCRIPTION);
+    change.set.retain(|pair| pair.key != DESCRIPTION);
     alter(&mut field.type_params, &change);
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::{CoordinatorService, partitions::partition_not_found};
 pub(crate) const STORE_WAIT: Duration = Duration::from_secs(5);
 
 impl CoordinatorService {
-    pub(crate) async fn flush_now(&self, name: &CollectionName) -> Result<FlushReport, Failure> {
+    pub(crate) async fn flush(&self, name: &CollectionName) -> Result<FlushReport, Failure> {
         let meta = self.resolve(name)?;
         let flushing = self.parts.streams.flush(meta.id.into());
         let flushed = self.parts.store.unless_down(STORE_WAIT, flushing).await?;
@@ -24,14 +24,14 @@ impl CoordinatorService {
         let manifests = self.manifests_of(&meta).await?;
         let all = manifests.iter().flat_map(|m| &m.segments);
         Ok(FlushReport {
-            collection: meta.id,
-            segments: flushed.segments,
-            all_segments: all.map(|s| s.id).collect(),
-            ts: flushed.ts,
+            collection: meta.id.0,
+            segments: flushed.segments.iter().map(|id| id.0).collect(),
+            all_segments: all.map(|s| s.id.0).collect(),
+            ts: flushed.ts.0,
         })
     }
 
-    pub(crate) async fn list_segments(
+    pub(crate) async fn stored_segments(
         &self,
         name: &CollectionName,
     ) -> Result<Vec<StoredSegment>, Failure> {
@@ -40,22 +40,28 @@ impl CoordinatorService {
         let compactions = self.compactions.lock();
         let mut found = Vec::new();
         for manifest in &manifests {
-            found.extend(manifest.segments.iter().map(|s| StoredSegment {
-                id: s.id,
-                partition: s.partition,
-                shard: manifest.shard.index,
-                rows: s.rows,
-                deleted_rows: s.deleted_rows,
-                bytes: s.bytes,
-                level: s.level,
-                indexes: s.indexes.iter().map(|i| i.index).collect(),
-                merged_from: compactions.merged_from(s.id),
+            found.extend(manifest.segments.iter().map(|s| {
+                StoredSegment {
+                    id: s.id.0,
+                    partition: s.partition.0,
+                    shard: manifest.shard.index,
+                    rows: s.rows,
+                    deleted_rows: s.deleted_rows,
+                    bytes: s.bytes,
+                    level: s.level,
+                    indexes: s.indexes.iter().map(|i| i.index.0).collect(),
+                    merged_from: compactions
+                        .merged_from(s.id)
+                        .iter()
+                        .map(|id| id.0)
+                        .collect(),
+                }
             }));
         }
         Ok(found)
     }
 
-    pub(crate) async fn count_rows(
+    pub(crate) async fn statistics(
         &self,
         name: &CollectionName,
         partition: Option<&str>,

@@ -8,7 +8,9 @@
 use std::sync::Arc;
 
 use holdfast_meta::CollectionMeta;
-use holdfast_node_api::coordinator::{AddFunction, CollectionName, CreateIndex, FunctionChange};
+use holdfast_node_api::coordinator::{
+    AddFunction, CollectionName, CreateIndexRequest, FunctionChange, Pair,
+};
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, FileRole, FunctionId, FunctionKind,
@@ -22,7 +24,7 @@ use crate::{
 };
 
 impl CoordinatorService {
-    pub(crate) async fn append_function(&self, add: AddFunction) -> Result<(), Failure> {
+    pub(crate) async fn add_function(&self, add: AddFunction) -> Result<(), Failure> {
         let AddFunction {
             name,
             output,
@@ -30,11 +32,11 @@ impl CoordinatorService {
             index,
             index_params,
         } = add;
-        let index = CreateIndex {
+        let index = CreateIndexRequest {
             name: name.clone(),
             field: output.name.clone(),
             index,
-            params: index_params,
+            params: Pair::list(index_params),
         };
         let index_id = IndexId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();
@@ -48,7 +50,7 @@ impl CoordinatorService {
         })
         .await?;
         // Rows in memory get their output when they are flushed or merged.
-        if let Err(failure) = self.flush_now(&name).await {
+        if let Err(failure) = self.flush(&name).await {
             // The function exists, so the call has succeeded. The next flush does the same.
             tracing::warn!(
                 collection = name.collection,
@@ -59,16 +61,16 @@ impl CoordinatorService {
         Ok(())
     }
 
-    pub(crate) async fn change_attached_functions(
+    pub(crate) async fn change_functions(
         &self,
         name: &CollectionName,
-        change: &FunctionChange,
+        change: FunctionChange,
     ) -> Result<(), Failure> {
-        self.change_schema(name, |meta| apply(Arc::make_mut(&mut meta.schema), change))
+        self.change_schema(name, |meta| apply(Arc::make_mut(&mut meta.schema), &change))
             .await
     }
 
-    pub(crate) async fn remove_function(
+    pub(crate) async fn drop_function(
         &self,
         name: &CollectionName,
         function: &str,

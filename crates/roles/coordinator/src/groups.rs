@@ -8,7 +8,7 @@ use std::{
 
 use holdfast_meta::{DEFAULT_RESOURCE_GROUP, LoadSpec, collection_not_loaded, not_enough_nodes};
 use holdfast_node_api::{
-    coordinator::{CollectionName, GroupChange, Transfer},
+    coordinator::{ChangeGroupsRequest, CollectionName, GroupChange, TransferRequest},
     query_node::node_names,
 };
 use holdfast_types::{Code, Failure};
@@ -16,10 +16,13 @@ use holdfast_types::{Code, Failure};
 use crate::{CoordinatorService, collections::with_client_name};
 
 impl CoordinatorService {
-    pub(crate) async fn change_resource_groups(&self, change: GroupChange) -> Result<(), Failure> {
+    pub(crate) async fn change_groups(&self, request: &ChangeGroupsRequest) -> Result<(), Failure> {
+        let change = request.change.as_ref().ok_or_else(|| {
+            Failure::internal("a change of resource groups that this version does not know")
+        })?;
         // Prevents a load into a group while it is being dropped.
         let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
-        if let GroupChange::Drop(name) = &change {
+        if let GroupChange::Drop(name) = change {
             let snapshot = self.parts.catalog.snapshot();
             let mut loaded = snapshot.collections().filter(|meta| {
                 let load = meta.load.as_ref();
@@ -35,9 +38,13 @@ impl CoordinatorService {
         let changed = self
             .parts
             .catalog
-            .update_resource_groups(|groups| match &change {
-                GroupChange::Create(name, size) => groups.with(name, size.clone()),
-                GroupChange::Resize(sizes) => groups.resized(sizes.iter().cloned()),
+            .update_resource_groups(|groups| match change {
+                GroupChange::Create(group) => groups.with(&group.name, group.size()),
+                GroupChange::Resize(new) => groups.resized(
+                    new.groups
+                        .iter()
+                        .map(|group| (group.name.clone(), group.size())),
+                ),
                 GroupChange::Drop(name) => groups.without(name),
             });
         changed.await?;
@@ -45,8 +52,15 @@ impl CoordinatorService {
         Ok(())
     }
 
-    pub(crate) async fn transfer_nodes(&self, transfer: &Transfer) -> Result<(), Failure> {
-        let Transfer {
+    pub(crate) async fn transfer(&self, transfer: &TransferRequest) -> Result<(), Failure> {
+        match &transfer.collection {
+            Some(name) => self.transfer_replicas(name, transfer).await,
+            None => self.transfer_nodes(transfer).await,
+        }
+    }
+
+    async fn transfer_nodes(&self, transfer: &TransferRequest) -> Result<(), Failure> {
+        let TransferRequest {
             from, to, count, ..
         } = transfer;
         let nodes = node_names(&*self.parts.queries);
@@ -64,10 +78,10 @@ impl CoordinatorService {
         Ok(())
     }
 
-    pub(crate) async fn transfer_replicas(
+    async fn transfer_replicas(
         &self,
         name: &CollectionName,
-        transfer: &Transfer,
+        transfer: &TransferRequest,
     ) -> Result<(), Failure> {
         let meta = self.resolve(name)?;
         let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
@@ -144,8 +158,8 @@ fn replicas_per_group(load: &LoadSpec) -> BTreeMap<&str, u32> {
 }
 
 /// The groups of a collection after a transfer of replicas.
-fn groups_after(load: &LoadSpec, transfer: &Transfer) -> Result<Vec<String>, Failure> {
-    let Transfer {
+fn groups_after(load: &LoadSpec, transfer: &TransferRequest) -> Result<Vec<String>, Failure> {
+    let TransferRequest {
         from, to, count, ..
     } = transfer;
     if from == to {

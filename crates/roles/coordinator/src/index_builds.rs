@@ -194,10 +194,10 @@ impl CoordinatorService {
         job
     }
 
-    pub(crate) async fn current_index_progress(
+    pub(crate) async fn index_progress(
         &self,
         name: &CollectionName,
-        until: Option<Timestamp>,
+        until: Option<u64>,
     ) -> Result<Vec<IndexProgress>, Failure> {
         let meta = self.resolve(name)?;
         if meta.indexes.is_empty() {
@@ -207,7 +207,7 @@ impl CoordinatorService {
         // missed.
         let fresh = self.parts.streams.fresh_segments(meta.id.into()).await?;
         let manifests = self.manifests_of(&meta).await?;
-        let rows_min = self.options.index_rows_min;
+        let (until, rows_min) = (until.map(Timestamp), self.options.index_rows_min);
         let failures = self.index_failures.lock();
         let progress = |index| {
             let mut progress = index_jobs::progress(index, &manifests, &fresh, until, rows_min);

@@ -72,7 +72,7 @@ pub(crate) fn progress(
 ) -> IndexProgress {
     let fresh_rows: u64 = fresh.iter().map(|s| s.rows).sum();
     let mut progress = IndexProgress {
-        index: index.id,
+        index: index.id.0,
         indexed_rows: fresh_rows,
         total_rows: fresh_rows,
         pending_rows: 0,

@@ -2,7 +2,7 @@
 
 use holdfast_expr::{name_of_path, parse_json_path};
 use holdfast_meta::{CollectionMeta, IndexMeta, JsonPathMeta, NameOf, check_name};
-use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateIndex};
+use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateIndexRequest, Pair};
 use holdfast_types::{
     Code, DataType, Failure, FieldSchema, IndexId, Timestamp, limits::MAX_NAME_LENGTH,
 };
@@ -14,19 +14,19 @@ use crate::{
 };
 
 impl CoordinatorService {
-    pub(crate) async fn define_index(&self, create: CreateIndex) -> Result<(), Failure> {
+    pub(crate) async fn create_index(&self, create: &CreateIndexRequest) -> Result<(), Failure> {
         if !create.index.is_empty() {
             check_name(NameOf::Index, &create.index)?;
         }
         let meta = self.resolve(&create.name)?;
         // Refused and repeated calls use up no id.
-        if with_index(&meta, &create, IndexId(0), Timestamp::ZERO)?.is_none() {
+        if with_index(&meta, create, IndexId(0), Timestamp::ZERO)?.is_none() {
             return self.parts.catalog.confirm(meta.id).await;
         }
         let id = IndexId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();
         let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
-            Ok(with_index(old, &create, id, created)?.unwrap_or_else(|| old.clone()))
+            Ok(with_index(old, create, id, created)?.unwrap_or_else(|| old.clone()))
         });
         let changed = changed
             .await
@@ -38,13 +38,13 @@ impl CoordinatorService {
         Ok(())
     }
 
-    pub(crate) async fn change_index(
+    pub(crate) async fn alter_index(
         &self,
         name: &CollectionName,
         index: &str,
         change: &AlterParams,
     ) -> Result<(), Failure> {
-        let keys = change.set.iter().map(|(key, _)| key);
+        let keys = change.set.iter().map(|pair| &pair.key);
         if let Some(key) = keys
             .chain(&change.remove)
             .find(|k| !index_params::is_alterable(k))
@@ -53,7 +53,7 @@ impl CoordinatorService {
                 "{key} is not a configable index property"
             )));
         }
-        for (key, value) in &change.set {
+        for Pair { key, value } in &change.set {
             index_params::check_alterable(key, value)?;
         }
         let id = self.resolve(name)?.id;
@@ -76,7 +76,7 @@ impl CoordinatorService {
             .map_err(|e| with_client_name(e, name))
     }
 
-    pub(crate) async fn remove_index(
+    pub(crate) async fn drop_index(
         &self,
         name: &CollectionName,
         field: &str,
@@ -121,12 +121,12 @@ fn is_in_use(meta: &CollectionMeta, index: &IndexMeta) -> bool {
 /// Adds an index to the collection; `None` if it exists already.
 pub(crate) fn with_index(
     meta: &CollectionMeta,
-    create: &CreateIndex,
+    create: &CreateIndexRequest,
     id: IndexId,
     created: Timestamp,
 ) -> Result<Option<CollectionMeta>, Failure> {
     let field = indexed_field(meta, create)?;
-    let resolved = index_params::resolve(field, &meta.schema, &create.params)?;
+    let resolved = index_params::resolve(field, &meta.schema, &Pair::tuples(&create.params))?;
     let default_name = || format!("{}{}", field.name, resolved.suffix);
     // The same path can be written in several ways.
     let place = |json: &Option<JsonPathMeta>| {
@@ -178,9 +178,9 @@ fn cast(json: Option<&JsonPathMeta>) -> Option<&DataType> {
 /// returns the dynamic field.
 fn indexed_field<'a>(
     meta: &'a CollectionMeta,
-    create: &CreateIndex,
+    create: &CreateIndexRequest,
 ) -> Result<&'a FieldSchema, Failure> {
-    let is_path = create.params.iter().any(|(key, _)| key == JSON_CAST_TYPE);
+    let is_path = create.params.iter().any(|pair| pair.key == JSON_CAST_TYPE);
     meta.schema
         .field(&create.field)
         .or_else(|| meta.schema.dynamic().filter(|_| is_path))

@@ -8,8 +8,8 @@
 //! | module         | what it knows                                                     |
 //! |----------------|-------------------------------------------------------------------|
 //! | [`options`]    | settings                                                          |
-//! | [`service`]    | the coordinator's components, its loops, and the calls of a proxy |
-//! | `collections`  | DDL of databases and collections; the two phases of a drop        |
+//! | [`service`]    | the coordinator's components and its loops                        |
+//! | `collections`  | DDL of databases, collections and aliases; the phases of a drop   |
 //! | `properties`   | which properties are accepted, and what they mean                 |
 //! | `fields`       | DDL of fields                                                     |
 //! | `functions`    | DDL of functions                                                  |

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_meta::{CollectionMeta, DatabaseMeta, LoadSpec};
 use holdfast_node_api::{
-    coordinator::{CollectionName, Load, LoadState},
+    coordinator::{CollectionName, LoadRequest, LoadState},
     query_node::LoadProgress,
 };
 use holdfast_types::{Code, Failure, FieldId};
@@ -18,11 +18,8 @@ use crate::{
 };
 
 impl CoordinatorService {
-    pub(crate) async fn load_collection(
-        &self,
-        name: &CollectionName,
-        load: &Load,
-    ) -> Result<(), Failure> {
+    pub(crate) async fn load(&self, load: &LoadRequest) -> Result<(), Failure> {
+        let name = &load.name;
         let meta = self.resolve(name)?;
         if !load.partitions.is_empty() {
             refuse_with_partition_key(&meta, "load partitions")?;
@@ -46,7 +43,7 @@ impl CoordinatorService {
         Ok(())
     }
 
-    pub(crate) async fn release_collection(&self, name: &CollectionName) -> Result<(), Failure> {
+    pub(crate) async fn release(&self, name: &CollectionName) -> Result<(), Failure> {
         let meta = self.resolve(name)?;
         let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
@@ -60,7 +57,7 @@ impl CoordinatorService {
         Ok(())
     }
 
-    pub(crate) async fn release_some_partitions(
+    pub(crate) async fn release_partitions(
         &self,
         name: &CollectionName,
         partitions: &[String],
@@ -93,7 +90,7 @@ impl CoordinatorService {
         Ok(())
     }
 
-    pub(crate) async fn current_load_state(
+    pub(crate) async fn load_state(
         &self,
         name: &CollectionName,
         partitions: &[String],
@@ -133,17 +130,18 @@ impl CoordinatorService {
 fn with_default_replicas(
     meta: &CollectionMeta,
     database: Option<&Arc<DatabaseMeta>>,
-    load: &Load,
-) -> Load {
+    load: &LoadRequest,
+) -> LoadRequest {
     let mut load = load.clone();
-    if meta.load.is_none() && load.replicas == 0 && load.groups.is_empty() {
-        (load.replicas, load.groups) = properties::default_replicas(meta, database.map(|d| &**d));
+    if meta.load.is_none() && load.replicas == 0 && load.resource_groups.is_empty() {
+        (load.replicas, load.resource_groups) =
+            properties::default_replicas(meta, database.map(|d| &**d));
     }
     load
 }
 
 /// What is loaded after this call.
-fn new_spec(meta: &CollectionMeta, load: &Load) -> Result<LoadSpec, Failure> {
+fn new_spec(meta: &CollectionMeta, load: &LoadRequest) -> Result<LoadSpec, Failure> {
     let requested = ids_of(meta, &load.partitions)?;
     let fields = fields(meta, &load.fields)?;
     let Some(old) = &meta.load else {
@@ -189,16 +187,16 @@ fn new_spec(meta: &CollectionMeta, load: &Load) -> Result<LoadSpec, Failure> {
 /// The number of replicas, and their resource groups. Keeps the previous ones if the client did not
 /// choose any.
 fn replicas_and_groups(
-    load: &Load,
+    load: &LoadRequest,
     before: u32,
     groups: &[String],
 ) -> Result<(u32, Vec<String>), Failure> {
-    let replicas = match (load.replicas, load.groups.len()) {
+    let replicas = match (load.replicas, load.resource_groups.len()) {
         (0, 0 | 1) => before,
         (0, groups) => u32::try_from(groups).unwrap_or(u32::MAX),
         (chosen, _) => chosen,
     };
-    let groups = match &*load.groups {
+    let groups = match &*load.resource_groups {
         [] => groups,
         chosen => chosen,
     };

@@ -4,7 +4,7 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
-    coordinator::{CollectionName, NOTHING_TO_MERGE},
+    coordinator::{CollectionName, CompactionProgress, NOTHING_TO_MERGE},
     worker::{Compacted, CompactionJob, JobOutcome},
 };
 use holdfast_runtime::Shutdown;
@@ -257,11 +257,7 @@ impl CoordinatorService {
         is_final
     }
 
-    pub(crate) async fn request_compaction(
-        &self,
-        name: &CollectionName,
-        force: bool,
-    ) -> Result<i64, Failure> {
+    pub(crate) async fn compact(&self, name: &CollectionName, force: bool) -> Result<i64, Failure> {
         let meta = self.resolve(name)?;
         let dead_rows = self.dead_rows().await?;
         let manifests = self.manifests_of(&meta).await?;
@@ -278,5 +274,17 @@ impl CoordinatorService {
         // A merge of this collection may be running already. Then the client waits for that one.
         let running = self.compactions.lock().unfinished(meta.id);
         Ok(running.unwrap_or(NOTHING_TO_MERGE))
+    }
+
+    pub(crate) async fn compaction_progress(&self, id: i64) -> Result<CompactionProgress, Failure> {
+        Ok(self.compactions.lock().progress(id))
+    }
+
+    pub(crate) async fn compactions(
+        &self,
+        name: &CollectionName,
+    ) -> Result<CompactionProgress, Failure> {
+        let collection = self.resolve(name)?.id;
+        Ok(self.compactions.lock().progress_of(collection))
     }
 }

@@ -10,7 +10,7 @@ use crate::{
 };
 
 impl CoordinatorService {
-    pub(crate) async fn add_partition(
+    pub(crate) async fn create_partition(
         &self,
         name: &CollectionName,
         partition: &str,
@@ -52,7 +52,7 @@ impl CoordinatorService {
             .map_err(|e| with_client_name(e, name))
     }
 
-    pub(crate) async fn remove_partition(
+    pub(crate) async fn drop_partition(
         &self,
         name: &CollectionName,
         partition: &str,

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use holdfast_meta::{CollectionMeta, LoadSpec, collection_not_loaded};
 use holdfast_node_api::{
-    coordinator::{CollectionName, Relocation},
+    coordinator::RelocateRequest,
     query_node::{LoadedSegment, node_names},
 };
 use holdfast_storage::Manifest;
@@ -23,11 +23,8 @@ const CHECK_PERIOD: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
 impl CoordinatorService {
-    pub(crate) async fn move_segments(
-        &self,
-        name: &CollectionName,
-        what: &Relocation,
-    ) -> Result<(), Failure> {
+    pub(crate) async fn relocate(&self, what: &RelocateRequest) -> Result<(), Failure> {
+        let name = &what.name;
         let id = self.resolve(name)?.id;
         let loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let meta = self.resolve(name)?;
@@ -87,7 +84,7 @@ impl CoordinatorService {
     fn destinations(
         &self,
         load: &LoadSpec,
-        what: &Relocation,
+        what: &RelocateRequest,
     ) -> Result<(Vec<String>, usize), Failure> {
         let snapshot = self.parts.catalog.snapshot();
         let nodes = node_names(&*self.parts.queries);
@@ -171,13 +168,13 @@ fn served_by<'s>(
 /// the collection, and no copy of this segment yet.
 fn plan(
     segments: &[LoadedSegment],
-    what: &Relocation,
+    what: &RelocateRequest,
     to: &[String],
     copies: usize,
 ) -> Result<PinnedSegments, Failure> {
     let size = |node| served_by(segments, node).map(|segment| segment.bytes).sum();
     let mut sizes: Vec<(u64, &String)> = to.iter().map(|node| (size(node), node)).collect();
-    let mut wanted: BTreeSet<SegmentId> = what.segments.iter().copied().collect();
+    let mut wanted: BTreeSet<SegmentId> = what.segments.iter().copied().map(SegmentId).collect();
     if wanted.is_empty() {
         wanted.extend(served_by(segments, &what.from).map(|segment| segment.id));
     }

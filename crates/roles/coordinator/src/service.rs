@@ -1,26 +1,15 @@
-//! The coordinator's components, its loops, and the calls of a proxy.
+//! The coordinator's components and its loops.
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use holdfast_access::Access;
 use holdfast_backup::{OpenLocation, OwnBackups};
 use holdfast_index::GraphBuilder;
 use holdfast_meta::{Catalog, CollectionMeta};
-use holdfast_node_api::{
-    Coordinator, QueryNode, StreamNode, Worker,
-    coordinator::{
-        AddFunction, AlterParams, CollectionName, CompactionProgress, CreateCollection,
-        CreateIndex, FlushReport, FunctionChange, GroupChange, IndexProgress, Load, LoadState,
-        Params, Relocation, Statistics, StoredSegment, Transfer,
-    },
-};
+use holdfast_node_api::{QueryNode, StreamNode, Worker, coordinator::CollectionName};
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
 use holdfast_storage::{Manifest, Manifests, Store, gc::Pins};
-use holdfast_types::{
-    ChannelId, CollectionId, Failure, FieldSchema, IndexId, SegmentId, ShardId, Timestamp,
-    backup::{BackupJob, BackupJobRequest, BackupTask},
-};
+use holdfast_types::{ChannelId, CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp};
 use parking_lot::Mutex;
 
 use crate::{
@@ -177,236 +166,15 @@ impl CoordinatorService {
         self.merge_work.announce(collection);
     }
 
+    pub(crate) async fn timestamp(&self) -> Result<Timestamp, Failure> {
+        Ok(self.hlc.now())
+    }
+
     /// The wall clock as a timestamp, to compute ages.
     pub(crate) fn wall_clock(&self) -> Timestamp {
         Timestamp::from_unix_ms(self.parts.clock.unix_ms())
     }
 }
 
-#[async_trait]
-impl Coordinator for CoordinatorService {
-    async fn create_database(&self, name: &str, properties: Params) -> Result<(), Failure> {
-        self.add_database(name, properties).await
-    }
-
-    async fn alter_database(&self, name: &str, change: AlterParams) -> Result<(), Failure> {
-        self.change_database(name, &change).await
-    }
-
-    async fn drop_database(&self, name: &str) -> Result<(), Failure> {
-        // A missing database is no error.
-        self.parts.catalog.drop_database(name).await.map(drop)
-    }
-
-    async fn create_collection(&self, create: CreateCollection) -> Result<(), Failure> {
-        self.add_collection(create).await
-    }
-
-    async fn drop_collection(&self, name: &CollectionName) -> Result<(), Failure> {
-        self.remove_collection(name).await
-    }
-
-    async fn rename_collection(
-        &self,
-        name: &CollectionName,
-        to: &CollectionName,
-    ) -> Result<(), Failure> {
-        let now = self.hlc.next();
-        let catalog = &self.parts.catalog;
-        catalog
-            .rename_collection(
-                &name.database,
-                &name.collection,
-                &to.database,
-                &to.collection,
-                now,
-            )
-            .await
-            .map(drop)
-    }
-
-    async fn alter_collection(
-        &self,
-        name: &CollectionName,
-        change: AlterParams,
-    ) -> Result<(), Failure> {
-        self.change_collection(name, &change).await
-    }
-
-    async fn alter_field(
-        &self,
-        name: &CollectionName,
-        field: &str,
-        change: AlterParams,
-    ) -> Result<(), Failure> {
-        self.change_field(name, field, &change).await
-    }
-
-    async fn add_field(&self, name: &CollectionName, field: FieldSchema) -> Result<(), Failure> {
-        self.append_field(name, field).await
-    }
-
-    async fn drop_field(&self, name: &CollectionName, field: &str) -> Result<(), Failure> {
-        self.remove_field(name, field).await
-    }
-
-    async fn add_function(&self, add: AddFunction) -> Result<(), Failure> {
-        self.append_function(add).await
-    }
-
-    async fn drop_function(&self, name: &CollectionName, function: &str) -> Result<(), Failure> {
-        self.remove_function(name, function).await
-    }
-
-    async fn change_functions(
-        &self,
-        name: &CollectionName,
-        change: FunctionChange,
-    ) -> Result<(), Failure> {
-        self.change_attached_functions(name, &change).await
-    }
-
-    async fn truncate_collection(&self, name: &CollectionName) -> Result<(), Failure> {
-        self.remove_all_rows(name).await
-    }
-
-    async fn create_partition(
-        &self,
-        name: &CollectionName,
-        partition: &str,
-    ) -> Result<(), Failure> {
-        self.add_partition(name, partition).await
-    }
-
-    async fn drop_partition(&self, name: &CollectionName, partition: &str) -> Result<(), Failure> {
-        self.remove_partition(name, partition).await
-    }
-
-    async fn create_alias(&self, name: &CollectionName, alias: &str) -> Result<(), Failure> {
-        let catalog = &self.parts.catalog;
-        catalog
-            .create_alias(&name.database, alias, &name.collection)
-            .await
-    }
-
-    async fn alter_alias(&self, name: &CollectionName, alias: &str) -> Result<(), Failure> {
-        let catalog = &self.parts.catalog;
-        catalog
-            .alter_alias(&name.database, alias, &name.collection)
-            .await
-    }
-
-    async fn drop_alias(&self, database: &str, alias: &str) -> Result<(), Failure> {
-        self.parts.catalog.drop_alias(database, alias).await
-    }
-
-    async fn create_index(&self, create: CreateIndex) -> Result<(), Failure> {
-        self.define_index(create).await
-    }
-
-    async fn alter_index(
-        &self,
-        name: &CollectionName,
-        index: &str,
-        change: AlterParams,
-    ) -> Result<(), Failure> {
-        self.change_index(name, index, &change).await
-    }
-
-    async fn drop_index(
-        &self,
-        name: &CollectionName,
-        field: &str,
-        index: &str,
-    ) -> Result<(), Failure> {
-        self.remove_index(name, field, index).await
-    }
-
-    async fn index_progress(
-        &self,
-        name: &CollectionName,
-        until: Option<Timestamp>,
-    ) -> Result<Vec<IndexProgress>, Failure> {
-        self.current_index_progress(name, until).await
-    }
-
-    async fn load(&self, name: &CollectionName, load: Load) -> Result<(), Failure> {
-        self.load_collection(name, &load).await
-    }
-
-    async fn release(&self, name: &CollectionName) -> Result<(), Failure> {
-        self.release_collection(name).await
-    }
-
-    async fn release_partitions(
-        &self,
-        name: &CollectionName,
-        partitions: &[String],
-    ) -> Result<(), Failure> {
-        self.release_some_partitions(name, partitions).await
-    }
-
-    async fn load_state(
-        &self,
-        name: &CollectionName,
-        partitions: &[String],
-    ) -> Result<LoadState, Failure> {
-        self.current_load_state(name, partitions).await
-    }
-
-    async fn change_groups(&self, change: GroupChange) -> Result<(), Failure> {
-        self.change_resource_groups(change).await
-    }
-
-    async fn transfer(&self, transfer: Transfer) -> Result<(), Failure> {
-        match &transfer.collection {
-            Some(name) => self.transfer_replicas(name, &transfer).await,
-            None => self.transfer_nodes(&transfer).await,
-        }
-    }
-
-    async fn relocate(&self, name: &CollectionName, what: Relocation) -> Result<(), Failure> {
-        self.move_segments(name, &what).await
-    }
-
-    async fn flush(&self, name: &CollectionName) -> Result<FlushReport, Failure> {
-        self.flush_now(name).await
-    }
-
-    async fn compact(&self, name: &CollectionName, force: bool) -> Result<i64, Failure> {
-        self.request_compaction(name, force).await
-    }
-
-    async fn compaction_progress(&self, id: i64) -> Result<CompactionProgress, Failure> {
-        Ok(self.compactions.lock().progress(id))
-    }
-
-    async fn compactions(&self, name: &CollectionName) -> Result<CompactionProgress, Failure> {
-        let collection = self.resolve(name)?.id;
-        Ok(self.compactions.lock().progress_of(collection))
-    }
-
-    async fn stored_segments(&self, name: &CollectionName) -> Result<Vec<StoredSegment>, Failure> {
-        self.list_segments(name).await
-    }
-
-    async fn statistics(
-        &self,
-        name: &CollectionName,
-        partition: Option<&str>,
-    ) -> Result<Statistics, Failure> {
-        self.count_rows(name, partition).await
-    }
-
-    async fn timestamp(&self) -> Result<Timestamp, Failure> {
-        Ok(self.hlc.now())
-    }
-
-    async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
-        self.start_backup_job(task)
-    }
-
-    async fn backup_job(&self, request: BackupJobRequest) -> Result<BackupJob, Failure> {
-        self.state_of_backup_job(request)
-    }
-}
+// Each call is answered by the method with its name, in the module of its subject.
+holdfast_node_api::impl_coordinator!(CoordinatorService);

@@ -127,7 +127,11 @@ impl Backups for Proxy {
         let admitted = admit_admin(self, "GetBackupTask", Class::Read, request, names_of_job);
         let (pb::JobId { id }, event) = admitted.await?;
         let request = BackupJobRequest { id, cancel: false };
-        answer(self, self.coordinator.backup_job(request).await, event)
+        answer(
+            self,
+            self.coordinator.backup_job_state(request).await,
+            event,
+        )
     }
 
     async fn cancel(&self, request: Request<pb::JobId>) -> Answer {
@@ -140,6 +144,10 @@ impl Backups for Proxy {
         );
         let (pb::JobId { id }, event) = admitted.await?;
         let request = BackupJobRequest { id, cancel: true };
-        answer(self, self.coordinator.backup_job(request).await, event)
+        answer(
+            self,
+            self.coordinator.backup_job_state(request).await,
+            event,
+        )
     }
 }

@@ -2,30 +2,25 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use arrow_array::RecordBatch;
 use async_trait::async_trait;
 use holdfast_access::{Gate, Principal};
 use holdfast_meta::{Catalog, CollectionMeta, MemoryStore, NewCollection};
 use holdfast_node_api::{
-    Coordinator, QueryNode, StreamNode,
+    Topology,
     coordinator::{
-        AddFunction, AlterParams, CollectionName, CompactionProgress, CreateCollection,
-        CreateIndex, FlushReport, FunctionChange, GroupChange, IndexProgress, Load, LoadState,
-        Params, Relocation, Statistics, StoredSegment, Transfer,
+        ChangeGroupsRequest, CollectionName, CreateCollection, CreateIndexRequest, FlushReport,
+        IndexProgress, LoadRequest, LoadState, Pair, RelocateRequest, StoredSegment,
+        TransferRequest,
     },
-    query_node::{LoadProgress, LoadedSegment},
-    read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
-        TermStatistics,
-    },
-    stream_node::{Flushed, FreshSegment, Shards},
-    write::{WriteAck, WriteRequest},
+    fake,
+    query_node::LoadedSegment,
+    stream_node::{FreshSegment, Shards},
 };
 use holdfast_row_files::Files;
 use holdfast_runtime::{CpuPool, ManualClock, MemoryBudget};
 use holdfast_types::{
     ChannelId, Code, CollectionId, CollectionSchema, DataType, Failure, FieldId, FieldSchema,
-    ManifestVersion, PartitionId, Timestamp, schema::FIRST_USER_FIELD,
+    Timestamp, schema::FIRST_USER_FIELD,
 };
 use parking_lot::Mutex;
 use tonic::Request;
@@ -44,10 +39,7 @@ pub(crate) struct Script {
     pub(crate) until: Option<Timestamp>,
     pub(crate) load_state: Option<LoadState>,
     pub(crate) flushes: BTreeMap<String, FlushReport>,
-    pub(crate) compaction: i64,
-    pub(crate) progress: CompactionProgress,
     pub(crate) stored: Vec<StoredSegment>,
-    pub(crate) rows: u64,
     pub(crate) fresh: Vec<FreshSegment>,
     pub(crate) served: Vec<LoadedSegment>,
     pub(crate) query_nodes: Vec<Arc<str>>,
@@ -96,9 +88,9 @@ pub(crate) async fn proxy_of(node: &str) -> (Proxy, FakeComponents) {
     let components = Components {
         node: node.into(),
         catalog,
-        coordinator: Arc::new(parts.clone()),
-        streams: Arc::new(parts.clone()),
-        queries: Arc::new(parts.clone()),
+        coordinator: fake::coordinator(Arc::new(parts.clone())),
+        streams: fake::stream_node(Arc::new(parts.clone())),
+        queries: fake::query_node(Arc::new(parts.clone())),
         clock: Arc::new(ManualClock::new(NOW_MS)),
         pool: CpuPool::new(1).unwrap(),
         budget: MemoryBudget::new(1 << 30),
@@ -180,24 +172,8 @@ pub(crate) async fn collection(proxy: &Proxy, name: &str) -> Arc<CollectionMeta>
         .unwrap()
 }
 
-fn not_called<T>(call: &str) -> Result<T, Failure> {
-    Err(Failure::new(
-        Code::Internal,
-        format!("no test asks for {call}"),
-    ))
-}
-
 #[async_trait]
-impl Coordinator for FakeComponents {
-    async fn create_database(&self, name: &str, properties: Params) -> Result<(), Failure> {
-        self.changed(format!("create_database {name} {properties:?}"))
-    }
-    async fn alter_database(&self, name: &str, change: AlterParams) -> Result<(), Failure> {
-        self.changed(format!("alter_database {name} {change:?}"))
-    }
-    async fn drop_database(&self, name: &str) -> Result<(), Failure> {
-        self.changed(format!("drop_database {name}"))
-    }
+impl fake::Coordinator for FakeComponents {
     async fn create_collection(&self, create: CreateCollection) -> Result<(), Failure> {
         let CreateCollection {
             name,
@@ -211,12 +187,14 @@ impl Coordinator for FakeComponents {
             "create_collection {name} shards={shards} level={consistency} parts={key_partitions:?}"
         ))
     }
+
     async fn drop_collection(&self, name: &CollectionName) -> Result<(), Failure> {
         self.changed(format!(
             "drop_collection {}.{}",
             name.database, name.collection
         ))
     }
+
     async fn rename_collection(
         &self,
         name: &CollectionName,
@@ -228,230 +206,77 @@ impl Coordinator for FakeComponents {
             name.collection, to.collection
         ))
     }
-    async fn alter_collection(
-        &self,
-        name: &CollectionName,
-        change: AlterParams,
-    ) -> Result<(), Failure> {
-        self.changed(format!(
-            "alter_collection {}.{} {change:?}",
-            name.database, name.collection
-        ))
-    }
-    async fn alter_field(
-        &self,
-        _: &CollectionName,
-        field: &str,
-        change: AlterParams,
-    ) -> Result<(), Failure> {
-        self.changed(format!("alter_field {field} {change:?}"))
-    }
-    async fn add_field(&self, _: &CollectionName, field: FieldSchema) -> Result<(), Failure> {
-        self.changed(format!("add_field {} {}", field.name, field.data_type))
-    }
-    async fn drop_field(&self, _: &CollectionName, field: &str) -> Result<(), Failure> {
-        self.changed(format!("drop_field {field}"))
-    }
-    async fn add_function(&self, add: AddFunction) -> Result<(), Failure> {
-        self.changed(format!(
-            "add_function {} {}",
-            add.function.name, add.output.name
-        ))
-    }
-    async fn drop_function(&self, _: &CollectionName, function: &str) -> Result<(), Failure> {
-        self.changed(format!("drop_function {function}"))
-    }
-    async fn change_functions(
-        &self,
-        _: &CollectionName,
-        change: FunctionChange,
-    ) -> Result<(), Failure> {
-        self.changed(match change {
-            FunctionChange::Attach(function) => format!("attach {}", function.name),
-            FunctionChange::Replace(function) => format!("replace {}", function.name),
-            FunctionChange::Detach(name) => format!("detach {name}"),
-        })
-    }
-    async fn truncate_collection(&self, name: &CollectionName) -> Result<(), Failure> {
-        self.changed(format!("truncate_collection {}", name.collection))
-    }
-    async fn create_partition(&self, _: &CollectionName, partition: &str) -> Result<(), Failure> {
-        self.changed(format!("create_partition {partition}"))
-    }
-    async fn drop_partition(&self, _: &CollectionName, partition: &str) -> Result<(), Failure> {
-        self.changed(format!("drop_partition {partition}"))
-    }
-    async fn create_alias(&self, name: &CollectionName, alias: &str) -> Result<(), Failure> {
-        self.changed(format!("create_alias {} {alias}", name.collection))
-    }
-    async fn alter_alias(&self, name: &CollectionName, alias: &str) -> Result<(), Failure> {
-        self.changed(format!("alter_alias {} {alias}", name.collection))
-    }
-    async fn drop_alias(&self, database: &str, alias: &str) -> Result<(), Failure> {
-        self.changed(format!("drop_alias {database} {alias}"))
-    }
-    async fn create_index(&self, create: CreateIndex) -> Result<(), Failure> {
-        self.changed(format!(
-            "create_index {} {:?} {:?}",
-            create.field, create.index, create.params
-        ))
-    }
-    async fn alter_index(
-        &self,
-        _: &CollectionName,
-        index: &str,
-        change: AlterParams,
-    ) -> Result<(), Failure> {
-        self.changed(format!("alter_index {index} {change:?}"))
-    }
-    async fn drop_index(
-        &self,
-        _: &CollectionName,
-        field: &str,
-        index: &str,
-    ) -> Result<(), Failure> {
-        self.changed(format!("drop_index {field:?} {index:?}"))
-    }
-    async fn index_progress(
-        &self,
-        _: &CollectionName,
-        until: Option<Timestamp>,
-    ) -> Result<Vec<IndexProgress>, Failure> {
-        self.ask(|script| {
-            script.until = until;
-            script.indexes.clone()
-        })
-    }
-    async fn load(&self, name: &CollectionName, load: Load) -> Result<(), Failure> {
-        self.changed(format!("load {} {load:?}", name.collection))
-    }
-    async fn change_groups(&self, change: GroupChange) -> Result<(), Failure> {
-        self.changed(format!("change_groups {change:?}"))
-    }
-    async fn transfer(&self, transfer: Transfer) -> Result<(), Failure> {
-        self.changed(format!("transfer {transfer:?}"))
-    }
-    async fn relocate(&self, name: &CollectionName, what: Relocation) -> Result<(), Failure> {
-        self.changed(format!("relocate {} {what:?}", name.collection))
-    }
-    async fn release(&self, name: &CollectionName) -> Result<(), Failure> {
-        self.changed(format!("release {}", name.collection))
-    }
-    async fn release_partitions(
-        &self,
-        _: &CollectionName,
-        partitions: &[String],
-    ) -> Result<(), Failure> {
-        self.changed(format!("release_partitions {partitions:?}"))
-    }
+
     async fn load_state(&self, _: &CollectionName, _: &[String]) -> Result<LoadState, Failure> {
         self.ask(|script| script.load_state.unwrap_or(LoadState::NotLoaded))
     }
+
     async fn flush(&self, name: &CollectionName) -> Result<FlushReport, Failure> {
         self.changed(format!("flush {}", name.collection))?;
         let found = self.script().flushes.get(&name.collection).cloned();
         found.ok_or_else(|| Failure::new(Code::CollectionNotFound, "collection not found"))
     }
-    async fn compact(&self, name: &CollectionName, force: bool) -> Result<i64, Failure> {
-        self.changed(format!("compact {} {force}", name.collection))?;
-        Ok(self.script().compaction)
-    }
-    async fn compaction_progress(&self, _: i64) -> Result<CompactionProgress, Failure> {
-        self.ask(|script| script.progress.clone())
-    }
-    async fn compactions(&self, _: &CollectionName) -> Result<CompactionProgress, Failure> {
-        self.ask(|script| script.progress.clone())
-    }
+
     async fn stored_segments(&self, _: &CollectionName) -> Result<Vec<StoredSegment>, Failure> {
         self.ask(|script| script.stored.clone())
     }
-    async fn statistics(&self, _: &CollectionName, _: Option<&str>) -> Result<Statistics, Failure> {
-        self.ask(|script| Statistics { rows: script.rows })
-    }
+
     async fn timestamp(&self) -> Result<Timestamp, Failure> {
         self.ask(|_| Timestamp::from_unix_ms(NOW_MS))
+    }
+
+    async fn create_index(&self, create: &CreateIndexRequest) -> Result<(), Failure> {
+        let (field, index, params) = (&create.field, &create.index, Pair::tuples(&create.params));
+        self.changed(format!("create_index {field} {index:?} {params:?}"))
+    }
+
+    async fn index_progress(
+        &self,
+        _: &CollectionName,
+        until: Option<u64>,
+    ) -> Result<Vec<IndexProgress>, Failure> {
+        self.ask(|script| {
+            script.until = until.map(Timestamp);
+            script.indexes.clone()
+        })
+    }
+
+    async fn load(&self, load: &LoadRequest) -> Result<(), Failure> {
+        self.changed(format!("{load:?}"))
+    }
+
+    async fn change_groups(&self, request: &ChangeGroupsRequest) -> Result<(), Failure> {
+        self.changed(format!("change_groups {:?}", request.change))
+    }
+
+    async fn transfer(&self, transfer: &TransferRequest) -> Result<(), Failure> {
+        self.changed(format!("{transfer:?}"))
+    }
+
+    async fn relocate(&self, what: &RelocateRequest) -> Result<(), Failure> {
+        self.changed(format!("{what:?}"))
+    }
+}
+
+impl Topology for FakeComponents {
+    fn owner(&self, _: ChannelId) -> Option<Arc<str>> {
+        self.script().stream_node.clone()
+    }
+
+    fn nodes(&self) -> Vec<Arc<str>> {
+        self.script().query_nodes.clone()
     }
 }
 
 #[async_trait]
-impl StreamNode for FakeComponents {
-    fn owner(&self, _: ChannelId) -> Option<Arc<str>> {
-        self.script().stream_node.clone()
-    }
-    async fn write(&self, _: WriteRequest) -> Result<WriteAck, Failure> {
-        not_called("write")
-    }
-    async fn read_point(&self, _: Shards, _: Guarantee) -> Result<ReadPoint, Failure> {
-        not_called("read_point")
-    }
-    async fn search(&self, _: NodeSearch) -> Result<HitLists, Failure> {
-        not_called("search")
-    }
-    async fn query(&self, _: NodeQuery) -> Result<RowSet, Failure> {
-        not_called("query")
-    }
-    async fn count(&self, _: NodeQuery) -> Result<u64, Failure> {
-        not_called("count")
-    }
-    async fn term_statistics(&self, _: NodeTerms) -> Result<TermStatistics, Failure> {
-        not_called("term_statistics")
-    }
-    async fn fetch(&self, _: NodeFetch) -> Result<RecordBatch, Failure> {
-        not_called("fetch")
-    }
-    async fn flush(&self, _: Shards) -> Result<Flushed, Failure> {
-        not_called("flush")
-    }
-    async fn truncate(&self, _: Shards) -> Result<Timestamp, Failure> {
-        not_called("truncate")
-    }
-    async fn drop_partition(&self, _: Shards, _: PartitionId) -> Result<(), Failure> {
-        not_called("drop_partition")
-    }
-    async fn drop_collection(&self, _: CollectionId) -> Result<(), Failure> {
-        not_called("drop_collection")
-    }
+impl fake::StreamNode for FakeComponents {
     async fn fresh_segments(&self, _: Shards) -> Result<Vec<FreshSegment>, Failure> {
         Ok(self.script().fresh.clone())
     }
 }
 
 #[async_trait]
-impl QueryNode for FakeComponents {
-    fn nodes(&self) -> Vec<Arc<str>> {
-        self.script().query_nodes.clone()
-    }
-    async fn load(&self, _: CollectionId) -> Result<(), Failure> {
-        not_called("load")
-    }
-    async fn release(&self, _: CollectionId) -> Result<(), Failure> {
-        not_called("release")
-    }
-    async fn progress(&self, _: CollectionId) -> Result<LoadProgress, Failure> {
-        not_called("progress")
-    }
-    async fn versions(
-        &self,
-        _: CollectionId,
-        _: &[ManifestVersion],
-    ) -> Result<Vec<ManifestVersion>, Failure> {
-        not_called("versions")
-    }
-    async fn search(&self, _: NodeSearch) -> Result<HitLists, Failure> {
-        not_called("search")
-    }
-    async fn query(&self, _: NodeQuery) -> Result<RowSet, Failure> {
-        not_called("query")
-    }
-    async fn count(&self, _: NodeQuery) -> Result<u64, Failure> {
-        not_called("count")
-    }
-    async fn term_statistics(&self, _: NodeTerms) -> Result<TermStatistics, Failure> {
-        not_called("term_statistics")
-    }
-    async fn fetch(&self, _: NodeFetch) -> Result<RecordBatch, Failure> {
-        not_called("fetch")
-    }
+impl fake::QueryNode for FakeComponents {
     async fn segments(&self, _: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
         Ok(self.script().served.clone())
     }

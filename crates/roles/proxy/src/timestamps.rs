@@ -31,7 +31,7 @@ pub(crate) async fn newest(proxy: &Proxy, enough: Timestamp) -> Timestamp {
     let mut answers = FuturesUnordered::new();
     answers.push(proxy.coordinator.timestamp());
     for channel in channels {
-        let point = proxy.streams.channel_point(channel, Timestamp::ZERO);
+        let point = proxy.streams.point_of_channel(channel, Timestamp::ZERO);
         answers.push(async move { point.await.map(|point| point.ts) }.boxed());
     }
     let deadline = tokio::time::Instant::now() + WAIT_MAX;

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use futures::future::try_join_all;
 use holdfast_meta::{Catalog, CollectionMeta};
 use holdfast_node_api::{
-    QueryNode,
+    QueryNode, Reader, Topology,
     placement::SegmentFilter,
     query_node::{LoadProgress, LoadedSegment},
     read::{
@@ -334,6 +334,8 @@ fn later(ttl_before: Option<Timestamp>, truncated: Option<Timestamp>) -> Option<
     ttl_before.max(truncated)
 }
 
+impl Topology for QueryNodeService {}
+
 #[async_trait]
 impl QueryNode for QueryNodeService {
     async fn load(&self, collection: CollectionId) -> Result<(), Failure> {
@@ -407,6 +409,42 @@ impl QueryNode for QueryNodeService {
         Ok(versions)
     }
 
+    async fn segments(&self, collection: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
+        let meta = self.0.meta(collection)?;
+        let nodes: Vec<String> = self
+            .0
+            .membership
+            .iter()
+            .map(|p| p.me.node.to_string())
+            .collect();
+        let mut loaded = Vec::new();
+        for shard in self.0.shards(collection)? {
+            let Some(view) = shard.newest() else { continue };
+            let open = shard.open();
+            let entries = view.entries().iter().filter(|e| open.contains_key(&e.id));
+            loaded.extend(entries.map(|entry| {
+                LoadedSegment {
+                    id: entry.id,
+                    partition: entry.partition,
+                    shard: shard.id.index,
+                    rows: entry.rows,
+                    bytes: entry.bytes,
+                    indexes: entry
+                        .indexes
+                        .iter()
+                        .filter_map(|i| meta.indexes.iter().find(|d| d.id == i.index))
+                        .map(|d| d.name.clone())
+                        .collect(),
+                    nodes: nodes.clone(),
+                }
+            }));
+        }
+        Ok(loaded)
+    }
+}
+
+#[async_trait]
+impl Reader for QueryNodeService {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
         let NodeSearch {
             view,
@@ -495,38 +533,5 @@ impl QueryNode for QueryNodeService {
             Arc::clone(&meta.schema),
         )
         .await
-    }
-
-    async fn segments(&self, collection: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
-        let meta = self.0.meta(collection)?;
-        let nodes: Vec<String> = self
-            .0
-            .membership
-            .iter()
-            .map(|p| p.me.node.to_string())
-            .collect();
-        let mut loaded = Vec::new();
-        for shard in self.0.shards(collection)? {
-            let Some(view) = shard.newest() else { continue };
-            let open = shard.open();
-            let entries = view.entries().iter().filter(|e| open.contains_key(&e.id));
-            loaded.extend(entries.map(|entry| {
-                LoadedSegment {
-                    id: entry.id,
-                    partition: entry.partition,
-                    shard: shard.id.index,
-                    rows: entry.rows,
-                    bytes: entry.bytes,
-                    indexes: entry
-                        .indexes
-                        .iter()
-                        .filter_map(|i| meta.indexes.iter().find(|d| d.id == i.index))
-                        .map(|d| d.name.clone())
-                        .collect(),
-                    nodes: nodes.clone(),
-                }
-            }));
-        }
-        Ok(loaded)
     }
 }

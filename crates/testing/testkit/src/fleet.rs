@@ -1,20 +1,15 @@
 //! Several stream-nodes behind one interface: the owner of the channels answers.
 
-use std::{sync::Arc, time::Duration};
+use std::{any::Any, sync::Arc, time::Duration};
 
-use arrow_array::RecordBatch;
 use async_trait::async_trait;
 use holdfast_node_api::{
-    StreamNode,
-    read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
-        TermStatistics,
-    },
-    stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
-    write::{WriteAck, WriteRequest},
+    StreamNode, Topology,
+    calls::{Call, Handle},
+    write::WriteRequest,
 };
 use holdfast_stream_node::StreamNodeService;
-use holdfast_types::{ChannelId, Code, CollectionId, Failure, PartitionId, Timestamp};
+use holdfast_types::{ChannelId, Code, Failure};
 
 /// Pause before the next node is asked.
 const AGAIN: Duration = Duration::from_millis(1);
@@ -69,18 +64,26 @@ impl Fleet {
         }
         Ok(())
     }
+}
 
-    /// Asks one node after the other until the owner answers.
-    async fn ask<A: Clone, T, F: Future<Output = Result<T, Failure>>>(
-        &self,
-        is_repeatable: bool,
-        about: A,
-        call: impl Fn(Arc<StreamNodeService>, A) -> F,
-    ) -> Result<T, Failure> {
+impl Topology for Fleet {}
+
+/// Asks one node after the other until the owner answers.
+#[async_trait]
+impl<C: Call> Handle<C> for Fleet
+where
+    dyn StreamNode: Handle<C>,
+{
+    async fn handle(&self, request: C::Request) -> Result<C::Answer, Failure> {
+        // Tests want to see why a flush or a truncation fails.
+        let is_repeatable = match (&request as &dyn Any).downcast_ref::<WriteRequest>() {
+            Some(write) => write.request.is_some(),
+            None => !matches!(C::NAME, "Flush" | "Truncate"),
+        };
         let mut last = None;
         let asked = tokio::time::timeout(WAIT_MAX, async {
             for node in self.nodes.iter().cycle() {
-                match call(Arc::clone(node), about.clone()).await {
+                match <dyn StreamNode as Handle<C>>::handle(&**node, request.clone()).await {
                     Err(failure)
                         if failure.code == Code::NotOwner
                             || is_repeatable
@@ -101,80 +104,5 @@ impl Fleet {
             let problem = format!("no node owns the channels: {last:?}");
             Err(Failure::new(Code::Unavailable, problem))
         })
-    }
-}
-
-#[async_trait]
-impl StreamNode for Fleet {
-    async fn write(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
-        let is_repeatable = request.request.is_some();
-        let call = |n: Arc<StreamNodeService>, request| async move { n.write(request).await };
-        self.ask(is_repeatable, request, call).await
-    }
-
-    async fn read_point(&self, shards: Shards, guarantee: Guarantee) -> Result<ReadPoint, Failure> {
-        let call = |n: Arc<StreamNodeService>, s| async move { n.read_point(s, guarantee).await };
-        self.ask(true, shards, call).await
-    }
-
-    async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.search(about).await };
-        self.ask(true, search, call).await
-    }
-
-    async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.query(about).await };
-        self.ask(true, query, call).await
-    }
-
-    async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.count(about).await };
-        self.ask(true, query, call).await
-    }
-
-    async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.term_statistics(about).await };
-        self.ask(true, terms, call).await
-    }
-
-    async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.fetch(about).await };
-        self.ask(true, fetch, call).await
-    }
-
-    async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.flush(about).await };
-        self.ask(false, shards, call).await
-    }
-
-    async fn truncate(&self, shards: Shards) -> Result<Timestamp, Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.truncate(about).await };
-        self.ask(false, shards, call).await
-    }
-
-    async fn drop_collection(&self, collection: CollectionId) -> Result<(), Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.drop_collection(about).await };
-        self.ask(true, collection, call).await
-    }
-
-    async fn fresh_segments(&self, shards: Shards) -> Result<Vec<FreshSegment>, Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.fresh_segments(about).await };
-        self.ask(true, shards, call).await
-    }
-
-    async fn drop_partition(&self, shards: Shards, partition: PartitionId) -> Result<(), Failure> {
-        let call =
-            |n: Arc<StreamNodeService>, s| async move { n.drop_partition(s, partition).await };
-        self.ask(true, shards, call).await
-    }
-
-    async fn channel_point(&self, id: ChannelId, ts: Timestamp) -> Result<ChannelPoint, Failure> {
-        let call = |n: Arc<StreamNodeService>, id| async move { n.channel_point(id, ts).await };
-        self.ask(true, id, call).await
-    }
-
-    async fn export(&self, shards: Shards, at: Timestamp) -> Result<Vec<ExportedShard>, Failure> {
-        let call = |n: Arc<StreamNodeService>, about| async move { n.export(about, at).await };
-        self.ask(true, shards, call).await
     }
 }

@@ -6,18 +6,16 @@ use std::{
     time::Duration,
 };
 
-use arrow_array::RecordBatch;
 use async_trait::async_trait;
 use holdfast_members::{Member, MemberRole, Members};
 use holdfast_node_api::{
-    Coordinator, NodeClients, QueryNode, StreamNode, Worker,
-    query_node::{LoadProgress, LoadedSegment},
-    read::{HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, RowSet, TermStatistics},
+    Coordinator, NodeClients, QueryNode, StreamNode, Topology, Worker,
+    calls::{Call, Handle},
 };
 use holdfast_query_node::{Membership, Options, QueryNodeService};
 use holdfast_routing::{QueryRouter, RetryTimeout};
 use holdfast_runtime::Shutdown;
-use holdfast_types::{Code, CollectionId, Failure, ManifestVersion};
+use holdfast_types::{Code, CollectionId, Failure};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -191,11 +189,14 @@ impl NodeClients for Connections {
     }
 }
 
-impl Connection {
-    async fn call<T>(
-        &self,
-        call: impl AsyncFnOnce(&QueryNodeService) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+impl Topology for Connection {}
+
+#[async_trait]
+impl<C: Call> Handle<C> for Connection
+where
+    dyn QueryNode: Handle<C>,
+{
+    async fn handle(&self, request: C::Request) -> Result<C::Answer, Failure> {
         let lost = |what: &str| {
             let message = format!("query node {}: {what}", self.address);
             Err(Failure::new(Code::Unavailable, message))
@@ -211,49 +212,7 @@ impl Connection {
         tokio::select! {
             biased;
             () = process.shutdown.triggered() => lost("connection reset"),
-            answer = call(&process.service) => answer,
+            answer = <dyn QueryNode as Handle<C>>::handle(&process.service, request) => answer,
         }
-    }
-}
-
-#[async_trait]
-impl QueryNode for Connection {
-    async fn load(&self, collection: CollectionId) -> Result<(), Failure> {
-        self.call(async |node| node.load(collection).await).await
-    }
-    async fn release(&self, collection: CollectionId) -> Result<(), Failure> {
-        self.call(async |node| node.release(collection).await).await
-    }
-    async fn progress(&self, collection: CollectionId) -> Result<LoadProgress, Failure> {
-        self.call(async |node| node.progress(collection).await)
-            .await
-    }
-    async fn versions(
-        &self,
-        collection: CollectionId,
-        at_least: &[ManifestVersion],
-    ) -> Result<Vec<ManifestVersion>, Failure> {
-        self.call(async |node| node.versions(collection, at_least).await)
-            .await
-    }
-    async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
-        self.call(async |node| node.search(search).await).await
-    }
-    async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
-        self.call(async |node| node.query(query).await).await
-    }
-    async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
-        self.call(async |node| node.count(query).await).await
-    }
-    async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {
-        self.call(async |node| node.term_statistics(terms).await)
-            .await
-    }
-    async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
-        self.call(async |node| node.fetch(fetch).await).await
-    }
-    async fn segments(&self, collection: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
-        self.call(async |node| node.segments(collection).await)
-            .await
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use arrow_array::{cast::AsArray, types::Int64Type};
 use holdfast_index::{DistanceRange, QueryVector};
 use holdfast_node_api::{
-    StreamNode,
+    Reader, StreamNode,
     placement::SegmentFilter,
     read::{Guarantee, NodeFetch, NodeQuery, NodeSearch, ReadView, ShardView},
 };

@@ -151,7 +151,7 @@ impl World {
         let mut outcome = None;
         until("the task ends", async || {
             let request = BackupJobRequest { id, cancel: false };
-            outcome = coordinator.backup_job(request).await.unwrap().outcome;
+            outcome = coordinator.backup_job_state(request).await.unwrap().outcome;
             outcome.is_some()
         })
         .await;
@@ -203,7 +203,7 @@ impl World {
         let mut ts = None;
         until("the backup is made", async || {
             let request = BackupJobRequest { id, cancel: false };
-            match coordinator.backup_job(request).await.unwrap().outcome {
+            match coordinator.backup_job_state(request).await.unwrap().outcome {
                 Some(BackupOutcome::Done(report)) => ts = Some(report.backups[0].ts),
                 Some(BackupOutcome::Failed { message, .. }) => panic!("{message}"),
                 None => {}

@@ -12,7 +12,7 @@ use std::{
 use holdfast_members::{Member, MemberRole, Members, OverridesWatch, Owner, Owners};
 use holdfast_meta::{claim_epoch, keys};
 use holdfast_node_api::{
-    StreamNode,
+    Reader, StreamNode,
     placement::SegmentFilter,
     read::{Guarantee, NodeFetch, NodeQuery, ReadView, ShardView},
     stream_node::Shards,

@@ -177,6 +177,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
             "holdfast-expr",
             "holdfast-index",
             "holdfast-segment",
+            "holdfast-proto",
             "holdfast-wal",
         ],
     ),

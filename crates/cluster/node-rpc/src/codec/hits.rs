@@ -1,13 +1,32 @@
 //! The hits of a search, by column: a list of numbers costs a fraction of a list of messages.
 
 use holdfast_proto::internal::node as pb;
-use holdfast_segment::{GroupValue, Hit, RowRef};
+use holdfast_segment::{Explanation, GroupValue, Hit, RowRef, SearchWork};
 use holdfast_types::{Failure, Pk, PkList, Timestamp, limits::MAX_NQ};
 
-use super::{Malformed, WireMessage, required};
+use super::{Malformed, WireMessage, list, list_to_wire, required};
 
 impl WireMessage for Vec<Vec<Hit>> {
     type Wire = pb::Hits;
+
+    fn into_answer(self, explanation: Option<&Explanation>) -> Result<pb::Hits, Failure> {
+        Ok(pb::Hits {
+            work: list_to_wire(explanation.map_or_else(Vec::new, Explanation::segments))?,
+            ..self.into_wire()?
+        })
+    }
+
+    fn from_answer(
+        mut wire: pb::Hits,
+        explanation: Option<&Explanation>,
+    ) -> Result<Self, Malformed> {
+        let work: Vec<SearchWork> = list::<SearchWork, _>("work", std::mem::take(&mut wire.work))?;
+        let hits = Self::from_wire(wire)?;
+        if let Some(explanation) = explanation {
+            work.into_iter().for_each(|work| explanation.add(work));
+        }
+        Ok(hits)
+    }
 
     fn into_wire(self) -> Result<pb::Hits, Failure> {
         let total = self.iter().map(Vec::len).sum();

@@ -56,6 +56,10 @@ impl WireMessage for NodeSearch {
     fn only_collection(&self) -> Option<CollectionId> {
         Some(self.view.collection)
     }
+
+    fn explanation(&self) -> Option<Explanation> {
+        self.spec.explain.clone()
+    }
 }
 
 impl WireMessage for NodeQuery {

@@ -6,9 +6,7 @@ use std::fmt::Debug;
 
 use holdfast_expr::{MAX_DEPTH, Predicate};
 use holdfast_node_api::{
-    coordinator::{
-        CollectionName, CompactionProgress, CreateCollection, IndexProgress, StoredSegment,
-    },
+    coordinator::{CollectionName, CreateCollection},
     query_node::LoadedSegment,
     read::{HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, TermStatistics},
     stream_node::{FreshSegment, Shards},
@@ -68,9 +66,6 @@ all_arrive! {
     new_collections: CreateCollection = create_collection();
     fresh: Vec<FreshSegment> = fresh_segments();
     loaded: Vec<LoadedSegment> = loaded_segments();
-    stored: Vec<StoredSegment> = stored_segments();
-    merges: CompactionProgress = compaction_progress();
-    index_builds: Vec<IndexProgress> = index_progress();
     compaction_jobs: CompactionJob = compaction_job();
 }
 

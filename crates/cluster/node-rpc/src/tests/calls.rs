@@ -5,8 +5,9 @@ use std::fmt::Debug;
 use holdfast_node_api::{
     Coordinator, Worker,
     coordinator::{
-        AddFunction, AlterParams, CreateCollection, CreateIndex, FunctionChange, GroupChange, Load,
-        Relocation, Transfer,
+        AddFunction, AlterParams, ChangeGroupsRequest, CreateCollection, CreateIndexRequest,
+        FunctionChange, GroupChange, LoadRequest, Pair, RelocateRequest, ResourceGroup,
+        ResourceGroups, TransferRequest,
     },
     read::Guarantee,
     stream_node::Shards,
@@ -52,7 +53,7 @@ async fn ask_stream_node(node: &dyn StreamNode) -> Vec<String> {
         debug(&node.drop_partition(all(), PartitionId(4)).await),
         debug(&node.drop_collection(CollectionId(5)).await),
         debug(&node.fresh_segments(all()).await),
-        debug(&node.channel_point(ChannelId(2), Timestamp(3)).await),
+        debug(&node.point_of_channel(ChannelId(2), Timestamp(3)).await),
         debug(&node.export(some(), Timestamp(3)).await),
     ]
 }
@@ -98,8 +99,8 @@ async fn ask_worker(worker: &dyn Worker) -> Vec<String> {
 async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
     let name = &samples::name();
     let pairs = || vec![("key".to_owned(), "value".to_owned())];
-    let change = || AlterParams {
-        set: pairs(),
+    let change = &AlterParams {
+        set: Pair::list(pairs()),
         remove: vec!["old".to_owned()],
     };
     let create = CreateCollection {
@@ -110,36 +111,48 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
         properties: pairs(),
         key_partitions: Some(16),
     };
-    let index = CreateIndex {
+    let index = &CreateIndexRequest {
         name: name.clone(),
         field: "vector".to_owned(),
         index: "fast".to_owned(),
-        params: pairs(),
+        params: Pair::list(pairs()),
     };
-    let load = Load {
+    let load = &LoadRequest {
+        name: name.clone(),
         partitions: vec!["a".to_owned()],
         fields: vec!["id".to_owned()],
         replicas: 2,
-        groups: vec!["rg".to_owned()],
+        resource_groups: vec!["rg".to_owned()],
     };
-    let size = || holdfast_types::ResourceGroupSize {
+    let group = || ResourceGroup {
+        name: "rg".to_owned(),
         requests: 1,
         limits: 2,
         transfer_from: vec!["from".to_owned()],
         transfer_to: vec!["to".to_owned()],
     };
-    let transfer = |collection| Transfer {
+    let transfer = |collection| TransferRequest {
         from: "a".to_owned(),
         to: "b".to_owned(),
         count: 3,
         collection,
     };
-    let relocation = Relocation {
+    let relocation = &RelocateRequest {
+        name: name.clone(),
         from: "a".to_owned(),
         to: vec!["b".to_owned()],
-        segments: vec![SegmentId(3)],
+        segments: vec![3],
     };
-    let group = || "rg".to_owned();
+    let [create_group, resize_group, drop_group] = [
+        GroupChange::Create(group()),
+        GroupChange::Resize(ResourceGroups {
+            groups: vec![group()],
+        }),
+        GroupChange::Drop("rg".to_owned()),
+    ]
+    .map(|change| ChangeGroupsRequest {
+        change: Some(change),
+    });
     let mut new_field = samples::key_field();
     new_field.id = FieldId(0);
     let function = AddFunction {
@@ -174,14 +187,14 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
     };
     let partitions = ["a".to_owned(), "b".to_owned()];
     vec![
-        debug(&node.create_database("db", pairs()).await),
-        debug(&node.alter_database("db", change()).await),
+        debug(&node.create_database("db", &change.set).await),
+        debug(&node.alter_database("db", change).await),
         debug(&node.drop_database("db").await),
         debug(&node.create_collection(create).await),
         debug(&node.drop_collection(name).await),
         debug(&node.rename_collection(name, name).await),
-        debug(&node.alter_collection(name, change()).await),
-        debug(&node.alter_field(name, "id", change()).await),
+        debug(&node.alter_collection(name, change).await),
+        debug(&node.alter_field(name, "id", change).await),
         debug(&node.add_field(name, new_field).await),
         debug(&node.drop_field(name, "id").await),
         debug(&node.add_function(function).await),
@@ -208,27 +221,19 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
         debug(&node.alter_alias(name, "alias").await),
         debug(&node.drop_alias("db", "alias").await),
         debug(&node.create_index(index).await),
-        debug(&node.alter_index(name, "fast", change()).await),
+        debug(&node.alter_index(name, "fast", change).await),
         debug(&node.drop_index(name, "vector", "fast").await),
-        debug(&node.index_progress(name, Some(Timestamp(3))).await),
-        debug(&node.load(name, load).await),
+        debug(&node.index_progress(name, Some(3)).await),
+        debug(&node.load(load).await),
         debug(&node.release(name).await),
         debug(&node.release_partitions(name, &partitions).await),
         debug(&node.load_state(name, &partitions).await),
-        debug(
-            &node
-                .change_groups(GroupChange::Create(group(), size()))
-                .await,
-        ),
-        debug(
-            &node
-                .change_groups(GroupChange::Resize(vec![(group(), size())]))
-                .await,
-        ),
-        debug(&node.change_groups(GroupChange::Drop(group())).await),
-        debug(&node.transfer(transfer(None)).await),
-        debug(&node.transfer(transfer(Some(name.clone()))).await),
-        debug(&node.relocate(name, relocation).await),
+        debug(&node.change_groups(&create_group).await),
+        debug(&node.change_groups(&resize_group).await),
+        debug(&node.change_groups(&drop_group).await),
+        debug(&node.transfer(&transfer(None)).await),
+        debug(&node.transfer(&transfer(Some(name.clone()))).await),
+        debug(&node.relocate(relocation).await),
         debug(&node.flush(name).await),
         debug(&node.compact(name, true).await),
         debug(&node.compaction_progress(-3).await),
@@ -237,7 +242,7 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
         debug(&node.statistics(name, Some("a")).await),
         debug(&node.timestamp().await),
         debug(&node.start_backup_task(task).await),
-        debug(&node.backup_job(job).await),
+        debug(&node.backup_job_state(job).await),
     ]
 }
 

@@ -19,7 +19,7 @@ use holdfast_segment::{
 };
 use holdfast_types::{
     CollectionId, CollectionSchema, DataType, FieldId, FieldSchema, Lsn, ManifestVersion, Metric,
-    PartitionId, Pk, PkList, RowIdx, SegmentId, ShardId, Timestamp, Value, backup::BackupJob,
+    PartitionId, Pk, PkList, RowIdx, SegmentId, Timestamp, Value, backup::BackupJob,
 };
 
 pub(super) fn key_field() -> FieldSchema {
@@ -211,14 +211,12 @@ pub(super) fn compaction() -> CompactionProgress {
     let plan = MergePlan {
         id: 1,
         compaction: 2,
-        shard: ShardId {
-            collection: CollectionId(3),
-            index: 4,
-        },
-        partition: PartitionId(5),
-        sources: vec![SegmentId(6)],
+        collection: 3,
+        shard: 4,
+        partition: 5,
+        sources: vec![6],
         target: None,
-        state: MergeState::Failed("damaged".to_owned()),
+        state: Some(MergeState::Failed("damaged".to_owned())),
     };
     CompactionProgress {
         executing: 0,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use arrow_array::{ArrayRef, Int64Array};
 use holdfast_meta::{DEFAULT_DATABASE, LoadSpec, MemoryStore, NewCollection};
 use holdfast_node_api::{
-    Coordinator, StreamNode, Worker,
+    Coordinator, StreamNode, Worker, fake,
     read::{ReadView, ShardView},
 };
 use holdfast_segment::{Holder, QuerySpec};
@@ -67,18 +67,18 @@ async fn advance_clock(time: Duration) {
     drop(timeout(time, std::future::pending::<()>()).await);
 }
 
-fn not_called<T>() -> Result<T, Failure> {
-    Err(Failure::internal("not asked in these tests"))
-}
+impl Topology for Node {}
 
 #[async_trait]
-impl QueryNode for Node {
+impl fake::QueryNode for Node {
     async fn load(&self, _: CollectionId) -> Result<(), Failure> {
         self.answer().await
     }
+
     async fn release(&self, _: CollectionId) -> Result<(), Failure> {
         self.answer().await
     }
+
     async fn progress(&self, collection: CollectionId) -> Result<LoadProgress, Failure> {
         self.answer().await?;
         if self.damaged.lock().contains(&collection) {
@@ -86,6 +86,7 @@ impl QueryNode for Node {
         }
         Ok(*self.progress.lock())
     }
+
     async fn versions(
         &self,
         _: CollectionId,
@@ -94,12 +95,7 @@ impl QueryNode for Node {
         self.answer().await?;
         Ok(vec![*self.version.lock(); at_least.len()])
     }
-    async fn search(&self, _: NodeSearch) -> Result<HitLists, Failure> {
-        not_called()
-    }
-    async fn query(&self, _: NodeQuery) -> Result<RowSet, Failure> {
-        not_called()
-    }
+
     async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
         self.answer().await?;
         let segments = (1..=SEGMENTS).map(SegmentId);
@@ -107,14 +103,13 @@ impl QueryNode for Node {
             .filter(|id| query.segment_filter.contains(*id))
             .count() as u64)
     }
-    async fn term_statistics(&self, _: NodeTerms) -> Result<TermStatistics, Failure> {
-        not_called()
-    }
+
     async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
         self.answer().await?;
         let rows: Int64Array = fetch.rows.iter().map(|row| row.segment.0).collect();
         Ok(RecordBatch::try_from_iter([("segment", Arc::new(rows) as ArrayRef)]).unwrap())
     }
+
     async fn segments(&self, _: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
         self.answer().await?;
         Ok(vec![LoadedSegment {
@@ -136,7 +131,7 @@ impl NodeClients for TestClients {
         unreachable!("only query-nodes are asked")
     }
     fn query_node(&self, address: &str) -> Arc<dyn QueryNode> {
-        Arc::clone(&self.0[address]) as Arc<dyn QueryNode>
+        fake::query_node(self.0[address].clone())
     }
     fn coordinator(&self, _: &str) -> Arc<dyn Coordinator> {
         unreachable!("only query-nodes are asked")

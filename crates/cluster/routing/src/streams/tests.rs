@@ -8,7 +8,7 @@ use std::{
 use holdfast_members::{Member, Owner};
 use holdfast_meta::{DEFAULT_DATABASE, MemoryStore, NewCollection};
 use holdfast_node_api::{
-    Coordinator, QueryNode, Worker,
+    Coordinator, QueryNode, Worker, fake,
     placement::SegmentFilter,
     read::{ShardPoint, ShardView},
     write::WritePart,
@@ -63,12 +63,10 @@ impl Node {
     }
 }
 
-fn not_called<T>() -> Result<T, Failure> {
-    Err(Failure::internal("not asked in these tests"))
-}
+impl Topology for Node {}
 
 #[async_trait]
-impl StreamNode for Node {
+impl fake::StreamNode for Node {
     async fn write(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
         let only = Some([request.parts[0].shard].as_slice().into());
         self.check(&Shards {
@@ -133,16 +131,10 @@ impl StreamNode for Node {
         Ok(vec![search.view.shards.iter().map(hit).collect()])
     }
 
-    async fn query(&self, _: NodeQuery) -> Result<RowSet, Failure> {
-        not_called()
-    }
     async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
         Ok(query.view.shards.len() as u64)
     }
 
-    async fn term_statistics(&self, _: NodeTerms) -> Result<TermStatistics, Failure> {
-        not_called()
-    }
     async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
         let owned = &self.state.lock().owned;
         let mine: BTreeSet<_> = owned.iter().map(|shard| Self::segment(*shard)).collect();
@@ -163,25 +155,13 @@ impl StreamNode for Node {
             ts: Timestamp(self.state.lock().applied),
         })
     }
-    async fn truncate(&self, _: Shards) -> Result<Timestamp, Failure> {
-        not_called()
-    }
-    async fn drop_partition(&self, _: Shards, _: PartitionId) -> Result<(), Failure> {
-        not_called()
-    }
-    async fn drop_collection(&self, _: CollectionId) -> Result<(), Failure> {
-        not_called()
-    }
-    async fn fresh_segments(&self, _: Shards) -> Result<Vec<FreshSegment>, Failure> {
-        not_called()
-    }
 }
 
 struct TestClients(BTreeMap<String, Arc<Node>>);
 
 impl NodeClients for TestClients {
     fn stream_node(&self, address: &str) -> Arc<dyn StreamNode> {
-        Arc::clone(&self.0[address]) as Arc<dyn StreamNode>
+        fake::stream_node(self.0[address].clone())
     }
     fn query_node(&self, _: &str) -> Arc<dyn QueryNode> {
         unreachable!("only stream-nodes are asked")

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use holdfast_node_api::{
-    QueryNode, StreamNode,
+    QueryNode, Reader, StreamNode,
     placement::SegmentFilter,
     read::{Guarantee, NodeQuery, ReadView, ShardView},
     write::{WritePart, WriteRequest},

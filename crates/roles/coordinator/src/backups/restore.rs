@@ -129,7 +129,7 @@ impl CoordinatorService {
         };
         let mut notes = about_aliases(&name, &undone.aliases);
         // This must not fail any more: a second attempt would undo the restore before this one.
-        let rows = match self.count_rows(&name, None).await {
+        let rows = match self.statistics(&name, None).await {
             Ok(counted) => counted.rows,
             Err(failure) => {
                 notes.push(format!("its rows could not be counted: {failure}"));
@@ -187,7 +187,7 @@ impl CoordinatorService {
     ) -> Result<HashMap<ChannelId, Lsn>, Failure> {
         let mut points = HashMap::new();
         for channel in &self.parts.channels {
-            let point = self.parts.streams.channel_point(*channel, ts).await?;
+            let point = self.parts.streams.point_of_channel(*channel, ts).await?;
             points.insert(*channel, point.lsn);
         }
         self.hlc.observe(ts);

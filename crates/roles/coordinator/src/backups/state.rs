@@ -72,7 +72,7 @@ impl CoordinatorService {
         let streams = &self.parts.streams;
         let channels = self.parts.channels.iter().copied();
         let points: Vec<_> = channels
-            .map(|channel| streams.channel_point(channel, Timestamp::ZERO))
+            .map(|channel| streams.point_of_channel(channel, Timestamp::ZERO))
             .collect();
         for point in try_join_all(points).await? {
             self.hlc.observe(point.ts);

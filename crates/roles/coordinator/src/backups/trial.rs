@@ -82,7 +82,7 @@ impl CoordinatorService {
         let catalog = &self.parts.catalog;
         for meta in catalog.snapshot().collections_of(DATABASE)? {
             catalog.drop_aliases(DATABASE, meta.id).await?;
-            self.remove_collection(&in_trial(&meta.name)).await?;
+            self.drop_collection(&in_trial(&meta.name)).await?;
         }
         Ok(())
     }

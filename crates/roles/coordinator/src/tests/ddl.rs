@@ -1,8 +1,7 @@
 //! DDL of databases, collections and partitions, flush, and row counts.
 
 use holdfast_node_api::{
-    Coordinator,
-    coordinator::{AlterParams, CreateCollection, Statistics},
+    coordinator::{AlterParams, CreateCollection, Pair, Statistics},
     stream_node::FreshSegment,
 };
 use holdfast_types::{Code, CollectionSchema, PartitionId, SegmentId, ShardId, Timestamp};
@@ -14,7 +13,7 @@ use super::{
 
 pub(super) fn set(key: &str, value: &str) -> AlterParams {
     AlterParams {
-        set: vec![(key.to_owned(), value.to_owned())],
+        set: Pair::list(vec![(key.to_owned(), value.to_owned())]),
         remove: Vec::new(),
     }
 }
@@ -130,23 +129,23 @@ async fn properties_are_set_and_removed_and_each_change_raises_the_timestamp() {
     let w = World::new().await;
     let before = w.collection().await;
     w.service
-        .alter_collection(&on("c"), set("collection.ttl.seconds", "60"))
+        .alter_collection(&on("c"), &set("collection.ttl.seconds", "60"))
         .await
         .unwrap();
     w.service
-        .alter_collection(&on("c"), set("my.own", "x"))
+        .alter_collection(&on("c"), &set("my.own", "x"))
         .await
         .unwrap();
     w.service
-        .alter_collection(&on("c"), set("consistency_level", "Strong"))
+        .alter_collection(&on("c"), &set("consistency_level", "Strong"))
         .await
         .unwrap();
     w.service
-        .alter_collection(&on("c"), set("collection.description", "words"))
+        .alter_collection(&on("c"), &set("collection.description", "words"))
         .await
         .unwrap();
     w.service
-        .alter_collection(&on("c"), unset("my.own"))
+        .alter_collection(&on("c"), &unset("my.own"))
         .await
         .unwrap();
     let c = w.c();
@@ -163,13 +162,13 @@ async fn properties_are_set_and_removed_and_each_change_raises_the_timestamp() {
     assert!(c.updated > before.updated);
     refused(
         w.service
-            .alter_collection(&on("c"), set("collection.ttl.seconds", "-5"))
+            .alter_collection(&on("c"), &set("collection.ttl.seconds", "-5"))
             .await,
         "collection TTL is out of range, expect [-1, 3155760000], got -5",
     );
     let missing = w
         .service
-        .alter_collection(&on("x"), unset("a"))
+        .alter_collection(&on("x"), &unset("a"))
         .await
         .unwrap_err();
     assert_eq!(missing.code, Code::CollectionNotFound);
@@ -183,11 +182,14 @@ async fn properties_are_set_and_removed_and_each_change_raises_the_timestamp() {
 async fn databases_are_created_altered_and_dropped() {
     let w = World::new().await;
     w.service
-        .create_database("db", vec![("a".into(), "1".into())])
+        .create_database("db", &set("a", "1").set)
         .await
         .unwrap();
-    w.service.alter_database("db", set("b", "2")).await.unwrap();
-    w.service.alter_database("db", unset("a")).await.unwrap();
+    w.service
+        .alter_database("db", &set("b", "2"))
+        .await
+        .unwrap();
+    w.service.alter_database("db", &unset("a")).await.unwrap();
     let db = w.catalog.snapshot().database("db").unwrap().clone();
     assert_eq!(db.properties, [("b".to_owned(), "2".to_owned())]);
     w.service.drop_database("db").await.unwrap();
@@ -397,10 +399,7 @@ async fn a_flush_reports_its_segments_and_all() {
     let c = w.collection().await;
     w.store_segments(c.partitions[0].id, &[4, 5], |_| {}).await;
     let report = w.service.flush(&on("c")).await.unwrap();
-    assert_eq!(
-        (report.collection, report.segments),
-        (c.id, vec![SegmentId(5)])
-    );
-    assert_eq!(report.all_segments, [SegmentId(4), SegmentId(5)]);
-    assert!(w.service.timestamp().await.unwrap() >= report.ts);
+    assert_eq!((report.collection, report.segments), (c.id.0, vec![5]));
+    assert_eq!(report.all_segments, [4, 5]);
+    assert!(w.service.timestamp().await.unwrap() >= Timestamp(report.ts));
 }

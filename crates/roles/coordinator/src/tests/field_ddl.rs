@@ -1,6 +1,5 @@
 //! DDL of fields.
 
-use holdfast_node_api::Coordinator;
 use holdfast_types::{DataType, FieldSchema};
 
 use super::{
@@ -193,25 +192,25 @@ async fn the_bounds_of_a_field_only_grow() {
     w.collection().await;
     let c = on("c");
     w.service
-        .alter_field(&c, "name", set("max_length", "128"))
+        .alter_field(&c, "name", &set("max_length", "128"))
         .await
         .unwrap();
     w.service
-        .alter_field(&c, "name", set("mmap.enabled", "true"))
+        .alter_field(&c, "name", &set("mmap.enabled", "true"))
         .await
         .unwrap();
     w.service
-        .alter_field(&c, "name", unset("mmap.enabled"))
+        .alter_field(&c, "name", &unset("mmap.enabled"))
         .await
         .unwrap();
     for (key, value) in [("field.description", "words"), ("mmap_enabled", "true")] {
         w.service
-            .alter_field(&c, "name", set(key, value))
+            .alter_field(&c, "name", &set(key, value))
             .await
             .unwrap();
     }
     w.service
-        .alter_field(&c, "name", unset("mmap_enabled"))
+        .alter_field(&c, "name", &unset("mmap_enabled"))
         .await
         .unwrap();
     let meta = w.c();
@@ -265,6 +264,6 @@ async fn the_bounds_of_a_field_only_grow() {
             "field no does not exist in collection c",
         ),
     ] {
-        refused(w.service.alter_field(&c, field, change).await, message);
+        refused(w.service.alter_field(&c, field, &change).await, message);
     }
 }

@@ -1,15 +1,12 @@
 //! DDL of indexes.
 
 use holdfast_meta::{CollectionMeta, IndexKind};
-use holdfast_node_api::{
-    Coordinator,
-    coordinator::{AlterParams, Load},
-};
+use holdfast_node_api::coordinator::{AlterParams, Pair};
 use holdfast_types::{Code, DataType, FieldId, FieldSchema, Metric};
 
 use super::{
     fixtures::index_entry,
-    world::{World, on, refused},
+    world::{World, on, refused, whole},
 };
 
 const HNSW: [(&str, &str); 2] = [("index_type", "HNSW"), ("metric_type", "L2")];
@@ -145,7 +142,7 @@ async fn a_vector_index_is_not_dropped_while_it_is_loaded() {
     w.index("vec", &HNSW).await.unwrap();
     w.index("name", &[]).await.unwrap();
     let c = on("c");
-    w.service.load(&c, Load::default()).await.unwrap();
+    w.service.load(&whole()).await.unwrap();
     let loaded = "vector index cannot be dropped on loaded collection: c, please release it first";
     refused(w.service.drop_index(&c, "vec", "").await, loaded);
     refused(w.service.drop_index(&c, "", "vec").await, loaded);
@@ -189,12 +186,12 @@ async fn only_parameters_that_change_no_file_can_be_altered() {
     w.collection().await;
     w.index("vec", &HNSW).await.unwrap();
     let set = |key: &str, value: &str| AlterParams {
-        set: vec![(key.to_owned(), value.to_owned())],
+        set: Pair::list(vec![(key.to_owned(), value.to_owned())]),
         remove: Vec::new(),
     };
     let c = on("c");
     w.service
-        .alter_index(&c, "vec", set("mmap.enabled", "true"))
+        .alter_index(&c, "vec", &set("mmap.enabled", "true"))
         .await
         .unwrap();
     assert!(
@@ -206,18 +203,18 @@ async fn only_parameters_that_change_no_file_can_be_altered() {
         .await
         .expect("it is still the same index");
     refused(
-        w.service.alter_index(&c, "vec", set("M", "8")).await,
+        w.service.alter_index(&c, "vec", &set("M", "8")).await,
         "M is not a configable index property",
     );
     refused(
         w.service
-            .alter_index(&c, "vec", set("mmap.enabled", "8"))
+            .alter_index(&c, "vec", &set("mmap.enabled", "8"))
             .await,
         "invalid mmap.enabled value: 8, expected: true, false",
     );
     let missing = w
         .service
-        .alter_index(&c, "x", set("warmup", "sync"))
+        .alter_index(&c, "x", &set("warmup", "sync"))
         .await
         .unwrap_err();
     assert_eq!(

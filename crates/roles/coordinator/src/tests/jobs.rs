@@ -3,8 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_node_api::{
-    Coordinator,
-    coordinator::{CompactionProgress, IndexProgress, MergeState},
+    coordinator::{CompactionProgress, Done, IndexProgress, MergeState},
     stream_node::FreshSegment,
 };
 use holdfast_runtime::Shutdown;
@@ -152,14 +151,14 @@ async fn a_forced_compaction_runs_and_its_result_is_indexed() {
     let done = async || w.service.compaction_progress(id).await.unwrap().completed == 1;
     eventually("the compaction is done", done).await;
     let progress = w.service.compaction_progress(id).await.unwrap();
-    assert_eq!(progress.plans[0].sources, [SegmentId(1), SegmentId(2)]);
-    assert_eq!(progress.plans[0].target, Some(SegmentId(1_001)));
+    assert_eq!(progress.plans[0].sources, [1, 2]);
+    assert_eq!(progress.plans[0].target, Some(1_001));
     eventually("the result is indexed", async || {
         w.segments().await == [(1_001, 1)]
     })
     .await;
     let listed = w.service.stored_segments(&on("c")).await.unwrap();
-    assert_eq!(listed[0].merged_from, [SegmentId(1), SegmentId(2)]);
+    assert_eq!(listed[0].merged_from, [1, 2]);
     assert_eq!(
         w.service.compact(&on("c"), true).await,
         Ok(-1),
@@ -192,12 +191,12 @@ async fn a_collection_may_leave_merges_to_its_clients() {
     w.store_segments(partition, &[1, 2, 3, 4], |_| {}).await;
     let key = "collection.autocompaction.enabled";
     w.service
-        .alter_collection(&on("c"), set(key, "false"))
+        .alter_collection(&on("c"), &set(key, "false"))
         .await
         .unwrap();
     assert!(!w.service.plan_merge().await, "nobody asked");
     w.service
-        .alter_collection(&on("c"), unset(key))
+        .alter_collection(&on("c"), &unset(key))
         .await
         .unwrap();
     assert!(w.service.plan_merge().await);
@@ -220,14 +219,14 @@ async fn a_client_waits_for_a_merge_that_is_running_already() {
     assert!(id > 0, "there is something to wait for: {id}");
     let progress = w.service.compaction_progress(id).await.unwrap();
     assert_eq!((progress.executing, progress.plans.len()), (1, 1));
-    assert_eq!(progress.plans[0].state, MergeState::Running);
-    assert_eq!(progress.plans[0].partition, partition);
+    assert_eq!(progress.plans[0].state, Some(MergeState::Running(Done {})));
+    assert_eq!(progress.plans[0].partition, partition.0);
     let listed = w.service.compactions(&on("c")).await.unwrap();
     assert_eq!(listed, progress);
     drop(closed);
     eventually("it is done", async || {
         let progress = w.service.compaction_progress(id).await.unwrap();
-        progress.completed == 1 && progress.plans[0].target == Some(SegmentId(1_001))
+        progress.completed == 1 && progress.plans[0].target == Some(1_001)
     })
     .await;
     assert_eq!(w.service.compact(&on("c"), false).await, Ok(-1));

@@ -2,28 +2,30 @@
 
 use holdfast_meta::LoadSpec;
 use holdfast_node_api::{
-    Coordinator,
-    coordinator::{CollectionName, GroupChange, Load, LoadState, Transfer},
+    coordinator::{
+        ChangeGroupsRequest, CollectionName, GroupChange, LoadRequest, LoadState, ResourceGroup,
+        ResourceGroups, TransferRequest,
+    },
     query_node::LoadProgress,
 };
 use holdfast_types::{Code, DataType, Failure, FieldSchema, ResourceGroupSize};
 
 use super::{
     fixtures::{field, schema},
-    world::{World, new, on, refused, refused_as},
+    world::{World, new, on, refused, refused_as, whole},
 };
 
-fn partitions(names: &[&str]) -> Load {
-    Load {
+fn partitions(names: &[&str]) -> LoadRequest {
+    LoadRequest {
         partitions: strings(names),
-        ..Load::default()
+        ..whole()
     }
 }
 
-fn fields(names: &[&str]) -> Load {
-    Load {
+fn fields(names: &[&str]) -> LoadRequest {
+    LoadRequest {
         fields: strings(names),
-        ..Load::default()
+        ..whole()
     }
 }
 
@@ -72,27 +74,27 @@ async fn every_vector_needs_an_index() {
         },
     );
     w.service.create_collection(new("c", two)).await.unwrap();
-    let load = |load| async { w.service.load(&on("c"), load).await };
-    let none = load(Load::default()).await.unwrap_err();
+    let load = async |load| w.service.load(&load).await;
+    let none = load(whole()).await.unwrap_err();
     assert_eq!(
         (none.code, &*none.message),
         (Code::IndexNotFound, "index not found[collection=c]")
     );
     w.index("name", &[]).await.unwrap();
     refused(
-        load(Load::default()).await,
+        load(whole()).await,
         "there is no vector index on field: [vec vec2], please create index firstly",
     );
     w.index("vec", &[]).await.unwrap();
     refused(
-        load(Load::default()).await,
+        load(whole()).await,
         "there is no vector index on field: [vec2], please create index firstly",
     );
     assert_eq!(w.loaded(), None);
     load(fields(&["id", "vec"])).await.unwrap();
     assert_eq!(w.c().load.as_ref().unwrap().fields.len(), 2);
     refused(
-        load(Load::default()).await,
+        load(whole()).await,
         "can't change the load field list for loaded collection, please release it first",
     );
 }
@@ -112,13 +114,9 @@ async fn invalid_loads_are_refused() {
         ),
         (fields(&["id", "x"]), "field x not found in collection c"),
     ] {
-        refused(w.service.load(&on("c"), load).await, message);
+        refused(w.service.load(&load).await, message);
     }
-    let missing = w
-        .service
-        .load(&on("c"), partitions(&["x"]))
-        .await
-        .unwrap_err();
+    let missing = w.service.load(&partitions(&["x"])).await.unwrap_err();
     assert_eq!(
         (missing.code, &*missing.message),
         (Code::PartitionNotFound, "partition not found[partition=x]")
@@ -131,10 +129,10 @@ async fn naming_all_fields_means_the_whole_collection() {
     let w = World::new().await;
     w.indexed().await;
     w.service
-        .load(&on("c"), fields(&["name", "vec", "id"]))
+        .load(&fields(&["name", "vec", "id"]))
         .await
         .unwrap();
-    w.service.load(&on("c"), Load::default()).await.unwrap();
+    w.service.load(&whole()).await.unwrap();
 }
 
 #[tokio::test]
@@ -143,9 +141,9 @@ async fn partitions_add_up_and_the_last_release_releases_the_collection() {
     w.indexed().await;
     let c = on("c");
     let id = w.c().id;
-    w.service.load(&c, partitions(&["p"])).await.unwrap();
+    w.service.load(&partitions(&["p"])).await.unwrap();
     assert_eq!(w.loaded(), Some(strings(&["p"])));
-    w.service.load(&c, partitions(&["q", "p"])).await.unwrap();
+    w.service.load(&partitions(&["q", "p"])).await.unwrap();
     assert_eq!(w.loaded(), Some(strings(&["p", "q"])));
     assert_eq!(w.state(&["q"]).await, LoadState::Loaded);
     assert_eq!(w.state(&["_default"]).await, LoadState::NotLoaded);
@@ -182,10 +180,10 @@ async fn a_loaded_collection_has_all_partitions_until_some_are_released() {
     let w = World::new().await;
     w.indexed().await;
     let c = on("c");
-    w.service.load(&c, partitions(&["p"])).await.unwrap();
-    w.service.load(&c, Load::default()).await.unwrap();
+    w.service.load(&partitions(&["p"])).await.unwrap();
+    w.service.load(&whole()).await.unwrap();
     assert_eq!(w.loaded(), Some(vec![]), "all");
-    w.service.load(&c, partitions(&["p"])).await.unwrap();
+    w.service.load(&partitions(&["p"])).await.unwrap();
     assert_eq!(w.loaded(), Some(vec![]), "still all");
     refused(
         w.service.drop_partition(&c, "p").await,
@@ -211,13 +209,13 @@ async fn partitions_made_in_a_collection_that_was_loaded_as_a_whole_are_loaded()
         w.service.release_partitions(&c, &names).await.unwrap();
     };
     let create = async |name| w.service.create_partition(&c, name).await.unwrap();
-    w.service.load(&c, Load::default()).await.unwrap();
+    w.service.load(&whole()).await.unwrap();
     release("p").await;
     create("r").await;
     assert_eq!(w.loaded(), Some(strings(&["_default", "q", "r"])));
     assert_eq!(w.state(&["r"]).await, LoadState::Loaded);
     assert_eq!(w.state(&["p"]).await, LoadState::NotLoaded);
-    w.service.load(&c, partitions(&["p"])).await.unwrap();
+    w.service.load(&partitions(&["p"])).await.unwrap();
     assert_eq!(w.loaded(), Some(vec![]), "all again");
 
     release("p").await;
@@ -227,7 +225,7 @@ async fn partitions_made_in_a_collection_that_was_loaded_as_a_whole_are_loaded()
     assert_eq!(w.state(&["p"]).await, LoadState::Loaded);
 
     w.service.release(&c).await.unwrap();
-    w.service.load(&c, partitions(&["p"])).await.unwrap();
+    w.service.load(&partitions(&["p"])).await.unwrap();
     create("s").await;
     assert_eq!(w.loaded(), Some(strings(&["p"])), "only those named");
 }
@@ -242,7 +240,7 @@ async fn the_state_of_a_load_follows_the_query_node() {
     w.indexed().await;
     assert_eq!(w.state(&[]).await, LoadState::NotLoaded);
     assert_eq!(w.state(&["x"]).await, LoadState::NotExist);
-    w.service.load(&on("c"), Load::default()).await.unwrap();
+    w.service.load(&whole()).await.unwrap();
     let mut steps = Vec::new();
     for (loaded, total) in [(0, 3), (2, 3), (999, 1_000), (3, 3), (0, 0)] {
         *w.queries.progress.lock() = Ok(LoadProgress { loaded, total });
@@ -268,7 +266,7 @@ async fn a_collection_stays_loaded_after_a_restart() {
         .create_collection(new("other", schema()))
         .await
         .unwrap();
-    w.service.load(&on("c"), Load::default()).await.unwrap();
+    w.service.load(&whole()).await.unwrap();
     w.calls.take();
     w.restart().await;
     assert_eq!(w.calls.take(), [format!("load {}", w.c().id)]);
@@ -286,11 +284,11 @@ async fn partitions_of_a_partition_key_are_not_loaded_one_by_one() {
     w.service.create_collection(new("c", keyed)).await.unwrap();
     w.index("vec", &[]).await.unwrap();
     refused(
-        w.service.load(&on("c"), partitions(&["_default_0"])).await,
+        w.service.load(&partitions(&["_default_0"])).await,
         "disable load partitions if partition key mode is used",
     );
     refused(
-        w.service.load(&on("c"), fields(&["id", "vec"])).await,
+        w.service.load(&fields(&["id", "vec"])).await,
         "load field list [id vec] does not contain partition key field name",
     );
 }
@@ -301,12 +299,12 @@ async fn as_many_replicas_are_loaded_as_there_are_nodes_for() {
     w.indexed().await;
     *w.queries.nodes.lock() = vec!["a".into(), "b".into()];
     let load = |replicas| {
-        let load = Load {
+        let load = LoadRequest {
             replicas,
-            ..Load::default()
+            ..whole()
         };
         let service = &w.service;
-        async move { service.load(&on("c"), load).await }
+        async move { service.load(&load).await }
     };
     refused_as(
         Code::ResourceGroupLacksNodes,
@@ -327,21 +325,26 @@ async fn replicas_are_in_the_named_groups_and_can_be_transferred() {
     let w = World::new().await;
     w.indexed().await;
     *w.queries.nodes.lock() = ["a", "b", "c", "d"].map(Into::into).to_vec();
-    let change = |change| w.service.change_groups(change);
+    let change = async |change| {
+        let change = Some(change);
+        w.service
+            .change_groups(&ChangeGroupsRequest { change })
+            .await
+    };
     for name in ["x", "y"] {
         let size = ResourceGroupSize::new(1, 1);
-        let create = GroupChange::Create(name.to_owned(), size);
+        let create = GroupChange::Create(ResourceGroup::new(name.to_owned(), size));
         change(create.clone()).await.unwrap();
         change(create).await.unwrap();
     }
     let load = |groups: &[&str], replicas| {
-        let load = Load {
+        let load = LoadRequest {
             replicas,
-            groups: groups.iter().map(|&group| group.to_owned()).collect(),
-            ..Load::default()
+            resource_groups: groups.iter().map(|&group| group.to_owned()).collect(),
+            ..whole()
         };
         let service = &w.service;
-        async move { service.load(&on("c"), load).await }
+        async move { service.load(&load).await }
     };
     let groups = || w.c().load.clone().unwrap().groups;
     refused_as(
@@ -369,13 +372,14 @@ async fn replicas_are_in_the_named_groups_and_can_be_transferred() {
     assert_eq!(groups(), ["x", "y"], "nobody chose others");
 
     let transfer = |from: &str, to: &str, collection: Option<CollectionName>| {
-        let transfer = Transfer {
+        let transfer = TransferRequest {
             from: from.to_owned(),
             to: to.to_owned(),
             count: 1,
             collection,
         };
-        w.service.transfer(transfer)
+        let service = &w.service;
+        async move { service.transfer(&transfer).await }
     };
     let default = holdfast_meta::DEFAULT_RESOURCE_GROUP;
     transfer("x", default, Some(on("c"))).await.unwrap();
@@ -391,8 +395,13 @@ async fn replicas_are_in_the_named_groups_and_can_be_transferred() {
     let size = |name: &str| w.catalog.snapshot().resource_groups().get(name).cloned();
     assert_eq!(size("y"), Ok(ResourceGroupSize::new(2, 2)));
     load(&["y"], 2).await.unwrap();
-    let none = vec![("y".to_owned(), ResourceGroupSize::default())];
-    change(GroupChange::Resize(none)).await.unwrap();
+    let groups = vec![ResourceGroup::new(
+        "y".to_owned(),
+        ResourceGroupSize::default(),
+    )];
+    change(GroupChange::Resize(ResourceGroups { groups }))
+        .await
+        .unwrap();
     refused(
         change(GroupChange::Drop("y".to_owned())).await,
         "some replicas still loaded in resource group[y], release it first: collection c",

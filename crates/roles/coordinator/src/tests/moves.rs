@@ -1,13 +1,12 @@
 //! Segments that are moved by hand.
 
 use holdfast_node_api::{
-    Coordinator,
-    coordinator::{Load, Relocation},
+    coordinator::{LoadRequest, RelocateRequest},
     query_node::{LoadProgress, LoadedSegment},
 };
 use holdfast_types::{Code, Failure, PartitionId, SegmentId};
 
-use super::world::{World, on, refused, refused_as};
+use super::world::{World, on, refused, refused_as, whole};
 
 fn segment(id: i64, nodes: &[&str]) -> LoadedSegment {
     LoadedSegment {
@@ -30,11 +29,11 @@ async fn loaded(replicas: u32, segments: &[(i64, &[&str])]) -> World {
     let w = World::new().await;
     w.indexed().await;
     *w.queries.nodes.lock() = ["a", "b", "c"].map(Into::into).to_vec();
-    let load = Load {
+    let load = LoadRequest {
         replicas,
-        ..Load::default()
+        ..whole()
     };
-    w.service.load(&on("c"), load).await.unwrap();
+    w.service.load(&load).await.unwrap();
     let segments = segments.iter().map(|(id, nodes)| segment(*id, nodes));
     *w.queries.segments.lock() = segments.collect();
     w
@@ -42,12 +41,13 @@ async fn loaded(replicas: u32, segments: &[(i64, &[&str])]) -> World {
 
 impl World {
     async fn relocate(&self, from: &str, to: &[&str], segments: &[i64]) -> Result<(), Failure> {
-        let what = Relocation {
+        let what = RelocateRequest {
+            name: on("c"),
             from: from.to_owned(),
             to: strings(to),
-            segments: segments.iter().copied().map(SegmentId).collect(),
+            segments: segments.to_vec(),
         };
-        self.service.relocate(&on("c"), what).await
+        self.service.relocate(&what).await
     }
 
     /// The segments that were moved, with their nodes.
@@ -72,13 +72,13 @@ async fn segments_move_to_the_emptiest_nodes_without_a_copy() {
     let w = loaded(1, &[(1, &["a"]), (2, &["a"]), (3, &["a"]), (4, &["b"])]).await;
     w.relocate("a", &[], &[]).await.unwrap();
     assert_eq!(w.placed(), on_nodes(&[(1, "c"), (2, "b"), (3, "c")]));
-    w.service.load(&on("c"), Load::default()).await.unwrap();
+    w.service.load(&whole()).await.unwrap();
     assert_eq!(w.placed().len(), 3, "nobody chose another load");
-    let more = Load {
+    let more = LoadRequest {
         replicas: 2,
-        ..Load::default()
+        ..whole()
     };
-    w.service.load(&on("c"), more).await.unwrap();
+    w.service.load(&more).await.unwrap();
     assert!(w.placed().is_empty());
 
     let w = loaded(2, &[(1, &["a", "b"]), (2, &["c", "a"])]).await;

@@ -1,16 +1,13 @@
 //! Properties that have an effect, and those that are refused because they would have none.
 
 use holdfast_meta::property::{DYNAMIC, ISOLATION};
-use holdfast_node_api::{
-    Coordinator,
-    coordinator::{CreateCollection, Load},
-};
+use holdfast_node_api::coordinator::CreateCollection;
 use holdfast_types::{Code, CollectionSchema, schema::DYNAMIC_FIELD};
 
 use super::{
     ddl::{keyed, set, unset},
     fixtures::schema,
-    world::{World, new, on, refused, refused_as},
+    world::{World, new, on, refused, refused_as, whole},
 };
 
 const NO_KEY: &str = "partition key isolation mode is enabled but no partition key field is set. Please set the partition key first";
@@ -39,7 +36,7 @@ async fn isolation_needs_a_partition_key_and_begins_before_the_index() {
         NO_KEY,
     );
     w.collection().await;
-    let alter = |change| async { w.service.alter_collection(&on("c"), change).await };
+    let alter = async |change| w.service.alter_collection(&on("c"), &change).await;
     refused(alter(set(ISOLATION, "true")).await, NO_KEY);
     w.service.drop_collection(&on("c")).await.unwrap();
 
@@ -68,7 +65,7 @@ async fn the_dynamic_field_is_switched_by_a_property_that_is_not_stored() {
         .await
         .unwrap();
     let before = w.c();
-    let alter = |change| async { w.service.alter_collection(&on("c"), change).await };
+    let alter = async |change| w.service.alter_collection(&on("c"), &change).await;
     alter(set(DYNAMIC, "false")).await.expect("no change");
     assert_eq!(w.c(), before);
     alter(set(DYNAMIC, "True")).await.unwrap();
@@ -104,7 +101,7 @@ async fn the_dynamic_field_is_switched_by_a_property_that_is_not_stored() {
         "cannot delete key dynamicfield.enabled, dynamic field schema could support set to true/false",
     );
     let mut both = set(DYNAMIC, "true");
-    both.set.push(("my.own".to_owned(), "x".to_owned()));
+    both.set.extend(set("my.own", "x").set);
     refused(
         alter(both).await,
         "cannot alter dynamic schema with other properties at the same time",
@@ -159,18 +156,18 @@ async fn properties_set_the_replicas_if_a_load_does_not() {
     w.collection().await;
     w.index("vec", &[]).await.unwrap();
     w.service
-        .alter_database("default", set("database.resource_groups", "nowhere"))
+        .alter_database("default", &set("database.resource_groups", "nowhere"))
         .await
         .unwrap();
-    let load = |load| async { w.service.load(&on("c"), load).await };
-    let missing = load(Load::default()).await.unwrap_err();
+    let load = async |load| w.service.load(&load).await;
+    let missing = load(whole()).await.unwrap_err();
     assert_eq!(missing.code, Code::ResourceGroupNotFound, "{missing}");
     let groups = set("collection.resource_groups", "__default_resource_group");
-    w.service.alter_collection(&on("c"), groups).await.unwrap();
-    load(Load::default()).await.expect("its own come first");
+    w.service.alter_collection(&on("c"), &groups).await.unwrap();
+    load(whole()).await.expect("its own come first");
     refused(
         w.service
-            .alter_collection(&on("c"), set("collection.replica.number", "1"))
+            .alter_collection(&on("c"), &set("collection.replica.number", "1"))
             .await,
         "collection.replica.number counts when a collection is loaded: release it first, or load it again with the number of replicas and the resource groups",
     );

@@ -2,23 +2,15 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use arrow_array::RecordBatch;
 use async_trait::async_trait;
 use holdfast_node_api::{
-    QueryNode, StreamNode, Worker,
+    Topology, Worker, fake,
     query_node::{LoadProgress, LoadedSegment},
-    read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
-        TermStatistics,
-    },
     stream_node::{Flushed, FreshSegment, Shards},
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
-    write::{WriteAck, WriteRequest},
 };
 use holdfast_storage::{CommitError, Manifests};
-use holdfast_types::{
-    Code, CollectionId, Failure, ManifestVersion, PartitionId, SegmentId, Timestamp,
-};
+use holdfast_types::{Code, CollectionId, Failure, PartitionId, SegmentId, Timestamp};
 use parking_lot::Mutex;
 
 use super::fixtures::{index_entry, segment};
@@ -53,41 +45,16 @@ impl Calls {
     }
 }
 
-fn not_asked<T>() -> Result<T, Failure> {
-    Err(Failure::internal(
-        "a coordinator never reads or writes rows",
-    ))
-}
-
 #[derive(Default)]
 pub(super) struct FakeStreamNode {
     pub(super) calls: Arc<Calls>,
     pub(super) fresh: Mutex<Vec<FreshSegment>>,
 }
 
+impl Topology for FakeStreamNode {}
+
 #[async_trait]
-impl StreamNode for FakeStreamNode {
-    async fn write(&self, _: WriteRequest) -> Result<WriteAck, Failure> {
-        not_asked()
-    }
-    async fn read_point(&self, _: Shards, _: Guarantee) -> Result<ReadPoint, Failure> {
-        not_asked()
-    }
-    async fn search(&self, _: NodeSearch) -> Result<HitLists, Failure> {
-        not_asked()
-    }
-    async fn query(&self, _: NodeQuery) -> Result<RowSet, Failure> {
-        not_asked()
-    }
-    async fn count(&self, _: NodeQuery) -> Result<u64, Failure> {
-        not_asked()
-    }
-    async fn term_statistics(&self, _: NodeTerms) -> Result<TermStatistics, Failure> {
-        not_asked()
-    }
-    async fn fetch(&self, _: NodeFetch) -> Result<RecordBatch, Failure> {
-        not_asked()
-    }
+impl fake::StreamNode for FakeStreamNode {
     async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
         self.calls.call("flush", shards.collection)?;
         Ok(Flushed {
@@ -95,18 +62,22 @@ impl StreamNode for FakeStreamNode {
             ts: Timestamp::from_unix_ms(77_000_000),
         })
     }
+
     async fn truncate(&self, shards: Shards) -> Result<Timestamp, Failure> {
         self.calls.call("truncate", shards.collection)?;
         Ok(Timestamp::from_unix_ms(66_000_000))
     }
+
     async fn drop_partition(&self, _: Shards, partition: PartitionId) -> Result<(), Failure> {
         self.calls.call("drop_partition", partition)?;
         self.fresh.lock().retain(|s| s.partition != partition);
         Ok(())
     }
+
     async fn drop_collection(&self, collection: CollectionId) -> Result<(), Failure> {
         self.calls.call("drop_collection", collection)
     }
+
     async fn fresh_segments(&self, _: Shards) -> Result<Vec<FreshSegment>, Failure> {
         Ok(self.fresh.lock().clone())
     }
@@ -134,42 +105,26 @@ impl FakeQueryNode {
     }
 }
 
-#[async_trait]
-impl QueryNode for FakeQueryNode {
+impl Topology for FakeQueryNode {
     fn nodes(&self) -> Vec<Arc<str>> {
         self.nodes.lock().clone()
     }
+}
+
+#[async_trait]
+impl fake::QueryNode for FakeQueryNode {
     async fn load(&self, collection: CollectionId) -> Result<(), Failure> {
         self.calls.call("load", collection)
     }
+
     async fn release(&self, collection: CollectionId) -> Result<(), Failure> {
         self.calls.call("release", collection)
     }
+
     async fn progress(&self, _: CollectionId) -> Result<LoadProgress, Failure> {
         self.progress.lock().clone()
     }
-    async fn versions(
-        &self,
-        _: CollectionId,
-        _: &[ManifestVersion],
-    ) -> Result<Vec<ManifestVersion>, Failure> {
-        not_asked()
-    }
-    async fn search(&self, _: NodeSearch) -> Result<HitLists, Failure> {
-        not_asked()
-    }
-    async fn query(&self, _: NodeQuery) -> Result<RowSet, Failure> {
-        not_asked()
-    }
-    async fn count(&self, _: NodeQuery) -> Result<u64, Failure> {
-        not_asked()
-    }
-    async fn term_statistics(&self, _: NodeTerms) -> Result<TermStatistics, Failure> {
-        not_asked()
-    }
-    async fn fetch(&self, _: NodeFetch) -> Result<RecordBatch, Failure> {
-        not_asked()
-    }
+
     async fn segments(&self, _: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
         Ok(self.segments.lock().clone())
     }

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use holdfast_index::GraphBuilder;
 use holdfast_meta::{Catalog, CollectionMeta, MemoryStore, MetaStore};
 use holdfast_node_api::{
-    Coordinator,
-    coordinator::{CollectionName, CreateCollection, CreateIndex},
+    coordinator::{CollectionName, CreateCollection, CreateIndexRequest, LoadRequest, Pair},
+    fake,
 };
 use holdfast_runtime::{Clock, ManualClock, MemoryBudget};
 use holdfast_storage::{CommitError, Manifests, NextManifest, SegmentEntry, Store};
@@ -63,8 +63,8 @@ impl World {
             catalog: Arc::clone(&catalog),
             manifests: Arc::clone(&manifests),
             store: Arc::clone(&store),
-            streams: streams.clone(),
-            queries: queries.clone(),
+            streams: fake::stream_node(streams.clone()),
+            queries: fake::query_node(queries.clone()),
             worker: worker.clone(),
             budget: MemoryBudget::new(1 << 30),
             graph_builder: GraphBuilder::default(),
@@ -140,16 +140,19 @@ impl World {
         name: &str,
         params: &[(&str, &str)],
     ) -> Result<(), Failure> {
-        let create = CreateIndex {
+        let create = CreateIndexRequest {
             name: on("c"),
             field: field.to_owned(),
             index: name.to_owned(),
             params: params
                 .iter()
-                .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
+                .map(|&(key, value)| Pair {
+                    key: key.to_owned(),
+                    value: value.to_owned(),
+                })
                 .collect(),
         };
-        self.service.create_index(create).await
+        self.service.create_index(&create).await
     }
 
     /// Commits segments with these ids to the only shard of `c`.
@@ -194,7 +197,7 @@ impl World {
     /// The ids of the segments of `c`, and how many indexes each has.
     pub(super) async fn segments(&self) -> Vec<(i64, usize)> {
         let listed = self.service.stored_segments(&on("c")).await.unwrap();
-        listed.iter().map(|s| (s.id.0, s.indexes.len())).collect()
+        listed.iter().map(|s| (s.id, s.indexes.len())).collect()
     }
 }
 
@@ -203,6 +206,14 @@ pub(super) fn on(name: &str) -> CollectionName {
     CollectionName {
         database: "default".to_owned(),
         collection: name.to_owned(),
+    }
+}
+
+/// A load of all of collection `c`.
+pub(super) fn whole() -> LoadRequest {
+    LoadRequest {
+        name: on("c"),
+        ..LoadRequest::default()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Changes of properties: keys to set and keys to remove.
 
-use holdfast_node_api::coordinator::AlterParams;
+use holdfast_node_api::coordinator::{AlterParams, Pair};
 use holdfast_proto::{
     kv::{self, Params},
     milvus::common::KeyValuePair,
@@ -33,7 +33,7 @@ pub(super) fn change(
     }
     Params::new(path, set)?;
     Ok(AlterParams {
-        set: kv::to_domain(set),
+        set: Pair::list(kv::to_domain(set)),
         remove,
     })
 }
@@ -47,7 +47,7 @@ mod tests {
         let pairs = [kv::pair("a", "1"), kv::pair("b", "2")];
         let set = change("properties", &pairs, vec![]).unwrap();
         assert_eq!(
-            set.set,
+            Pair::tuples(&set.set),
             [
                 ("a".to_owned(), "1".to_owned()),
                 ("b".to_owned(), "2".to_owned())

@@ -343,7 +343,7 @@ pub(crate) async fn alter(
         &request.collection_name,
         request.collection_id,
     )?;
-    proxy.coordinator.alter_collection(&name, change).await?;
+    proxy.coordinator.alter_collection(&name, &change).await?;
     Ok(status::ok())
 }
 

@@ -1,6 +1,7 @@
 //! Databases: create, describe, list, alter, drop.
 
 use holdfast_meta::{NameOf, check_name};
+use holdfast_node_api::coordinator::Pair;
 use holdfast_proto::{
     kv::{self, Params},
     milvus::{common::Status, milvus},
@@ -19,9 +20,10 @@ pub(crate) async fn create(
 ) -> Result<Status, Failure> {
     check_name(NameOf::Database, &request.db_name)?;
     Params::new("properties", &request.properties)?;
+    let properties = Pair::list(kv::to_domain(&request.properties));
     proxy
         .coordinator
-        .create_database(&request.db_name, kv::to_domain(&request.properties))
+        .create_database(&request.db_name, &properties)
         .await?;
     Ok(status::ok())
 }
@@ -67,7 +69,7 @@ pub(crate) async fn alter(
     let change = change("properties", &request.properties, request.delete_keys)?;
     proxy
         .coordinator
-        .alter_database(&request.db_name, change)
+        .alter_database(&request.db_name, &change)
         .await?;
     Ok(status::ok())
 }

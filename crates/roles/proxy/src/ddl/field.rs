@@ -71,7 +71,7 @@ pub(crate) async fn alter(
     let change = change("properties", &request.properties, request.delete_keys)?;
     proxy
         .coordinator
-        .alter_field(&name, &request.field_name, change)
+        .alter_field(&name, &request.field_name, &change)
         .await?;
     Ok(status::ok())
 }

@@ -7,7 +7,7 @@ use std::{
 
 use holdfast_meta::{CollectionMeta, DEFAULT_RESOURCE_GROUP, NameOf, check_name};
 use holdfast_node_api::{
-    coordinator::{GroupChange, Transfer},
+    coordinator::{self, ChangeGroupsRequest, GroupChange, ResourceGroups, TransferRequest},
     query_node::node_names,
 };
 use holdfast_proto::{
@@ -38,9 +38,8 @@ pub(crate) async fn create(
     check_name(NameOf::ResourceGroup, &name)?;
     let size = request.config.map(size).transpose();
     let size = size.map_err(|e| e.within("config"))?.unwrap_or_default();
-    let change = GroupChange::Create(name, size);
-    proxy.coordinator.change_groups(change).await?;
-    Ok(status::ok())
+    let group = coordinator::ResourceGroup::new(name, size);
+    change_groups(proxy, GroupChange::Create(group)).await
 }
 
 /// Changes the sizes of groups, all at once.
@@ -55,9 +54,9 @@ pub(crate) async fn update(
         let size = size(config).map_err(|e| e.within(format_args!("resource_groups[{name}]")))?;
         sizes.insert(name, size);
     }
-    let change = GroupChange::Resize(sizes.into_iter().collect());
-    proxy.coordinator.change_groups(change).await?;
-    Ok(status::ok())
+    let group = |(name, size)| coordinator::ResourceGroup::new(name, size);
+    let groups = sizes.into_iter().map(group).collect();
+    change_groups(proxy, GroupChange::Resize(ResourceGroups { groups })).await
 }
 
 /// Drops a group. Dropping a missing one succeeds.
@@ -67,8 +66,15 @@ pub(crate) async fn drop(
     request: milvus::DropResourceGroupRequest,
 ) -> Result<Status, Failure> {
     check_name(NameOf::ResourceGroup, &request.resource_group)?;
-    let change = GroupChange::Drop(request.resource_group);
-    proxy.coordinator.change_groups(change).await?;
+    change_groups(proxy, GroupChange::Drop(request.resource_group)).await
+}
+
+async fn change_groups(proxy: &Proxy, change: GroupChange) -> Result<Status, Failure> {
+    let change = Some(change);
+    proxy
+        .coordinator
+        .change_groups(&ChangeGroupsRequest { change })
+        .await?;
     Ok(status::ok())
 }
 
@@ -78,7 +84,7 @@ pub(crate) async fn transfer_node(
     _: &Caller,
     request: milvus::TransferNodeRequest,
 ) -> Result<Status, Failure> {
-    let transfer = Transfer {
+    let transfer = TransferRequest {
         from: request.source_resource_group,
         to: request.target_resource_group,
         count: count("num_node", request.num_node)?,
@@ -94,7 +100,7 @@ pub(crate) async fn transfer_replica(
     request: milvus::TransferReplicaRequest,
 ) -> Result<Status, Failure> {
     let collection = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    let transfer = Transfer {
+    let transfer = TransferRequest {
         from: request.source_resource_group,
         to: request.target_resource_group,
         count: count("num_replica", request.num_replica)?,
@@ -103,10 +109,10 @@ pub(crate) async fn transfer_replica(
     send(proxy, transfer).await
 }
 
-async fn send(proxy: &Proxy, transfer: Transfer) -> Result<Status, Failure> {
+async fn send(proxy: &Proxy, transfer: TransferRequest) -> Result<Status, Failure> {
     check_name(NameOf::ResourceGroup, &transfer.from)?;
     check_name(NameOf::ResourceGroup, &transfer.to)?;
-    proxy.coordinator.transfer(transfer).await?;
+    proxy.coordinator.transfer(&transfer).await?;
     Ok(status::ok())
 }
 

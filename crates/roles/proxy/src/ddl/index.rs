@@ -2,7 +2,7 @@
 
 use holdfast_expr::name_of_path;
 use holdfast_meta::{CollectionMeta, IndexKind, IndexMeta, NameOf, check_name};
-use holdfast_node_api::coordinator::{CreateIndex, IndexProgress};
+use holdfast_node_api::coordinator::{CreateIndexRequest, IndexProgress, Pair};
 use holdfast_proto::{
     kv::{self, Params},
     milvus::{
@@ -11,7 +11,7 @@ use holdfast_proto::{
     },
     status,
 };
-use holdfast_types::{Code, Failure, Timestamp, limits::MAX_NAME_LENGTH, schema::DYNAMIC_FIELD};
+use holdfast_types::{Code, Failure, limits::MAX_NAME_LENGTH, schema::DYNAMIC_FIELD};
 
 use super::change::change;
 use crate::{Proxy, resolve, session::Caller};
@@ -33,18 +33,17 @@ pub(crate) async fn create(
         check_name(NameOf::Index, &request.index_name)?;
     }
     Params::new("extra_params", &request.extra_params)?;
-    let create = CreateIndex {
+    let create = CreateIndexRequest {
         name,
         field: request.field_name,
         index: request.index_name,
-        params: kv::to_domain(&request.extra_params),
+        params: Pair::list(kv::to_domain(&request.extra_params)),
     };
-    let (target, field) = (create.name.clone(), create.field.clone());
     let is_path = kv::get(&request.extra_params, JSON_CAST_TYPE).is_some();
-    let created = proxy.coordinator.create_index(create).await;
+    let created = proxy.coordinator.create_index(&create).await;
     created.map_err(|failure| {
-        resolve::as_schema_failure(proxy, &target, failure, |schema| {
-            schema.field(&field).is_none() && !is_path
+        resolve::as_schema_failure(proxy, &create.name, failure, |schema| {
+            schema.field(&create.field).is_none() && !is_path
         })
     })?;
     Ok(status::ok())
@@ -71,7 +70,7 @@ pub(crate) async fn alter(
     let change = change("extra_params", &request.extra_params, request.delete_keys)?;
     proxy
         .coordinator
-        .alter_index(&name, &request.index_name, change)
+        .alter_index(&name, &request.index_name, &change)
         .await?;
     Ok(status::ok())
 }
@@ -112,7 +111,7 @@ impl Selection<'_> {
         if !self.field.is_empty() {
             check_field(self.field)?;
         }
-        let until = Some(Timestamp(self.until)).filter(|&timestamp| timestamp > Timestamp::ZERO);
+        let until = Some(self.until).filter(|&until| until > 0);
         let progress = proxy.coordinator.index_progress(&target, until).await?;
         // The catalog is read after the progress, so an index found in both was not dropped in
         // between.
@@ -144,7 +143,7 @@ impl Selection<'_> {
             .iter()
             .filter(is_wanted)
             .filter_map(|index| {
-                let progress = progress.iter().find(|p| p.index == index.id)?;
+                let progress = progress.iter().find(|p| p.index == index.id.0)?;
                 Some(description(meta, index, progress))
             })
             .collect();

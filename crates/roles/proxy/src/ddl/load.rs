@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use holdfast_meta::{NameOf, check_name, collection_not_loaded};
 use holdfast_node_api::{
-    coordinator::{Load, LoadState, Relocation},
+    coordinator::{CollectionName, LoadRequest, LoadState, RelocateRequest},
     query_node::node_names,
 };
 use holdfast_proto::{
@@ -14,7 +14,7 @@ use holdfast_proto::{
     },
     status,
 };
-use holdfast_types::{Code, Failure, SegmentId};
+use holdfast_types::{Code, Failure};
 
 use super::channel;
 use crate::{
@@ -42,12 +42,13 @@ pub(crate) async fn collection(
     // among loads.
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     let load = load(
+        name,
         Vec::new(),
         request.load_fields,
         request.replica_number,
         &request.resource_groups,
     )?;
-    proxy.coordinator.load(&name, load).await?;
+    proxy.coordinator.load(&load).await?;
     Ok(status::ok())
 }
 
@@ -62,21 +63,23 @@ pub(crate) async fn partitions(
     check_partitions(&request.partition_names)?;
     let (fields, replicas) = (request.load_fields, request.replica_number);
     let load = load(
+        name,
         request.partition_names,
         fields,
         replicas,
         &request.resource_groups,
     )?;
-    proxy.coordinator.load(&name, load).await?;
+    proxy.coordinator.load(&load).await?;
     Ok(status::ok())
 }
 
 fn load(
+    name: CollectionName,
     partitions: Vec<String>,
     fields: Vec<String>,
     replicas: i32,
     groups: &[String],
-) -> Result<Load, Failure> {
+) -> Result<LoadRequest, Failure> {
     for group in groups {
         check_name(NameOf::ResourceGroup, group)?;
     }
@@ -85,11 +88,12 @@ fn load(
     }
     let replicas = u32::try_from(replicas)
         .map_err(|_| Failure::invalid(format!("replica_number: {replicas} is less than 0")))?;
-    Ok(Load {
+    Ok(LoadRequest {
+        name,
         partitions,
         fields,
         replicas,
-        groups: groups.to_vec(),
+        resource_groups: groups.to_vec(),
     })
 }
 
@@ -192,13 +196,13 @@ pub(crate) async fn balance(
         // No node has such a name, so the coordinator refuses it like any other unknown node.
         node.map_or_else(|| format!("number {number}"), |node| node.to_string())
     };
-    let segments = request.sealed_segment_i_ds.into_iter().map(SegmentId);
-    let what = Relocation {
+    let what = RelocateRequest {
+        name,
         from: node(&request.src_node_id),
         to: request.dst_node_i_ds.iter().map(node).collect(),
-        segments: segments.collect(),
+        segments: request.sealed_segment_i_ds,
     };
-    proxy.coordinator.relocate(&name, what).await?;
+    proxy.coordinator.relocate(&what).await?;
     Ok(status::ok())
 }
 

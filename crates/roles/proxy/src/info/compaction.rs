@@ -9,7 +9,7 @@ use holdfast_proto::{
     },
     status,
 };
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, CollectionId, Failure};
 
 use crate::{Proxy, ddl::channel, resolve, session::Caller};
 
@@ -131,7 +131,7 @@ pub(crate) async fn state_with_plans(
     let catalog = proxy.snapshot();
     // The number of a compaction does not tell whose it is, so other collections are left out.
     let is_known = |plan: &&MergePlan| {
-        let meta = catalog.collection(plan.shard.collection);
+        let meta = catalog.collection(CollectionId(plan.collection));
         let database = meta.and_then(|meta| catalog.database_by_id(meta.database));
         let found = meta.zip(database);
         match found {
@@ -140,7 +140,7 @@ pub(crate) async fn state_with_plans(
         }
     };
     let merge_infos = progress.plans.iter().filter(is_known).map(|plan| {
-        let meta = catalog.collection(plan.shard.collection);
+        let meta = catalog.collection(CollectionId(plan.collection));
         merge_info(plan, meta.map(|meta| &**meta))
     });
     Ok(milvus::GetCompactionPlansResponse {
@@ -152,38 +152,32 @@ pub(crate) async fn state_with_plans(
 
 /// `meta` belongs to the merge's collection; `None` once that is dropped.
 fn merge_info(plan: &MergePlan, meta: Option<&CollectionMeta>) -> CompactionMergeInfo {
-    let state = match &plan.state {
-        MergeState::Waiting => CompactionTaskState::Pipelining,
-        MergeState::Running => CompactionTaskState::Executing,
-        MergeState::Done => CompactionTaskState::Completed,
-        MergeState::Failed(_) => CompactionTaskState::Failed,
+    let (state, failure_reason) = match &plan.state {
+        Some(MergeState::Waiting(_)) => (CompactionTaskState::Pipelining, ""),
+        Some(MergeState::Running(_)) => (CompactionTaskState::Executing, ""),
+        Some(MergeState::Done(_)) => (CompactionTaskState::Completed, ""),
+        Some(MergeState::Failed(why)) => (CompactionTaskState::Failed, why.as_str()),
+        // A state that only a later version knows.
+        None => (CompactionTaskState::Unknown, ""),
     };
     CompactionMergeInfo {
-        sources: plan.sources.iter().map(|segment| segment.0).collect(),
-        target: plan.target.map_or(0, |segment| segment.0),
+        sources: plan.sources.clone(),
+        target: plan.target.unwrap_or(0),
         plan_id: plan.id,
         trigger_id: plan.compaction,
-        collection_id: plan.shard.collection.0,
-        partition_id: plan.partition.0,
-        channel: meta.map_or_else(String::new, |m| channel::virtual_name(m, plan.shard.index)),
+        collection_id: plan.collection,
+        partition_id: plan.partition,
+        channel: meta.map_or_else(String::new, |m| channel::virtual_name(m, plan.shard)),
         r#type: CompactionType::Mix.into(),
         state: state.into(),
-        failure_reason: match &plan.state {
-            MergeState::Failed(why) => why.clone(),
-            MergeState::Waiting | MergeState::Running | MergeState::Done => String::new(),
-        },
-        targets: plan
-            .target
-            .iter()
-            .filter(|segment| segment.0 != 0)
-            .map(|segment| segment.0)
-            .collect(),
+        failure_reason: failure_reason.to_owned(),
+        targets: plan.target.into_iter().filter(|&id| id != 0).collect(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::{CollectionId, PartitionId, SegmentId, ShardId};
+    use holdfast_node_api::coordinator::Done;
 
     use super::*;
 
@@ -254,16 +248,14 @@ mod tests {
         let plan = |target, state| MergePlan {
             id: 10,
             compaction: 9,
-            shard: ShardId {
-                collection: CollectionId(5),
-                index: 1,
-            },
-            partition: PartitionId(6),
-            sources: vec![SegmentId(1), SegmentId(2)],
+            collection: 5,
+            shard: 1,
+            partition: 6,
+            sources: vec![1, 2],
             target,
-            state,
+            state: Some(state),
         };
-        let done = merge_info(&plan(Some(SegmentId(3)), MergeState::Done), None);
+        let done = merge_info(&plan(Some(3), MergeState::Done(Done {})), None);
         assert_eq!(
             (done.sources, done.target, done.targets, done.state),
             (
@@ -282,8 +274,8 @@ mod tests {
             ),
             (10, 9, 5, 6)
         );
-        for nothing in [None, Some(SegmentId(0))] {
-            let shown = merge_info(&plan(nothing, MergeState::Done), None);
+        for nothing in [None, Some(0)] {
+            let shown = merge_info(&plan(nothing, MergeState::Done(Done {})), None);
             assert_eq!((shown.target, shown.targets), (0, vec![]));
         }
         let failed = merge_info(&plan(None, MergeState::Failed("full".to_owned())), None);

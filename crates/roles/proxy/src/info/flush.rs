@@ -18,7 +18,7 @@ use holdfast_proto::{
     },
     status,
 };
-use holdfast_types::{Code, Failure, SegmentId, Timestamp};
+use holdfast_types::{Code, CollectionId, Failure, SegmentId, Timestamp};
 
 use crate::{
     Proxy,
@@ -84,7 +84,7 @@ async fn flush_one(
     let report = proxy.coordinator.flush(target).await?;
     let channels = proxy
         .snapshot()
-        .collection(report.collection)
+        .collection(CollectionId(report.collection))
         .map_or_else(Vec::new, |meta| channel::virtual_names(meta));
     let seal_time = i64::try_from(proxy.clock.unix_ms() / 1_000).unwrap_or(i64::MAX);
     Ok(flushed(&target.collection, report, seal_time, channels))
@@ -102,26 +102,24 @@ fn flushed(
         all_segments,
         ts,
     } = report;
-    let now: HashSet<SegmentId> = segments.iter().copied().collect();
+    let now: HashSet<i64> = segments.iter().copied().collect();
     let before = all_segments.into_iter().filter(|s| !now.contains(s));
     let position = |name: String| flush_collection_result::ChannelCpsEntry {
         key: name.clone(),
         value: Some(MsgPosition {
             channel_name: name,
-            timestamp: ts.0,
+            timestamp: ts,
             ..Default::default()
         }),
     };
     FlushCollectionResult {
         collection_name: name.to_owned(),
         flush_segment_ids: Some(LongArray {
-            data: before.map(|s| s.0).collect(),
+            data: before.collect(),
         }),
-        segment_ids: Some(LongArray {
-            data: segments.into_iter().map(|s| s.0).collect(),
-        }),
+        segment_ids: Some(LongArray { data: segments }),
         seal_time,
-        flush_ts: ts.0,
+        flush_ts: ts,
         channel_cps: channels.into_iter().map(position).collect(),
     }
 }

@@ -49,7 +49,7 @@ pub(crate) async fn persistent(
         infos.extend(
             stored
                 .iter()
-                .filter(|s| seen.insert(s.id))
+                .filter(|s| seen.insert(SegmentId(s.id)))
                 .map(|s| stored_info(&meta, s)),
         );
     }
@@ -86,9 +86,9 @@ fn count(rows: u64) -> i64 {
 
 fn stored_info(meta: &CollectionMeta, segment: &StoredSegment) -> PersistentSegmentInfo {
     PersistentSegmentInfo {
-        segment_id: segment.id.0,
+        segment_id: segment.id,
         collection_id: meta.id.0,
-        partition_id: segment.partition.0,
+        partition_id: segment.partition,
         num_rows: count(segment.rows),
         state: SegmentState::Flushed.into(),
         level: SegmentLevel::L1.into(),
@@ -96,7 +96,7 @@ fn stored_info(meta: &CollectionMeta, segment: &StoredSegment) -> PersistentSegm
         is_sorted: true,
         storage_version: STORAGE_VERSION,
         insert_channel: channel::virtual_name(meta, segment.shard),
-        compaction_from: segment.merged_from.iter().map(|s| s.0).collect(),
+        compaction_from: segment.merged_from.clone(),
     }
 }
 

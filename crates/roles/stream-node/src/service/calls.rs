@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use futures::future::try_join_all;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
-    StreamNode,
+    Reader, StreamNode, Topology,
     read::{
         Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
         ShardPoint, TermStatistics,
@@ -25,6 +25,8 @@ use holdfast_types::{
 
 use super::StreamNodeService;
 use crate::shard::{Lifecycle, MemorySegment};
+
+impl Topology for StreamNodeService {}
 
 #[async_trait]
 impl StreamNode for StreamNodeService {
@@ -105,73 +107,6 @@ impl StreamNode for StreamNodeService {
             ts,
             shards: shard_points,
         })
-    }
-
-    async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
-        let segments = self.read(&search.view, search.spec.at).await?;
-        holdfast_scan::search(&self.node.components.pool, segments, &search.spec).await
-    }
-
-    async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
-        let meta = self.meta(query.view.collection, |_| true).await?;
-        let segments = self.read(&query.view, query.spec.at).await?;
-        let components = &self.node.components;
-        let scan = holdfast_scan::Query {
-            spec: query.spec,
-            schema: Arc::clone(&meta.schema),
-            bytes_max: query.bytes_max,
-            budget: Arc::clone(&components.budget),
-        };
-        scan.run(&components.pool, segments).await
-    }
-
-    async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
-        let segments = self.read(&query.view, query.spec.at).await?;
-        holdfast_scan::count(&self.node.components.pool, segments, &query.spec).await
-    }
-
-    async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {
-        let segments = self.read(&terms.view, terms.spec.at).await?;
-        holdfast_scan::term_statistics(&self.node.components.pool, segments, &terms.spec).await
-    }
-
-    async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
-        let NodeFetch { view, rows, fields } = fetch;
-        let meta = self.meta(view.collection, |_| true).await?;
-        let wanted: HashSet<SegmentId> = rows.iter().map(|row| row.segment).collect();
-        let mut segments: HashMap<SegmentId, Arc<MemorySegment>> = HashMap::new();
-        // Some of these shards may have other owners: a shard moved, or the proxy's version names
-        // all shards. If a segment is missing then, the caller starts the read over.
-        let (mut owned_here, mut elsewhere) = (0, None);
-        for at in view.shards.iter() {
-            let owned = match self.channel_of(&meta, at.shard) {
-                Err(failure) if failure.code == Code::NotOwner => {
-                    elsewhere = Some(failure);
-                    continue;
-                }
-                owned => owned?,
-            };
-            owned_here += 1;
-            let id = ShardId {
-                collection: meta.id,
-                index: at.shard,
-            };
-            if let Some(shard) = owned.channel.state.shard(id) {
-                let found = shard.all_segments().into_iter().map(|(s, _)| (s.id, s));
-                segments.extend(found.filter(|(id, _)| wanted.contains(id)));
-            }
-        }
-        if let Some(failure) = elsewhere.filter(|_| owned_here == 0) {
-            return Err(failure);
-        }
-        holdfast_scan::fetch(
-            &self.node.components.pool,
-            segments,
-            rows,
-            fields,
-            Arc::clone(&meta.schema),
-        )
-        .await
     }
 
     async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
@@ -293,7 +228,11 @@ impl StreamNode for StreamNodeService {
         Ok(fresh)
     }
 
-    async fn channel_point(&self, id: ChannelId, ts: Timestamp) -> Result<ChannelPoint, Failure> {
+    async fn point_of_channel(
+        &self,
+        id: ChannelId,
+        ts: Timestamp,
+    ) -> Result<ChannelPoint, Failure> {
         let owned = self.owned_channel(id)?;
         let mut point = owned.channel.read_point(Guarantee::Strong).await?;
         if point.ts < ts {
@@ -321,5 +260,75 @@ impl StreamNode for StreamNodeService {
             });
         }
         Ok(exported)
+    }
+}
+
+#[async_trait]
+impl Reader for StreamNodeService {
+    async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
+        let segments = self.read(&search.view, search.spec.at).await?;
+        holdfast_scan::search(&self.node.components.pool, segments, &search.spec).await
+    }
+
+    async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
+        let meta = self.meta(query.view.collection, |_| true).await?;
+        let segments = self.read(&query.view, query.spec.at).await?;
+        let components = &self.node.components;
+        let scan = holdfast_scan::Query {
+            spec: query.spec,
+            schema: Arc::clone(&meta.schema),
+            bytes_max: query.bytes_max,
+            budget: Arc::clone(&components.budget),
+        };
+        scan.run(&components.pool, segments).await
+    }
+
+    async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
+        let segments = self.read(&query.view, query.spec.at).await?;
+        holdfast_scan::count(&self.node.components.pool, segments, &query.spec).await
+    }
+
+    async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {
+        let segments = self.read(&terms.view, terms.spec.at).await?;
+        holdfast_scan::term_statistics(&self.node.components.pool, segments, &terms.spec).await
+    }
+
+    async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
+        let NodeFetch { view, rows, fields } = fetch;
+        let meta = self.meta(view.collection, |_| true).await?;
+        let wanted: HashSet<SegmentId> = rows.iter().map(|row| row.segment).collect();
+        let mut segments: HashMap<SegmentId, Arc<MemorySegment>> = HashMap::new();
+        // Some of these shards may have other owners: a shard moved, or the proxy's version names
+        // all shards. If a segment is missing then, the caller starts the read over.
+        let (mut owned_here, mut elsewhere) = (0, None);
+        for at in view.shards.iter() {
+            let owned = match self.channel_of(&meta, at.shard) {
+                Err(failure) if failure.code == Code::NotOwner => {
+                    elsewhere = Some(failure);
+                    continue;
+                }
+                owned => owned?,
+            };
+            owned_here += 1;
+            let id = ShardId {
+                collection: meta.id,
+                index: at.shard,
+            };
+            if let Some(shard) = owned.channel.state.shard(id) {
+                let found = shard.all_segments().into_iter().map(|(s, _)| (s.id, s));
+                segments.extend(found.filter(|(id, _)| wanted.contains(id)));
+            }
+        }
+        if let Some(failure) = elsewhere.filter(|_| owned_here == 0) {
+            return Err(failure);
+        }
+        holdfast_scan::fetch(
+            &self.node.components.pool,
+            segments,
+            rows,
+            fields,
+            Arc::clone(&meta.schema),
+        )
+        .await
     }
 }

@@ -12,10 +12,7 @@ use holdfast_expr::{
 };
 use holdfast_index::{DistanceRange, QueryVector, SparseScoring};
 use holdfast_node_api::{
-    coordinator::{
-        CollectionName, CompactionProgress, CreateCollection, IndexProgress, MergePlan, MergeState,
-        StoredSegment,
-    },
+    coordinator::{CollectionName, CreateCollection},
     placement::{Candidate, Choice, Placement, SegmentFilter},
     query_node::LoadedSegment,
     read::{
@@ -31,8 +28,8 @@ use holdfast_segment::{
     TermStatistics,
 };
 use holdfast_types::{
-    CollectionId, CollectionSchema, DataType, FieldId, FieldSchema, IndexId, Lsn, ManifestVersion,
-    Metric, PartitionId, Pk, PkList, RowIdx, SegmentId, ShardId, Timestamp, Value,
+    CollectionId, CollectionSchema, DataType, FieldId, FieldSchema, Lsn, ManifestVersion, Metric,
+    PartitionId, Pk, PkList, RowIdx, SegmentId, ShardId, Timestamp, Value,
 };
 use proptest::{
     collection::{btree_set, vec},
@@ -581,82 +578,11 @@ pub(crate) fn loaded_segments() -> impl Strategy<Value = Vec<LoadedSegment>> {
     vec(segment, 0..4)
 }
 
-pub(crate) fn stored_segments() -> impl Strategy<Value = Vec<StoredSegment>> {
-    let segment = (
-        any::<(i64, i64, u32, u64, u64, u64, u32)>(),
-        any::<Vec<i64>>(),
-        segments(),
-    )
-        .prop_map(
-            |((id, partition, shard, rows, deleted_rows, bytes, level), indexes, merged_from)| {
-                StoredSegment {
-                    id: SegmentId(id),
-                    partition: PartitionId(partition),
-                    shard,
-                    rows,
-                    deleted_rows,
-                    bytes,
-                    level,
-                    indexes: indexes.into_iter().map(IndexId).collect(),
-                    merged_from,
-                }
-            },
-        );
-    vec(segment, 0..4)
-}
-
 fn shard_id() -> impl Strategy<Value = ShardId> {
     any::<(i64, u32)>().prop_map(|(collection, index)| ShardId {
         collection: CollectionId(collection),
         index,
     })
-}
-
-pub(crate) fn compaction_progress() -> impl Strategy<Value = CompactionProgress> {
-    let state = prop_oneof![
-        Just(MergeState::Waiting),
-        Just(MergeState::Running),
-        Just(MergeState::Done),
-        any::<String>().prop_map(MergeState::Failed),
-    ];
-    let plan = (
-        any::<(i64, i64, i64, Option<i64>)>(),
-        shard_id(),
-        segments(),
-        state,
-    )
-        .prop_map(
-            |((id, compaction, partition, target), shard, sources, state)| MergePlan {
-                id,
-                compaction,
-                shard,
-                partition: PartitionId(partition),
-                sources,
-                target: target.map(SegmentId),
-                state,
-            },
-        );
-    (any::<(u64, u64, u64)>(), vec(plan, 0..4)).prop_map(
-        |((executing, completed, failed), plans)| CompactionProgress {
-            executing,
-            completed,
-            failed,
-            plans,
-        },
-    )
-}
-
-pub(crate) fn index_progress() -> impl Strategy<Value = Vec<IndexProgress>> {
-    let index = any::<(i64, u64, u64, u64, Option<String>)>().prop_map(
-        |(index, indexed_rows, total_rows, pending_rows, failure)| IndexProgress {
-            index: IndexId(index),
-            indexed_rows,
-            total_rows,
-            pending_rows,
-            failure,
-        },
-    );
-    vec(index, 0..4)
 }
 
 pub(crate) fn compaction_job() -> impl Strategy<Value = CompactionJob> {

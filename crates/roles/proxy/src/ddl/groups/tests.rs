@@ -69,11 +69,10 @@ async fn valid_changes_reach_the_coordinator_and_others_are_refused() {
     transfer_node(&proxy, &caller, transfer(1)).await.unwrap();
     let calls = &parts.script().calls;
     assert_eq!(calls.len(), 2);
-    assert!(
-        calls[0]
-            .starts_with("change_groups Create(\"g\", ResourceGroupSize { requests: 0, limits: 0")
-    );
-    assert!(calls[1].starts_with("transfer Transfer { from: \"__default_resource_group\""));
+    assert!(calls[0].starts_with(
+        "change_groups Some(Create(ResourceGroup { name: \"g\", requests: 0, limits: 0"
+    ));
+    assert!(calls[1].starts_with("TransferRequest { from: \"__default_resource_group\""));
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Tests of `index`.
 
 use holdfast_meta::JsonPathMeta;
-use holdfast_types::{DataType, FieldId, IndexId, Metric};
+use holdfast_types::{DataType, FieldId, IndexId, Metric, Timestamp};
 
 use super::*;
 use crate::fakes;
@@ -29,7 +29,7 @@ fn index(id: i64, field: i64, name: &str) -> IndexMeta {
 fn progress(id: i64, indexed_rows: u64, pending_rows: u64) -> IndexProgress {
     let total_rows = indexed_rows + pending_rows;
     IndexProgress {
-        index: IndexId(id),
+        index: id,
         indexed_rows,
         total_rows,
         pending_rows,

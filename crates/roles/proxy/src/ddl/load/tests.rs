@@ -126,7 +126,9 @@ async fn an_invalid_load_is_refused_with_the_name_of_the_field() {
     collection(&proxy, &caller, request).await.unwrap();
     assert_eq!(
         parts.script().calls,
-        ["load c Load { partitions: [], fields: [], replicas: 1, groups: [\"rg\"] }"]
+        [
+            r#"LoadRequest { name: CollectionName { database: "default", collection: "c" }, partitions: [], fields: [], replicas: 1, resource_groups: ["rg"] }"#
+        ]
     );
 }
 
@@ -181,7 +183,7 @@ async fn nodes_are_found_by_their_numbers_when_segments_are_moved() {
     assert_eq!(
         parts.script().calls,
         [
-            "relocate c Relocation { from: \"b\", to: [\"a\", \"number 7\"], segments: [SegmentId(3)] }"
+            r#"RelocateRequest { name: CollectionName { database: "default", collection: "c" }, from: "b", to: ["a", "number 7"], segments: [3] }"#
         ]
     );
 }

@@ -57,12 +57,11 @@ fn report(
     all: &[i64],
     ts: u64,
 ) -> FlushReport {
-    let ids = |ids: &[i64]| ids.iter().copied().map(SegmentId).collect();
     FlushReport {
-        collection,
-        segments: ids(segments),
-        all_segments: ids(all),
-        ts: Timestamp(ts),
+        collection: collection.0,
+        segments: segments.to_vec(),
+        all_segments: all.to_vec(),
+        ts,
     }
 }
 

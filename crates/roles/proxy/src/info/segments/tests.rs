@@ -19,15 +19,15 @@ fn fresh(id: i64, growing: bool) -> FreshSegment {
 
 fn stored(id: i64) -> StoredSegment {
     StoredSegment {
-        id: SegmentId(id),
-        partition: PartitionId(1),
+        id,
+        partition: 1,
         shard: 0,
         rows: 10,
         deleted_rows: 2,
         bytes: 100,
         level: 1,
         indexes: Vec::new(),
-        merged_from: vec![SegmentId(1), SegmentId(2)],
+        merged_from: vec![1, 2],
     }
 }
 

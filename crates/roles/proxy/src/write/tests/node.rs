@@ -10,13 +10,9 @@ use async_trait::async_trait;
 use holdfast_index::Cancel;
 use holdfast_meta::{Catalog, CollectionMeta, LoadSpec, MemoryStore, NewCollection};
 use holdfast_node_api::{
-    QueryNode, StreamNode,
-    query_node::{LoadProgress, LoadedSegment},
-    read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
-        ShardPoint, TermStatistics,
-    },
-    stream_node::{Flushed, FreshSegment, Shards},
+    Topology, fake,
+    read::{Guarantee, NodeQuery, ReadPoint, RowSet, ShardPoint},
+    stream_node::Shards,
     write::{WriteAck, WritePart, WriteRequest},
 };
 use holdfast_runtime::{CpuPool, ManualClock, MemoryBudget};
@@ -133,8 +129,10 @@ fn keys_of(meta: &CollectionMeta, part: &WritePart) -> Vec<Pk> {
         .collect()
 }
 
+impl Topology for Node {}
+
 #[async_trait]
-impl StreamNode for Node {
+impl fake::StreamNode for Node {
     async fn write(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
         let meta = self.meta(request.collection);
         let mut state = self.state();
@@ -215,38 +213,10 @@ impl StreamNode for Node {
         }
         Ok(rows)
     }
-
-    async fn search(&self, _: NodeSearch) -> Result<HitLists, Failure> {
-        unreachable!("no write searches")
-    }
-    async fn count(&self, _: NodeQuery) -> Result<u64, Failure> {
-        unreachable!("no write counts")
-    }
-    async fn term_statistics(&self, _: NodeTerms) -> Result<TermStatistics, Failure> {
-        unreachable!("no write counts terms")
-    }
-    async fn fetch(&self, _: NodeFetch) -> Result<RecordBatch, Failure> {
-        unreachable!("no write fetches")
-    }
-    async fn flush(&self, _: Shards) -> Result<Flushed, Failure> {
-        unreachable!("no write flushes")
-    }
-    async fn truncate(&self, _: Shards) -> Result<Timestamp, Failure> {
-        unreachable!("no write truncates")
-    }
-    async fn drop_partition(&self, _: Shards, _: PartitionId) -> Result<(), Failure> {
-        unreachable!("no write drops")
-    }
-    async fn drop_collection(&self, _: CollectionId) -> Result<(), Failure> {
-        unreachable!("no write drops")
-    }
-    async fn fresh_segments(&self, _: Shards) -> Result<Vec<FreshSegment>, Failure> {
-        unreachable!("no write asks for segments")
-    }
 }
 
 #[async_trait]
-impl QueryNode for Node {
+impl fake::QueryNode for Node {
     async fn versions(
         &self,
         collection: CollectionId,
@@ -257,32 +227,9 @@ impl QueryNode for Node {
             self.meta(collection).shards.len()
         ])
     }
+
     async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
         Ok(Rows::none(&query.spec, &self.meta(query.view.collection).schema).unwrap())
-    }
-    async fn load(&self, _: CollectionId) -> Result<(), Failure> {
-        unreachable!("no write loads")
-    }
-    async fn release(&self, _: CollectionId) -> Result<(), Failure> {
-        unreachable!("no write releases")
-    }
-    async fn progress(&self, _: CollectionId) -> Result<LoadProgress, Failure> {
-        unreachable!("no write asks for progress")
-    }
-    async fn search(&self, _: NodeSearch) -> Result<HitLists, Failure> {
-        unreachable!("no write searches")
-    }
-    async fn count(&self, _: NodeQuery) -> Result<u64, Failure> {
-        unreachable!("no write counts")
-    }
-    async fn term_statistics(&self, _: NodeTerms) -> Result<TermStatistics, Failure> {
-        unreachable!("no write counts terms")
-    }
-    async fn fetch(&self, _: NodeFetch) -> Result<RecordBatch, Failure> {
-        unreachable!("no write fetches")
-    }
-    async fn segments(&self, _: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
-        unreachable!("no write asks for segments")
     }
 }
 
@@ -365,9 +312,9 @@ pub(super) async fn world(setup: Setup) -> World {
     let components = Components {
         node: "".into(),
         catalog,
-        coordinator: Arc::new(fakes::FakeComponents::default()),
-        streams: Arc::<Node>::clone(&node),
-        queries: Arc::<Node>::clone(&node),
+        coordinator: fake::coordinator(Arc::new(fakes::FakeComponents::default())),
+        streams: fake::stream_node(node.clone()),
+        queries: fake::query_node(node.clone()),
         clock: Arc::new(ManualClock::new(fakes::NOW_MS)),
         pool: CpuPool::new(1).unwrap(),
         budget: MemoryBudget::new(1 << 30),

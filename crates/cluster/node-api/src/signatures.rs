@@ -1,0 +1,21 @@
+//! The names that generated code uses, among them those in the `signature` options of proto/internal.
+
+pub use arrow_array::RecordBatch;
+pub use async_trait::async_trait;
+pub use holdfast_proto::internal::node as pb;
+pub use holdfast_types::{
+    ChannelId, CollectionId, Failure, FieldSchema, ManifestVersion, PartitionId, Timestamp,
+    backup::{BackupJob, BackupJobRequest, BackupTask},
+};
+
+pub use crate::{
+    coordinator::{AddFunction, CollectionName, CreateCollection, FunctionChange, LoadState},
+    query_node::{LoadProgress, LoadedSegment},
+    read::{
+        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
+        TermStatistics,
+    },
+    stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
+    worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
+    write::{WriteAck, WriteRequest},
+};
