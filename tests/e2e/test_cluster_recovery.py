@@ -84,7 +84,7 @@ def go_back(cluster: Cluster, snapshot: Path, compact: bool = False) -> None:
 
 
 def bootstrap(cluster: Cluster, *words: str):
-    """Makes the metadata again. Processes that are stopped are started once it waits for them."""
+    """Bootstraps the metadata. Processes that are stopped are started once it waits for them."""
     command = ("bootstrap", "--from", f"s3://{BUCKET}", "--etcd", cluster.etcd.endpoint, *words)
     era = cluster.etcd.value("cluster/era")
     with ThreadPoolExecutor(1) as pool:
@@ -106,7 +106,7 @@ def refuses(node) -> bool:
 
 
 def refuse_and_repair(cluster: Cluster) -> None:
-    """A server that starts refuses etcd, until the metadata are made again."""
+    """A server that starts refuses etcd, until the metadata are bootstrapped."""
     first = cluster["server-1"]
     with ThreadPoolExecutor(1) as pool:
         starting = pool.submit(first.start, 150)

@@ -1,4 +1,4 @@
-"""Metadata that are lost or went back in time: they are made again, and nothing that was acknowledged is missing."""
+"""Metadata that are lost or went back in time: they are bootstrapped, and nothing that was acknowledged is missing."""
 
 import shutil
 from concurrent.futures import ThreadPoolExecutor
@@ -86,7 +86,7 @@ def test_a_standalone_server_makes_lost_metadata_again(start_server, tmp_path):
     server.kill9()
     file.unlink()
     server.start()
-    assert "the metadata were made again" in server.tail()
+    assert "the metadata were bootstrapped" in server.tail()
     with closing(MilvusClient(server.uri)) as client:
         check_usable(client, expect)
     # A copy from before anything was defined comes back.
@@ -125,7 +125,7 @@ def cluster(tmp_path_factory, _servers):
 
 
 def bootstrap(cluster, *words: str, place: str = f"s3://{BUCKET}"):
-    """Makes the metadata of the cluster again."""
+    """Bootstraps the metadata of the cluster."""
     command = ("bootstrap", "--from", place, "--etcd", cluster.etcd.endpoint, *words)
     return run_holdfast(*command, env=cluster.s3.env(), timeout=150)
 
@@ -155,7 +155,7 @@ def test_a_cluster_survives_the_loss_of_etcd(cluster):
     with closing(MilvusClient(cluster["server-2"].uri)) as client:
         wait_until("the collection is served", lambda: rows(client) == expect[1], timeout=60)
         check_usable(client, expect)
-    assert "there is nothing to make again" in bootstrap(cluster).stderr
+    assert "there is nothing to bootstrap" in bootstrap(cluster).stderr
 
 
 @pytest.mark.slow

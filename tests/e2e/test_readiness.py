@@ -127,7 +127,7 @@ def test_without_a_coordinator_a_proxy_is_ready_and_reports_what_waits(cluster, 
 
     def warns():
         answers.append(proxy.get("/readyz"))
-        return "no coordinator presides" in answers[-1][1]
+        return "no coordinator is active" in answers[-1][1]
 
     wait_until("the proxy has noticed", warns)
     assert {status for status, _ in answers} == {200}, answers

@@ -21,7 +21,7 @@
 //! | [`transport`]       | connections with and without TLS                                  |
 //! | [`backups`]         | backups and restores                                              |
 //! | [`import_files`]    | the files that clients may import                                 |
-//! | [`rebuild`]         | servers and metadata from what is left of them                    |
+//! | [`bootstrap`]         | servers and metadata from what is left of them                    |
 //! | [`http`]            | health, readiness, metrics, status, version                       |
 //! | [`process_metrics`] | descriptions of metrics, and those that exist from the start      |
 //! | [`login`]           | whether clients must log in                                       |
@@ -30,6 +30,7 @@
 mod allocator;
 mod audit;
 mod backups;
+mod bootstrap;
 mod certs;
 mod cli;
 mod config;
@@ -42,7 +43,6 @@ mod login;
 mod machine;
 mod process_metrics;
 mod public_routes;
-mod rebuild;
 mod server;
 mod serving;
 mod standalone;
@@ -144,7 +144,7 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
             complete
         }
         cli::Command::Bootstrap(flags) => {
-            print(&runtime(None)?.block_on(rebuild::bootstrap(flags))?)
+            print(&runtime(None)?.block_on(bootstrap::bootstrap(flags))?)
         }
         cli::Command::Health { http_address } => print(&health::check(http_address)?),
         cli::Command::Certs {

@@ -17,6 +17,7 @@
 //! | [`history`]             | the same, with the definitions and manifests in the store       |
 //! | [`report`]              | the status report of a process                                  |
 
+mod bootstrap;
 pub(crate) mod channel_count;
 pub(crate) mod config;
 mod election;
@@ -27,7 +28,6 @@ mod local_first;
 mod log_node;
 mod node_name;
 mod quorum;
-mod rebuild;
 pub(crate) mod report;
 mod requirements;
 mod roles;
@@ -60,10 +60,10 @@ use crate::{
     timekeeping,
     transport::Transport,
 };
+use bootstrap::wait_for_metadata;
 use config::ServerConfig;
 use node_name::take_name;
 use quorum::watch_quorum;
-use rebuild::wait_for_metadata;
 use requirements::log_node_problems;
 use roles::{Addresses, Process, Roles};
 

@@ -190,7 +190,7 @@ pub(crate) struct BootstrapFlags {
     #[arg(long, value_name = "FOLDER|URL")]
     pub(crate) from: String,
     /// The data directory to make for a new standalone server. It must not exist, or be empty.
-    /// Without this, the metadata of a cluster are made again in its etcd.
+    /// Without this, the metadata of a cluster are bootstrapped in its etcd.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Configuration file (TOML) of the standalone server that will use the directory, or of any

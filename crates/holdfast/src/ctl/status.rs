@@ -205,7 +205,7 @@ impl Cluster {
                 }
             };
             if is_active {
-                state += ", presides";
+                state += ", active";
             }
             nodes.push(json!({
                 "node": &**node, "zone": &*member.zone, "roles": roles, "state": state,

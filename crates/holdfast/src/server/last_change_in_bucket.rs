@@ -49,7 +49,7 @@ pub(super) async fn compare(
     Ok(())
 }
 
-/// Deletes what was recorded, because the metadata are made again and revisions begin anew.
+/// Deletes what was recorded, because the metadata are bootstrapped and revisions start over.
 pub(crate) async fn forget(bucket: &dyn ObjectStore) -> object_store::Result<()> {
     for name in names(bucket).await? {
         bucket.delete(&name).await?;

@@ -70,7 +70,7 @@ impl Requirements {
                 .now()
                 .is_none_or(|active| !self.is_member(&active.node))
             {
-                warnings.push("no coordinator presides: definitions can't be changed".to_owned());
+                warnings.push("no coordinator is active: definitions can't be changed".to_owned());
             }
             warnings.extend(self.quorum_problem(|quorum| quorum.is_full));
         }
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!((all.missing(), all.warnings()), (vec![], vec![]));
         let none = proxy(&others()[1..]);
         assert_eq!(none.missing(), [""; 0]);
-        assert!(none.warnings()[0].starts_with("no coordinator presides"));
+        assert!(none.warnings()[0].starts_with("no coordinator is active"));
         assert_eq!(
             proxy(&others()[..2]).missing(),
             ["no stream-node owns channel 0"]

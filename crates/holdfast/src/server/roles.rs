@@ -49,10 +49,10 @@ use super::{
 use crate::{
     VERSION,
     backups::Locations,
+    bootstrap::disks,
     data_dir::DataDir,
     http::Endpoints,
     import_files::import_files,
-    rebuild::disks,
     serving::{self, Resources, model_servers},
     store::{Claimant, StoreKind},
     timekeeping::{self, Peers},

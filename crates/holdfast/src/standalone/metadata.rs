@@ -1,4 +1,4 @@
-//! The metadata of a standalone server. If they were lost or went back in time, they are made again
+//! The metadata of a standalone server. If they were lost or went back in time, they are bootstrapped
 //! from the objects and the local logs.
 
 use std::{collections::BTreeMap, fs::File, path::Path, sync::Arc};
@@ -12,8 +12,8 @@ use holdfast_storage::{
     manifests::found,
     mirror::{
         MirrorError, Position,
+        bootstrap::{self, Covered, LogRemains, Outcome, Recovered},
         history::History,
-        rebuild::{self, Covered, LogRemains, Outcome, Rebuilt},
     },
 };
 use holdfast_stream_node::LostChannel;
@@ -21,9 +21,9 @@ use holdfast_types::{ChannelId, Epoch, Lsn, Timestamp};
 use holdfast_wal::LocalWal;
 use holdfast_wal_protocol::messages::ClusterId;
 
-use crate::{config::Config, data_dir::DataDir, rebuild::summary::losses, store::Claimant};
+use crate::{bootstrap::summary::losses, config::Config, data_dir::DataDir, store::Claimant};
 
-/// Opens the metadata, after making them again if that is necessary.
+/// Opens the metadata, after bootstrapping them if that is necessary.
 pub(super) async fn open(
     config: &Config,
     data: &DataDir,
@@ -33,7 +33,7 @@ pub(super) async fn open(
         if config.store.is_separate() {
             check_owner(config, data, &problem).await?;
         }
-        make_again(config, data, store, &problem).await?;
+        bootstrap_in_place(config, data, store, &problem).await?;
     }
     let meta = RedbStore::open(data.meta()).await.map_err(with_remedy)?;
     let claimant = Claimant {
@@ -54,7 +54,7 @@ pub(super) async fn open(
             // `holdfast bootstrap` makes a second server over the same objects.
             ensure!(
                 !config.store.is_separate() || Position::of(&meta).await?.era == mirrored.era,
-                "the metadata of this object store were made again since {} was written, so another server may use it: this one must not. If there is no other, delete that file, and the next start makes it again",
+                "the metadata of this object store were bootstrapped since {} was written, so another server may use it: this one must not. If there is no other, delete that file, and the next start bootstraps it",
                 data.meta().display()
             );
             Some(format!(
@@ -77,12 +77,12 @@ pub(super) async fn open(
         return Ok(MirroredStore::new(Arc::new(meta)));
     };
     drop(meta);
-    make_again(config, data, store, &problem).await?;
+    bootstrap_in_place(config, data, store, &problem).await?;
     let meta = RedbStore::open(data.meta()).await?;
     Ok(MirroredStore::new(Arc::new(meta)))
 }
 
-/// Refuses to make the metadata again from the objects of another cluster: that would fence it.
+/// Refuses to bootstrap the metadata from the objects of another cluster: that would fence it.
 async fn check_owner(config: &Config, data: &DataDir, problem: &str) -> anyhow::Result<()> {
     let owner = config.store.owner().await.context("store")?;
     let path = data.cluster();
@@ -114,7 +114,7 @@ fn note_cluster(data: &DataDir, cluster: ClusterId) {
 fn with_remedy(error: MetaError) -> anyhow::Error {
     match error {
         MetaError::Damaged { .. } => anyhow::anyhow!(
-            "{error}: move this file to another folder and start again, and the metadata are made again from the objects and the logs"
+            "{error}: move this file to another folder and start again, and the metadata are bootstrapped from the objects and the logs"
         ),
         other => other.into(),
     }
@@ -148,8 +148,8 @@ pub(super) async fn mirror(
     Ok(())
 }
 
-/// Makes the metadata file again. `problem` says what was wrong with it.
-async fn make_again(
+/// Bootstraps the metadata file. `problem` says what was wrong with it.
+async fn bootstrap_in_place(
     config: &Config,
     data: &DataDir,
     store: &Arc<Store>,
@@ -157,26 +157,26 @@ async fn make_again(
 ) -> anyhow::Result<()> {
     tracing::warn!(
         problem,
-        "making the metadata again from the objects and the logs"
+        "bootstrapping the metadata from the objects and the logs"
     );
-    let rebuilt = Mirror::new(Arc::clone(store)).rebuild().await;
-    let rebuilt = rebuilt.with_context(|| {
-        format!("{problem}, and the metadata can't be made again from the objects")
+    let recovered = Mirror::new(Arc::clone(store)).bootstrap().await;
+    let recovered = recovered.with_context(|| {
+        format!("{problem}, and the metadata can't be bootstrapped from the objects")
     })?;
-    let Some(rebuilt) = rebuilt else {
+    let Some(recovered) = recovered else {
         bail!(
             "{problem}, and the objects have no copy of the definitions, which only later releases write: restore the whole \
              data directory from one copy, or start with an empty one"
         );
     };
-    let outcome = write(config, data, &rebuilt, false).await?;
-    for loss in losses(&rebuilt, &outcome) {
+    let outcome = write(config, data, &recovered, false).await?;
+    for loss in losses(&recovered, &outcome) {
         tracing::error!("{loss}");
     }
     tracing::warn!(
         collections = outcome.collections.len(),
-        revision = rebuilt.mirrored.revision,
-        "the metadata were made again, with everything that the objects and the logs in the data directory have"
+        revision = recovered.mirrored.revision,
+        "the metadata were bootstrapped, with everything that the objects and the logs in the data directory have"
     );
     Ok(())
 }
@@ -186,16 +186,16 @@ async fn make_again(
 pub(crate) async fn write(
     config: &Config,
     data: &DataDir,
-    rebuilt: &Rebuilt,
+    recovered: &Recovered,
     accepts_loss: bool,
 ) -> anyhow::Result<Outcome> {
     let (path, file) = (data.meta(), data.meta().with_extension("redb.unfinished"));
     remove(&file)?;
     let meta = RedbStore::open(&file).await?;
-    rebuild::write(&meta, rebuilt.keys.iter().cloned()).await?;
-    let logs = write_channels(config, data, rebuilt, &meta).await?;
-    let outcome = rebuilt.open_shards(&logs, accepts_loss).await?;
-    rebuild::write(&meta, outcome.keys.iter().cloned()).await?;
+    bootstrap::write(&meta, recovered.keys.iter().cloned()).await?;
+    let logs = write_channels(config, data, recovered, &meta).await?;
+    let outcome = recovered.open_shards(&logs, accepts_loss).await?;
+    bootstrap::write(&meta, outcome.keys.iter().cloned()).await?;
     drop(meta);
     let outdated = path.with_extension("redb.outdated");
     let replacing = || format!("cannot replace {}", path.display());
@@ -214,17 +214,17 @@ pub(crate) async fn write(
 async fn write_channels(
     config: &Config,
     data: &DataDir,
-    rebuilt: &Rebuilt,
+    recovered: &Recovered,
     meta: &dyn MetaStore,
 ) -> anyhow::Result<BTreeMap<ChannelId, LogRemains>> {
     let (root, options) = (data.wal(), config.wal.clone());
     let opened = tokio::task::spawn_blocking(move || LocalWal::open(root, options));
     let wal = opened.await??;
     let now = Timestamp::from_unix_ms(SystemClock::new().unix_ms());
-    let used = rebuilt.covered.keys().map(|channel| channel.0 + 1).max();
+    let used = recovered.covered.keys().map(|channel| channel.0 + 1).max();
     let mut logs = BTreeMap::new();
     for id in (0..config.channels.max(used.unwrap_or(0))).map(ChannelId) {
-        let Covered { lsn, ts } = rebuilt.covered.get(&id).copied().unwrap_or_default();
+        let Covered { lsn, ts } = recovered.covered.get(&id).copied().unwrap_or_default();
         let remains = wal.remains(id, lsn).await?;
         ensure!(
             remains.last >= lsn,
@@ -234,11 +234,11 @@ async fn write_channels(
         );
         let lost = LostChannel {
             id,
-            epoch: remains.epoch.max(rebuilt.epoch),
+            epoch: remains.epoch.max(recovered.epoch),
             before: remains.before,
             now: now.max(ts),
         };
-        rebuild::write(meta, lost.keys()?).await?;
+        bootstrap::write(meta, lost.keys()?).await?;
         // A log that nobody has opened is not the one that was written.
         let is_there = remains.epoch > Epoch(0);
         let left = LogRemains {
@@ -271,7 +271,7 @@ mod tests {
     use crate::store::StoreConfig;
 
     #[tokio::test]
-    async fn lost_metadata_are_made_again_only_from_objects_of_the_same_cluster() {
+    async fn lost_metadata_are_bootstrapped_only_from_objects_of_the_same_cluster() {
         let dir = tempfile::tempdir().unwrap();
         let (root, objects) = (dir.path().join("data"), dir.path().join("objects"));
         std::fs::create_dir_all(root.join("wal/channel-0")).unwrap();

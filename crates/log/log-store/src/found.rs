@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_journal::manifest::LogManifest;
 use holdfast_types::{ChannelId, LogSegment};
-use holdfast_wal_protocol::{meta::ManifestRef, rebuild::UploadedSegment};
+use holdfast_wal_protocol::{bootstrap::UploadedSegment, meta::ManifestRef};
 
 use crate::{error::LogStoreError, store::LogStore};
 

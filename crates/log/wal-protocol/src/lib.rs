@@ -19,11 +19,12 @@
 //! | [`place`]        | which nodes hold a new segment                                      |
 //! | [`maintenance`]  | maintenance of sealed segments: uploads, new copies, clean-up       |
 //! | [`segment_list`] | the list in object storage that replaces the keys of old segments   |
-//! | [`rebuild`]      | the metadata of a log, made again from what is left of it           |
+//! | [`bootstrap`]      | the metadata of a log, bootstrapped from what is left of it           |
 //! | [`gap`]          | positions at which there is no entry and never will be              |
 //! | [`invariants`]   | what must hold at every moment                                      |
 //! | [`rules`]        | the rules that are never relaxed, and how the simulator breaks them |
 
+pub mod bootstrap;
 mod codec;
 pub mod copies;
 pub mod detect;
@@ -37,7 +38,6 @@ pub mod meta;
 pub mod node;
 pub mod place;
 pub mod reader;
-pub mod rebuild;
 pub mod record;
 pub mod recover;
 pub mod rules;

@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// Why a process that knew the metadata of an earlier era can't go on.
-const MADE_AGAIN: &str = "the metadata in etcd were made again by `holdfast bootstrap`";
+const BOOTSTRAPPED: &str = "the metadata in etcd were replaced by `holdfast bootstrap`";
 
 /// Prefixes of heartbeat keys, which say which processes are alive. They change all the time, and
 /// losing them does no harm. An etcd that lacks only such changes is not outdated.
@@ -125,7 +125,7 @@ pub fn outdated_message(who: &str, what: &str) -> String {
     format!(
         "{OUTDATED_MESSAGE} {who} knows it ({what}), as after the restore of an old snapshot, and \
          is not used: restore the newest data folders of its members, or a later snapshot; if there \
-         is none, `holdfast bootstrap` makes the metadata again; leave the disks of the log-nodes \
+         is none, `holdfast bootstrap` replaces the metadata; leave the disks of the log-nodes \
          and the bucket as they are, because they hold the only copy of what etcd has lost"
     )
 }
@@ -190,10 +190,10 @@ impl History {
         };
         if era > known {
             self.made_again.send_replace(true);
-            return Err(self.refuse(MADE_AGAIN));
+            return Err(self.refuse(BOOTSTRAPPED));
         }
         if era < known {
-            let what = "its metadata were made again since";
+            let what = "its metadata were bootstrapped since";
             return Err(self.refuse(&outdated_message("this process", what)));
         }
         Ok(era)
@@ -329,7 +329,7 @@ fn era_of(value: Option<&[u8]>) -> Result<u64, String> {
 }
 
 /// Marks this etcd as outdated, for every process that connects to it. An existing message stays,
-/// and metadata that were made again in the meantime are not marked.
+/// and metadata that were bootstrapped in the meantime are not marked.
 async fn write_outdated_key(client: &Client, keys: &Keyspace, era: u64, text: &str) {
     let key = keys.full(OUTDATED);
     let absent = Compare::create_revision(key.clone(), CompareOp::Equal, 0);
@@ -406,7 +406,7 @@ impl EtcdStore {
         Ok(())
     }
 
-    /// How often the metadata had been made again when this process connected.
+    /// How often the metadata had been bootstrapped when this process connected.
     #[must_use]
     pub fn era(&self) -> u64 {
         self.shared().members.history().era().unwrap_or(0)
@@ -419,14 +419,14 @@ impl EtcdStore {
     }
 
     /// Follows all changes, and returns when another process marks this etcd as outdated, or its
-    /// metadata are made again. Then nothing that was read from it can be trusted. Returns the
+    /// metadata are bootstrapped. Then nothing that was read from it can be trusted. Returns the
     /// message.
     pub async fn wait_until_outdated(&self) -> String {
         let mut made_again = self.shared().members.history().made_again.subscribe();
         let text = tokio::select! {
             text = self.follow_until_outdated() => text,
             // This store keeps the sender.
-            _ = made_again.wait_for(|made_again| *made_again) => MADE_AGAIN.to_owned(),
+            _ = made_again.wait_for(|made_again| *made_again) => BOOTSTRAPPED.to_owned(),
         };
         // Drop the connections that were made before, so that nobody uses them any more.
         self.shared().members.disconnect_all().await;
@@ -462,7 +462,7 @@ impl EtcdStore {
             let changes = |key: &str| events.iter().any(|event| event.key == key);
             // With the format level, the era is written again only to end processes of level 1.
             if changes(ERA) && !changes(FORMAT_LEVEL) {
-                return Ok(MADE_AGAIN.to_owned());
+                return Ok(BOOTSTRAPPED.to_owned());
             }
             let mut events = events.into_iter();
             if let Some(value) = events.find(|e| e.key == OUTDATED).and_then(|e| e.value) {

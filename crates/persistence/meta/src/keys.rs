@@ -24,8 +24,8 @@
 //! | `cluster/outdated`                   | this etcd lost changes, and must not be used       |
 //! | `cluster/store`                      | the object store that all processes must use       |
 //! | `cluster/channels`                   | the number of channels, the same for all processes |
-//! | `cluster/era`                        | how often the metadata were made again             |
-//! | `cluster/rebuild/…`                  | what log-nodes have, while that is under way       |
+//! | `cluster/era`                        | how often the metadata were bootstrapped             |
+//! | `cluster/rebuild/…`                  | what log-nodes have, during a bootstrap            |
 //! | `access/user/<name>`                 | a user, with its roles and API keys                |
 //! | `access/role/<name>`                 | a role, with what it grants                        |
 //! | `access/privilege-group/<name>`      | a group of privileges                              |
@@ -55,11 +55,11 @@ pub const PROTECTED: &str = "protected/";
 pub const RESTORING: &str = "restoring/";
 /// Key that exists while names move in more than one transaction.
 pub const RENAMING: &str = "renaming";
-/// Key of the number of the era: how often the metadata were made again after a loss. Decimal text,
+/// Key of the number of the era: how often the metadata were bootstrapped after a loss. Decimal text,
 /// absent or 0 before the first time.
 pub const ERA: &str = "cluster/era";
-/// Key that exists while the metadata are being made again. What log-nodes have is below it.
-pub const REBUILD: &str = "cluster/rebuild";
+/// Key that exists while the metadata are being bootstrapped. What log-nodes have is below it.
+pub const BOOTSTRAP: &str = "cluster/rebuild";
 /// Key of the cluster's identity.
 pub const CLUSTER_ID: &str = "wal/cluster";
 /// Key that marks an etcd that went back in time. Its value is the message that all processes report.

@@ -13,7 +13,7 @@
 //! | [`manifest`]   | what makes up one version of a shard                                        |
 //! | `codec`        | the encoding of manifests and pointers                                      |
 //! | [`manifests`]  | the newest manifest of each shard, moved by compare-and-set                 |
-//! | [`mirror`]     | definitions as objects, from which metadata can be made again               |
+//! | [`mirror`]     | definitions as objects, from which metadata can be bootstrapped               |
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
 //! | [`error`]      | errors, each with the name of the object                                    |

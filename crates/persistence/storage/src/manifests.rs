@@ -467,7 +467,7 @@ impl Manifests {
         Ok(found)
     }
 
-    /// Whether the metadata were made again elsewhere, so that the pointers here are out of date.
+    /// Whether the metadata were bootstrapped elsewhere, so that the pointers here are out of date.
     pub(crate) async fn are_superseded(&self) -> Result<bool, LoadError> {
         let era = Position::of(&*self.meta).await?.era;
         let successor = Mirror::new(Arc::clone(&self.store)).successor(era).await?;

@@ -6,7 +6,7 @@
 //!
 //! An object has either some changes or everything at one revision. Which change of a key is the
 //! last one is decided by its revision, not by the order of the objects, so processes write them
-//! without asking each other. Revisions begin anew when the metadata store is made again. That
+//! without asking each other. Revisions begin anew when the metadata store is bootstrapped. That
 //! begins the next **era**, and whoever still writes in an earlier one is refused.
 //!
 //! | module  | responsibility                                                |
@@ -16,15 +16,15 @@
 //! | `read`  | puts all keys together again                                  |
 //! | [`history`] | whether a metadata store has what the mirror has          |
 //! | `disks` | the disks of log-nodes that the cluster counts on             |
-//! | [`rebuild`] | metadata from the mirror and the manifests                |
+//! | [`bootstrap`] | metadata from the mirror and the manifests                |
 //! | `store` | the metadata store that writes the mirror                     |
 
+pub mod bootstrap;
 mod codec;
 mod disks;
 pub mod history;
 mod names;
 mod read;
-pub mod rebuild;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -54,11 +54,11 @@ const NOT_MIRRORED: [&str; 9] = [
     "coordinator/",
     "wal/",
     keys::OUTDATED,
-    keys::REBUILD,
+    keys::BOOTSTRAP,
 ];
 
 /// Prefix of the registrations of log-nodes. They change all the time, so only complete copies have
-/// them: who makes metadata again wants to know for which disks to wait.
+/// them: a bootstrap must know which disks to wait for.
 const LOG_NODES: &str = "wal/node/";
 
 /// Whether the mirror has this key. The identity of the cluster is the only one among those of the
@@ -70,7 +70,7 @@ fn is_mirrored(key: &str) -> bool {
 /// Where the mirror, or a metadata store, is in its history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// How often the metadata store was made again before.
+    /// How often the metadata store was bootstrapped before.
     pub era: u64,
     /// The newest revision that is known.
     pub revision: u64,

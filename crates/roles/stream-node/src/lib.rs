@@ -27,13 +27,14 @@
 //! | [`claim`]         | what a channel's owner keeps in the metadata store                       |
 //! | [`damage`]        | shards whose manifest can't be read                                      |
 //! | [`watermark`]     | the highest timestamp that was read at, across owners                    |
-//! | [`rebuilt`]       | the metadata of a channel, made again after a loss                       |
+//! | [`bootstrap`]       | the metadata of a channel, bootstrapped after a loss                       |
 //! | [`metrics`]       | what is measured                                                         |
 //!
 //! **Invariant:** what a read sees depends only on the log up to the read's timestamp.
 //! **Invariant:** a row is in exactly one of these: the segments of manifest version V, or the
 //! segments with which a stream-node completes V.
 
+mod bootstrap;
 mod channel;
 mod channel_state;
 mod checkpoint;
@@ -46,7 +47,6 @@ mod metrics;
 mod node;
 mod options;
 mod plan;
-mod rebuilt;
 mod recent_keys;
 mod reconcile;
 mod service;
@@ -57,8 +57,8 @@ mod take_over;
 mod testing;
 mod watermark;
 
+pub use bootstrap::LostChannel;
 pub use options::Options;
 pub use plan::{PlannedOwner, balance_channels};
-pub use rebuilt::LostChannel;
 pub use service::{Components, StreamNodeService};
 pub use supervisor::{ChannelRole, ChannelStatus};

@@ -267,7 +267,7 @@ pub const ALL: &[Drill] = &[
     },
     Drill {
         name: "etcd-lost",
-        description: "the data of all members of etcd are deleted; `holdfast bootstrap` makes them again",
+        description: "the data of all members of etcd are deleted; `holdfast bootstrap` restores them",
         fault: Fault::Recovery(Recovery::EtcdLost),
         expect: &[],
         replicas: 1,

@@ -41,7 +41,7 @@ impl Operator {
         })
     }
 
-    /// Makes the cluster's metadata again from its bucket. Returns what the command says.
+    /// Bootstraps the cluster's metadata from its bucket. Returns what the command says.
     pub(crate) async fn bootstrap(&self, bucket: &str, more: &[&str]) -> anyhow::Result<String> {
         let from = format!("s3://{bucket}");
         let words = ["bootstrap", "--from", &from, "--etcd", &self.etcd];

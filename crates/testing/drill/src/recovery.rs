@@ -103,7 +103,7 @@ async fn bootstrap(testbed: &mut Testbed, flags: &[&str]) -> anyhow::Result<Stri
             testbed.cluster.launch_stopped()?;
         }
     };
-    tracing::info!(%said, "made the metadata again");
+    tracing::info!(%said, "bootstrapped the metadata");
     testbed.measure_time("command_ms", began.elapsed());
     testbed.mark_repaired();
     testbed.reconnect_etcd().await?;

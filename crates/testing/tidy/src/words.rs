@@ -12,6 +12,7 @@ pub const RETIRED: &[(&str, &str)] = &[
     ("keeper", "maintenance"),
     ("lookout", "writer monitor"),
     ("mend", "repair"),
+    ("preside", "active"),
     ("seat", "candidate"),
     ("seating", "placement"),
     ("stamp", "timestamp"),

@@ -123,7 +123,7 @@ fn example() -> Cluster {
 fn status_is_a_table_for_people() {
     let expected = "\
 NODE  ZONE  ROLES              STATE               VERSION  ADDRESS
-c     a     coordinator,proxy  ok, presides        0.1.0    c:1, clients c:2
+c     a     coordinator,proxy  ok, active          0.1.0    c:1, clients c:2
 q     a     query-node         not ready           0.1.0    q:1
 s1    a     stream-node        ok                  0.1.0    s1:1
 s2    b     stream-node        drained             0.1.0    s2:1

@@ -1,4 +1,4 @@
-//! What is left of a channel's log, for whoever makes its metadata again.
+//! What is left of a channel's log, for bootstrapping its metadata.
 
 use holdfast_disk::FileSizes;
 use holdfast_types::{ChannelId, Epoch, Lsn};

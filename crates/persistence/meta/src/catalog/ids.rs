@@ -34,7 +34,7 @@ const RESERVE_IDS_MIN: i64 = 50_000_000;
 /// Pause before another attempt to fill it up.
 const RESERVE_RETRY: Duration = Duration::from_secs(1);
 
-/// Who makes metadata again continues this far above the last known id, because later ones may have
+/// A bootstrap continues this far above the last known id, because later ones may have
 /// been handed out. That is ten thousand reserves, more than a cluster takes between two copies of
 /// its definitions.
 const IDS_SKIPPED: i64 = 1_000_000_000_000;

@@ -113,7 +113,7 @@ impl Collector {
         self.condemned = condemned;
         if !delete.is_empty() && self.manifests.are_superseded().await? {
             tracing::error!(
-                "`holdfast bootstrap` has made the metadata of this object store again, so these are out of date: nothing is deleted by them"
+                "`holdfast bootstrap` has replaced the metadata of this object store, so these are out of date: nothing is deleted by them"
             );
             delete.clear();
         }

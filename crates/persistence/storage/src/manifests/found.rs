@@ -20,7 +20,7 @@ use crate::{
     Digest, Manifest, ObjectInfo, ObjectPath, StorageError, Store,
     codec::{self, Pointer},
     manifests::LoadError,
-    mirror::rebuild::write,
+    mirror::bootstrap::write,
     paths::{FOLDERS, ObjectName},
 };
 

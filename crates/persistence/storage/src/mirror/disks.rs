@@ -1,6 +1,6 @@
 //! The disks of log-nodes that a cluster counts on, as one object.
 //!
-//! Whoever makes the metadata again has to know for which disks to wait, and which were retired.
+//! A bootstrap must know which disks to wait for, and which were retired.
 //! Log-nodes register without the object store, so the active coordinator writes this after them. The
 //! caller defines the keys.
 

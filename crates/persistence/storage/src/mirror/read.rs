@@ -39,7 +39,7 @@ impl LastChanges {
     }
 }
 
-/// The last era with a complete copy. An attempt to make metadata again that was given up leaves an
+/// The last era with a complete copy. An abandoned bootstrap leaves an
 /// era without one.
 pub(super) fn newest_era(names: &[Name]) -> Option<u64> {
     let complete = names.iter().filter(|name| name.kind == Kind::Complete);

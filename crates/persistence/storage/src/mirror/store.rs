@@ -68,9 +68,9 @@ pub enum MirrorError {
     /// The metadata store failed.
     #[error(transparent)]
     Meta(#[from] MetaError),
-    /// The metadata were made again elsewhere.
+    /// The metadata were bootstrapped elsewhere.
     #[error(
-        "`holdfast bootstrap` has made the metadata of this object store again, so these are out of date: start this process \
+        "`holdfast bootstrap` has replaced the metadata of this object store, so these are out of date: start this process \
          with those; if that attempt was given up, delete the object {begun}"
     )]
     Superseded {

@@ -128,12 +128,12 @@ async fn a_follower_sees_nothing_that_could_still_be_lost() {
 async fn whoever_uses_the_metadata_of_an_earlier_era_is_refused() {
     let bucket = Bucket::new();
     let old = bucket.attached(Arc::new(MemoryStore::new())).await;
-    let rebuilt = bucket.mirror().rebuild().await.unwrap().unwrap();
+    let recovered = bucket.mirror().bootstrap().await.unwrap().unwrap();
     let put = old.txn(Txn::new().put("names/a", Bytes::new()));
     let refused = put.await.unwrap_err().to_string();
     assert!(refused.contains("catalog/0000000001/begun"), "{refused}");
     let meta = Arc::new(MemoryStore::new());
-    rebuild::write(&*meta, rebuilt.keys).await.unwrap();
+    bootstrap::write(&*meta, recovered.keys).await.unwrap();
     let new = bucket.attached(meta).await;
     new.txn(Txn::new().put("names/b", Bytes::new()))
         .await
@@ -311,7 +311,7 @@ struct Process {
 }
 
 impl Process {
-    /// Starts over this metadata, as a server does: makes them again if they are lost or outdated.
+    /// Starts over this metadata, as a server does: bootstraps them if they are lost or outdated.
     async fn start(
         bucket: &Bucket,
         meta: Option<Arc<Remembering>>,
@@ -319,7 +319,7 @@ impl Process {
     ) -> Self {
         let meta = match meta {
             Some(meta) if !is_outdated(bucket, &*meta).await => meta,
-            _ => Self::rebuilt(bucket).await,
+            _ => Self::recovered(bucket).await,
         };
         let mirrored = MirroredStore::new(Arc::clone(&meta) as _);
         let catalog = Catalog::open(Arc::new(mirrored.clone()), NOW)
@@ -339,10 +339,10 @@ impl Process {
         }
     }
 
-    async fn rebuilt(bucket: &Bucket) -> Arc<Remembering> {
-        let rebuilt = bucket.mirror().rebuild().await.unwrap().unwrap();
+    async fn recovered(bucket: &Bucket) -> Arc<Remembering> {
+        let recovered = bucket.mirror().bootstrap().await.unwrap().unwrap();
         let meta = Arc::new(Remembering::default());
-        rebuild::write(&*meta, rebuilt.keys).await.unwrap();
+        bootstrap::write(&*meta, recovered.keys).await.unwrap();
         meta
     }
 

@@ -66,7 +66,7 @@ async fn a_cluster_is_shown_as_far_as_the_proxy_knows_it() {
         let mut script = parts.script();
         script.query_nodes = vec!["a".into(), "p".into()];
         script.stream_node = Some("s".into());
-        script.failure = Some(Failure::new(Code::Unavailable, "nobody presides"));
+        script.failure = Some(Failure::new(Code::Unavailable, "none is active"));
     }
     let nodes = info(&proxy, r#"{"metric_type": "system_info"}"#).await;
     let nodes = nodes.unwrap();
@@ -90,7 +90,7 @@ async fn a_cluster_is_shown_as_far_as_the_proxy_knows_it() {
         "DISTRIBUTED"
     );
     let reason = nodes[3]["infos"]["error_reason"].as_str().unwrap();
-    assert!(reason.contains("nobody presides"), "{reason}");
+    assert!(reason.contains("none is active"), "{reason}");
 }
 
 #[tokio::test]

@@ -72,7 +72,7 @@ impl World {
 
     /// What is said if the log has the records after `before` up to `last`.
     async fn verdict(&self, (before, last, has_end): (u64, u64, bool), accepts: bool) -> String {
-        let rebuilt = self.mirror.rebuild().await.unwrap().unwrap();
+        let recovered = self.mirror.bootstrap().await.unwrap().unwrap();
         let log = LogRemains {
             before: Lsn(before),
             last: Lsn(last),
@@ -81,7 +81,7 @@ impl World {
             undefined: BTreeMap::new(),
         };
         let logs = BTreeMap::from([(self.channel, log)]);
-        let outcome = rebuilt.open_shards(&logs, accepts).await.unwrap();
+        let outcome = recovered.open_shards(&logs, accepts).await.unwrap();
         match &outcome.collections["default.things"] {
             Completeness::Complete => "complete".to_owned(),
             Completeness::UpTo { moment, .. } => format!("up to {moment}"),
@@ -133,7 +133,7 @@ async fn a_collection_that_was_dropped_after_its_definition_was_copied_stays_dro
     let world = World::new().await;
     let collection = world.shard.collection;
     world.manifests.delete_all(collection).await.unwrap();
-    let rebuilt = world.mirror.rebuild().await.unwrap().unwrap();
-    assert_eq!(rebuilt.dropped, ["default.things"]);
-    assert!(rebuilt.catalog().collection(collection).is_none());
+    let recovered = world.mirror.bootstrap().await.unwrap().unwrap();
+    assert_eq!(recovered.dropped, ["default.things"]);
+    assert!(recovered.catalog().collection(collection).is_none());
 }

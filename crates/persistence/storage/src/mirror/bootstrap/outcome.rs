@@ -11,7 +11,7 @@ use holdfast_types::{
     ChannelId, CollectionId, Epoch, FieldId, Lsn, ManifestVersion, ShardId, Timestamp,
 };
 
-use super::{RebuildError, Rebuilt, database_of};
+use super::{BootstrapError, Recovered, database_of};
 use crate::{
     Digest, Manifest, ObjectInfo, Previous,
     codec::{self, Pointer},
@@ -64,7 +64,7 @@ pub enum Completeness {
 /// The decisions about all shards.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// Keys and values that replace those in [`Rebuilt::keys`].
+    /// Keys and values that replace those in [`Recovered::keys`].
     pub keys: Vec<(String, Bytes)>,
     /// What each collection has, by `database.collection`.
     pub collections: BTreeMap<String, Completeness>,
@@ -119,18 +119,18 @@ fn dangling_pointer(shard: ShardId) -> (String, Bytes) {
     (keys::manifest(shard), codec::encode_pointer(&pointer))
 }
 
-impl Rebuilt {
+impl Recovered {
     /// Decides from which state each shard goes on, given what is left of the logs. A shard whose
     /// newest manifest lacks objects gets another one with its newest whole state, if the log has the
     /// rest or `accepts_loss`. Otherwise it keeps the newest, and its collection is refused.
     ///
     /// # Errors
-    /// [`RebuildError`].
+    /// [`BootstrapError`].
     pub async fn open_shards(
         &self,
         logs: &BTreeMap<ChannelId, LogRemains>,
         accepts_loss: bool,
-    ) -> Result<Outcome, RebuildError> {
+    ) -> Result<Outcome, BootstrapError> {
         let catalog = self.catalog();
         let mut logs = logs.clone();
         // Manifests know the timestamps of some records, too.
@@ -251,7 +251,7 @@ impl Rebuilt {
         &self,
         shard: ShardId,
         found: &FoundShard,
-    ) -> Result<(String, Bytes), RebuildError> {
+    ) -> Result<(String, Bytes), BootstrapError> {
         let Pointer {
             version,
             epoch,
@@ -287,7 +287,7 @@ impl Rebuilt {
     async fn skip_field_ids(
         &self,
         collection: &CollectionMeta,
-    ) -> Result<Option<(String, Bytes)>, RebuildError> {
+    ) -> Result<Option<(String, Bytes)>, BootstrapError> {
         let skipping = self.catalog.update_collection(collection.id, None, |old| {
             Ok(CollectionMeta {
                 next_field_id: FieldId(old.next_field_id.0.saturating_add(FIELD_IDS_SKIPPED)),

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Context;
 use bytes::Bytes;
 use holdfast_log_store::LogStore;
-use holdfast_storage::mirror::rebuild::{LogRemains, Rebuilt};
+use holdfast_storage::mirror::bootstrap::{LogRemains, Recovered};
 use holdfast_stream_node::LostChannel;
 use holdfast_types::{ChannelId, Epoch, LogSegment, Timestamp};
 use holdfast_wal_protocol::{
     Copies, CopyHolder, StorageId,
+    bootstrap::{Continuation, Remains, UploadedSegment, before_first, keys},
     meta::{LostDisk, NodeState, lost_disk_key},
     place::{CopyRule, place},
-    rebuild::{Continuation, Remains, UploadedSegment, before_first, keys},
 };
 
 use super::{
@@ -49,7 +49,7 @@ pub(super) struct LogKeys {
 
 impl Logs<'_> {
     /// Makes the metadata of all logs and channels.
-    pub(super) async fn keys(mut self, rebuilt: &Rebuilt) -> anyhow::Result<LogKeys> {
+    pub(super) async fn keys(mut self, recovered: &Recovered) -> anyhow::Result<LogKeys> {
         let mut made = LogKeys::default();
         for storage in self.lost {
             let key = lost_disk_key(*storage);
@@ -63,7 +63,7 @@ impl Logs<'_> {
         }
         for id in (0..self.channels).map(ChannelId) {
             let uploaded = self.uploaded.remove(&id).unwrap_or_default();
-            self.add_log(id, uploaded, rebuilt, &mut made).await?;
+            self.add_log(id, uploaded, recovered, &mut made).await?;
         }
         Ok(made)
     }
@@ -72,10 +72,10 @@ impl Logs<'_> {
         &self,
         id: ChannelId,
         uploaded: BTreeMap<LogSegment, UploadedSegment>,
-        rebuilt: &Rebuilt,
+        recovered: &Recovered,
         made: &mut LogKeys,
     ) -> anyhow::Result<()> {
-        let covered = rebuilt.covered.get(&id).copied().unwrap_or_default();
+        let covered = recovered.covered.get(&id).copied().unwrap_or_default();
         let disks = self.disks.iter();
         let mut remains = Remains {
             images: disks.filter_map(|disk| disk.image.logs.get(&id)).collect(),
@@ -83,7 +83,7 @@ impl Logs<'_> {
         };
         let stored = remains.uploaded.values().map(|segment| segment.last).max();
         let next = Continuation {
-            epoch: Epoch(remains.epoch().max(rebuilt.epoch).0 + EPOCHS_SKIPPED),
+            epoch: Epoch(remains.epoch().max(recovered.epoch).0 + EPOCHS_SKIPPED),
             // Also the positions of segments that are left out below must not be used again.
             covered: covered.lsn.max(stored.unwrap_or_default()),
             copies: self.copies(id).context("no log-node accepts writes")?,
@@ -93,7 +93,7 @@ impl Logs<'_> {
         let mut contents: BTreeMap<LogSegment, Contents> = BTreeMap::new();
         if let Some(objects) = self.objects.filter(|_| !self.disks_suffice) {
             for (number, segment) in &remains.uploaded {
-                let read = uploads::read(objects, id, segment, rebuilt).await?;
+                let read = uploads::read(objects, id, segment, recovered).await?;
                 contents.extend(read.map(|read| (*number, read)));
             }
             let uploaded = &mut remains.uploaded;

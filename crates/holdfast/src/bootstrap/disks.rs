@@ -1,5 +1,5 @@
 //! The disks of log-nodes that a cluster counts on: noted in the object store while it runs, and
-//! compared with those that answer when its metadata are made again.
+//! compared with those that answer when its metadata are bootstrapped.
 //!
 //! Whatever was acknowledged is on a quorum of disks. So nothing is missing if it is known which disks
 //! there are, and fewer than a quorum of them do not answer.

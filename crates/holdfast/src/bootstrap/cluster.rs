@@ -1,4 +1,4 @@
-//! Makes the metadata of a cluster again in its etcd, from the object store and the log-nodes.
+//! Bootstraps the metadata of a cluster in its etcd, from the object store and the log-nodes.
 //!
 //! etcd is how everybody meets: the processes of the cluster find out there that this is under way,
 //! and log-nodes write there what their disks have. The old owners of the logs are fenced by the next
@@ -17,7 +17,7 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use holdfast_meta::{
     MetaStore, Txn,
-    keys::{CLUSTER_ID, ERA, OUTDATED, REBUILD},
+    keys::{BOOTSTRAP, CLUSTER_ID, ERA, OUTDATED},
     store::MAX_TXN_OPERATIONS,
 };
 use holdfast_meta_etcd::EtcdStore;
@@ -28,7 +28,7 @@ use holdfast_storage::{
     manifests::found,
     mirror::{
         Mirrored,
-        rebuild::{Completeness, Outcome, Rebuilt, write},
+        bootstrap::{Completeness, Outcome, Recovered, write},
     },
 };
 use holdfast_types::Timestamp;
@@ -59,7 +59,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// its requests. Before that, it is not taken for dead.
 const RESTART_MAX: Duration = Duration::from_secs(45);
 
-/// Makes the metadata again. Returns what to tell the user.
+/// Bootstraps the metadata. Returns what to tell the user.
 pub(super) async fn bootstrap(
     from: &str,
     config: &ServerConfig,
@@ -80,11 +80,11 @@ pub(super) async fn bootstrap(
     let etcd = etcd.context("etcd")?;
     refuse_intact(&etcd, &store, &mirrored, assume_dead).await?;
     say("reading the objects");
-    let rebuilt = mirror.rebuild().await?;
-    let rebuilt = rebuilt.context("the copy of the definitions has vanished")?;
-    let note = mirror.read_disks(rebuilt.mirrored.era).await?;
-    let known = KnownDisks::new(&rebuilt.log_nodes, note.as_deref())?;
-    begin(&etcd, &rebuilt).await?;
+    let recovered = mirror.bootstrap().await?;
+    let recovered = recovered.context("the copy of the definitions has vanished")?;
+    let note = mirror.read_disks(recovered.mirrored.era).await?;
+    let known = KnownDisks::new(&recovered.log_nodes, note.as_deref())?;
+    begin(&etcd, &recovered).await?;
     if place.kind == StoreKind::S3 {
         last_change_in_bucket::forget(&*place.bucket()?).await?;
     }
@@ -100,7 +100,7 @@ pub(super) async fn bootstrap(
         lost.extend(attendance.missing.keys());
     }
     lost.retain(|storage| !known.is_given_up(*storage));
-    let recorded = rebuilt.keys.iter().find(|(key, _)| key == CHANNEL_COUNT);
+    let recorded = recovered.keys.iter().find(|(key, _)| key == CHANNEL_COUNT);
     let recorded = recorded.and_then(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok());
     let logs = Logs {
         disks: &disks,
@@ -112,13 +112,13 @@ pub(super) async fn bootstrap(
         rule,
         now: Timestamp::from_unix_ms(SystemClock::new().unix_ms()),
     };
-    let made = logs.keys(&rebuilt).await?;
-    let outcome = rebuilt.open_shards(&made.remains, assume_dead).await?;
+    let made = logs.keys(&recovered).await?;
+    let outcome = recovered.open_shards(&made.remains, assume_dead).await?;
     let keys = known.kept.into_iter().chain(made.keys);
     let keys = keys.chain(outcome.keys.iter().cloned());
     write(&etcd, keys).await.context("etcd")?;
     finish(&etcd).await?;
-    let report = summary(&rebuilt, &outcome, disks.len(), &attendance);
+    let report = summary(&recovered, &outcome, disks.len(), &attendance);
     conclude(report, &outcome)
 }
 
@@ -140,13 +140,13 @@ async fn refuse_intact(
 ) -> anyhow::Result<()> {
     let id = etcd.get(CLUSTER_ID).await.context("etcd")?;
     let is_ours = id.map(|id| id.value) == mirrored.keys.get(CLUSTER_ID).cloned();
-    let is_marked = etcd.get(OUTDATED).await?.is_some() || etcd.get(REBUILD).await?.is_some();
+    let is_marked = etcd.get(OUTDATED).await?.is_some() || etcd.get(BOOTSTRAP).await?.is_some();
     ensure!(
         !is_ours
             || is_marked
             || history::compare(etcd, store, true).await? != Verdict::Current
             || assume_dead && found::any_lacks_objects(store, etcd).await?,
-        "etcd has the definitions and the manifests that the object store has: there is nothing to make again. Log-nodes compare it \
+        "etcd has the definitions and the manifests that the object store has: there is nothing to bootstrap. Log-nodes compare it \
          with their disks when they start; if one refuses it then, run this again"
     );
     Ok(())
@@ -154,24 +154,25 @@ async fn refuse_intact(
 
 /// Replaces everything in etcd by the definitions. From here on all processes wait, and log-nodes say
 /// what they have.
-async fn begin(etcd: &EtcdStore, rebuilt: &Rebuilt) -> anyhow::Result<()> {
-    let marker = "`holdfast bootstrap` is making the metadata again. Run it once more if it was interrupted.";
+async fn begin(etcd: &EtcdStore, recovered: &Recovered) -> anyhow::Result<()> {
+    let marker =
+        "`holdfast bootstrap` is replacing the metadata. Run it once more if it was interrupted.";
     let identity = |key: &str| {
-        let found = rebuilt.keys.iter().find(|(known, _)| known == key);
+        let found = recovered.keys.iter().find(|(known, _)| known == key);
         found
             .cloned()
             .with_context(|| format!("{key} is not among the definitions"))
     };
     let (id_key, id) = identity(CLUSTER_ID)?;
     // Together, because a log-node that starts now takes its cluster from here.
-    let waiting = Txn::new().put(REBUILD, marker.into()).put(id_key, id);
+    let waiting = Txn::new().put(BOOTSTRAP, marker.into()).put(id_key, id);
     etcd.txn(waiting).await.map(drop).context("etcd")?;
-    let kept = [REBUILD, CLUSTER_ID, OUTDATED];
+    let kept = [BOOTSTRAP, CLUSTER_ID, OUTDATED];
     let old = etcd.range("").await.context("etcd")?.items;
     let old = old.into_iter().map(|item| item.key);
     delete(etcd, old.filter(|key| !kept.contains(&&**key))).await?;
     let separate = [ERA, CLUSTER_ID];
-    let rest = rebuilt.keys.iter().cloned();
+    let rest = recovered.keys.iter().cloned();
     let rest = rest.filter(|(key, _)| !separate.contains(&&**key));
     write(etcd, rest).await.context("etcd")?;
     // Processes that run restart when they see the era.
@@ -199,7 +200,7 @@ async fn collect_disks(
 ) -> anyhow::Result<(Vec<DiskReport>, Attendance)> {
     let (mut said, mut changed, mut has_advised) = (String::new(), Instant::now(), false);
     loop {
-        let items = etcd.range(REBUILD).await.context("etcd")?.items;
+        let items = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
         let mut disks = DiskReport::read(&items)?;
         // Disks that lack promises are no witnesses.
         disks.retain(|disk| {
@@ -254,15 +255,20 @@ fn advice(attendance: &Attendance, answered: usize, assume_dead: bool) -> String
 
 /// Lets all processes go on.
 async fn finish(etcd: &EtcdStore) -> anyhow::Result<()> {
-    let reports = etcd.range(REBUILD).await.context("etcd")?.items;
+    let reports = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
     let reports = reports.into_iter().map(|item| item.key);
-    delete(etcd, reports.filter(|key| key != REBUILD)).await?;
-    delete(etcd, std::iter::once(REBUILD.to_owned())).await
+    delete(etcd, reports.filter(|key| key != BOOTSTRAP)).await?;
+    delete(etcd, std::iter::once(BOOTSTRAP.to_owned())).await
 }
 
-fn summary(rebuilt: &Rebuilt, outcome: &Outcome, disks: usize, attendance: &Attendance) -> String {
+fn summary(
+    recovered: &Recovered,
+    outcome: &Outcome,
+    disks: usize,
+    attendance: &Attendance,
+) -> String {
     let mut text = format!(
-        "made the metadata of {} collections again, with the logs on {disks} log-nodes\n",
+        "bootstrapped the metadata of {} collections, with the logs on {disks} log-nodes\n",
         outcome.collections.len()
     );
     if !attendance.suffices {
@@ -272,7 +278,7 @@ fn summary(rebuilt: &Rebuilt, outcome: &Outcome, disks: usize, attendance: &Atte
         };
         text += ": what only they had is missing\n";
     }
-    let losses = losses(rebuilt, outcome);
+    let losses = losses(recovered, outcome);
     for line in &losses {
         text += &format!("{line}\n");
     }

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use holdfast_log_store::{LogStore, LogStoreError};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta};
-use holdfast_storage::mirror::rebuild::Rebuilt;
+use holdfast_storage::mirror::bootstrap::Recovered;
 use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp, columns};
 use holdfast_wal::record::{Record, WriteRecord};
-use holdfast_wal_protocol::rebuild::UploadedSegment;
+use holdfast_wal_protocol::bootstrap::UploadedSegment;
 
 /// What the records of a segment say.
 #[derive(Debug, Default)]
@@ -29,9 +29,9 @@ pub(super) async fn read(
     objects: &LogStore,
     log: ChannelId,
     segment: &UploadedSegment,
-    rebuilt: &Rebuilt,
+    recovered: &Recovered,
 ) -> Result<Option<Contents>, LogStoreError> {
-    let catalog = rebuilt.catalog();
+    let catalog = recovered.catalog();
     let reading = async {
         let mut stored = objects.open_segment(log, &segment.manifest).await?;
         let (mut contents, mut next) = (Contents::default(), segment.first);
@@ -44,7 +44,7 @@ pub(super) async fn read(
                 next = entry.lsn.next();
                 // The next owner of the log reports a record that it can't decode.
                 if let Ok(record) = Record::decode(entry.payload) {
-                    contents.note(entry.lsn, &record, &catalog, rebuilt);
+                    contents.note(entry.lsn, &record, &catalog, recovered);
                 }
             }
         }
@@ -57,7 +57,13 @@ pub(super) async fn read(
 }
 
 impl Contents {
-    fn note(&mut self, lsn: Lsn, record: &Record, catalog: &CatalogSnapshot, rebuilt: &Rebuilt) {
+    fn note(
+        &mut self,
+        lsn: Lsn,
+        record: &Record,
+        catalog: &CatalogSnapshot,
+        recovered: &Recovered,
+    ) {
         self.last_ts = self.last_ts.max(record.ts());
         let Record::Write(write) = record else {
             return;
@@ -69,7 +75,7 @@ impl Contents {
             collection: collection.id,
             index: part.shard,
         });
-        if shards.any(|shard| lsn > rebuilt.flushed(shard)) {
+        if shards.any(|shard| lsn > recovered.flushed(shard)) {
             self.is_needed = true;
             if !is_defined(write, collection) {
                 self.undefined.entry(collection.id).or_insert(write.ts);

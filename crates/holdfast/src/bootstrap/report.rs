@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use anyhow::Context;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use holdfast_meta::{Versioned, keys::REBUILD};
+use holdfast_meta::{Versioned, keys::BOOTSTRAP};
 use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn, Timestamp};
 use holdfast_wal_protocol::{
     LogImage, NodeImage, SegmentImage, StorageId,
@@ -22,7 +22,7 @@ pub(crate) struct DiskReport {
 }
 
 fn folder(storage: &str) -> String {
-    format!("{REBUILD}/{storage}/")
+    format!("{BOOTSTRAP}/{storage}/")
 }
 
 impl DiskReport {
@@ -56,7 +56,10 @@ impl DiskReport {
         let mut disks: BTreeMap<&str, (Option<NodeRegistration>, NodeImage)> = BTreeMap::new();
         let mut times: BTreeMap<&str, BTreeMap<ChannelId, Timestamp>> = BTreeMap::new();
         for Versioned { key, value, .. } in items {
-            let Some(rest) = key.strip_prefix(REBUILD).and_then(|k| k.strip_prefix('/')) else {
+            let Some(rest) = key
+                .strip_prefix(BOOTSTRAP)
+                .and_then(|k| k.strip_prefix('/'))
+            else {
                 continue;
             };
             let parts: Vec<&str> = rest.split('/').collect();

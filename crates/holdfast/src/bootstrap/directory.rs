@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 
 use anyhow::{Context, ensure};
 use futures::TryStreamExt;
-use holdfast_storage::{Mirror, Store, mirror::rebuild::Outcome};
+use holdfast_storage::{Mirror, Store, mirror::bootstrap::Outcome};
 use object_store::{ObjectStore, ObjectStoreExt, WriteMultipart, local::LocalFileSystem};
 
 use super::{
@@ -55,15 +55,16 @@ async fn fill(
     }
     let store = config.store.connect(&data.objects(), data.cache()).await;
     let store: Arc<Store> = Arc::new(store.context("store")?);
-    let rebuilt = Mirror::new(store).rebuild().await?;
-    let rebuilt = rebuilt.context("the object store has no complete copy of the definitions")?;
-    let outcome = metadata::write(config, &data, &rebuilt, true).await?;
+    let recovered = Mirror::new(store).bootstrap().await?;
+    let recovered =
+        recovered.context("the object store has no complete copy of the definitions")?;
+    let outcome = metadata::write(config, &data, &recovered, true).await?;
     let shown = config.data_dir.display();
     let mut text = format!(
         "{shown} has {} collections; what was only in the log of the old server is missing\n",
         outcome.collections.len()
     );
-    for line in losses(&rebuilt, &outcome) {
+    for line in losses(&recovered, &outcome) {
         text += &format!("{line}\n");
     }
     text += &format!("{AS_COPIED}start it with: holdfast standalone --data-dir {shown}\n");

@@ -1,14 +1,14 @@
-//! Says what the collections have after their metadata were made again.
+//! What the collections contain after a bootstrap.
 
 use anyhow::bail;
-use holdfast_storage::mirror::rebuild::{Completeness, Outcome, Rebuilt};
+use holdfast_storage::mirror::bootstrap::{Completeness, Outcome, Recovered};
 
 /// What is said if the objects may come from a copy.
 pub(super) const AS_COPIED: &str = "definitions, users and roles are as this object store has them. If it is a copy, later \
     changes are undone: drop the users and API keys again that were dropped since, and repeat revocations and new passwords\n";
 
 /// One sentence for each collection that may lack something.
-pub(crate) fn losses(rebuilt: &Rebuilt, outcome: &Outcome) -> Vec<String> {
+pub(crate) fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
     let mut lines = Vec::new();
     for (name, completeness) in &outcome.collections {
         let said = match completeness {
@@ -45,18 +45,18 @@ pub(crate) fn losses(rebuilt: &Rebuilt, outcome: &Outcome) -> Vec<String> {
         };
         lines.push(format!("collection {name}: {said}"));
     }
-    if let Some(revision) = rebuilt.undone_from {
+    if let Some(revision) = recovered.undone_from {
         lines.push(format!(
             "changes of databases and collections from revision {revision} on are given up, because an object with an earlier one is \
              missing in catalog/"
         ));
     }
-    for name in &rebuilt.dropped {
+    for name in &recovered.dropped {
         lines.push(format!(
             "collection {name}: it was dropped after the definitions were copied, and stays dropped"
         ));
     }
-    for id in &rebuilt.undefined {
+    for id in &recovered.undefined {
         lines.push(format!(
             "the collection with the id {id} is missing: it has objects, but was created after the definitions were copied. \
              Its objects are left as they are"

@@ -1,4 +1,4 @@
-//! What the metadata store keeps about a channel, made again from its log after the store was lost.
+//! What the metadata store keeps about a channel, bootstrapped from its log after the store was lost.
 
 use bytes::Bytes;
 use holdfast_meta::{claim_value, envelope, keys};

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use holdfast_meta::{Catalog, MemoryStore, MetaError, MetaStore, keys};
 use holdfast_types::Timestamp;
 
-use super::{RebuildError, write};
+use super::{BootstrapError, write};
 use crate::mirror::Mirror;
 
 /// Prefixes of keys that do not depend on collections. Their changes are never taken back.
@@ -69,7 +69,7 @@ impl Mirror {
     pub(super) async fn whole_definitions(
         &self,
         mut all: BTreeMap<String, Bytes>,
-    ) -> Result<Definitions, RebuildError> {
+    ) -> Result<Definitions, BootstrapError> {
         let newest = Definitions::open(&all).await?;
         if newest.agree(&all) {
             return Ok(newest);

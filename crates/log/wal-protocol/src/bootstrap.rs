@@ -1,4 +1,4 @@
-//! Makes the metadata of a log again, from what log-nodes and object storage have of it.
+//! Bootstraps the metadata of a log from what log-nodes and object storage have of it.
 //!
 //! Only the last segment is left open. The next owner of the log then recovers it as after any
 //! failure: it collects promises, finds the end, and completes the copies. So this has to decide one

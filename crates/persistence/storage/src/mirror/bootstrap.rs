@@ -1,7 +1,7 @@
-//! Makes metadata again: definitions from the mirror, and pointers from the names of manifests.
+//! Bootstraps metadata: definitions from the mirror, and pointers from the names of manifests.
 //!
 //! What is kept about the channels depends on the logs, so the caller adds that. Once it knows what
-//! is left of them, [`Rebuilt::open_shards`] decides from which state each shard goes on.
+//! is left of them, [`Recovered::open_shards`] decides from which state each shard goes on.
 
 mod definitions;
 mod outcome;
@@ -33,7 +33,7 @@ use definitions::Definitions;
 pub use outcome::{Completeness, LogRemains, Outcome};
 
 /// Metadata that were made from the objects of a store.
-pub struct Rebuilt {
+pub struct Recovered {
     /// Keys and values, without what is kept about channels. Pointers name the newest manifests.
     pub keys: Vec<(String, Bytes)>,
     /// The registrations of log-nodes in the last complete copy.
@@ -66,7 +66,7 @@ pub struct Covered {
     pub ts: Timestamp,
 }
 
-impl Rebuilt {
+impl Recovered {
     /// The databases and collections.
     #[must_use]
     pub fn catalog(&self) -> Arc<CatalogSnapshot> {
@@ -108,9 +108,9 @@ async fn repeat_drops(catalog: &Catalog, found: &FoundManifests) -> Result<Vec<S
     Ok(names)
 }
 
-/// Why metadata can't be made again.
+/// Why metadata can't be bootstrapped.
 #[derive(Debug, thiserror::Error)]
-pub enum RebuildError {
+pub enum BootstrapError {
     /// The object store is unreachable, or what it has is damaged.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -127,8 +127,8 @@ impl Mirror {
     /// metadata can acknowledge a change of definitions. `None` if the mirror is not complete.
     ///
     /// # Errors
-    /// [`RebuildError`].
-    pub async fn rebuild(&self) -> Result<Option<Rebuilt>, RebuildError> {
+    /// [`BootstrapError`].
+    pub async fn bootstrap(&self) -> Result<Option<Recovered>, BootstrapError> {
         let Some(before) = self.read().await? else {
             return Ok(None);
         };
@@ -174,7 +174,7 @@ impl Mirror {
             }
             all.insert(keys::manifest(*shard), codec::encode_pointer(&found.newest));
         }
-        Ok(Some(Rebuilt {
+        Ok(Some(Recovered {
             keys: all.into_iter().collect(),
             log_nodes,
             mirrored: mirrored.position,

@@ -1,13 +1,13 @@
-//! What a process does while `holdfast bootstrap` makes the metadata of its cluster again: it waits,
-//! and a log-node says what its disk has.
+//! What a process does while its cluster is bootstrapped: it waits, and a log-node reports what is
+//! on its disk.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use holdfast_journal::{ExpectedIdentity, Journal};
-use holdfast_meta::{MetaStore, keys::REBUILD};
+use holdfast_meta::{MetaStore, keys::BOOTSTRAP};
 use holdfast_quorum_wal::registry::cluster_id;
-use holdfast_storage::mirror::rebuild::write;
+use holdfast_storage::mirror::bootstrap::write;
 use holdfast_types::{ChannelId, Timestamp};
 use holdfast_wal::record::Record;
 use holdfast_wal_protocol::{
@@ -16,9 +16,9 @@ use holdfast_wal_protocol::{
 };
 
 use super::config::ServerConfig;
-use crate::{cli::ConfiguredRole, data_dir::DataDir, http::Endpoints, rebuild::DiskReport};
+use crate::{bootstrap::DiskReport, cli::ConfiguredRole, data_dir::DataDir, http::Endpoints};
 
-/// Time between two looks whether it is done.
+/// Time between two checks of whether it has finished.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// Waits until the metadata are complete.
@@ -28,17 +28,17 @@ pub(super) async fn wait_for_metadata(
     data: &DataDir,
     endpoints: &Endpoints,
 ) -> anyhow::Result<()> {
-    if meta.get(REBUILD).await.context("etcd")?.is_none() {
+    if meta.get(BOOTSTRAP).await.context("etcd")?.is_none() {
         return Ok(());
     }
-    let text = "`holdfast bootstrap` is making the metadata in etcd again: waiting for its end";
+    let text = "`holdfast bootstrap` is replacing the metadata in etcd: waiting for it to finish";
     tracing::warn!("{text}");
     endpoints.set_metadata_problem(Some(text.into()));
     if config.has(ConfiguredRole::LogNode) {
         let report = read_disk(meta, config, data).await?;
         write(meta, report.keys()).await.context("etcd")?;
     }
-    while meta.get(REBUILD).await.context("etcd")?.is_some() {
+    while meta.get(BOOTSTRAP).await.context("etcd")?.is_some() {
         tokio::time::sleep(POLL_EVERY).await;
     }
     endpoints.set_metadata_problem(None);
