@@ -102,7 +102,7 @@ format:
 
 # Write the settings files in configs/ again, from the code
 configs:
-    UPDATE=1 cargo test -q -p holdfast --bin holdfast each_role_has_a_file
+    UPDATE=1 cargo test -q -p holdfast-settings each_role_has_a_file
 
 # Build packages in dist/ and try them: just package wheel
 package *kinds:

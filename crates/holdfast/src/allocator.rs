@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_runtime::{MemoryBudget, MemoryKind};
+use holdfast_settings::machine;
 
 /// Time between two looks at the memory of the process.
 const PERIOD: Duration = Duration::from_millis(100);
@@ -18,7 +19,7 @@ pub(crate) fn configure() {
     #[cfg(target_env = "gnu")]
     for (parameter, value) in [
         // By default there are eight heaps per core, and each keeps what its threads have freed.
-        (libc::M_ARENA_MAX, crate::machine::cores().max(2)),
+        (libc::M_ARENA_MAX, machine::cores().max(2)),
         // Larger blocks are returned when they are freed. By default these two limits grow to 32
         // and 64 MiB, and such blocks leave holes that smaller ones do not fill.
         (libc::M_MMAP_THRESHOLD, 4 << 20),
@@ -90,7 +91,7 @@ fn trim() -> Option<u64> {
 
 /// The memory of this process that the kernel can't take back.
 fn anonymous_bytes() -> Option<u64> {
-    crate::machine::size_in("/proc/self/status", "RssAnon:")
+    machine::size_in("/proc/self/status", "RssAnon:")
 }
 
 #[cfg(test)]

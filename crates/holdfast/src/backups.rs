@@ -1,28 +1,28 @@
-//! Backups and restores from the command line, and the places where backups are.
+//! Backups and restores from the command line.
 //!
 //! | module      | responsibility                                                |
 //! |-------------|---------------------------------------------------------------|
 //! | `remote`    | sends a task to a server, and waits for its end               |
-//! | `local`     | lists and verifies backups without a server                   |
 //! | `shown`     | reports as text and JSON                                      |
-//! | `locations` | folders and buckets that a server may use for backups         |
-//! | `bootstrap` | makes a data directory from a backup, without a server        |
 
-mod bootstrap;
-mod local;
-mod locations;
 mod remote;
 mod shown;
 
+use std::time::Duration;
+
 use anyhow::Context;
-use holdfast_types::backup::{BackupName, BackupScope, BackupTask, NewBackup, Restore};
+use holdfast_backup::Progress;
+use holdfast_recovery::backups as local;
+use holdfast_types::backup::{
+    BackupName, BackupProgress, BackupReport, BackupScope, BackupTask, NewBackup, Restore,
+};
 
 use crate::cli::{
     BackupCommand, LocalFlags, RemoteFlags, RestoreCommand, Source, split_collection,
 };
 
-pub(crate) use bootstrap::{bootstrap, check_target, publish, warn_of_unknown_logins};
-pub(crate) use locations::{Locations, rules_of_place};
+/// Time between two updates of the progress of a task that runs in this process.
+const SHOW_EVERY: Duration = Duration::from_millis(500);
 
 /// Runs `holdfast backup`. Returns its output, and an error if damage was found.
 pub(crate) async fn backup(
@@ -138,7 +138,7 @@ async fn run(
     task: BackupTask,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let (mut report, progress) = match local {
-        Some(local) if local.no_server => local::run(local, &task).await?,
+        Some(local) if local.no_server => run_here(local, &task).await?,
         _ => match (remote::run(flags, task.clone()).await, local) {
             (Err(silent), Some(local)) if silent.is::<remote::NoServer>() => {
                 let server = &flags.server;
@@ -146,7 +146,7 @@ async fn run(
                     "no server answers at {server}, so the place is read from this machine"
                 );
                 let (mut report, progress) = match local::can_run(&task) {
-                    Ok(()) => local::run(local, &task).await.context(instead.clone())?,
+                    Ok(()) => run_here(local, &task).await.context(instead.clone())?,
                     Err(why) => return Err(silent.context(why)),
                 };
                 report.notes.push(instead);
@@ -170,4 +170,23 @@ async fn run(
         false => shown::text(&task, &report, &progress),
     };
     Ok((text, complete))
+}
+
+/// Runs a task without a server.
+async fn run_here(
+    flags: &LocalFlags,
+    task: &BackupTask,
+) -> anyhow::Result<(BackupReport, BackupProgress)> {
+    let store = holdfast_settings::load_store(flags.config.as_deref())?;
+    let progress = Progress::new(None);
+    let mut working = Box::pin(local::run(&store, task, &progress));
+    let mut line = remote::ProgressLine::default();
+    let report = loop {
+        match tokio::time::timeout(SHOW_EVERY, &mut working).await {
+            Ok(report) => break report,
+            Err(_) => line.show(&progress.now()),
+        }
+    };
+    line.clear();
+    Ok((report?, progress.now()))
 }

@@ -1,177 +1,116 @@
-//! `holdfast bootstrap`: makes a server again from a backup, or from what is left of it.
-//!
-//! | module      | responsibility                                                       |
-//! |-------------|----------------------------------------------------------------------|
-//! | `directory` | a data directory for a standalone server, from an object store       |
-//! | `cluster`   | the metadata of a cluster, from its object store and its log-nodes   |
-//! | `disks`     | the disks of log-nodes that it counts on                             |
-//! | `logs`      | the metadata of its logs                                             |
-//! | `report`    | what the disk of a log-node has, on its way through etcd             |
-//! | `uploads`   | what the uploaded segments of a log have                             |
-//! | `summary`   | what each collection has afterwards                                  |
+//! `holdfast bootstrap`: chooses what to bootstrap from, and describes the result.
 
-mod cluster;
-mod directory;
-pub(crate) mod disks;
-mod logs;
-mod report;
-pub(crate) mod summary;
-mod uploads;
+use std::io::Write;
 
-use std::path::{Path, PathBuf};
+use anyhow::{anyhow, bail};
+use holdfast_recovery::bootstrap::{self, FromBackup, InEtcd, Summary};
+use holdfast_settings::{Config, Kind, Sources};
+use holdfast_storage::mirror::bootstrap::Completeness;
 
-use anyhow::{Context, ensure};
-use futures::StreamExt;
-use object_store::{ObjectStore, path::Path as Location};
+use crate::cli::{BootstrapFlags, parse_backup};
 
-use crate::{
-    backups,
-    cli::{BootstrapFlags, ClusterFlags, Flags, parse_backup},
-    config,
-    server::config::load_cluster,
-    store::{StoreConfig, StoreKind, options_at},
-};
+/// Advice for objects that may come from a copy.
+const AS_COPIED: &str = "definitions, users and roles are as this object store has them. If it is a copy, later \
+    changes are undone: drop the users and API keys again that were dropped since, and repeat revocations and new passwords\n";
 
-pub(crate) use report::DiskReport;
-
-/// Folder of the copies of definitions in an object store.
-const DEFINITIONS: &str = "catalog";
-
-/// Runs the command. Returns what to tell the user.
-pub(crate) async fn bootstrap(flags: BootstrapFlags) -> anyhow::Result<String> {
-    let BootstrapFlags {
-        from,
-        data_dir,
-        config,
-        etcd,
-        assume_dead,
-        no_users,
-    } = flags;
-    let Some(data_dir) = data_dir else {
-        let config = load_cluster(&ClusterFlags {
-            config,
-            etcd,
-            http_address: None,
-            token_file: None,
-            json: false,
-        })?;
-        return cluster::bootstrap(&from, &config, assume_dead).await;
-    };
-    let config = config::load(&Flags {
-        config,
-        data_dir: Some(data_dir),
-        ..Flags::default()
-    })?;
-    match find_store(&from, &config.store).await? {
-        Some(_) if no_users => anyhow::bail!(
+/// Runs the command. Returns its output, and an error if a collection can't be opened.
+pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyhow::Result<()>)> {
+    let (from, assume_dead) = (&flags.from, flags.assume_dead);
+    let sources = Sources::new(flags.config.as_deref())
+        .flag("data_dir", flags.data_dir.as_ref())
+        .flag("etcd.endpoints", flags.etcd.as_ref());
+    if flags.data_dir.is_none() {
+        let config = sources.load_client(Some(Kind::Node))?;
+        // The bootstrap goes on if standard error is closed.
+        let say = |text: &str| drop(writeln!(std::io::stderr(), "{text}"));
+        let done = bootstrap::in_etcd(from, &config, assume_dead, &say).await?;
+        return Ok((in_etcd(&done), verdict(&done.summary)));
+    }
+    let config = sources.load(Some(Kind::Standalone))?;
+    match bootstrap::find_store(from, &config.store).await? {
+        Some(_) if flags.no_users => bail!(
             "--no-users: {from} is an object store, whose users always come back, and no backup"
         ),
-        Some(store) => directory::bootstrap(&store, &config, assume_dead).await,
+        Some(store) => {
+            let summary = bootstrap::from_store(&store, &config, assume_dead).await?;
+            Ok((from_store(&summary, &config), verdict(&summary)))
+        }
         None => {
-            let backup = parse_backup(&from);
-            let backup = backup.map_err(|problem| anyhow::anyhow!("--from: {problem}"))?;
-            backups::bootstrap(&backup, config, !no_users).await
+            let backup = parse_backup(from).map_err(|problem| anyhow!("--from: {problem}"))?;
+            let done = bootstrap::from_backup(&backup, &config, !flags.no_users).await?;
+            Ok((from_backup(&done, &config), Ok(())))
         }
     }
 }
 
-/// The settings of the object store at `from`; `None` if there are no copies of definitions. Other
-/// settings are those of `config`.
-async fn find_store(from: &str, config: &StoreConfig) -> anyhow::Result<Option<StoreConfig>> {
-    let store = store_at(from, config)?;
-    if store.kind == StoreKind::Local {
-        // The whole data directory may be given as well.
-        let folders = [store.path.clone(), store.path.join("objects")];
-        let found = folders
-            .into_iter()
-            .find(|path| path.join(DEFINITIONS).is_dir());
-        return Ok(found.map(|path| StoreConfig { path, ..store }));
-    }
-    let bucket = store.bucket()?;
-    let first = bucket.list(Some(&Location::from(DEFINITIONS))).next().await;
-    let first = first
-        .transpose()
-        .with_context(|| format!("--from {from}"))?;
-    Ok(first.map(|_| store))
-}
-
-/// The settings of an object store at `from`, which is a folder or a URL.
-fn store_at(from: &str, config: &StoreConfig) -> anyhow::Result<StoreConfig> {
-    let mut store = config.clone();
-    if let Some(place) = from.strip_prefix("s3://") {
-        store.kind = StoreKind::S3;
-        store.path = PathBuf::new();
-        store.s3 = options_at(place, &config.s3);
-    } else {
-        store.kind = StoreKind::Local;
-        store.path = std::path::absolute(from)?;
-    }
-    store.validate().with_context(|| format!("--from {from}"))?;
-    Ok(store)
-}
-
-/// Whether both settings mean the same place.
-fn is_same_place(one: &StoreConfig, other: &StoreConfig) -> bool {
-    match (one.kind, other.kind) {
-        (StoreKind::S3, StoreKind::S3) => one.s3.name() == other.s3.name(),
-        (StoreKind::Local, StoreKind::Local) => {
-            let real = |path: &Path| path.canonicalize().ok();
-            real(&one.path).is_some_and(|path| Some(path) == real(&other.path))
-        }
-        _ => false,
-    }
-}
-
-/// Refuses a store other than that of the configuration.
-fn check_configured(from: &StoreConfig, configured: &StoreConfig) -> anyhow::Result<()> {
-    let name = |store: &StoreConfig| match store.kind {
-        StoreKind::S3 => store.s3.name(),
-        StoreKind::Local if store.path.as_os_str().is_empty() => {
-            "a folder in the data directory".to_owned()
-        }
-        StoreKind::Local => store.path.display().to_string(),
-    };
-    ensure!(
-        is_same_place(from, configured),
-        "--from: {} is not the object store of the configuration, which is {}: objects stay where they are, so set [store] to it",
-        name(from),
-        name(configured)
+fn verdict(summary: &Summary) -> anyhow::Result<()> {
+    let all = summary.collections.iter();
+    let damaged = all.filter(|(_, has)| matches!(has, Completeness::Damaged { .. }));
+    let damaged: Vec<&str> = damaged.map(|(name, _)| name.as_str()).collect();
+    anyhow::ensure!(
+        damaged.is_empty(),
+        "these collections can't be opened, all others are served: {}",
+        damaged.join(", ")
     );
     Ok(())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_store_is_told_from_a_backup() {
-        let dir = tempfile::tempdir().unwrap();
-        let config = StoreConfig::default();
-        let found = async |path: &Path| {
-            let found = find_store(path.to_str().unwrap(), &config).await;
-            found.unwrap().map(|store| store.path)
+fn in_etcd(done: &InEtcd) -> String {
+    let Summary {
+        collections,
+        losses,
+    } = &done.summary;
+    let mut text = format!(
+        "bootstrapped the metadata of {} collections, with the logs on {} log-nodes\n",
+        collections.len(),
+        done.log_nodes
+    );
+    if let Some(count) = done.given_up {
+        text += &match count {
+            0 => "the disks that had the logs are given up".to_owned(),
+            count => format!("{count} disks are given up"),
         };
-        assert_eq!(found(dir.path()).await, None);
-        let objects = dir.path().join("objects");
-        std::fs::create_dir_all(objects.join("catalog")).unwrap();
-        assert_eq!(found(dir.path()).await, Some(objects.clone()));
-        assert_eq!(found(&objects).await, Some(objects));
+        text += ": what only they had is missing\n";
     }
+    text.extend(losses.iter().map(|line| format!("{line}\n")));
+    if done.given_up.is_none() && losses.is_empty() {
+        text += "nothing that was acknowledged is missing, provided that this object store is the cluster's own and not an older copy\n";
+    } else {
+        if collections.values().any(|c| *c == Completeness::Complete) {
+            text += "the other collections are complete\n";
+        }
+        text += AS_COPIED;
+    }
+    text + "the processes of the cluster go on; start those that are stopped\n"
+}
 
-    #[test]
-    fn only_the_configured_store_is_bootstrapped_in_place() {
-        let mut config = StoreConfig::default();
-        let from = store_at("s3://books/live/", &config).unwrap();
-        let refused = check_configured(&from, &config).unwrap_err().to_string();
-        assert!(
-            refused.contains("a folder in the data directory"),
-            "{refused}"
-        );
-        config.kind = StoreKind::S3;
-        config.s3.bucket = "books".to_owned();
-        config.s3.prefix = "live".to_owned();
-        check_configured(&from, &config).unwrap();
-        assert!(store_at("s3://", &config).is_err());
+fn from_store(summary: &Summary, config: &Config) -> String {
+    let shown = config.data_dir.display();
+    let mut text = format!(
+        "{shown} has {} collections; what was only in the log of the old server is missing\n",
+        summary.collections.len()
+    );
+    text.extend(summary.losses.iter().map(|line| format!("{line}\n")));
+    format!("{text}{AS_COPIED}start it with: holdfast standalone --data-dir {shown}\n")
+}
+
+fn from_backup(done: &FromBackup, config: &Config) -> String {
+    let (backup, shown) = (&done.backup, config.data_dir.display());
+    let mut text = format!(
+        "{shown} has {} collections with {} rows, as they were at {}\n",
+        backup.collections.len(),
+        done.rows,
+        backup.ts.to_utc(),
+    );
+    text.extend(done.notes.iter().map(|note| format!("note: {note}\n")));
+    if let Some(warning) = backup.logins.warning_if_open()
+        && !config.auth.enabled
+    {
+        text += &format!("warning: {warning}\n");
     }
+    let settings = match config.store.is_separate() || config.auth.enabled {
+        true => "start it with the same settings",
+        false => "start it with",
+    };
+    format!("{text}{settings}: holdfast standalone --data-dir {shown}\n")
 }

@@ -9,11 +9,12 @@ use std::{
 
 use anyhow::Context;
 use clap::{
-    Args, CommandFactory, Parser, Subcommand, ValueEnum, builder::UnknownArgumentValueParser,
+    Args, CommandFactory, Parser, Subcommand,
+    builder::{PossibleValue, PossibleValuesParser, UnknownArgumentValueParser},
 };
-use serde::{Deserialize, Serialize};
+use holdfast_settings::Sources;
 
-use crate::{VERSION, config::LogFormat};
+use crate::VERSION;
 
 pub(crate) use backups::{
     BackupCommand, BootstrapFlags, LocalFlags, RemoteFlags, RestoreCommand, Source, parse_backup,
@@ -177,102 +178,115 @@ fn refuse_port() -> UnknownArgumentValueParser {
     known.and_suggest("it takes an IP address and a port, such as 127.0.0.1:19530")
 }
 
-/// Settings given on the command line. They override the environment and the file.
-#[derive(Debug, Default, Args)]
-pub(crate) struct Flags {
+/// Settings of either kind of process. They override the environment and the file.
+#[derive(Debug, Args)]
+struct ProcessFlags {
     /// Configuration file (TOML).
     #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Directory for all data.
+    config: Option<PathBuf>,
+    /// Directory for the data of this process.
     #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: Option<PathBuf>,
+    data_dir: Option<PathBuf>,
     /// Address of the public gRPC API.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
-    pub(crate) grpc_address: Option<SocketAddr>,
-    /// A Unix socket that serves the public API instead of that address.
-    #[arg(long, value_name = "PATH", conflicts_with = "grpc_address")]
-    pub(crate) grpc_socket: Option<PathBuf>,
+    grpc_address: Option<SocketAddr>,
     /// Address for health, readiness, metrics, status and version.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
-    pub(crate) http_address: Option<SocketAddr>,
+    http_address: Option<SocketAddr>,
     /// A common first guess. It does not say which port is meant, nor on which address, so it is
     /// refused with a hint.
     #[arg(long, hide = true, value_parser = refuse_port())]
-    pub(crate) port: Option<String>,
-    /// Memory that data and queries may use, such as 8GiB.
-    #[arg(long, value_name = "SIZE")]
-    pub(crate) memory_budget: Option<String>,
-    /// Format of log lines.
-    #[arg(long, value_enum)]
-    pub(crate) log_format: Option<LogFormat>,
+    port: Option<String>,
+    /// Format of log lines: text for people, JSON for programs.
+    #[arg(long, value_parser = ["text", "json"])]
+    log_format: Option<String>,
     /// Which log lines to write, such as info,holdfast_wal=debug.
     #[arg(long, value_name = "FILTER")]
-    pub(crate) log_filter: Option<String>,
+    log_filter: Option<String>,
+}
+
+impl ProcessFlags {
+    fn sources(&self) -> Sources {
+        Sources::new(self.config.as_deref())
+            .flag("data_dir", self.data_dir.as_ref())
+            .flag("grpc_address", self.grpc_address)
+            .flag("http_address", self.http_address)
+            .flag("log.format", self.log_format.as_ref())
+            .flag("log.filter", self.log_filter.as_ref())
+    }
+}
+
+/// Settings of `holdfast standalone` given on the command line.
+#[derive(Debug, Args)]
+pub(crate) struct Flags {
+    #[command(flatten)]
+    process: ProcessFlags,
+    /// A Unix socket that serves the public API instead of --grpc-address.
+    #[arg(long, value_name = "PATH", conflicts_with = "grpc_address")]
+    grpc_socket: Option<PathBuf>,
+    /// Memory that data and queries may use, such as 8GiB.
+    #[arg(long, value_name = "SIZE")]
+    memory_budget: Option<String>,
+}
+
+impl Flags {
+    pub(crate) fn sources(&self) -> Sources {
+        self.process
+            .sources()
+            .flag("grpc_socket", self.grpc_socket.as_ref())
+            .flag("memory_budget", self.memory_budget.as_ref())
+    }
 }
 
 /// Settings of `holdfast server` given on the command line.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(crate) struct ServerFlags {
-    /// Configuration file (TOML).
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
+    #[command(flatten)]
+    process: ProcessFlags,
     /// Roles of this process, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',')]
-    pub(crate) roles: Option<Vec<ConfiguredRole>>,
+    #[arg(long, value_parser = roles(), value_delimiter = ',')]
+    roles: Option<Vec<String>>,
     /// Name of this node, unique in the cluster.
     #[arg(long, value_name = "NAME")]
-    pub(crate) node: Option<String>,
+    node: Option<String>,
     /// Failure domain of this node, such as its availability zone or rack.
     #[arg(long, value_name = "NAME")]
-    pub(crate) zone: Option<String>,
-    /// Directory for this node's data.
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: Option<PathBuf>,
+    zone: Option<String>,
     /// Address that the log-node role listens on.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
-    pub(crate) log_node_address: Option<SocketAddr>,
+    log_node_address: Option<SocketAddr>,
     /// Address that all other roles listen on for calls within the cluster.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
-    pub(crate) rpc_address: Option<SocketAddr>,
-    /// Address of the public gRPC API.
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
-    pub(crate) grpc_address: Option<SocketAddr>,
-    /// Address for health, readiness, metrics, status and version.
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
-    pub(crate) http_address: Option<SocketAddr>,
-    /// A common first guess. It does not say which port is meant, nor on which address, so it is
-    /// refused with a hint.
-    #[arg(long, hide = true, value_parser = refuse_port())]
-    pub(crate) port: Option<String>,
+    rpc_address: Option<SocketAddr>,
     /// Addresses of etcd, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "URL")]
-    pub(crate) etcd: Option<Vec<String>>,
-    /// Format of log lines.
-    #[arg(long, value_enum)]
-    pub(crate) log_format: Option<LogFormat>,
-    /// Which log lines to write, such as info,holdfast_log_node=debug.
-    #[arg(long, value_name = "FILTER")]
-    pub(crate) log_filter: Option<String>,
+    etcd: Option<Vec<String>>,
 }
 
-/// A role as the setting `roles` and the flag `--roles` name it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum ConfiguredRole {
-    /// Keeps copies of the log.
-    LogNode,
-    /// Serves the public API.
-    Proxy,
-    /// Manages definitions and background jobs.
-    Coordinator,
-    /// Owns channels: takes writes, and serves rows that are not flushed.
-    StreamNode,
-    /// Serves flushed rows.
-    QueryNode,
-    /// Builds indexes and merges segments.
-    Worker,
-    /// All roles.
-    All,
+impl ServerFlags {
+    pub(crate) fn sources(&self) -> Sources {
+        self.process
+            .sources()
+            .flag("roles", self.roles.as_ref())
+            .flag("node", self.node.as_ref())
+            .flag("zone", self.zone.as_ref())
+            .flag("log_node_address", self.log_node_address)
+            .flag("rpc_address", self.rpc_address)
+            .flag("etcd.endpoints", self.etcd.as_ref())
+    }
+}
+
+fn roles() -> PossibleValuesParser {
+    let roles = [
+        ("log-node", "Keeps copies of the log"),
+        ("proxy", "Serves the public API"),
+        ("coordinator", "Manages definitions and background jobs"),
+        ("stream-node", "Takes writes, and serves unflushed rows"),
+        ("query-node", "Serves flushed rows"),
+        ("worker", "Builds indexes and merges segments"),
+        ("all", "All roles"),
+    ];
+    PossibleValuesParser::new(roles.map(|(name, help)| PossibleValue::new(name).help(help)))
 }
 
 /// Selects the cluster.
@@ -295,6 +309,14 @@ pub(crate) struct ClusterFlags {
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+impl ClusterFlags {
+    pub(crate) fn sources(&self) -> Sources {
+        Sources::new(self.config.as_deref())
+            .flag("etcd.endpoints", self.etcd.as_ref())
+            .flag("http_address", self.http_address)
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -374,4 +396,23 @@ pub(crate) enum WalCommand {
         #[arg(long)]
         yes: bool,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_page_of_settings_has_every_flag() {
+        let page = include_str!("../../../docs/configuration.md").lines();
+        let listed = page.filter_map(|row| row.strip_prefix("| `--")?.split('`').next());
+        let cli = Cli::command();
+        let flags = cli.find_subcommand("standalone").unwrap().get_arguments();
+        let flags = flags.filter(|flag| !flag.is_hide_set());
+        let flags = flags.filter_map(|flag| flag.get_long());
+        let flags = flags.filter(|flag| !matches!(*flag, "help" | "version" | "stop-at-eof"));
+        assert_eq!(BTreeSet::from_iter(listed), BTreeSet::from_iter(flags));
+    }
 }

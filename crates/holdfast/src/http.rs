@@ -4,8 +4,7 @@ mod api_keys;
 mod guard;
 
 use std::{
-    pin::Pin,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -17,14 +16,17 @@ use axum::{
     routing::{delete, get},
 };
 use holdfast_access::{Gate, Options};
+use holdfast_admin::report::{Report, Reporter};
 use holdfast_proxy::audit::AuditLog;
+use holdfast_recovery::MetadataProblem;
 use holdfast_runtime::Shutdown;
 use holdfast_tls::Listener;
 use metrics::gauge;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use tokio::sync::watch;
 use tonic::transport::Server;
 
-use crate::{VERSION, process_metrics, server::report::Report, unread_body::read_after_refusal};
+use crate::{VERSION, process_metrics, unread_body::read_after_refusal};
 use guard::{Guard, Visitor};
 
 /// Upper bounds of latency buckets, in seconds.
@@ -33,11 +35,11 @@ const LATENCY_BUCKETS: [f64; 16] = [
     10.0, 60.0,
 ];
 
+/// Time between two runs of the metrics' upkeep.
+const METRICS_UPKEEP: Duration = Duration::from_secs(5);
+
 /// Lists current problems, one per line.
 type ListProblems = Box<dyn Fn() -> Vec<String> + Send + Sync>;
-
-/// Reports the work of this process.
-type ReportStatus = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Report> + Send>> + Send + Sync>;
 
 /// The phase that a process is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,12 +68,11 @@ impl Readiness {
 pub(crate) struct Endpoints {
     roles: Arc<str>,
     metrics: PrometheusHandle,
-    readiness: Arc<Mutex<Readiness>>,
-    metadata_problem: Arc<Mutex<Option<Arc<str>>>>,
-    damage: Arc<OnceLock<ListProblems>>,
+    readiness: watch::Sender<Readiness>,
+    pub(crate) metadata_problem: MetadataProblem,
     missing: Arc<OnceLock<ListProblems>>,
     warnings: Arc<OnceLock<ListProblems>>,
-    status: Arc<OnceLock<ReportStatus>>,
+    reporter: Arc<OnceLock<Reporter>>,
     guard: Guard,
 }
 
@@ -85,44 +86,18 @@ impl Endpoints {
         Ok(Self {
             roles: roles.into(),
             metrics,
-            readiness: Arc::default(),
-            metadata_problem: Arc::default(),
-            damage: Arc::default(),
+            readiness: watch::Sender::default(),
+            metadata_problem: MetadataProblem::new(None),
             missing: Arc::default(),
             warnings: Arc::default(),
-            status: Arc::default(),
+            reporter: Arc::default(),
             guard: Guard::new(auth),
         })
     }
 
     /// Sets the phase that the process is in.
     pub(crate) fn set(&self, readiness: Readiness) {
-        *self
-            .readiness
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = readiness;
-    }
-
-    /// Sets the reason why the metadata store cannot be used, or clears it.
-    pub(crate) fn set_metadata_problem(&self, metadata_problem: Option<Arc<str>>) {
-        *self
-            .metadata_problem
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = metadata_problem;
-    }
-
-    fn metadata_problem(&self) -> Option<Arc<str>> {
-        let metadata_problem = self
-            .metadata_problem
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        metadata_problem.clone()
-    }
-
-    /// Sets the source of damage reports: data that cannot be served although the server answers
-    /// requests. Only the first call counts.
-    pub(crate) fn set_damage(&self, damage: impl Fn() -> Vec<String> + Send + Sync + 'static) {
-        self.damage.get_or_init(|| Box::new(damage));
+        self.readiness.send_replace(readiness);
     }
 
     /// Sets the source of warnings: what does not work, for reasons outside this process. Only the
@@ -137,12 +112,9 @@ impl Endpoints {
         self.missing.get_or_init(|| Box::new(missing));
     }
 
-    /// Sets the source of the status report. Only the first call counts.
-    pub(crate) fn set_status(
-        &self,
-        status: impl Fn() -> Pin<Box<dyn Future<Output = Report> + Send>> + Send + Sync + 'static,
-    ) {
-        self.status.get_or_init(|| Box::new(status));
+    /// Sets the source of the status report and of damage reports. Only the first call counts.
+    pub(crate) fn set_reporter(&self, reporter: &Reporter) {
+        self.reporter.get_or_init(|| reporter.clone());
     }
 
     /// Sets who decides whether somebody may log in, and where that is recorded. Only the first
@@ -156,12 +128,14 @@ impl Endpoints {
     }
 
     fn damaged(&self) -> Vec<String> {
-        self.damage.get().map_or_else(Vec::new, |damage| damage())
+        self.reporter.get().map_or_else(Vec::new, Reporter::damaged)
     }
 
-    /// Summarizes recorded metrics; must be called regularly.
-    pub(crate) fn upkeep(&self) {
-        self.metrics.run_upkeep();
+    /// Summarizes the recorded metrics regularly, until shutdown.
+    async fn run_upkeep(self, shutdown: Shutdown) {
+        while !shutdown.triggered_within(METRICS_UPKEEP).await {
+            self.metrics.run_upkeep();
+        }
     }
 
     /// Serves until shutdown.
@@ -170,6 +144,7 @@ impl Endpoints {
         listener: Listener,
         shutdown: Shutdown,
     ) -> Result<(), tonic::transport::Error> {
+        drop(shutdown.spawn(self.clone().run_upkeep(shutdown.clone())));
         let app = Router::new()
             .route(
                 "/",
@@ -220,12 +195,9 @@ async fn ready(
 }
 
 fn readiness(endpoints: &Endpoints) -> (StatusCode, String) {
-    let readiness = *endpoints
-        .readiness
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let readiness = *endpoints.readiness.borrow();
     let mut answer = readiness.answer().to_owned();
-    if let Some(metadata_problem) = endpoints.metadata_problem() {
+    if let Some(metadata_problem) = &*endpoints.metadata_problem.borrow() {
         answer += &format!("metadata: {metadata_problem}\n");
     }
     if readiness != Readiness::Ready {
@@ -245,10 +217,7 @@ fn readiness(endpoints: &Endpoints) -> (StatusCode, String) {
 }
 
 async fn metrics(State(endpoints): State<Endpoints>) -> String {
-    let readiness = *endpoints
-        .readiness
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let readiness = *endpoints.readiness.borrow();
     let is_ready = readiness == Readiness::Ready && endpoints.missing().is_empty();
     gauge!("holdfast_ready", "roles" => endpoints.roles.to_string())
         .set(f64::from(u8::from(is_ready)));
@@ -262,8 +231,8 @@ async fn status(
     State(endpoints): State<Endpoints>,
     Extension(visitor): Extension<Visitor>,
 ) -> Json<Report> {
-    let report = match endpoints.status.get() {
-        Some(status) => status().await,
+    let report = match endpoints.reporter.get() {
+        Some(reporter) => reporter.clone().report().await,
         None => Report::default(),
     };
     Json(report.only(|database, name| visitor.sees_collection(database, name)))

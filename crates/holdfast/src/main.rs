@@ -1,31 +1,28 @@
 //! The Holdfast server: one binary with every role.
 //!
+//! This crate is the command line and the wiring. What a command does is in the crates of `ops/`.
+//!
 //! | module              | responsibility                                                    |
 //! |---------------------|-------------------------------------------------------------------|
 //! | [`cli`]             | the command line                                                  |
-//! | [`audit`]             | the audit log                                                     |
-//! | [`certs`]           | certificates for trying out TLS                                   |
-//! | [`config`]          | settings: defaults, then a file, then the environment, then flags |
-//! | [`data_dir`]        | the data directory and its lock                                   |
-//! | [`machine`]         | memory and cores that this process may use                        |
-//! | [`timekeeping`]     | the time of this process, whatever the machine's clock does       |
-//! | [`allocator`]       | returns freed memory to the system                                |
-//! | [`store`]           | the object store: a local folder or a bucket                      |
-//! | [`serving`]         | the roles of a standalone server, and the public gRPC server      |
-//! | [`public_routes`]   | what the public port answers                                      |
-//! | [`unread_body`]     | requests that are answered before they are read whole             |
-//! | [`standalone`]      | all roles in one process, over embedded stores                    |
-//! | [`server`]          | one or more roles of a cluster in one process, over etcd          |
-//! | [`supervision`]     | the program that started this process: ready, stop                |
 //! | [`ctl`]             | commands for operators of a cluster                               |
-//! | [`transport`]       | connections with and without TLS                                  |
 //! | [`backups`]         | backups and restores                                              |
-//! | [`import_files`]    | the files that clients may import                                 |
-//! | [`bootstrap`]         | servers and metadata from what is left of them                    |
+//! | [`bootstrap`]       | a server from a backup or from its object store                   |
+//! | [`store_check`]     | what a bucket supports                                            |
+//! | [`certs`]           | certificates for trying out TLS                                   |
+//! | [`standalone`]      | a process with all roles, over embedded stores                    |
+//! | [`server`]          | a process with one or more roles of a cluster, over etcd          |
+//! | [`roles`]           | starts the roles of either                                        |
+//! | [`public_routes`]   | the public port                                                   |
+//! | [`unread_body`]     | requests that are answered before they are read whole             |
 //! | [`http`]            | health, readiness, metrics, status, version                       |
 //! | [`process_metrics`] | descriptions of metrics, and those that exist from the start      |
 //! | [`login`]           | whether clients must log in                                       |
-//! | [`health`]          | a client for the HTTP endpoints of other processes                |
+//! | [`audit`]           | the audit log                                                     |
+//! | [`transport`]       | connections with and without TLS                                  |
+//! | [`timekeeping`]     | the time of this process, whatever the machine's clock does       |
+//! | [`allocator`]       | returns freed memory to the system                                |
+//! | [`supervision`]     | the program that started this process: ready, stop                |
 
 mod allocator;
 mod audit;
@@ -33,20 +30,15 @@ mod backups;
 mod bootstrap;
 mod certs;
 mod cli;
-mod config;
 mod ctl;
-mod data_dir;
-mod health;
 mod http;
-mod import_files;
 mod login;
-mod machine;
 mod process_metrics;
 mod public_routes;
+mod roles;
 mod server;
-mod serving;
 mod standalone;
-mod store;
+mod store_check;
 mod supervision;
 mod timekeeping;
 mod transport;
@@ -54,13 +46,13 @@ mod unread_body;
 
 use std::{
     os::unix::process::CommandExt,
-    path::Path,
     process::{Command, ExitCode},
 };
 
 use anyhow::Context;
 use clap::Parser;
 use holdfast_runtime::{escape, telemetry};
+use holdfast_settings::{Config, Kind, Sources, machine};
 
 /// The version, followed by `+` and the commit if that is known.
 const VERSION: &str = env!("BUILD_VERSION");
@@ -71,7 +63,7 @@ fn main() -> ExitCode {
     match run(cli::Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let error = match error.is::<server::EtcdWentBack>() {
+            let error = match error.is::<holdfast_recovery::cluster::EtcdWentBack>() {
                 true => restart(error),
                 false => error,
             };
@@ -103,69 +95,34 @@ fn restart(error: anyhow::Error) -> anyhow::Error {
 fn run(cli: cli::Cli) -> anyhow::Result<()> {
     match cli.command {
         cli::Command::Standalone { flags, stop_at_eof } => {
-            let config = config::load(&flags)?;
-            let runtime = runtime(None)?;
-            let inside = runtime.enter();
-            let _traces = config.trace.init(&config.log, "standalone")?;
-            drop(inside);
-            log_warnings(flags.config.as_deref())?;
-            runtime.block_on(standalone::run(config, stop_at_eof))
+            let run = |config| standalone::run(config, stop_at_eof);
+            serve(&flags.sources(), Kind::Standalone, run)
         }
-        cli::Command::Server(flags) => {
-            let config = server::config::load(&flags)?;
-            let runtime = runtime(config.member_roles().is_empty().then(log_node_threads))?;
-            let inside = runtime.enter();
-            let _traces = config.trace.init(&config.log, &config.node)?;
-            drop(inside);
-            log_warnings(flags.config.as_deref())?;
-            runtime.block_on(server::run(config))
-        }
-        cli::Command::Ctl { cluster, command } => {
-            let (answer, complete) = runtime(None)?.block_on(ctl::run(&cluster, &command))?;
-            print(&answer)?;
-            complete
-        }
+        cli::Command::Server(flags) => serve(&flags.sources(), Kind::Node, server::run),
+        cli::Command::Ctl { cluster, command } => answer(ctl::run(&cluster, &command)),
         cli::Command::Store {
             command: cli::StoreCommand::Check(flags),
-        } => {
-            let (report, suffices) = runtime(None)?.block_on(store::check(&flags))?;
-            print(&report)?;
-            anyhow::ensure!(suffices, "the bucket lacks a required feature");
-            Ok(())
-        }
-        cli::Command::Backup { server, command } => {
-            let (answer, complete) = runtime(None)?.block_on(backups::backup(&server, command))?;
-            print(&answer)?;
-            complete
-        }
-        cli::Command::Restore { server, command } => {
-            let (answer, complete) = runtime(None)?.block_on(backups::restore(&server, command))?;
-            print(&answer)?;
-            complete
-        }
-        cli::Command::Bootstrap(flags) => {
-            print(&runtime(None)?.block_on(bootstrap::bootstrap(flags))?)
-        }
-        cli::Command::Health { http_address } => print(&health::check(http_address)?),
+        } => answer(store_check::run(&flags)),
+        cli::Command::Backup { server, command } => answer(backups::backup(&server, command)),
+        cli::Command::Restore { server, command } => answer(backups::restore(&server, command)),
+        cli::Command::Bootstrap(flags) => answer(bootstrap::run(&flags)),
+        cli::Command::Health { http_address } => print(&holdfast_admin::http::check(http_address)?),
         cli::Command::Certs {
             command: cli::CertsCommand::Dev(flags),
         } => print(&certs::write_dev_set(&flags)?),
         cli::Command::Config {
             command: cli::ConfigCommand::Show(flags),
-        } => print(&config::AnyConfig::load(&flags)?.to_toml()?),
+        } => print(&flags.sources().load(None)?.to_toml()?),
         cli::Command::Completions { shell } => print(&cli::completions(shell)?),
         cli::Command::ManPages { dir } => cli::write_man_pages(&dir),
         cli::Command::Config {
             command: cli::ConfigCommand::Check(flags),
         } => {
-            let config = config::AnyConfig::load(&flags)?;
+            let config = flags.sources().load(None)?;
             config.check_certificates().context("configuration")?;
-            let unlikely = config.warning();
+            let unlikely = machine::budget_warning(config.memory_budget);
             let mut text = String::new();
-            for warning in config::warnings(flags.config.as_deref())?
-                .into_iter()
-                .chain(unlikely)
-            {
+            for warning in flags.sources().warnings()?.into_iter().chain(unlikely) {
                 text += &format!("warning: {warning}\n");
             }
             print(&(text + "the configuration is valid\n"))
@@ -173,12 +130,30 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
     }
 }
 
-/// Logs which settings should be written differently.
-fn log_warnings(file: Option<&Path>) -> anyhow::Result<()> {
-    for warning in config::warnings(file)? {
+/// Loads the settings, starts logging, and runs a server.
+fn serve<F: Future<Output = anyhow::Result<()>>>(
+    sources: &Sources,
+    kind: Kind,
+    run: impl FnOnce(Config) -> F,
+) -> anyhow::Result<()> {
+    let config = sources.load(Some(kind))?;
+    let runtime = runtime(config.member_roles().is_empty().then(log_node_threads))?;
+    let inside = runtime.enter();
+    let _traces = config.trace.init(&config.log, config.name())?;
+    drop(inside);
+    for warning in sources.warnings()? {
         tracing::warn!("{warning}");
     }
-    Ok(())
+    runtime.block_on(run(config))
+}
+
+/// Runs a command, and prints its output even if the command then fails.
+fn answer(
+    command: impl Future<Output = anyhow::Result<(String, anyhow::Result<()>)>>,
+) -> anyhow::Result<()> {
+    let (output, complete) = runtime(None)?.block_on(command)?;
+    print(&output)?;
+    complete
 }
 
 /// Number of async threads of a process that is only a log-node. One task owns the node, and the

@@ -6,10 +6,9 @@
 
 use std::fs;
 
+use holdfast_settings::{Config, ConfiguredRole, Kind};
 use holdfast_types::Code;
 use metrics::{KeyName, SharedString, counter, gauge};
-
-use crate::{cli::ConfiguredRole, server::config::ServerConfig};
 
 /// The page that describes each metric. A test checks that it matches the code.
 const PAGE: &str = include_str!("../../../docs/metrics.md");
@@ -57,11 +56,9 @@ fn plain(text: &str) -> String {
     plain.replace('`', "")
 }
 
-/// Creates the counters that alerts use, with value 0, as far as their labels are known. `node` is
-/// `None` for a standalone server.
-pub(crate) fn create_counters(node: Option<&ServerConfig>) {
-    let has =
-        |role: ConfiguredRole| node.map_or(role != ConfiguredRole::LogNode, |node| node.has(role));
+/// Creates the counters that alerts use, with value 0, as far as their labels are known.
+pub(crate) fn create_counters(config: &Config) {
+    let has = |role| config.has(role);
     let failures = [
         Code::Unavailable,
         Code::OutcomeUnknown,
@@ -98,7 +95,7 @@ pub(crate) fn create_counters(node: Option<&ServerConfig>) {
     if has(ConfiguredRole::LogNode) {
         counter!("holdfast_log_keeper_damaged_places").increment(0);
     }
-    if node.is_some() {
+    if config.kind == Kind::Node {
         for operation in ["get", "range", "txn"] {
             for code in &failures[..3] {
                 counter!("holdfast_meta_etcd_operations", "operation" => operation, "result" => code.name())
@@ -164,13 +161,14 @@ mod tests {
     fn shown() -> String {
         let recorder = PrometheusBuilder::new().build_recorder();
         let handle = recorder.handle();
-        let node = ServerConfig {
+        let node = Config {
+            kind: Kind::Node,
             roles: vec![ConfiguredRole::All],
-            ..ServerConfig::default()
+            ..Config::default()
         };
         metrics::with_local_recorder(&recorder, || {
             describe();
-            create_counters(Some(&node));
+            create_counters(&node);
             update();
         });
         handle.render()

@@ -1,4 +1,6 @@
-//! What the public port answers: the gRPC services, and the REST API beside them.
+//! The public port: the gRPC services, and the REST API beside them.
+
+use std::time::Duration;
 
 use anyhow::Context;
 use axum::{
@@ -10,18 +12,51 @@ use axum::{
 };
 use holdfast_proxy::Proxy;
 use holdfast_rest::{Resources, Rest};
+use holdfast_runtime::{Shutdown, trace_context};
+use holdfast_tls::Listener;
+use tokio::task::JoinHandle;
 use tonic::{
     Status,
     body::Body,
     codegen::http::{StatusCode, header::CONTENT_TYPE},
     service::Routes,
+    transport::Server,
 };
-use tonic_health::server::HealthReporter;
+use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::unread_body::read_after_refusal;
 
-/// Makes the routes, and what tells clients whether they are served.
-pub(crate) fn public_routes(proxy: &Proxy) -> anyhow::Result<(HealthReporter, Routes)> {
+/// Serves the public API over gRPC and REST, health checks and reflection until shutdown.
+pub(crate) async fn serve(
+    proxy: &Proxy,
+    listener: Listener,
+    shutdown: &Shutdown,
+) -> anyhow::Result<(
+    HealthReporter,
+    JoinHandle<Result<(), tonic::transport::Error>>,
+)> {
+    let (health, routes) = public_routes(proxy)?;
+    health.set_service_status("", ServingStatus::Serving).await;
+    let server = Server::builder()
+        .tcp_nodelay(true)
+        .accept_http1(true)
+        .max_frame_size(256 << 10)
+        .initial_stream_window_size(4 << 20)
+        .initial_connection_window_size(16 << 20)
+        .http2_keepalive_interval(Some(Duration::from_secs(30)))
+        .trace_fn(trace_context::server_span)
+        .add_routes(routes);
+    let stopping = shutdown.clone();
+    let serving = shutdown.spawn(async move {
+        server
+            .serve_with_incoming_shutdown(listener, async move { stopping.triggered().await })
+            .await
+    });
+    Ok((health, serving))
+}
+
+/// The routes, and the reporter of the gRPC health service.
+fn public_routes(proxy: &Proxy) -> anyhow::Result<(HealthReporter, Routes)> {
     let (health, health_service) = tonic_health::server::health_reporter();
     let reflection = || {
         tonic_reflection::server::Builder::configure()

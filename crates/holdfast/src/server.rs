@@ -1,80 +1,45 @@
 //! `holdfast server`: one or more roles of a cluster in one process, over etcd.
 //!
-//! | module                  | responsibility                                                  |
-//! |-------------------------|-----------------------------------------------------------------|
-//! | [`config`]              | settings                                                        |
-//! | [`channel_count`]       | the number of channels, which must be the same in all processes |
-//! | `rebuild`               | waits while the metadata are being made again                   |
-//! | `node_name`             | refuses a node's name that another running process has          |
-//! | `requirements`          | whether this process can do its work now                        |
-//! | `quorum`                | whether log-nodes can acknowledge writes                        |
-//! | `log_node`              | starts and serves the log-node role                             |
-//! | `roles`                 | starts all other roles                                          |
-//! | `local_first`           | calls to roles of this process without a connection             |
-//! | `election`              | the election of the active coordinator                          |
-//! | `last_change`           | detects an etcd that went back in time, with a file on disk     |
-//! | `last_change_in_bucket` | the same, with an object in the bucket                          |
-//! | [`history`]             | the same, with the definitions and manifests in the store       |
-//! | [`report`]              | the status report of a process                                  |
+//! | module         | responsibility                                              |
+//! |----------------|-------------------------------------------------------------|
+//! | `log_node`     | starts and serves the log-node role                         |
+//! | [`membership`] | opens the stores for all other roles, joins and leaves      |
 
-mod bootstrap;
-pub(crate) mod channel_count;
-pub(crate) mod config;
-mod election;
-pub(crate) mod history;
-mod last_change;
-pub(crate) mod last_change_in_bucket;
-mod local_first;
 mod log_node;
-mod node_name;
-mod quorum;
-pub(crate) mod report;
-mod requirements;
-mod roles;
+pub(crate) mod membership;
 
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
-use holdfast_log_store::LogStore;
-use holdfast_members::{MemberRole, Registration};
-use holdfast_meta::{MetaError, MetaStore};
-use holdfast_meta_etcd::{EtcdStore, history::is_outdated};
+use holdfast_admin::requirements::log_node_problems;
+use holdfast_members::{Member, MemberRole, Registration, occupant::take_name};
+use holdfast_meta::MetaStore;
 use holdfast_node_rpc as rpc;
-use holdfast_quorum_wal::registry::cluster_id;
+use holdfast_quorum_wal::write_quorum::watch_quorum;
+use holdfast_recovery::{
+    cluster::{EtcdWentBack, Metadata, connect, watch_etcd},
+    last_change,
+};
 use holdfast_runtime::Shutdown;
-use holdfast_storage::MirroredStore;
+use holdfast_settings::{Config, ConfiguredRole};
+use holdfast_stores::DataDir;
 use holdfast_tls::Listener;
 use holdfast_wal_protocol::messages::ClusterId;
-use tokio::{net::TcpListener, task::JoinHandle};
+use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
+    VERSION,
     audit::Audit,
-    cli::ConfiguredRole,
-    data_dir::DataDir,
     http::{Endpoints, Readiness},
-    login, process_metrics, serving,
-    standalone::{DRAIN_MAX, bind, run_metrics_upkeep},
-    store::StoreKind,
+    login, process_metrics, public_routes,
+    roles::{Process, Roles},
+    standalone::{DRAIN_MAX, bind},
     supervision::{TERMINATE, report_ready, stop_signal},
     timekeeping,
     transport::Transport,
 };
-use bootstrap::wait_for_metadata;
-use config::ServerConfig;
-use node_name::take_name;
-use quorum::watch_quorum;
-use requirements::log_node_problems;
-use roles::{Addresses, Process, Roles};
-
-/// Time between attempts to connect to an etcd that went back in time.
-const RETRY_EVERY: Duration = Duration::from_secs(1);
-
-/// etcd went back in time, and this process had already read from it. It must restart, because what
-/// it knows may be wrong.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct EtcdWentBack(String);
+use membership::Node;
 
 type Server = JoinHandle<Result<(), tonic::transport::Error>>;
 
@@ -87,7 +52,7 @@ struct Listeners {
 }
 
 impl Listeners {
-    async fn bind(config: &ServerConfig) -> anyhow::Result<Self> {
+    async fn bind(config: &Config) -> anyhow::Result<Self> {
         let roles = config.member_roles();
         let mut listeners = Self {
             http: bind(config.http_address, "http_address").await?,
@@ -137,13 +102,13 @@ struct Serving {
     rpc: Option<Server>,
     public: Option<Server>,
     health: Option<HealthReporter>,
-    roles: Option<Roles>,
+    node: Option<Node>,
     registration: Option<Registration>,
 }
 
 /// Runs the process until it receives a signal to stop.
-pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
-    let transport = Transport::open(&config.tls, &config.peer_tls)?;
+pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
+    let transport = Transport::open(&config)?;
     let audit = Audit::open(&config.audit, &config.node)?;
     let data = DataDir::open(&config.data_dir)?;
     let listeners = Listeners::bind(&config).await?;
@@ -166,7 +131,7 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
     }
     names += &format!(" http={http_address} data={}", config.data_dir.display());
     let endpoints = Endpoints::install(&config.role_names(), &config.auth).context("metrics")?;
-    process_metrics::create_counters(Some(&config));
+    process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
     let mut stop = std::pin::pin!(stop_signal()?);
     let Listeners {
@@ -178,9 +143,9 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
     transport.keep_current(&shutdown);
     let http = Listener::new(http, transport.http.clone());
     let serving_http = shutdown.spawn(endpoints.clone().serve(http, shutdown.clone()));
-    drop(shutdown.spawn(run_metrics_upkeep(endpoints.clone(), shutdown.clone())));
 
-    let connecting = connect(&config.etcd, &endpoints);
+    let problem = &endpoints.metadata_problem;
+    let connecting = connect(&config.etcd, problem);
     let etcd = tokio::select! {
         etcd = connecting => Arc::new(etcd?),
         signal = &mut stop => {
@@ -194,10 +159,9 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
     // The whole start, up to where requests are answered. A signal can interrupt it at any point.
     let opening = async {
         let etcd = Arc::clone(&etcd);
-        wait_for_metadata(&*etcd, &config, &data, &endpoints).await?;
-        let mirrored = MirroredStore::in_cluster(Arc::clone(&etcd) as Arc<dyn MetaStore>);
-        let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
-        let cluster = cluster_id(&*meta).await.context("etcd")?;
+        let metadata = Metadata::open(Arc::clone(&etcd), &config, &data, problem).await?;
+        let meta: Arc<dyn MetaStore> = Arc::new(metadata.mirrored.clone());
+        let cluster = metadata.cluster;
         let serves = public.as_ref().map(TcpListener::local_addr).transpose()?;
         let clock = timekeeping::open(&data.clock());
         let gate = login::open(
@@ -210,7 +174,9 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
         endpoints.set_gate(&gate, &audit.log());
         // Before this process does anything that other processes notice.
         let replaces = match &rpc {
-            Some(rpc) => take_name(&*meta, &config, rpc).await?,
+            Some(rpc) => take_name(&*meta, &config.node, config.session_ttl, rpc)
+                .await
+                .context("cannot use the name of this node")?,
             None => None,
         };
         if let Some(listener) = log_node {
@@ -226,55 +192,62 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
             let listener = Listener::new(listener, transport.peers.clone());
             serving.logs = Some(log_node::serve(opened, listener, &shutdown));
         }
-        let quorum = watch_quorum(meta, transport.connector.clone(), &shutdown);
+        let (sender, quorum) = watch::channel(None);
+        let watching = watch_quorum(Arc::clone(&meta), transport.connector.clone(), sender);
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(watching)));
         let Some(rpc) = rpc else {
             endpoints.set_missing(move || log_node_problems(&quorum));
             return Ok(());
         };
-        let addresses = Addresses {
-            rpc: advertised(&config.rpc_advertised, Some(&rpc))?,
-            public: advertised(&config.grpc_advertised, public.as_ref())?,
-            http: reachable(http_address, &config.rpc_advertised),
+        let me = Member {
+            node: config.name().into(),
+            incarnation: rand::random(),
+            zone: config.zone.as_str().into(),
+            roles: config.member_roles(),
+            address: advertised(&config.rpc_advertised, Some(&rpc))?.into(),
+            public_address: advertised(&config.grpc_advertised, public.as_ref())?.into(),
+            http_address: reachable(http_address, &config.rpc_advertised).into(),
+            weight: config.weight,
+            leaving: false,
+            version: VERSION.into(),
         };
         let process = Process {
             config: &config,
-            data: &data,
-            endpoints: &endpoints,
-            etcd,
-            mirrored,
-            cluster,
-            replaces,
-            quorum,
-            clock,
+            meta,
+            clock: Arc::clone(&clock),
             gate,
             audit: audit.log(),
             open_to_all: serves.and_then(|address| login::open_to_all(&config.auth, address)),
-            connector: &transport.connector,
             shutdown: &shutdown,
         };
-        let roles = process.open(addresses).await?;
-        endpoints.set_damage(roles.damaged());
-        endpoints.set_missing(roles.missing());
-        endpoints.set_warnings(roles.warnings());
-        endpoints.set_status(roles.status());
+        let connector = &transport.connector;
+        let node = Node::open(&process, me, metadata, &data, connector, quorum, problem).await?;
+        endpoints.set_reporter(&node.roles.reporter);
+        let requirements = node.requirements.clone();
+        endpoints.set_missing(move || requirements.missing());
+        let requirements = node.requirements.clone();
+        endpoints.set_warnings(move || {
+            let mut warnings = requirements.warnings();
+            warnings.extend(timekeeping::skew_warning(&*clock));
+            warnings
+        });
         let rpc = Listener::new(rpc, transport.peers.clone());
-        serving.rpc = Some(serve_roles(&roles, cluster, rpc, &shutdown));
-        if let (Some(proxy), Some(listener)) = (&roles.proxy, public) {
+        serving.rpc = Some(serve_roles(&node.roles, cluster, rpc, &shutdown));
+        if let Some(listener) = public {
             let listener = Listener::new(listener, transport.public.clone());
-            let (health, server) = serving::serve(proxy, listener, &shutdown)?;
-            let live = ServingStatus::Serving;
-            health.set_service_status("", live).await;
+            let (health, server) =
+                public_routes::serve(&node.roles.proxy, listener, &shutdown).await?;
             serving.public = Some(server);
             serving.health = Some(health);
         }
-        serving.registration = Some(roles.join(&process).await?);
-        serving.roles = Some(roles);
+        serving.registration = Some(node.join(replaces, &shutdown).await?);
+        serving.node = Some(node);
         Ok(())
     };
     let opened: anyhow::Result<Option<&str>> = tokio::select! {
         opened = opening => opened.map(|()| None),
         signal = &mut stop => Ok(Some(signal)),
-        went_back = watch_etcd(&etcd, &endpoints) => Err(went_back.into()),
+        went_back = watch_etcd(&etcd, problem) => Err(went_back.into()),
     };
     let mut delay = Duration::ZERO;
     let ended = match opened {
@@ -301,8 +274,8 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
                 ended = until_end(&mut serving.rpc) => ended.context("rpc"),
                 ended = until_end(&mut serving.logs) => ended.context("log-node"),
                 ended = serving_http => ended.context("http").and_then(|r| r.context("http")),
-                never = keep_registration_current(&serving.roles, &serving.registration) => never,
-                went_back = watch_etcd(&etcd, &endpoints) => Err(went_back.into()),
+                never = keep_registration_current(&serving.node, &serving.registration) => never,
+                went_back = watch_etcd(&etcd, problem) => Err(went_back.into()),
             }
         }
     };
@@ -320,13 +293,13 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
         health.set_service_status("", stopping).await;
     }
     let mut decided = true;
-    if let Some(roles) = &serving.roles {
+    if let Some(node) = &serving.node {
         let registration = serving.registration.take();
         // An etcd that went back in time must not be written to.
         let registration = registration.filter(|_| !went_back);
         let leaving = async {
             if let Some(registration) = registration {
-                roles.leave(registration).await;
+                node.leave(registration).await;
             }
         };
         // Load balancers send clients here until they have noticed that this process is not ready.
@@ -337,7 +310,7 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
             }
         };
         tokio::join!(leaving, seen);
-        decided = roles.close().await;
+        decided = node.roles.close().await;
     }
     shutdown.trigger();
     let drained = shutdown.drained(DRAIN_MAX).await;
@@ -348,11 +321,11 @@ pub(crate) async fn run(config: ServerConfig) -> anyhow::Result<()> {
 
 /// Keeps the registration of this process up to date. Never returns.
 async fn keep_registration_current<T>(
-    roles: &Option<Roles>,
+    node: &Option<Node>,
     registration: &Option<Registration>,
 ) -> T {
-    match (roles, registration) {
-        (Some(roles), Some(registration)) => roles.keep_registration_current(registration).await,
+    match (node, registration) {
+        (Some(node), Some(registration)) => node.keep_registration_current(registration).await,
         _ => pending().await,
     }
 }
@@ -374,7 +347,8 @@ fn serve_roles(
     listener: Listener,
     shutdown: &Shutdown,
 ) -> Server {
-    let routes = rpc::routes(roles.services.clone(), cluster, Arc::clone(&roles.catalog));
+    let catalog = Arc::clone(&roles.reporter.catalog);
+    let routes = rpc::routes(roles.services.clone(), cluster, catalog);
     let server = rpc::server().add_routes(routes);
     let stopping = shutdown.clone();
     shutdown.spawn(async move {
@@ -382,90 +356,4 @@ fn serve_roles(
             .serve_with_incoming_shutdown(listener, async move { stopping.triggered().await })
             .await
     })
-}
-
-/// The object store for sealed log segments: a directory of its own if one is set, otherwise the
-/// bucket that has all other objects.
-pub(crate) fn log_store(
-    config: &ServerConfig,
-    cluster: ClusterId,
-) -> anyhow::Result<Option<LogStore>> {
-    let opened = LogStore::open(&config.log_objects, cluster)
-        .with_context(|| format!("objects.dir: {}", config.log_objects.dir.display()))?;
-    if opened.is_some() || config.store.kind != StoreKind::S3 {
-        return Ok(opened);
-    }
-    let bucket = config.store.bucket()?;
-    Ok(Some(LogStore::new(
-        bucket,
-        cluster,
-        config.log_objects.clone(),
-    )))
-}
-
-/// Connects to etcd. Waits while it is unreachable or has gone back in time; any other error is
-/// returned.
-async fn connect(
-    options: &holdfast_meta_etcd::Options,
-    endpoints: &Endpoints,
-) -> anyhow::Result<EtcdStore> {
-    let mut last_error = String::new();
-    loop {
-        let error = match EtcdStore::connect(options.clone()).await {
-            Ok(store) => {
-                endpoints.set_metadata_problem(None);
-                return Ok(store);
-            }
-            Err(error @ MetaError::Unreachable { .. }) => error,
-            Err(error) => return Err(error).context("etcd"),
-        };
-        let older = is_outdated(&error);
-        let error = format!("{:#}", anyhow::Error::new(error));
-        endpoints.set_metadata_problem(Some(error.as_str().into()));
-        match older {
-            true if error == last_error => {}
-            true => tracing::error!(
-                error,
-                "etcd went back in time: waiting until the right one is back"
-            ),
-            false => tracing::warn!(error, "waiting for etcd"),
-        }
-        last_error = error;
-        if older {
-            tokio::time::sleep(RETRY_EVERY).await;
-        }
-    }
-}
-
-/// Reports problems of the connected etcd. Returns if this process has already used an etcd that
-/// had gone back in time.
-async fn watch_etcd(etcd: &EtcdStore, endpoints: &Endpoints) -> EtcdWentBack {
-    let reporting = async {
-        let mut refused = etcd.outdated_reason();
-        loop {
-            let problem = refused.borrow_and_update().clone();
-            match &problem {
-                Some(problem) => tracing::error!(
-                    %problem,
-                    "etcd is refused: this process continues without it until the right one is back"
-                ),
-                None => {
-                    tracing::debug!(
-                        "etcd is accepted: it has every change that this process knows"
-                    );
-                }
-            }
-            endpoints.set_metadata_problem(problem);
-            if refused.changed().await.is_err() {
-                return pending().await;
-            }
-        }
-    };
-    tokio::select! {
-        text = etcd.wait_until_outdated() => {
-            tracing::error!(problem = text, "this process restarts, because it has used an etcd that went back in time");
-            EtcdWentBack(text)
-        }
-        never = reporting => never,
-    }
 }

@@ -1,7 +1,6 @@
 //! `holdfast standalone`: all roles in one process. The catalog is in redb, the log in a local
 //! directory, and objects are in a local directory or a bucket.
 
-pub(crate) mod metadata;
 mod public_address;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -10,21 +9,22 @@ use anyhow::Context;
 use futures::future::OptionFuture;
 use holdfast_meta::MetaStore;
 use holdfast_proxy::audit::AuditLog;
+use holdfast_recovery::{
+    bootstrap::warn_of_unknown_logins, channel_count::check_enough_channels, standalone as metadata,
+};
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation, Shutdown};
-use holdfast_tls::{Listener, PeerOptions};
-use holdfast_wal::{LocalWal, Wal};
+use holdfast_settings::Config;
+use holdfast_stores::DataDir;
+use holdfast_tls::Listener;
+use holdfast_wal::LocalWal;
 use tokio::net::TcpListener;
 
 use self::public_address::PublicAddress;
 use crate::{
     audit::Audit,
-    backups::Locations,
-    config::Config,
-    data_dir::DataDir,
     http::{Endpoints, Readiness},
-    import_files::import_files,
-    login, process_metrics,
-    serving::{self, Backends, Resources, Roles, Settings},
+    login, process_metrics, public_routes,
+    roles::{Backends, Process, Roles},
     supervision::{end_of_input, report_ready, stop_signal},
     timekeeping,
     transport::Transport,
@@ -32,8 +32,6 @@ use crate::{
 
 /// Time for requests and background jobs to finish at shutdown.
 pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// Time between two runs of the metrics' upkeep.
-const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 /// The newest records of all logs, kept in memory, may use one sixteenth of the memory budget.
 const RING_SHARE: u64 = 16;
 /// The write buffers of all logs may use one thirty-second of the memory budget.
@@ -43,7 +41,7 @@ const BATCH_SHARE: u64 = 32;
 /// input ends.
 pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()> {
     let started = std::time::Instant::now();
-    let transport = Transport::open(&config.tls, &PeerOptions::default())?;
+    let transport = Transport::open(&config)?;
     let audit = Audit::open(&config.audit, "standalone")?;
     let data = DataDir::lock(&config.data_dir)?;
     let (grpc_address, grpc) = PublicAddress::listen(&config, transport.public.clone()).await?;
@@ -53,7 +51,7 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     let http = bind(config.http_address, "http_address").await?;
     let http_address = http.local_addr()?;
     let endpoints = Endpoints::install("standalone", &config.auth).context("metrics")?;
-    process_metrics::create_counters(None);
+    process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
     let stop = stop_signal()?;
     let input = match stop_at_eof {
@@ -71,16 +69,11 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
         audit.log(),
         &shutdown,
     );
-    let (roles, _log_memory) = opening
+    let roles = opening
         .await
         .with_context(|| format!("data directory {}", config.data_dir.display()))?;
-    let (health, serving) = serving::serve(&roles.proxy, grpc, &shutdown)?;
-    health
-        .set_service_status("", tonic_health::ServingStatus::Serving)
-        .await;
-    shutdown.spawn(run_metrics_upkeep(endpoints.clone(), shutdown.clone()));
-    endpoints.set_damage(roles.damaged());
-    endpoints.set_status(roles.status());
+    let (_health, serving) = public_routes::serve(&roles.proxy, grpc, &shutdown).await?;
+    endpoints.set_reporter(&roles.reporter);
     endpoints.set(Readiness::Ready);
     report_ready(&format!(
         "grpc={grpc_address} http={http_address} data={}",
@@ -109,16 +102,6 @@ pub(crate) async fn bind(address: std::net::SocketAddr, key: &str) -> anyhow::Re
     })
 }
 
-pub(crate) async fn run_metrics_upkeep(endpoints: Endpoints, shutdown: Shutdown) {
-    let mut tick = tokio::time::interval(METRICS_UPKEEP);
-    loop {
-        tokio::select! {
-            () = shutdown.triggered() => return,
-            _ = tick.tick() => endpoints.upkeep(),
-        }
-    }
-}
-
 /// Opens the embedded stores, and starts all roles over them.
 async fn open(
     config: &Config,
@@ -127,48 +110,45 @@ async fn open(
     endpoints: &Endpoints,
     audit: AuditLog,
     shutdown: &Shutdown,
-) -> anyhow::Result<(Roles, Reservation)> {
+) -> anyhow::Result<Roles> {
     let clock = timekeeping::open(&data.clock());
     timekeeping::keep(Arc::clone(&clock), data.clock(), None, shutdown).await;
     let watched = Arc::clone(&clock);
     endpoints.set_warnings(move || timekeeping::skew_warning(&*watched).into_iter().collect());
-    let resources = Resources::open(clock.clone(), config.cpu_threads, config.memory_budget)?;
+
     let store = config.store.connect(&data.objects(), data.cache()).await;
     let store = Arc::new(store.context("store")?);
     let mirrored = metadata::open(config, data, &store).await?;
     let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
-    let gate = login::open(Arc::clone(&meta), &config.auth, true, clock).await?;
-    crate::backups::warn_of_unknown_logins(config);
+    let gate = login::open(Arc::clone(&meta), &config.auth, true, clock.clone()).await?;
+    warn_of_unknown_logins(config);
     endpoints.set_gate(&gate, &audit);
-    let (wal_options, log_memory) =
-        limit_log_memory(&config.wal, config.channels, &resources.budget);
-    let wal_dir = data.wal();
-    let wal: Arc<dyn Wal> =
-        Arc::new(tokio::task::spawn_blocking(move || LocalWal::open(wal_dir, wal_options)).await??);
-    let settings = Settings {
-        owner: "standalone",
-        channels: config.channels,
-        open_to_all: port.and_then(|port| login::open_to_all(&config.auth, port)),
-        proxy: &config.proxy,
-        models: &config.models,
-        coordinator: &config.coordinator,
-        stream_node: &config.stream_node,
-        query_node: &config.query_node,
-        worker: &config.worker,
-        locations: Arc::new(Locations::new(&config.store, &config.data_dir)),
-        files: import_files(&config.import, &config.store, &config.data_dir),
-    };
-    let backends = Backends {
+    let process = Process {
+        config,
         meta,
-        wal,
-        store: Arc::clone(&store),
+        clock,
         gate,
         audit,
+        open_to_all: port.and_then(|port| login::open_to_all(&config.auth, port)),
+        shutdown,
     };
-    let roles = Roles::open(settings, backends, resources, shutdown).await?;
+    let budget = process.memory_budget();
+    let (options, log_memory) = limit_log_memory(&config.wal, config.channels, &budget);
+    let dir = data.wal();
+    let wal = tokio::task::spawn_blocking(move || LocalWal::open(dir, options)).await??;
+    let catalog = process.open_catalog().await?;
+    check_enough_channels(&catalog, config.channels)?;
+    let backends = Backends {
+        catalog,
+        store: Arc::clone(&store),
+        wal: Arc::new(wal),
+        budget,
+        log_memory,
+    };
+    let roles = process.start_roles(backends, None).await?;
     // Before the first client is answered.
     metadata::mirror(&mirrored, store, shutdown).await?;
-    Ok((roles, log_memory))
+    Ok(roles)
 }
 
 /// Limits the log's newest records and write buffers to their shares of the memory budget, and

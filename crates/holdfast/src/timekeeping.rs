@@ -33,7 +33,7 @@ const SAVE_EVERY: Duration = Duration::from_secs(600);
 pub(crate) struct Peers {
     pub(crate) me: Arc<str>,
     pub(crate) members: Members,
-    pub(crate) remote: RemoteNodes,
+    pub(crate) remote: Arc<RemoteNodes>,
 }
 
 impl Peers {
@@ -89,13 +89,8 @@ pub(crate) async fn keep(
         was_skewed: false,
     };
     maintenance.compare().await;
-    let stopping = shutdown.clone();
-    drop(shutdown.spawn(async move {
-        tokio::select! {
-            () = stopping.triggered() => {}
-            () = maintenance.run() => {}
-        }
-    }));
+    let running = async move { maintenance.run().await };
+    drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(running)));
 }
 
 /// Says by how much the machine's clock differs from the time of this process, if it does.

@@ -6,6 +6,7 @@
 //! | [`member`]    | what is known of a process, and how it is stored                |
 //! | [`register`]  | keeps a process's own entry in the store for as long as it runs |
 //! | [`name`]      | whether a name is free, or belongs to a process that is alive   |
+//! | [`occupant`]  | which process listens at the address that a name had            |
 //! | [`list`]      | the list of all members                                         |
 //! | [`owners`]    | which stream-node owns which channel                            |
 //! | [`active`]    | which coordinator is active                                     |
@@ -21,6 +22,7 @@ mod follow;
 pub mod list;
 pub mod member;
 pub mod name;
+pub mod occupant;
 pub mod overrides;
 pub mod owners;
 pub mod placement;

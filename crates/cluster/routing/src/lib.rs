@@ -9,10 +9,12 @@
 //! | [`streams`]     | reads and writes: to the owners of channels                 |
 //! | [`queries`]     | reads of flushed rows: divided among query-nodes            |
 //! | [`coordinator`] | definitions and jobs: to the active coordinator             |
+//! | [`election`]    | elects the active coordinator, and replaces a silent one    |
 //! | [`workers`]     | index builds and merges: to the worker with the fewest jobs |
 //! | `retry`         | how long, and how often, a failed call is retried           |
 
 pub mod coordinator;
+pub mod election;
 pub mod queries;
 mod retry;
 pub mod streams;

@@ -1,222 +1,53 @@
 //! `holdfast ctl wal`: log-nodes, logs, log segments and their copies.
 
-mod drain;
-mod forget;
-mod give_up;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, fmt::Write, sync::Arc};
-
-use anyhow::bail;
-use holdfast_proto::internal::log_node::NodeState as ReportedState;
-use holdfast_quorum_wal::{
-    Registry,
-    registry::{Damaged, Logs, Nodes, cluster_id},
-    survey::{CopyReader, CopyState, NodeReport, ask_node},
+use anyhow::{bail, ensure};
+use holdfast_admin::{
+    ClusterClient,
+    wal::{self, DamagedLog, DrainOptions, Loss, LostDisk, Survey, Verification},
 };
-use holdfast_types::{ChannelId, LogSegment, Lsn};
+use holdfast_types::ChannelId;
 use holdfast_wal_protocol::{
-    CopyHolder, StorageId,
-    messages::ProcessId,
-    meta::{LogView, NodeRegistration, NodeState, Phase, SegmentDescriptor, SegmentState},
+    CopyHolder,
+    meta::{LogView, Phase, SegmentDescriptor, SegmentState},
 };
 use serde_json::{Value, json};
 
-use self::drain::{DrainOptions, drain};
-use super::{Access, Answer, table::Table};
+use super::{Answer, table::Table};
 use crate::cli::WalCommand;
 
 /// Maximum number of segments that are listed by number.
 const LISTED_MAX: usize = 8;
 
-/// The state of all log-nodes and logs.
-pub(super) struct Survey {
-    nodes: Nodes,
-    reports: BTreeMap<Arc<str>, Result<NodeReport, String>>,
-    logs: Logs,
-    pub(super) damaged: Damaged,
-}
-
-pub(super) async fn run(access: &Access, command: &WalCommand) -> anyhow::Result<Answer> {
+/// Runs a command.
+pub(super) async fn run(client: &ClusterClient, command: &WalCommand) -> anyhow::Result<Answer> {
     match command {
-        WalCommand::Status => Ok(status(&read_survey(access).await?)),
-        WalCommand::Inspect { log } => inspect(&read_survey(access).await?, ChannelId(*log)),
-        WalCommand::Verify { log } => verify(access, log.map(ChannelId)).await,
-        WalCommand::Drain {
-            node,
+        WalCommand::Status => Ok(status(&wal::read_survey(client).await?)),
+        WalCommand::Inspect { log } => inspect(&wal::read_survey(client).await?, ChannelId(*log)),
+        WalCommand::Verify { log } => Ok(verified(&wal::verify(client, log.map(ChannelId)).await?)),
+        &WalCommand::Drain {
+            ref node,
             cancel,
             wait,
             force,
         } => {
-            let (cancel, wait, force) = (*cancel, *wait, *force);
             let how = DrainOptions {
                 cancel,
                 wait,
                 force,
             };
-            drain(access, node, how).await
+            Ok(drained(node, cancel, &wal::drain(client, node, how).await?))
         }
-        WalCommand::Forget { node } => forget::forget(access, node).await,
-        WalCommand::GiveUp { disk, yes } => give_up::give_up(access, disk, *yes).await,
-    }
-}
-
-/// Reads the state of all log-nodes and logs. Fails if the metadata of any log is damaged.
-async fn read_complete_survey(access: &Access) -> anyhow::Result<Survey> {
-    let survey = read_survey(access).await?;
-    if let Some((log, bad)) = survey.damaged.first_key_value() {
-        bail!("log {log} cannot be read: {bad}");
-    }
-    Ok(survey)
-}
-
-/// Reads the state of all log-nodes and logs, and lists those with damaged metadata.
-pub(super) async fn read_survey(access: &Access) -> anyhow::Result<Survey> {
-    let registry = Registry::new(Arc::clone(&access.store));
-    let (nodes, _) = registry.nodes().await?;
-    let (logs, damaged) = registry.readable_logs().await?;
-    let mut asked = Vec::new();
-    for node in nodes.nodes.clone() {
-        // All at once, because each frozen node takes seconds.
-        let connect = access.processes.log_nodes.clone();
-        let asking = async move { (node.node.clone(), ask_node(&connect, &node).await) };
-        asked.push(tokio::spawn(asking));
-    }
-    let mut reports = BTreeMap::new();
-    for asking in asked {
-        let (node, report) = asking.await?;
-        reports.insert(node, report);
-    }
-    Ok(Survey {
-        nodes,
-        reports,
-        logs,
-        damaged,
-    })
-}
-
-/// A log-node as its registration and its own status describe it.
-pub(super) struct LogNode {
-    pub(super) node: Arc<str>,
-    pub(super) zone: Arc<str>,
-    pub(super) address: Arc<str>,
-    pub(super) state: String,
-    /// Version of its program; empty if it does not answer.
-    pub(super) version: String,
-}
-
-impl Survey {
-    pub(super) fn log_nodes(&self) -> Vec<LogNode> {
-        let nodes = self.nodes.nodes.iter();
-        let describe = |node: &NodeRegistration| LogNode {
-            node: Arc::clone(&node.node),
-            zone: Arc::clone(&node.zone.0),
-            address: node.address.as_ref().into(),
-            state: self.state(node).0,
-            version: match &self.reports[&node.node] {
-                Ok(report) => report.status.version.clone(),
-                Err(_) => String::new(),
-            },
-        };
-        nodes.map(describe).collect()
-    }
-
-    /// The state of a log-node, and the free and total bytes of its disk if it answers.
-    fn state(&self, node: &NodeRegistration) -> (String, Option<(u64, u64)>) {
-        match &self.reports[&node.node] {
-            Ok(report) if report.status.storage != node.storage.0[..] => {
-                ("another disk answers".to_owned(), None)
-            }
-            Ok(report) => (
-                state_name(node.state, report).to_owned(),
-                Some((report.status.disk_free_bytes, report.status.disk_bytes)),
-            ),
-            Err(problem) => (format!("down ({problem})"), None),
+        WalCommand::Forget { node } => {
+            wal::forget(client, node).await?;
+            Ok(Answer {
+                json: json!({ "node": node, "forgotten": true }),
+                text: format!("{node} is no longer a log-node of this cluster\n"),
+            })
         }
-    }
-
-    /// The state that the node of a disk reports, if it answers.
-    fn reported_state(&self, storage: StorageId) -> Option<ReportedState> {
-        let node = self.nodes.nodes.iter().find(|n| n.storage == storage)?;
-        let report = self.reports.get(&node.node)?.as_ref().ok()?;
-        (report.status.storage == storage.0[..]).then(|| report.status.state())
-    }
-
-    /// Whether the node of a disk answers and has not lost data. Its data counts, although a
-    /// read-only disk may need a restart.
-    fn is_intact(&self, storage: StorageId) -> bool {
-        self.reported_state(storage)
-            .is_some_and(|state| state != ReportedState::DataLoss)
-    }
-
-    /// Whether an operator has given up this disk.
-    fn is_given_up(&self, storage: StorageId) -> bool {
-        self.nodes
-            .lost_disks
-            .iter()
-            .any(|gone| gone.storage == storage)
-    }
-
-    /// Whether the node of a disk answers and the disk is writable, or was until it became full.
-    fn is_healthy(&self, storage: StorageId) -> bool {
-        matches!(
-            self.reported_state(storage),
-            Some(ReportedState::ReadWrite | ReportedState::Full)
-        )
-    }
-
-    /// Segments that lack a copy, for each log.
-    pub(super) fn all_under_replicated(&self) -> BTreeMap<ChannelId, Vec<u64>> {
-        let logs = self.logs.iter();
-        logs.map(|(log, view)| (*log, self.under_replicated(*log, view)))
-            .collect()
-    }
-
-    /// The last entry of a segment that a holder certainly has. `None` if it does not answer or has
-    /// another disk.
-    fn last_entry(&self, log: ChannelId, segment: LogSegment, holder: &CopyHolder) -> Option<Lsn> {
-        let report = self.reports.get(&holder.node)?.as_ref().ok()?;
-        if report.status.storage != holder.storage.0[..] {
-            return None;
-        }
-        let held = report.logs.get(&log)?;
-        let held = held.segments.iter().find(|s| s.segment == segment)?;
-        Some(held.len_certain)
-    }
-
-    /// Segments that are not in object storage and lack a copy.
-    fn under_replicated(&self, log: ChannelId, view: &LogView) -> Vec<u64> {
-        let all = view.segments.iter();
-        all.filter(|(_, d)| !d.is_settled())
-            .filter(|(segment, d)| self.complete_copies(log, **segment, d) < d.copies.holders.len())
-            .map(|(segment, _)| segment.0)
-            .collect()
-    }
-
-    /// Number of copies on healthy disks. A copy of a sealed segment counts if it is complete, a
-    /// copy of an open one if it exists.
-    fn complete_copies(
-        &self,
-        log: ChannelId,
-        segment: LogSegment,
-        descriptor: &SegmentDescriptor,
-    ) -> usize {
-        let end = descriptor.end();
-        let whole = |holder: &&CopyHolder| match (self.last_entry(log, segment, holder), end) {
-            (Some(last), Some(end)) => last >= end,
-            (held, None) => held.is_some(),
-            (None, Some(_)) => false,
-        };
-        let holders = descriptor.copies.holders.iter();
-        let holders = holders.filter(|holder| self.is_healthy(holder.storage));
-        holders.filter(whole).count()
-    }
-
-    /// The smallest number of copies of any segment that is not in object storage.
-    fn copies_min(view: &LogView) -> usize {
-        let unsettled = view.segments.values().filter(|d| !d.is_settled());
-        unsettled.map(|d| d.copies.holders.len()).min().unwrap_or(0)
+        WalCommand::GiveUp { disk, yes } => give_up(client, disk, *yes).await,
     }
 }
 
@@ -256,7 +87,7 @@ fn status(survey: &Survey) -> Answer {
         let under_replicated = survey.under_replicated(*log, view);
         let stored = stored(view);
         let copies = match under_replicated.len() {
-            0 => format!("all {} there", Survey::copies_min(view)),
+            0 => format!("all {} there", copies_min(view)),
             n => {
                 let named: Vec<String> = under_replicated
                     .iter()
@@ -295,11 +126,18 @@ fn status(survey: &Survey) -> Answer {
         }));
     }
     table.print(&mut text, "no log was written yet");
-    let damaged = print_damaged(&survey.damaged, &mut text);
+    let damaged = survey.damaged_logs();
+    print_damaged(&damaged, &mut text);
     Answer {
         json: json!({ "nodes": nodes, "logs": logs, "damaged": damaged }),
         text,
     }
+}
+
+/// The smallest number of copies of any segment that is not in object storage.
+fn copies_min(view: &LogView) -> usize {
+    let unsettled = view.segments.values().filter(|d| !d.is_settled());
+    unsettled.map(|d| d.copies.holders.len()).min().unwrap_or(0)
 }
 
 /// Number of segments in object storage.
@@ -308,26 +146,12 @@ fn stored(view: &LogView) -> usize {
     view.segments.values().filter(is_stored).count()
 }
 
-/// Appends logs with damaged metadata to `text`, and returns them as JSON.
-pub(super) fn print_damaged(damaged: &Damaged, text: &mut String) -> Vec<Value> {
-    let mut list = Vec::new();
-    for (log, bad) in damaged {
-        let problem = bad.to_string();
+/// Appends the logs whose metadata are damaged to `text`.
+pub(super) fn print_damaged(damaged: &[DamagedLog], text: &mut String) {
+    for DamagedLog { log, problem } in damaged {
         text.push_str(&format!(
             "log {log} cannot be read, and nothing is done with it until that is repaired: {problem}\n"
         ));
-        list.push(json!({ "log": log.0, "problem": problem }));
-    }
-    list
-}
-
-fn state_name(state: NodeState, report: &NodeReport) -> &'static str {
-    match (state, report.status.state()) {
-        (_, ReportedState::DataLoss) | (NodeState::DataLoss, _) => "lost data: replace its disk",
-        (_, ReportedState::ReadOnly) | (NodeState::ReadOnly, _) => "read-only: its disk failed",
-        (_, ReportedState::Full) => "full",
-        (NodeState::Drain, _) => "draining",
-        (NodeState::ReadWrite, _) => "ok",
     }
 }
 
@@ -393,72 +217,76 @@ fn inspect(survey: &Survey, log: ChannelId) -> anyhow::Result<Answer> {
     })
 }
 
-async fn verify(access: &Access, only: Option<ChannelId>) -> anyhow::Result<Answer> {
-    let survey = read_complete_survey(access).await?;
-    let cluster = cluster_id(&*access.store).await?;
-    let owner = ProcessId {
-        node: "ctl".into(),
-        incarnation: std::process::id().into(),
-    };
-    let reader = CopyReader::new(
-        Arc::new(access.processes.log_nodes.clone()),
-        survey.nodes.clone(),
-        cluster,
-        owner,
-    );
-    let mut text = String::new();
-    let mut findings = Vec::new();
-    let mut read = 0;
-    for (log, view) in &survey.logs {
-        if only.is_some_and(|only| only != *log) {
-            continue;
-        }
-        for (segment, descriptor) in &view.segments {
-            let SegmentState::Sealed { end } = descriptor.state else {
-                continue;
-            };
-            let mut digests = BTreeMap::new();
-            let mut problem = |node: &str, what: String| {
-                line(
-                    &mut text,
-                    format_args!("log {log}, segment {segment}, {node}: {what}"),
-                );
-                findings.push(json!({
-                    "log": log.0, "segment": segment.0, "node": node, "problem": what,
-                }));
-            };
-            for holder in &descriptor.copies.holders {
-                let copy = reader.read(*log, *segment, descriptor, end, holder).await;
-                match copy {
-                    CopyState::Intact { digest, entries } => {
-                        read += entries;
-                        digests.insert(Arc::clone(&holder.node), digest);
-                    }
-                    CopyState::Short { last } => {
-                        problem(&holder.node, format!("ends at {last} instead of {end}"));
-                    }
-                    CopyState::Bad { problem: what } => problem(&holder.node, what),
-                }
-            }
-            let first = digests.values().next().copied();
-            if digests.values().any(|digest| Some(*digest) != first) {
-                problem("all", format!("copies differ: {digests:?}"));
-            }
-        }
+fn verified(verification: &Verification) -> Answer {
+    let Verification { entries, problems } = verification;
+    let lines = problems.iter().map(|p| {
+        format!(
+            "log {}, segment {}, {}: {}\n",
+            p.log, p.segment, p.node, p.problem
+        )
+    });
+    let (lines, count) = (String::from_iter(lines), problems.len());
+    Answer {
+        json: json!(verification),
+        text: format!("{lines}{entries} entries read in sealed segments, {count} problems\n"),
     }
-    line(
-        &mut text,
-        format_args!(
-            "{read} entries read in sealed segments, {} problems",
-            findings.len()
+}
+
+fn drained(name: &str, is_cancelled: bool, needed: &[(u32, u64)]) -> Answer {
+    let text = match (is_cancelled, needed.len()) {
+        (true, _) => format!("{name} gets new segments again\n"),
+        (false, 0) => format!(
+            "{name} is not needed any more: stop it, then run holdfast ctl wal forget {name}\n"
         ),
-    );
-    Ok(Answer {
-        json: json!({ "entries": read, "problems": findings }),
+        (false, n) => format!("{name} gets no new segments; {n} segments still need its copy\n"),
+    };
+    let needed = needed.iter();
+    let needed = needed.map(|(log, segment)| json!({ "log": log, "segment": segment }));
+    Answer {
+        json: json!({ "node": name, "draining": !is_cancelled, "needed_by": Vec::from_iter(needed) }),
         text,
+    }
+}
+
+async fn give_up(client: &ClusterClient, disk: &str, confirmed: bool) -> anyhow::Result<Answer> {
+    let lost = wal::read_complete_survey(client).await?.lost_disk(disk)?;
+    let (text, storage) = (describe(&lost), lost.storage);
+    ensure!(
+        confirmed,
+        "{text}Nothing was changed. To confirm that the disk is lost for good: holdfast ctl wal give-up {storage} --yes"
+    );
+    wal::give_up(client, &lost).await?;
+    let losses = lost.losses.iter().map(|(log, loss)| match loss {
+        Loss::Tail { last, waiting_for } => {
+            json!({ "log": log.0, "after": last.0, "away": waiting_for })
+        }
+        Loss::Range { first, last } => json!({ "log": log.0, "first": first.0, "last": last.0 }),
+    });
+    Ok(Answer {
+        json: json!({ "node": &*lost.node, "storage": storage.to_string(), "losses": Vec::from_iter(losses) }),
+        text: text + "The disk is given up. A log-node that starts with it will be refused.\n",
     })
 }
 
-fn line(text: &mut String, words: std::fmt::Arguments<'_>) {
-    writeln!(text, "{words}").expect("writing to a String cannot fail");
+fn describe(lost: &LostDisk) -> String {
+    let mut text = format!("disk {} of {}:\n", lost.storage, lost.node);
+    for (log, loss) in &lost.losses {
+        text += &match loss {
+            Loss::Tail { last, waiting_for } if waiting_for.is_empty() => format!(
+                "  log {log}: writes that were acknowledged after record {last} may be lost\n"
+            ),
+            Loss::Tail { last, waiting_for } => format!(
+                "  log {log}: writes that were acknowledged after record {last} may be lost, unless {} has them. The log waits for it: \
+                 bring it back, or give it up as well\n",
+                waiting_for.join(" or ")
+            ),
+            Loss::Range { first, last } => format!(
+                "  log {log}: no log-node that answers has all records from {first} to {last}\n"
+            ),
+        };
+    }
+    if lost.losses.is_empty() {
+        text += "  nothing is lost with it, other log-nodes have copies\n";
+    }
+    text
 }

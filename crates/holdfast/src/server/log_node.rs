@@ -2,44 +2,37 @@
 
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use holdfast_disk::{Disk, RealDisk};
-use holdfast_journal::{ExpectedIdentity, Identity, Journal, JournalThread, stored_identity};
+use holdfast_journal::{ExpectedIdentity, Journal, JournalThread, stored_identity};
 use holdfast_log_maintenance::{Dependencies, Maintenance};
 use holdfast_log_node::{
     Device, LogNode, Registration, ThreadDevice, detect_old_copy,
     grpc::{self, Service},
     keep_registered, register,
 };
+use holdfast_members::occupant::{Occupant, who_listens};
 use holdfast_meta::{MetaError, MetaStore};
-use holdfast_meta_etcd::{EtcdStore, history::outdated_message};
-use holdfast_quorum_wal::{Registry, TcpConnect};
+use holdfast_meta_etcd::EtcdStore;
+use holdfast_quorum_wal::{TcpConnect, survey::ask_node};
+use holdfast_recovery::last_change;
 use holdfast_runtime::Shutdown;
+use holdfast_settings::Config;
+use holdfast_stores::{ClaimState, Claimant, DataDir, StoreKind};
 use holdfast_tls::{Connector, Listener};
 use holdfast_wal_protocol::{
-    NodeImage, Zone, messages::ClusterId, meta::missing_from_metadata, node::NodeOptions,
+    Zone,
+    messages::ClusterId,
+    meta::{NodeRegistration, node_key},
+    node::NodeOptions,
 };
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
-
-use super::{
-    config::ServerConfig,
-    last_change::{LastChangeFile, owner, report_rollback},
-    log_store,
-    node_name::refuse_second_log_node,
-};
-use crate::{
-    data_dir::DataDir,
-    store::{ClaimState, Claimant, StoreKind},
-};
 
 /// The start waits this long for proof that the bucket belongs to the cluster. After that the check
 /// continues in the background.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time between two checks of a bucket whose cluster is not known yet.
 const BUCKET_RETRY_EVERY: Duration = Duration::from_secs(1);
-
-/// Time before a failed request to the metadata store is repeated.
-const RETRY_EVERY: Duration = Duration::from_millis(200);
 
 /// A log-node that runs but does not answer requests yet.
 pub(super) struct Opened {
@@ -110,7 +103,7 @@ async fn until_maintenance_refused(
 /// Makes sure that sealed segments are uploaded to the cluster's own bucket. Waits while the bucket
 /// does not answer or no process has claimed it yet; the log-node accepts entries meanwhile.
 async fn confirm_bucket(
-    config: &ServerConfig,
+    config: &Config,
     meta: &dyn MetaStore,
     cluster: ClusterId,
 ) -> anyhow::Result<()> {
@@ -181,7 +174,7 @@ pub(super) struct Place<'p> {
 pub(super) async fn open(
     etcd: Arc<EtcdStore>,
     cluster: ClusterId,
-    config: &ServerConfig,
+    config: &Config,
     data: &DataDir,
     place: Place<'_>,
     shutdown: &Shutdown,
@@ -189,7 +182,7 @@ pub(super) async fn open(
     check_reachable(place.advertised)?;
     let connect = TcpConnect::new(place.connector.clone());
     let store: Arc<dyn MetaStore> = Arc::clone(&etcd) as Arc<dyn MetaStore>;
-    let objects = log_store(config, cluster)?;
+    let objects = config.log_store(cluster)?;
     let dir = data.journal();
     let stored = tokio::task::spawn_blocking({
         let dir = dir.clone();
@@ -198,17 +191,8 @@ pub(super) async fn open(
     let stored = stored.await?;
     if let Some(stored) = stored.with_context(|| format!("journal {}", dir.display()))? {
         // This must come first: with an etcd that went back in time, all other comparisons would
-        // blame the disk. The etcd of another cluster is a different mistake, and the journal
-        // refuses it.
-        let last_change_file = open_last_change(config, &stored, etcd.era()).await?;
-        if let Some(last) = last_change_file
-            .last
-            .as_ref()
-            .filter(|_| stored.cluster == cluster)
-        {
-            last.compare(&etcd, &format!("log-node {}", config.node))
-                .await;
-        }
+        // blame the disk.
+        last_change::check_disk(&etcd, config, cluster, &stored).await?;
         detect_old_copy(&*store, &config.node, &stored).await?;
     }
     let options = config.log_node.journal.clone();
@@ -224,10 +208,8 @@ pub(super) async fn open(
     let (journal, recovered) = opened
         .await?
         .with_context(|| format!("journal {}", dir.display()))?;
-    compare_with_etcd(&etcd, &config.node, &journal.reader().image()).await;
-    let last_change_file = open_last_change(config, &recovered.identity, etcd.era()).await?;
-    etcd.set_authoritative();
-    drop(shutdown.spawn(last_change_file.keep(etcd, shutdown.clone())));
+    let image = journal.reader().image();
+    last_change::keep_on_disk(etcd, config, &recovered.identity, &image, shutdown).await?;
     for damage in &recovered.damage {
         tracing::error!(?damage, "the journal is damaged");
     }
@@ -318,41 +300,29 @@ pub(super) async fn open(
     })
 }
 
-async fn open_last_change(
-    config: &ServerConfig,
-    disk: &Identity,
-    era: u64,
-) -> anyhow::Result<LastChangeFile> {
-    let (dir, owner) = (config.data_dir.clone(), owner(disk.storage, era));
-    let opening = tokio::task::spawn_blocking(move || LastChangeFile::open(&dir, owner));
-    opening
-        .await?
-        .context("cannot open the file that records the last known change of etcd")
-}
-
-/// Checks that etcd knows all log segments in the journal. Does not return if etcd went back in
-/// time.
-async fn compare_with_etcd(etcd: &Arc<EtcdStore>, node: &str, image: &NodeImage) {
-    let registry = Registry::new(Arc::clone(etcd) as Arc<dyn MetaStore>);
-    let (logs, damaged) = loop {
-        match registry.readable_logs().await {
-            Ok(known) => break known,
-            Err(error) => {
-                tracing::warn!(%error, "the metadata store does not answer: the log-node waits for it");
-                tokio::time::sleep(RETRY_EVERY).await;
-            }
-        }
+/// Refuses to start if a log-node with this name answers: its copies would count as lost.
+async fn refuse_second_log_node(
+    store: &dyn MetaStore,
+    node: &str,
+    listener: &TcpListener,
+    connect: &TcpConnect,
+) -> anyhow::Result<()> {
+    let key = node_key(node);
+    let Some(read) = store.get(&key).await.context("etcd")? else {
+        return Ok(());
     };
-    let held = image
-        .logs
-        .iter()
-        .filter(|(log, _)| !damaged.contains_key(log));
-    let lacking =
-        held.filter_map(|(log, held)| Some((log, missing_from_metadata(logs.get(log), held)?)));
-    for (log, lack) in lacking {
-        let what = format!("{lack} of log {log}");
-        let text = outdated_message(&format!("log-node {node}"), &what);
-        report_rollback(etcd, &text).await;
+    let registered = NodeRegistration::decode(&key, &read.value)?;
+    if who_listens(&registered.address, listener).await != Occupant::Another {
+        return Ok(());
+    }
+    match ask_node(connect, &registered).await {
+        Ok(report) if report.status.node == node => bail!(
+            "log-node {node:?} runs already, at {}: every log-node needs a name of its own, the same at every start (setting \
+             node)",
+            registered.address
+        ),
+        // Another process has the port by now, or one that does not speak this protocol.
+        _ => Ok(()),
     }
 }
 

@@ -8,11 +8,11 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use holdfast_settings::Config;
 use holdfast_tls::{Acceptor, Listener};
 use tokio::net::UnixListener;
 
 use super::bind;
-use crate::config::Config;
 
 /// Maximum length of the path of a socket on Linux.
 const PATH_BYTES_MAX: usize = 107;

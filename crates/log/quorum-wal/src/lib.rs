@@ -12,6 +12,7 @@
 //! | `sessions`         | sessions with log-nodes                                   |
 //! | [`segment_repair`] | re-replication and repair of sealed segments              |
 //! | [`survey`]         | what each log-node holds, and whether copies are the same |
+//! | [`write_quorum`]   | whether enough log-nodes can acknowledge writes           |
 //! | [`connect`]        | connections to log-nodes                                  |
 //! | [`registry`]       | the metadata store as the state machines see it           |
 
@@ -24,6 +25,7 @@ pub mod segment_repair;
 mod sessions;
 pub mod survey;
 mod tail;
+pub mod write_quorum;
 mod writer;
 mod writer_monitor;
 

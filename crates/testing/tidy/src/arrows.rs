@@ -3,6 +3,9 @@
 
 use serde_json::Value;
 
+/// Stands for all crates that are listed above the one that has it.
+const ALL_ABOVE: &str = "*";
+
 /// Each crate of the workspace, with the crates of the workspace that it may depend on. The check
 /// fails for a crate or a dependency that is not listed.
 ///
@@ -381,45 +384,12 @@ pub const ARROWS: &[(&str, &[&str])] = &[
             "holdfast-runtime",
         ],
     ),
-    (
-        "holdfast",
-        &[
-            "holdfast-tls",
-            "holdfast-disk",
-            "holdfast-journal",
-            "holdfast-log-node",
-            "holdfast-log-maintenance",
-            "holdfast-log-store",
-            "holdfast-meta-etcd",
-            "holdfast-wal-protocol",
-            "holdfast-quorum-wal",
-            "holdfast-types",
-            "holdfast-expr",
-            "holdfast-index",
-            "holdfast-segment",
-            "holdfast-runtime",
-            "holdfast-proto",
-            "holdfast-meta",
-            "holdfast-members",
-            "holdfast-access",
-            "holdfast-wal",
-            "holdfast-storage",
-            "holdfast-storage-s3",
-            "holdfast-backup",
-            "holdfast-node-api",
-            "holdfast-node-rpc",
-            "holdfast-models",
-            "holdfast-routing",
-            "holdfast-scan",
-            "holdfast-stream-node",
-            "holdfast-query-node",
-            "holdfast-worker",
-            "holdfast-coordinator",
-            "holdfast-proxy",
-            "holdfast-rest",
-            "holdfast-row-files",
-        ],
-    ),
+    // Operations: what the command line, the HTTP endpoints and a console share.
+    ("holdfast-stores", &[ALL_ABOVE]),
+    ("holdfast-settings", &[ALL_ABOVE]),
+    ("holdfast-recovery", &[ALL_ABOVE]),
+    ("holdfast-admin", &[ALL_ABOVE]),
+    ("holdfast", &[ALL_ABOVE]),
     // Drills with real processes. Nothing depends on it. A separate crate so that fault injection
     // is never part of the product.
     (
@@ -470,7 +440,10 @@ pub fn check(metadata: &str, arrows: &[(&str, &[&str])]) -> Result<Vec<String>, 
         for dependency in list(package, "dependencies")? {
             let used = text(dependency, "name")?;
             let for_tests_only = dependency.get("kind").and_then(Value::as_str) == Some("dev");
-            if members.contains(&used) && !for_tests_only && !allowed.contains(&used) {
+            let mut above = arrows.iter().take_while(|(known, _)| *known != name);
+            let is_allowed = allowed.contains(&used)
+                || allowed.contains(&ALL_ABOVE) && above.any(|(known, _)| *known == used);
+            if members.contains(&used) && !for_tests_only && !is_allowed {
                 findings.push(format!("{name}: may not use {used}"));
             }
         }
@@ -558,7 +531,7 @@ mod tests {
     fn the_listed_dependencies_have_no_cycle() {
         // Each crate may use only crates listed above it.
         for (at, (name, allowed)) in ARROWS.iter().enumerate() {
-            for used in *allowed {
+            for used in allowed.iter().filter(|used| **used != ALL_ABOVE) {
                 let above = ARROWS[..at].iter().any(|(known, _)| known == used);
                 assert!(above, "{name} uses {used}, which is not listed above it");
             }

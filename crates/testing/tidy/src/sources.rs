@@ -4,6 +4,9 @@
 /// Maximum number of lines of a Rust file.
 pub const LINES_MAX: usize = 700;
 
+/// Maximum number of lines of Rust in `crates/holdfast`, which is only wiring and command line.
+pub const BINARY_LINES_MAX: usize = 8_000;
+
 /// Exceptions: longer files, each with its own maximum. The list may only shrink: a file may not
 /// grow beyond its number, and the number must be lowered when the file gets much shorter.
 pub const LONGER: &[(&str, usize)] = &[];

@@ -84,6 +84,14 @@ fn source_files_are_short() {
         .map(|(path, text)| (path.as_str(), text.lines().count()))
         .collect();
     assert_tidy(&sources::check_lengths(&lengths, LONGER));
+    let binary = lengths
+        .iter()
+        .filter(|f| f.0.starts_with("crates/holdfast/"));
+    let lines: usize = binary.map(|(_, lines)| lines).sum();
+    assert!(
+        lines < sources::BINARY_LINES_MAX,
+        "crates/holdfast has {lines} lines: move logic to a crate in crates/ops"
+    );
 }
 
 #[test]

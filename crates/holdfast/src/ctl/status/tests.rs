@@ -1,123 +1,9 @@
 //! Checks what `holdfast ctl status` shows.
 
-use holdfast_members::MemberRole;
+use holdfast_admin::testing::{example_status, example_status_without_etcd};
+use serde_json::{Value, json};
 
 use super::*;
-use crate::server::report::{CollectionReport, ProblemReport, Report};
-
-pub(in super::super) fn member(node: &str, zone: &str, roles: &[MemberRole]) -> Member {
-    Member {
-        node: node.into(),
-        incarnation: 1,
-        zone: zone.into(),
-        roles: roles.to_vec(),
-        address: format!("{node}:1").into(),
-        public_address: match roles.contains(&MemberRole::Proxy) {
-            true => format!("{node}:2").into(),
-            false => "".into(),
-        },
-        http_address: format!("{node}:3").into(),
-        weight: 1.0,
-        leaving: false,
-        version: "0.1.0".into(),
-    }
-}
-
-fn channel(channel: u32, part: Ownership, epoch: u64, applied: u64) -> ChannelReport {
-    ChannelReport {
-        channel,
-        part,
-        epoch,
-        applied,
-    }
-}
-
-fn example() -> Cluster {
-    let books = CollectionReport {
-        id: 7,
-        database: "default".to_owned(),
-        name: "books".to_owned(),
-        replicas: 2,
-        segments: 3,
-        rows: 1000,
-        bytes: 4096,
-        opening: 1,
-    };
-    let lost = ProblemReport {
-        id: 8,
-        database: "default".to_owned(),
-        name: "films".to_owned(),
-        problem: "segments/7 is missing".to_owned(),
-    };
-    let status = |report| {
-        Ok(ProcessStatus {
-            report,
-            ..ProcessStatus::default()
-        })
-    };
-    let stream = |channels: &[ChannelReport]| {
-        status(Report {
-            channels: channels.to_vec(),
-            problems: vec![lost.clone()],
-            ..Report::default()
-        })
-    };
-    let query = Ok(ProcessStatus {
-        report: Report {
-            collections: vec![books],
-            problems: vec![lost.clone()],
-            ..Report::default()
-        },
-        not_ready: Some("starting".to_owned()),
-        store_is_failing: true,
-    });
-    let first = stream(&[
-        channel(0, Ownership::Owner, 4, 90),
-        channel(1, Ownership::Cold, 0, 5),
-    ]);
-    // It has not learned yet that channel 1 has another owner.
-    let second = stream(&[
-        channel(0, Ownership::Hot, 0, 88),
-        channel(1, Ownership::Owner, 2, 6),
-    ]);
-    let third = stream(&[channel(1, Ownership::Owner, 3, 8)]);
-    Cluster {
-        members: vec![
-            member("c", "a", &[MemberRole::Coordinator, MemberRole::Proxy]),
-            member("q", "a", &[MemberRole::QueryNode]),
-            member("s1", "a", &[MemberRole::StreamNode]),
-            member("s2", "b", &[MemberRole::StreamNode]),
-            member("s3", "c", &[MemberRole::StreamNode]),
-            member("w", "a", &[MemberRole::Worker]),
-        ]
-        .into(),
-        statuses: [
-            ("c".into(), status(Report::default())),
-            ("q".into(), query),
-            ("s1".into(), first),
-            ("s2".into(), second),
-            ("s3".into(), third),
-            ("w".into(), Err("refused".to_owned())),
-        ]
-        .into(),
-        etcd: Ok(EtcdState {
-            coordinator: Some("c".into()),
-            overrides: OperatorOverrides {
-                drained: ["s2".into(), "x".into()].into(),
-                owners: [(ChannelId(1), "s3".into())].into(),
-            },
-            log_nodes: vec![LogNode {
-                node: "l".into(),
-                zone: "a".into(),
-                address: "l:1".into(),
-                state: "ok".to_owned(),
-                version: "0.1.0".to_owned(),
-            }],
-            under_replicated: [(ChannelId(0), vec![]), (ChannelId(1), vec![5, 6])].into(),
-            damaged: Damaged::new(),
-        }),
-    }
-}
 
 #[test]
 fn status_is_a_table_for_people() {
@@ -145,12 +31,12 @@ the object store failed the last time that it was asked by q: their logs say how
 
 log 1: segments that lack a copy: 2 (holdfast ctl wal inspect 1)
 ";
-    assert_eq!(example().status().text, expected);
+    assert_eq!(text(&example_status()), expected);
 }
 
 #[test]
 fn status_is_json_for_programs() {
-    let json = example().status().json;
+    let json = json!(example_status());
     assert_eq!(json["coordinator"], "c");
     assert_eq!(json["nodes"][3]["drained"], true);
     let expected = json!({
@@ -170,14 +56,8 @@ fn status_is_json_for_programs() {
 
 #[test]
 fn without_etcd_what_processes_say_is_shown() {
-    let cluster = Cluster {
-        etcd: Err(EtcdUnavailable {
-            problem: "etcd: out of reach".to_owned(),
-            reported_by: "s1".to_owned(),
-        }),
-        ..example()
-    };
-    let Answer { text, json } = cluster.status();
+    let status = example_status_without_etcd();
+    let (text, json) = (text(&status), json!(status));
     let parts = [
         "etcd does not answer. These are the processes that s1 knows",
         "s2    b     stream-node        ok ",

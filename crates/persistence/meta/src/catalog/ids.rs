@@ -7,7 +7,7 @@
 //! *bands*, and no process hands out an id from a band below that of a collection's id. A restore gives
 //! its collection an id in a band above all its keys, which makes every process give up its blocks.
 
-use std::{collections::VecDeque, convert::Infallible, ops::Range, time::Duration};
+use std::{collections::VecDeque, convert::Infallible, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_types::{Code, CollectionId, Failure};
@@ -38,6 +38,10 @@ const RESERVE_RETRY: Duration = Duration::from_secs(1);
 /// been handed out. That is ten thousand reserves, more than a cluster takes between two copies of
 /// its definitions.
 const IDS_SKIPPED: i64 = 1_000_000_000_000;
+
+/// Every start skips this many ids, and up to as many again: more than a cluster hands out in the
+/// second by which the log-nodes' record of the store lags behind.
+const IDS_SKIPPED_AT_START: u32 = 1 << 22;
 
 /// Number of ids in a band.
 const BAND_IDS: i64 = 1 << 32;
@@ -152,9 +156,27 @@ impl Catalog {
         }
     }
 
-    /// Keeps enough ids at hand that [`Self::allocate_ids`] works through a long outage of the
-    /// store. Never returns.
-    pub async fn keep_ids_in_reserve(&self) -> Infallible {
+    /// Prepares the ids of a cluster process. Returns a task that keeps enough of them at hand for
+    /// [`Self::allocate_ids`] to work through a long outage of the store.
+    ///
+    /// It first skips the ids that may have been handed out after a snapshot of the store was taken.
+    /// Ids are not mirrored, so a restored snapshot that lacks only the last of them goes unnoticed,
+    /// and a generated key that is used twice would replace a row. The number is random, because a
+    /// snapshot can lack this step as well.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn keep_ids_in_reserve(
+        self: Arc<Self>,
+    ) -> Result<impl Future<Output = Infallible>, Failure> {
+        if self.next_id().await? > FIRST_ID {
+            let count = IDS_SKIPPED_AT_START + rand::random::<u32>() % IDS_SKIPPED_AT_START;
+            self.allocate_ids(count).await?;
+        }
+        Ok(async move { self.refill_reserve().await })
+    }
+
+    async fn refill_reserve(&self) -> Infallible {
         let mut blocks = self.ids.blocks.subscribe();
         loop {
             let snapshot = self.snapshot();

@@ -82,7 +82,7 @@ async fn ids_come_from_the_reserve_while_the_store_is_down() {
     const COUNT: u32 = 10_000_000;
     let (store, catalog) = over_store().await;
     let same = Arc::clone(&catalog);
-    let keeping = tokio::spawn(async move { same.keep_ids_in_reserve().await });
+    let keeping = tokio::spawn(same.keep_ids_in_reserve().await.unwrap());
     let mut next = 0;
     for _ in 0..3 {
         // The clock is paused, so this ends when the reserve has been filled up.
@@ -101,4 +101,8 @@ async fn ids_come_from_the_reserve_while_the_store_is_down() {
     let other = Catalog::open(store, at(1)).await.unwrap();
     assert!(other.allocate_ids(1).await.unwrap() >= next);
     keeping.abort();
+    // A later start skips ids.
+    let before = other.next_id().await.unwrap();
+    drop(Arc::clone(&other).keep_ids_in_reserve().await.unwrap());
+    assert!(other.allocate_ids(1).await.unwrap() >= before + (1 << 22));
 }

@@ -1,0 +1,333 @@
+//! Starts the roles of a process, for a standalone server and for a cluster node alike.
+//!
+//! The roles of a standalone server call each other directly. In a cluster they go through routers,
+//! and the coordinator runs only while it is elected.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use anyhow::Context;
+use holdfast_access::Gate;
+use holdfast_admin::report::Reporter;
+use holdfast_coordinator::CoordinatorService;
+use holdfast_members::{Member, MemberRole, Members};
+use holdfast_meta::{Catalog, MetaStore, claim_epoch};
+use holdfast_models::ModelServers;
+use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
+use holdfast_node_rpc::Services;
+use holdfast_proxy::{Proxy, audit::AuditLog};
+use holdfast_query_node::{Membership, QueryNodeService};
+use holdfast_routing::LocalCoordinator;
+use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Reservation, Shutdown, SteadyClock};
+use holdfast_settings::{Config, ConfiguredRole, machine};
+use holdfast_storage::{Manifests, Store};
+use holdfast_stream_node::StreamNodeService;
+use holdfast_types::{ChannelId, Timestamp};
+use holdfast_wal::Wal;
+use holdfast_worker::WorkerService;
+use tokio::sync::watch;
+
+use crate::{VERSION, allocator, server::membership::Cluster};
+
+/// Time for pending writes to finish at shutdown.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Key of a number that increases with every start of any worker. Names of the worker's objects
+/// contain it.
+const WORKER_EPOCH: &str = "worker/epoch";
+
+/// What a process has before it opens its log and its objects.
+pub(crate) struct Process<'p> {
+    pub(crate) config: &'p Config,
+    pub(crate) meta: Arc<dyn MetaStore>,
+    pub(crate) clock: Arc<SteadyClock>,
+    pub(crate) gate: Arc<Gate>,
+    pub(crate) audit: AuditLog,
+    /// The address of the public API if it is open to everybody who reaches it.
+    pub(crate) open_to_all: Option<SocketAddr>,
+    pub(crate) shutdown: &'p Shutdown,
+}
+
+/// The data that roles work on, and the memory that they may use.
+pub(crate) struct Backends {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) wal: Arc<dyn Wal>,
+    pub(crate) budget: Arc<MemoryBudget>,
+    /// The share of the budget that the log keeps for its buffers.
+    pub(crate) log_memory: Reservation,
+}
+
+/// How the proxy and the coordinator reach the nodes.
+pub(crate) struct Nodes {
+    pub(crate) streams: Arc<dyn StreamNode>,
+    pub(crate) queries: Arc<dyn QueryNode>,
+    pub(crate) worker: Arc<dyn Worker>,
+}
+
+/// The running roles. They stop at shutdown.
+pub(crate) struct Roles {
+    /// Services for other processes.
+    pub(crate) services: Services,
+    /// Clients reach it only if the process has that role.
+    pub(crate) proxy: Proxy,
+    pub(crate) reporter: Reporter,
+    _log_memory: Reservation,
+}
+
+impl Roles {
+    /// Refuses new writes and waits for pending ones. Returns whether they finished in time.
+    pub(crate) async fn close(&self) -> bool {
+        match &self.reporter.streams {
+            Some(streams) => streams.close(CLOSE_TIMEOUT).await,
+            None => true,
+        }
+    }
+}
+
+impl Process<'_> {
+    /// Creates the memory budget, and keeps the allocator close to it.
+    pub(crate) fn memory_budget(&self) -> Arc<MemoryBudget> {
+        if let Some(warning) = machine::budget_warning(self.config.memory_budget) {
+            tracing::warn!("{warning}");
+        }
+        let budget = MemoryBudget::new(machine::memory_budget(self.config.memory_budget));
+        // It ends with the process.
+        drop(tokio::spawn(allocator::watch(Arc::clone(&budget))));
+        budget
+    }
+
+    /// Reads the definitions.
+    pub(crate) async fn open_catalog(&self) -> anyhow::Result<Arc<Catalog>> {
+        let now = Timestamp::from_unix_ms(self.clock.unix_ms());
+        Ok(Catalog::open(Arc::clone(&self.meta), now).await?)
+    }
+
+    /// Starts the configured roles. Without a `cluster`, it also takes over all channels and
+    /// replays their logs.
+    pub(crate) async fn start_roles(
+        &self,
+        backends: Backends,
+        cluster: Option<&Cluster>,
+    ) -> anyhow::Result<Roles> {
+        let (config, shutdown, meta) = (self.config, self.shutdown, &self.meta);
+        let Backends {
+            catalog,
+            store,
+            wal,
+            budget,
+            log_memory,
+        } = backends;
+        let clock: Arc<dyn Clock> = self.clock.clone();
+        let pool = CpuPool::new(match config.cpu_threads {
+            0 => machine::cores(),
+            threads => threads,
+        })?;
+        let manifests = Arc::new(Manifests::new(Arc::clone(meta), Arc::clone(&store)));
+        let channels: Vec<ChannelId> = (0..config.channels).map(ChannelId).collect();
+        let coordinates = config.has(ConfiguredRole::Coordinator);
+        let mut services = Services {
+            clock: Some(Arc::clone(&self.clock)),
+            ..Services::default()
+        };
+        let mut reporter = Reporter {
+            me: config.name().into(),
+            members: cluster.map_or_else(|| alone(config), |cluster| cluster.members.clone()),
+            catalog: Arc::clone(&catalog),
+            streams: None,
+            queries: None,
+            open_to_all: self.open_to_all,
+        };
+
+        if config.has(ConfiguredRole::StreamNode) {
+            let components = holdfast_stream_node::Components {
+                dead_rows_retention: coordinates.then_some(config.coordinator.dead_rows_retention),
+                meta: Arc::clone(meta),
+                catalog: Arc::clone(&catalog),
+                wal: Arc::clone(&wal),
+                store: Arc::clone(&store),
+                manifests: Arc::clone(&manifests),
+                clock: Arc::clone(&clock),
+                pool: Arc::clone(&pool),
+                budget: Arc::clone(&budget),
+            };
+            let (name, options) = (config.name(), &config.stream_node);
+            let service = Arc::new(match cluster {
+                None => {
+                    StreamNodeService::open(&channels, name, options, &components, shutdown).await?
+                }
+                Some(_) => StreamNodeService::new(name, options, &components, shutdown),
+            });
+            if let Some(cluster) = cluster {
+                drop(shutdown.spawn(Arc::clone(&service).run(
+                    cluster.members.clone(),
+                    cluster.owners.clone(),
+                    cluster.overrides.clone(),
+                    channels.clone(),
+                    shutdown.clone(),
+                )));
+            }
+            services.stream_node = Some(service.clone());
+            reporter.streams = Some(service);
+        }
+        if config.has(ConfiguredRole::QueryNode) {
+            let components = holdfast_query_node::Components {
+                catalog: Arc::clone(&catalog),
+                wal,
+                store: Arc::clone(&store),
+                manifests: Arc::clone(&manifests),
+                clock: Arc::clone(&clock),
+                pool: Arc::clone(&pool),
+                budget: Arc::clone(&budget),
+            };
+            let options = config.query_node.clone();
+            let service = Arc::new(match cluster {
+                None => QueryNodeService::new(options, components, shutdown.clone()),
+                Some(cluster) => {
+                    let (members, me) = (cluster.members.clone(), cluster.me.clone());
+                    QueryNodeService::join(
+                        options,
+                        components,
+                        Membership { members, me },
+                        shutdown,
+                    )
+                }
+            });
+            services.query_node = Some(service.clone());
+            reporter.queries = Some(service);
+        }
+        if config.has(ConfiguredRole::Worker) {
+            let components = holdfast_worker::Components {
+                catalog: Arc::clone(&catalog),
+                store: Arc::clone(&store),
+                manifests: Arc::clone(&manifests),
+                clock: Arc::clone(&clock),
+                pool: Arc::clone(&pool),
+                budget: Arc::clone(&budget),
+                epoch: claim_epoch(&**meta, WORKER_EPOCH, config.name()).await?,
+            };
+            let service = WorkerService::new(config.worker.clone(), components);
+            services.worker = Some(Arc::new(service));
+        }
+        let elected = Arc::new(LocalCoordinator::default());
+        if coordinates {
+            services.coordinator = Some(elected.clone());
+        }
+
+        let nodes = match cluster {
+            Some(cluster) => cluster.route(&services, &catalog, shutdown),
+            None => Nodes::local(&services).context("a standalone server needs all roles")?,
+        };
+        let components = holdfast_coordinator::Components {
+            catalog: Arc::clone(&catalog),
+            manifests,
+            store,
+            streams: Arc::clone(&nodes.streams),
+            queries: Arc::clone(&nodes.queries),
+            worker: nodes.worker,
+            budget: Arc::clone(&budget),
+            graph_builder: config.worker.graph_builder,
+            clock: Arc::clone(&clock),
+            channels,
+            locations: Arc::new(config.locations()),
+            access: Arc::clone(self.gate.access()),
+            release: VERSION.to_owned(),
+        };
+        let options = config.coordinator.clone();
+        let coordinator: Arc<dyn Coordinator> = match cluster {
+            Some(cluster) => cluster.route_to_coordinator(&services),
+            None => {
+                let service = CoordinatorService::open(options.clone(), components.clone()).await?;
+                // Starts loading the loaded collections before the first request arrives.
+                service.reconcile().await;
+                drop(shutdown.spawn(Arc::clone(&service).run(shutdown.clone())));
+                service
+            }
+        };
+        let proxy = Proxy::new(
+            config.proxy.clone(),
+            holdfast_proxy::Components {
+                node: config.node.as_str().into(),
+                catalog,
+                coordinator,
+                streams: nodes.streams,
+                queries: nodes.queries,
+                clock,
+                pool,
+                budget,
+                gate: Arc::clone(&self.gate),
+                audit: self.audit.clone(),
+                models: model_servers(&config.models)?,
+                files: config.locations().import_files(&config.import),
+            },
+        );
+        // The process with the active coordinator carries out imports.
+        match cluster {
+            None => drop(shutdown.spawn(proxy.clone().run_imports(shutdown.clone()))),
+            Some(cluster) if coordinates => {
+                let (metadata, proxy) = (cluster.metadata.clone(), proxy.clone());
+                cluster.campaign(
+                    &services,
+                    elected,
+                    Box::new(move |term| {
+                        drop(term.spawn(proxy.clone().run_imports(term.clone())));
+                        metadata.maintain(&components.store, components.clock.clone(), &term);
+                        let opening = CoordinatorService::open(options.clone(), components.clone());
+                        Box::pin(async move {
+                            let service = opening.await?;
+                            // It answers calls while it finishes what its predecessor left undone.
+                            drop(term.spawn(Arc::clone(&service).run(term.clone())));
+                            Ok(service as Arc<dyn Coordinator>)
+                        })
+                    }),
+                );
+            }
+            Some(_) => {}
+        }
+        Ok(Roles {
+            services,
+            proxy,
+            reporter,
+            _log_memory: log_memory,
+        })
+    }
+}
+
+impl Nodes {
+    /// The nodes of this process, if it has all of them.
+    fn local(services: &Services) -> Option<Self> {
+        Some(Self {
+            streams: services.stream_node.clone()?,
+            queries: services.query_node.clone()?,
+            worker: services.worker.clone()?,
+        })
+    }
+}
+
+/// The members of a standalone server: itself, without any address.
+fn alone(config: &Config) -> Members {
+    let me = Member {
+        node: config.name().into(),
+        incarnation: 0,
+        zone: "".into(),
+        roles: vec![MemberRole::QueryNode],
+        address: "".into(),
+        public_address: "".into(),
+        http_address: "".into(),
+        weight: 1.0,
+        leaving: false,
+        version: VERSION.into(),
+    };
+    Members::from_watch(watch::channel([me].into()).1)
+}
+
+/// The clients of the model servers, with their keys from the environment.
+fn model_servers(options: &holdfast_models::Options) -> anyhow::Result<Arc<ModelServers>> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "keys are no settings, because commands show those"
+    )]
+    let variable = |name: &str| std::env::var(name).ok();
+    let servers = ModelServers::new(options, variable);
+    Ok(Arc::new(
+        servers.map_err(anyhow::Error::msg).context("models")?,
+    ))
+}

@@ -1,0 +1,371 @@
+//! A process as a member of a cluster: how it starts its roles, reaches the others, joins and leaves.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::Context;
+use holdfast_admin::requirements::Requirements;
+use holdfast_members::{
+    ActiveCoordinator, CoordinatorWatch, Member, MemberRole, Members, OverridesWatch, Owners,
+    Registration,
+};
+use holdfast_meta::Catalog;
+use holdfast_node_api::{Coordinator, NodeClients, QueryNode, StreamNode, Worker};
+use holdfast_node_rpc::{RemoteNodes, Services};
+use holdfast_quorum_wal::{QuorumWal, TcpConnect, write_quorum::WriteQuorum};
+use holdfast_recovery::{MetadataProblem, channel_count::check_channel_count, cluster::Metadata};
+use holdfast_routing::{
+    CoordinatorRouter, LocalCoordinator, QueryRouter, RetryTimeout, StreamRouter, WorkerRouter,
+    election::{ElectionParticipant, OpenCoordinator},
+};
+use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation, Shutdown};
+use holdfast_stores::DataDir;
+use holdfast_tls::Connector;
+use holdfast_wal_protocol::messages::ProcessId;
+use tokio::sync::watch;
+
+use crate::{
+    roles::{Backends, Nodes, Process, Roles},
+    timekeeping::{self, Peers},
+};
+
+/// Records on their way to the log-nodes may use one sixteenth of the memory budget, for all logs
+/// together.
+const WINDOW_SHARE: u64 = 16;
+/// Time for channels to find another owner when this process stops.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time between checks of whether the query-node can answer.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// Timeout for removing the entry of this process from etcd.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The cluster, as one of its processes sees it.
+pub(crate) struct Cluster {
+    pub(crate) me: Member,
+    pub(crate) metadata: Metadata,
+    pub(crate) members: Members,
+    pub(crate) owners: Owners,
+    pub(crate) overrides: OverridesWatch,
+    active: CoordinatorWatch,
+    remote: Arc<RemoteNodes>,
+    session_ttl: Duration,
+    /// Stops the coordinator before the other roles.
+    coordinator_shutdown: Shutdown,
+}
+
+impl Cluster {
+    /// Routers to the nodes of all processes.
+    pub(crate) fn route(
+        &self,
+        local: &Services,
+        catalog: &Arc<Catalog>,
+        shutdown: &Shutdown,
+    ) -> Nodes {
+        let (members, owners) = (|| self.members.clone(), self.owners.clone());
+        let (reach, retry) = (|| self.clients(local), RetryTimeout::default());
+        let streams = StreamRouter::new(catalog.clone(), members(), owners, reach(), retry);
+        let queries = QueryRouter::new(catalog.clone(), members(), reach(), retry, shutdown);
+        Nodes {
+            streams: Arc::new(streams),
+            queries: Arc::new(queries),
+            worker: Arc::new(WorkerRouter::new(members(), reach())),
+        }
+    }
+
+    /// A router to the active coordinator.
+    pub(crate) fn route_to_coordinator(&self, local: &Services) -> Arc<dyn Coordinator> {
+        let (members, active) = (self.members.clone(), self.active.clone());
+        let (reach, retry) = (self.clients(local), RetryTimeout::default());
+        Arc::new(CoordinatorRouter::new(members, active, reach, retry))
+    }
+
+    /// Takes part in the election of the coordinator until this process leaves.
+    pub(crate) fn campaign(
+        &self,
+        local: &Services,
+        elected: Arc<LocalCoordinator>,
+        open: OpenCoordinator,
+    ) {
+        let election = ElectionParticipant {
+            store: Arc::clone(&self.metadata.etcd),
+            ttl: self.session_ttl,
+            me: ActiveCoordinator {
+                node: Arc::clone(&self.me.node),
+                incarnation: self.me.incarnation,
+            },
+            active: self.active.clone(),
+            members: self.members.clone(),
+            reach: self.clients(local),
+            open,
+        };
+        let stopping = self.coordinator_shutdown.clone();
+        let running = async move { election.run(&elected, &stopping).await };
+        drop(self.coordinator_shutdown.spawn(running));
+    }
+
+    fn clients(&self, local: &Services) -> Arc<dyn NodeClients> {
+        Arc::new(LocalFirst {
+            address: Arc::clone(&self.me.address),
+            local: local.clone(),
+            remote: Arc::clone(&self.remote),
+        })
+    }
+}
+
+/// Calls services of this process directly, and all others over the network.
+struct LocalFirst {
+    address: Arc<str>,
+    local: Services,
+    remote: Arc<RemoteNodes>,
+}
+
+impl LocalFirst {
+    fn own(&self, address: &str) -> Option<&Services> {
+        (address == &*self.address).then_some(&self.local)
+    }
+}
+
+impl NodeClients for LocalFirst {
+    fn stream_node(&self, address: &str) -> Arc<dyn StreamNode> {
+        let local = self.own(address).and_then(|own| own.stream_node.clone());
+        local.unwrap_or_else(|| self.remote.stream_node(address))
+    }
+
+    fn query_node(&self, address: &str) -> Arc<dyn QueryNode> {
+        let local = self.own(address).and_then(|own| own.query_node.clone());
+        local.unwrap_or_else(|| self.remote.query_node(address))
+    }
+
+    fn coordinator(&self, address: &str) -> Arc<dyn Coordinator> {
+        let local = self.own(address).and_then(|own| own.coordinator.clone());
+        local.unwrap_or_else(|| self.remote.coordinator(address))
+    }
+
+    fn worker(&self, address: &str) -> Arc<dyn Worker> {
+        let local = self.own(address).and_then(|own| own.worker.clone());
+        local.unwrap_or_else(|| self.remote.worker(address))
+    }
+}
+
+/// The running roles of a cluster process.
+pub(super) struct Node {
+    pub(super) roles: Roles,
+    pub(super) requirements: Requirements,
+    cluster: Cluster,
+}
+
+impl Node {
+    /// Opens the stores and starts the roles. Other processes do not call them before
+    /// [`Self::join`].
+    pub(super) async fn open(
+        process: &Process<'_>,
+        me: Member,
+        mut metadata: Metadata,
+        data: &DataDir,
+        connector: &Connector,
+        quorum: watch::Receiver<Option<WriteQuorum>>,
+        problem: &MetadataProblem,
+    ) -> anyhow::Result<Self> {
+        let (config, shutdown, meta) = (process.config, process.shutdown, &process.meta);
+        let budget = process.memory_budget();
+        let catalog = process.open_catalog().await?;
+        check_channel_count(&**meta, &catalog, config.channels).await?;
+        let members = Members::follow(Arc::clone(meta), shutdown).await?;
+        let remote = RemoteNodes::new(metadata.cluster, config.name(), Arc::clone(&catalog));
+        let remote = Arc::new(remote.with_connector(connector.clone()));
+        let peers = Peers {
+            me: Arc::clone(&me.node),
+            members: members.clone(),
+            remote: Arc::clone(&remote),
+        };
+        // Before any role reads the clock.
+        timekeeping::keep(process.clock.clone(), data.clock(), Some(peers), shutdown).await;
+        let store = metadata.open_store(config, data, problem).await?;
+        let refilling = Arc::clone(&catalog).keep_ids_in_reserve().await?;
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(refilling)));
+        let (options, log_memory) = limit_log_memory(&config.quorum_wal, config.channels, &budget);
+        let components = holdfast_quorum_wal::Components {
+            meta: Arc::clone(meta),
+            connect: Arc::new(TcpConnect::new(connector.clone())),
+            cluster: metadata.cluster,
+            owner: ProcessId {
+                node: Arc::clone(&me.node),
+                incarnation: me.incarnation,
+            },
+            objects: config.log_store(metadata.cluster)?,
+        };
+        let wal = Arc::new(QuorumWal::open(options, components).await?);
+        let cluster = Cluster {
+            me,
+            metadata,
+            members,
+            owners: Owners::follow(Arc::clone(meta), shutdown).await?,
+            overrides: OverridesWatch::follow(Arc::clone(meta), shutdown).await?,
+            active: CoordinatorWatch::follow(Arc::clone(meta), shutdown).await?,
+            remote,
+            session_ttl: config.session_ttl,
+            coordinator_shutdown: shutdown.child(),
+        };
+        let backends = Backends {
+            catalog,
+            store,
+            wal,
+            budget,
+            log_memory,
+        };
+        let roles = process.start_roles(backends, Some(&cluster)).await?;
+        let requirements = Requirements {
+            me: cluster.me.clone(),
+            channels: config.channels,
+            members: cluster.members.clone(),
+            owners: cluster.owners.clone(),
+            active: cluster.active.clone(),
+            quorum,
+            queries: roles.reporter.queries.clone(),
+            rival: Arc::default(),
+        };
+        Ok(Self {
+            roles,
+            requirements,
+            cluster,
+        })
+    }
+
+    /// Registers this process as a member, so that others can find it until it leaves. `replaces`
+    /// is the incarnation of its previous start, if that is still registered.
+    pub(super) async fn join(
+        &self,
+        replaces: Option<u64>,
+        shutdown: &Shutdown,
+    ) -> anyhow::Result<Registration> {
+        let cluster = &self.cluster;
+        let me = Member {
+            leaving: self.is_drained(),
+            roles: self.available_roles(),
+            ..cluster.me.clone()
+        };
+        let (store, members) = (Arc::clone(&cluster.metadata.etcd), cluster.members.clone());
+        let joining =
+            Registration::new(store, members, me, replaces, cluster.session_ttl, shutdown);
+        let registered = joining.await.context("registering in etcd")?;
+        let rival = &self.requirements.rival;
+        rival.get_or_init(|| registered.name_conflict());
+        Ok(registered)
+    }
+
+    /// The roles that other processes may use now. A query-node is left out until it can answer.
+    fn available_roles(&self) -> Vec<MemberRole> {
+        let queries = self.requirements.queries.as_ref();
+        let begins = queries.is_some_and(|queries| queries.startup_work_left().is_some());
+        let roles = self.cluster.me.roles.iter().copied();
+        roles
+            .filter(|role| !begins || *role != MemberRole::QueryNode)
+            .collect()
+    }
+
+    /// Adds the query-node role to the registration once the query-node can answer.
+    async fn announce_query_node(&self, registration: &Registration) {
+        while self.available_roles() != self.cluster.me.roles {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        registration.change(|me| me.roles.clone_from(&self.cluster.me.roles));
+    }
+
+    fn is_drained(&self) -> bool {
+        self.cluster
+            .overrides
+            .now()
+            .drained
+            .contains(&self.cluster.me.node)
+    }
+
+    /// Keeps the registration of this process up to date. Never returns.
+    pub(super) async fn keep_registration_current<T>(&self, registration: &Registration) -> T {
+        let (never, ()) = tokio::join!(
+            self.follow_drain_override(registration),
+            self.announce_query_node(registration)
+        );
+        never
+    }
+
+    /// Marks this process as leaving while an operator has it drained, so that others take over its
+    /// work. Never returns.
+    async fn follow_drain_override<T>(&self, registration: &Registration) -> T {
+        let mut overrides = self.cluster.overrides.clone();
+        let mut last = None;
+        loop {
+            let drained = self.is_drained();
+            if last.replace(drained) != Some(drained) {
+                registration.change(|me| me.leaving = drained);
+                tracing::info!(drained, "operator overrides for this process");
+            }
+            overrides.changed().await;
+        }
+    }
+
+    /// Hands over the coordinator's election, then the channels. This process still answers calls
+    /// meanwhile.
+    pub(super) async fn leave(&self, registration: Registration) {
+        let leaving = async {
+            self.cluster.coordinator_shutdown.trigger();
+            self.cluster
+                .coordinator_shutdown
+                .drained(HAND_OVER_TIMEOUT)
+                .await;
+            registration.change(|me| me.leaving = true);
+            registration.wait_until_written().await;
+            let streams = self.roles.reporter.streams.as_ref();
+            if let Some(streams) = streams.filter(|_| self.has_successor()) {
+                // All processes may be stopped at once. Then no successor is left.
+                tokio::select! {
+                    _ = streams.handed_over(HAND_OVER_TIMEOUT) => {}
+                    () = self.without_successor() => {}
+                }
+            }
+        };
+        if tokio::time::timeout(HAND_OVER_TIMEOUT, leaving)
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "other processes did not take over in time: they will once this process has stopped"
+            );
+        }
+        // With a timeout, because etcd may be unreachable. The entry then expires with the session.
+        drop(tokio::time::timeout(LEAVE_TIMEOUT, registration.leave()).await);
+    }
+
+    async fn without_successor(&self) {
+        let mut members = self.cluster.members.clone();
+        loop {
+            members.mark_seen();
+            if !self.has_successor() {
+                return;
+            }
+            members.changed().await;
+        }
+    }
+
+    fn has_successor(&self) -> bool {
+        let owners = self.cluster.members.of(MemberRole::StreamNode);
+        let mut others = owners
+            .iter()
+            .filter(|other| other.node != self.cluster.me.node);
+        others.any(|other| !other.leaving)
+    }
+}
+
+/// Limits the log's window to its share of the memory budget, and reserves that share permanently.
+fn limit_log_memory(
+    options: &holdfast_quorum_wal::Options,
+    channels: u32,
+    budget: &Arc<MemoryBudget>,
+) -> (holdfast_quorum_wal::Options, Reservation) {
+    let part = budget.total() / WINDOW_SHARE / u64::from(channels);
+    let part = usize::try_from(part).unwrap_or(usize::MAX);
+    let options = holdfast_quorum_wal::Options {
+        window_bytes: options.window_bytes.min(part).max(1),
+        ..options.clone()
+    };
+    let bytes = options.window_bytes as u64 * u64::from(channels);
+    (options, budget.charge(MemoryKind::Wal, bytes))
+}

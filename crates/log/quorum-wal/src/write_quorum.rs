@@ -1,0 +1,280 @@
+//! Checks whether log-nodes can acknowledge writes: enough of them must answer, in enough zones,
+//! and have free space.
+//!
+//! The log-nodes are asked continuously, so that a process knows of a problem before a client tries
+//! to write.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use holdfast_meta::MetaStore;
+use holdfast_proto::internal::log_node::{
+    NodeState as ReportedState, StatusRequest, log_node_client::LogNodeClient,
+};
+
+use holdfast_tls::Connector;
+use holdfast_types::ChannelId;
+use holdfast_wal_protocol::meta::{NodeRegistration, NodeState};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
+
+use crate::{
+    Connect, TcpConnect, TrafficClass,
+    registry::{Nodes, Registry},
+};
+
+/// Time between two status requests to a log-node.
+const POLL_EVERY: Duration = Duration::from_secs(1);
+/// Timeout for the answer of a log-node.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A log-node counts as available for this long after its last answer, because a busy machine
+/// sometimes misses a request.
+const SILENCE_MAX: Duration = Duration::from_millis(2500);
+
+/// The state that a log-node reported last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DiskState {
+    Writable,
+    Full,
+    /// Its disk failed or lost data.
+    Unusable,
+}
+
+/// The number of log-nodes and zones that an acknowledgement needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct AckRule {
+    quorum: usize,
+    zones: usize,
+}
+
+impl AckRule {
+    /// Reads the rule from the newest segment of the first log, because only writers have the
+    /// settings. `None` before there is a log.
+    async fn of(registry: &Registry) -> Option<Self> {
+        let view = registry.view(ChannelId(0)).await.ok()?;
+        let copies = &view.last()?.1.copies;
+        Some(Self {
+            quorum: copies.quorum,
+            zones: copies.zones,
+        })
+    }
+}
+
+/// Whether log-nodes can acknowledge writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WriteQuorum {
+    /// Why no write can be acknowledged, if so.
+    pub problem: Option<String>,
+    /// Whether full disks are the only reason. Everything else works then, and writes are refused
+    /// with that reason.
+    pub is_full: bool,
+    /// Whether writes could be acknowledged at any time since this process started.
+    pub was_available: bool,
+}
+
+impl WriteQuorum {
+    fn evaluate(states: &[(&NodeRegistration, Option<DiskState>)], rule: AckRule) -> Self {
+        let suffices = |able: &dyn Fn(DiskState) -> bool| {
+            let able = states.iter().filter(|(node, state)| {
+                node.state == NodeState::ReadWrite && state.is_some_and(able)
+            });
+            let zones: BTreeMap<_, usize> = able.fold(BTreeMap::new(), |mut zones, (node, _)| {
+                *zones.entry(&node.zone.0).or_default() += 1;
+                zones
+            });
+            zones.values().sum::<usize>() >= rule.quorum && zones.len() >= rule.zones
+        };
+        if suffices(&|state| state == DiskState::Writable) {
+            return Self {
+                was_available: true,
+                ..Self::default()
+            };
+        }
+        let named = |wanted: Option<DiskState>| {
+            let nodes = states.iter().filter(|(_, state)| *state == wanted);
+            let names: Vec<&str> = nodes.map(|(node, _)| &*node.node).collect();
+            names.join(", ")
+        };
+        let mut why = Vec::new();
+        for (state, what) in [
+            (None, "no answer from"),
+            (Some(DiskState::Full), "no room on"),
+            (Some(DiskState::Unusable), "a bad disk in"),
+        ] {
+            let names = named(state);
+            if !names.is_empty() {
+                why.push(format!("{what} {names}"));
+            }
+        }
+        if why.is_empty() {
+            why.push(format!("{} are registered", states.len()));
+        }
+        let AckRule { quorum, zones } = rule;
+        Self {
+            problem: Some(format!(
+                "no write can be acknowledged, which takes {quorum} log-nodes in {zones} zones: {}",
+                why.join(", ")
+            )),
+            is_full: suffices(&|state| matches!(state, DiskState::Writable | DiskState::Full)),
+            was_available: false,
+        }
+    }
+}
+
+/// Checks the log-nodes and sends each new result, for as long as the future is polled.
+pub async fn watch_quorum(
+    store: Arc<dyn MetaStore>,
+    connector: Connector,
+    sender: watch::Sender<Option<WriteQuorum>>,
+) {
+    let connect = TcpConnect::new(connector);
+    let (seen, nodes) = watch::channel(Nodes::default());
+    let registry = Registry::new(store);
+    tokio::select! {
+        () = registry.clone().follow_nodes(seen) => {}
+        () = poll(nodes, &registry, &connect, &sender) => {}
+    }
+}
+
+async fn poll(
+    mut nodes: watch::Receiver<Nodes>,
+    registry: &Registry,
+    connect: &TcpConnect,
+    sender: &watch::Sender<Option<WriteQuorum>>,
+) {
+    let mut heard: BTreeMap<Arc<str>, (Instant, DiskState)> = BTreeMap::new();
+    let mut rule = AckRule {
+        quorum: 2,
+        zones: 1,
+    };
+    // Waits for the first list of log-nodes.
+    if nodes.changed().await.is_err() {
+        return;
+    }
+    loop {
+        let now = nodes.borrow_and_update().nodes.clone();
+        let answers = now.iter().map(|node| fetch_state(connect, node));
+        for (node, state) in now.iter().zip(join_all(answers).await) {
+            if let Some(state) = state {
+                heard.insert(Arc::clone(&node.node), (Instant::now(), state));
+            }
+        }
+        heard.retain(|_, (at, _)| at.elapsed() < SILENCE_MAX);
+        let states = now.iter();
+        let states: Vec<_> = states
+            .map(|node| (node, heard.get(&node.node).map(|(_, state)| *state)))
+            .collect();
+        let mut quorum = WriteQuorum::evaluate(&states, rule);
+        if quorum.problem.is_some() || sender.borrow().is_none() {
+            rule = AckRule::of(registry).await.unwrap_or(rule);
+            quorum = WriteQuorum::evaluate(&states, rule);
+        }
+        sender.send_if_modified(|last| {
+            let was_available = last.as_ref().is_some_and(|last| last.was_available);
+            let quorum = Some(WriteQuorum {
+                was_available: was_available || quorum.was_available,
+                ..quorum
+            });
+            let is_news = *last != quorum;
+            *last = quorum;
+            is_news
+        });
+        // When a node registers, all are asked immediately.
+        let _either = timeout(POLL_EVERY, nodes.changed()).await;
+    }
+}
+
+async fn fetch_state(connect: &TcpConnect, node: &NodeRegistration) -> Option<DiskState> {
+    let channel = connect
+        .shared(&node.address, TrafficClass::Heartbeats)
+        .ok()?;
+    let mut client = LogNodeClient::new(channel);
+    let asked = client.status(StatusRequest { without_logs: true });
+    let status = timeout(ANSWER_TIMEOUT, asked)
+        .await
+        .ok()?
+        .ok()?
+        .into_inner();
+    // Another node may have its address by now.
+    if status.node != *node.node {
+        return None;
+    }
+    Some(match status.state() {
+        ReportedState::ReadWrite => DiskState::Writable,
+        ReportedState::Full => DiskState::Full,
+        ReportedState::Unspecified | ReportedState::ReadOnly | ReportedState::DataLoss => {
+            DiskState::Unusable
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_wal_protocol::{StorageId, Zone};
+
+    use super::*;
+
+    const RULE: AckRule = AckRule {
+        quorum: 2,
+        zones: 2,
+    };
+
+    fn node(name: &str, zone: &str) -> NodeRegistration {
+        NodeRegistration {
+            node: name.into(),
+            address: "127.0.0.1:1".into(),
+            zone: Zone(zone.into()),
+            storage: StorageId([1; 16]),
+            generation: 1,
+            state: NodeState::ReadWrite,
+            free_bytes: 1,
+            total_bytes: 1,
+        }
+    }
+
+    #[track_caller]
+    fn check(states: [Option<DiskState>; 3], is_full: bool, expect: Option<&str>) {
+        let nodes = [node("a", "1"), node("b", "2"), node("c", "2")];
+        let states: Vec<_> = nodes.iter().zip(states).collect();
+        let quorum = WriteQuorum::evaluate(&states, RULE);
+        assert_eq!(
+            (quorum.is_full, quorum.was_available),
+            (is_full, expect.is_none())
+        );
+        match (&quorum.problem, expect) {
+            (None, None) => {}
+            (Some(problem), Some(expect)) => assert!(problem.ends_with(expect), "{problem}"),
+            (problem, _) => panic!("{problem:?}"),
+        }
+    }
+
+    #[test]
+    fn two_writable_log_nodes_in_two_zones_are_enough() {
+        let writable = Some(DiskState::Writable);
+        check([writable, writable, writable], false, None);
+        check([writable, None, writable], false, None);
+        check(
+            [None, writable, writable],
+            false,
+            Some(": no answer from a"),
+        );
+        check([writable, None, None], false, Some(": no answer from b, c"));
+        let full = Some(DiskState::Full);
+        check([writable, full, full], true, Some(": no room on b, c"));
+        check(
+            [None, full, full],
+            false,
+            Some(": no answer from a, no room on b, c"),
+        );
+        let bad = Some(DiskState::Unusable);
+        check([writable, bad, bad], false, Some(": a bad disk in b, c"));
+    }
+
+    #[test]
+    fn a_cluster_without_log_nodes_says_so() {
+        let quorum = WriteQuorum::evaluate(&[], RULE);
+        assert!(quorum.problem.unwrap().ends_with(": 0 are registered"));
+    }
+}

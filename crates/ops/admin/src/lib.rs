@@ -1,0 +1,26 @@
+//! What operators ask of a running server or cluster. Functions return values and print nothing, so
+//! that the command line, the HTTP endpoints and the public port can share them.
+//!
+//! | module           | responsibility                                                 |
+//! |------------------|----------------------------------------------------------------|
+//! | `client`         | [`ClusterClient`]: connections to etcd and to the processes    |
+//! | [`status`]       | the nodes, their work, and current problems                    |
+//! | [`nodes`]        | drains nodes and moves channels                                |
+//! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
+//! | [`report`]       | what one process reports about its own work                    |
+//! | [`requirements`] | whether one process can do its work                            |
+//! | `process_status` | collects the reports of all processes                          |
+//! | [`http`]         | a client for the HTTP endpoints of a process                   |
+
+mod client;
+pub mod http;
+pub mod nodes;
+mod process_status;
+pub mod report;
+pub mod requirements;
+pub mod status;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod wal;
+
+pub use client::ClusterClient;

@@ -1,0 +1,158 @@
+//! Asks the processes of a cluster for their status, each at its `http_address`.
+
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc};
+
+use anyhow::{Context, ensure};
+use holdfast_members::Member;
+
+use crate::{
+    http::{self, HttpClient},
+    report::Report,
+};
+
+/// The status of one process.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ProcessStatus {
+    pub(super) report: Report,
+    /// Why it is not ready, if so.
+    pub(super) not_ready: Option<String>,
+    /// Whether its last request to the object store failed.
+    pub(super) store_is_failing: bool,
+}
+
+/// The status of each process by name, or why it could not be read.
+pub(super) type ProcessStatuses = BTreeMap<Arc<str>, Result<ProcessStatus, String>>;
+
+/// Asks all members at the same time.
+pub(super) async fn fetch_all(
+    members: &[Member],
+    client: &HttpClient,
+) -> anyhow::Result<ProcessStatuses> {
+    let mut asked = Vec::new();
+    for member in members {
+        let (node, member, client) = (Arc::clone(&member.node), member.clone(), client.clone());
+        asked.push((
+            node,
+            tokio::task::spawn_blocking(move || fetch(&client, &member)),
+        ));
+    }
+    let mut statuses = ProcessStatuses::new();
+    for (node, asking) in asked {
+        statuses.insert(node, asking.await?);
+    }
+    Ok(statuses)
+}
+
+fn fetch(client: &HttpClient, member: &Member) -> Result<ProcessStatus, String> {
+    let at = &*member.http_address;
+    let status = fetch_report(client, at).and_then(|report| {
+        let who = &report.node;
+        ensure!(
+            who.is_empty() || **who == *member.node,
+            "{who} answers at {at}"
+        );
+        let not_ready = http::get(client, at, "/readyz").err();
+        let metrics = http::get(client, at, "/metrics").unwrap_or_default();
+        Ok(ProcessStatus {
+            report,
+            not_ready: not_ready.map(|why| {
+                format!("{why:#}")
+                    .trim_start_matches("not ready: ")
+                    .to_owned()
+            }),
+            store_is_failing: metrics
+                .lines()
+                .any(|line| line == "holdfast_storage_failing 1"),
+        })
+    });
+    status.map_err(|problem| {
+        let problem = match is_timeout(&problem) {
+            true => format!("{at} is silent"),
+            false => format!("{problem:#}"),
+        };
+        match is_only_local(member) {
+            true => format!("{problem}; its http_address must be one that other machines reach"),
+            false => problem,
+        }
+    })
+}
+
+/// Whether a timeout was the cause. The system's text for that would not help the reader.
+fn is_timeout(problem: &anyhow::Error) -> bool {
+    let causes = problem
+        .chain()
+        .filter_map(|cause| cause.downcast_ref::<io::Error>());
+    let mut kinds = causes.map(io::Error::kind);
+    kinds.any(|kind| matches!(kind, io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut))
+}
+
+/// Whether a process that other machines can reach serves its status only on its own machine.
+fn is_only_local(member: &Member) -> bool {
+    let is_local = |address: &str| {
+        let address = address.parse::<SocketAddr>();
+        address.is_ok_and(|address| address.ip().is_loopback())
+    };
+    is_local(&member.http_address) && !is_local(&member.address)
+}
+
+/// The report of a process about its work.
+pub(super) fn fetch_report(client: &HttpClient, http_address: &str) -> anyhow::Result<Report> {
+    let body = http::get(client, http_address, "/status")?;
+    serde_json::from_str(&body).context("invalid answer from /status")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::{http::tests::answer_once, testing::member};
+
+    /// The result for node `a` if the process at its address answers with this name. No name: it
+    /// does not answer.
+    async fn status_from(answer: Option<&str>, address: &str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut node = member("a", "z", &[]);
+        node.http_address = listener.local_addr().unwrap().to_string().into();
+        node.address = address.into();
+        let body = answer.map(|name| {
+            let report = Report {
+                node: name.to_owned(),
+                ..Report::default()
+            };
+            serde_json::to_string(&report).unwrap()
+        });
+        let serving = std::thread::spawn(move || {
+            let Some(body) = body else {
+                return Some(listener);
+            };
+            for _ in 0..if body.contains("\"a\"") { 3 } else { 1 } {
+                answer_once(&listener, &format!("HTTP/1.0 200 OK\r\n\r\n{body}"));
+            }
+            None
+        });
+        let status = fetch_all(&[node], &HttpClient::without_check())
+            .await
+            .unwrap()
+            .remove("a")
+            .unwrap();
+        drop(serving.join().unwrap());
+        status.map_or_else(
+            |problem| problem,
+            |status| format!("{:?}", status.not_ready),
+        )
+    }
+
+    #[tokio::test]
+    async fn a_status_of_another_process_is_refused() {
+        assert_eq!(status_from(Some("a"), "127.0.0.1:1").await, "None");
+        let other = status_from(Some("b"), "10.0.0.1:1").await;
+        assert!(other.starts_with("b answers at 127.0.0.1:"), "{other}");
+        assert!(
+            other.ends_with("must be one that other machines reach"),
+            "{other}"
+        );
+        let silent = status_from(None, "127.0.0.1:1").await;
+        assert!(silent.ends_with(" is silent"), "{silent}");
+    }
+}

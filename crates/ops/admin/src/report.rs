@@ -1,0 +1,303 @@
+//! The report of a process about its work, for operators: served at `/status`, and read by
+//! `holdfast ctl`.
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+
+use holdfast_members::{Member, MemberRole, Members, placement};
+use holdfast_meta::{Catalog, CatalogSnapshot, CollectionMeta};
+use holdfast_node_api::QueryNode;
+use holdfast_query_node::QueryNodeService;
+use holdfast_stream_node::{ChannelRole, ChannelStatus, StreamNodeService};
+use holdfast_types::{Code, CollectionId, Failure};
+use serde::{Deserialize, Serialize};
+
+/// The work of one process. Missing keys get defaults, because another version may not report them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// Name of the process.
+    pub node: String,
+    /// Channels that it owns, or for which it is a standby.
+    pub(crate) channels: Vec<ChannelReport>,
+    /// Collections whose flushed rows it serves.
+    pub(crate) collections: Vec<CollectionReport>,
+    /// Collections that it can't serve, or only in part.
+    pub(crate) problems: Vec<ProblemReport>,
+    /// The members of the cluster that it knows. `holdfast ctl status` uses them while etcd is
+    /// unavailable.
+    pub(crate) members: Vec<MemberReport>,
+    /// The address of its public API if everybody who reaches it may do everything.
+    pub open_to_all: Option<SocketAddr>,
+}
+
+impl Report {
+    /// Numbers of the channels that it owns.
+    pub(crate) fn owned(&self) -> impl Iterator<Item = u32> {
+        let owned = self.channels.iter().filter(|c| c.part == Ownership::Owner);
+        owned.map(|channel| channel.channel)
+    }
+
+    /// Keeps only the collections for whose database and name `is_seen` is true.
+    pub fn only(mut self, is_seen: impl Fn(&str, &str) -> bool) -> Self {
+        self.collections.retain(|c| is_seen(&c.database, &c.name));
+        self.problems.retain(|c| is_seen(&c.database, &c.name));
+        self
+    }
+}
+
+/// The state of a channel in one process.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ChannelReport {
+    pub(crate) channel: u32,
+    pub(crate) part: Ownership,
+    /// Epoch of the owner; 0 for a standby.
+    pub(crate) epoch: u64,
+    /// Position of the last log record that it has applied.
+    pub(crate) applied: u64,
+}
+
+/// The relation of a process to a channel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Ownership {
+    /// It owns the channel and takes its writes.
+    Owner,
+    /// It is a standby that can take over at once.
+    Hot,
+    /// It is a standby that has not caught up yet.
+    Cold,
+}
+
+/// The part of a collection that a query-node must serve.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CollectionReport {
+    pub(crate) id: i64,
+    #[serde(default)]
+    pub(crate) database: String,
+    pub(crate) name: String,
+    /// Number of replicas that were requested.
+    pub(crate) replicas: u32,
+    pub(crate) segments: usize,
+    pub(crate) rows: u64,
+    pub(crate) bytes: u64,
+    /// Number of segments that it must still open.
+    pub(crate) opening: usize,
+}
+
+/// Why a collection can't be served.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ProblemReport {
+    pub(crate) id: i64,
+    #[serde(default)]
+    pub(crate) database: String,
+    pub(crate) name: String,
+    pub(crate) problem: String,
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct MemberReport {
+    pub(crate) node: String,
+    pub(crate) incarnation: u64,
+    pub(crate) zone: String,
+    pub(crate) roles: Vec<String>,
+    pub(crate) address: String,
+    pub(crate) public_address: String,
+    pub(crate) http_address: String,
+    pub(crate) weight: f64,
+    pub(crate) leaving: bool,
+    pub(crate) version: String,
+}
+
+/// Names of the roles.
+const ROLE_NAMES: [(MemberRole, &str); 5] = [
+    (MemberRole::Proxy, "proxy"),
+    (MemberRole::Coordinator, "coordinator"),
+    (MemberRole::StreamNode, "stream-node"),
+    (MemberRole::QueryNode, "query-node"),
+    (MemberRole::Worker, "worker"),
+];
+
+/// Name of a role.
+pub(crate) fn role_name(role: MemberRole) -> &'static str {
+    let named = ROLE_NAMES.iter().find(|(known, _)| *known == role);
+    named.expect("every role has a name").1
+}
+
+impl From<&Member> for MemberReport {
+    fn from(member: &Member) -> Self {
+        let roles = member.roles.iter().map(|role| role_name(*role).to_owned());
+        Self {
+            node: member.node.to_string(),
+            incarnation: member.incarnation,
+            zone: member.zone.to_string(),
+            roles: roles.collect(),
+            address: member.address.to_string(),
+            public_address: member.public_address.to_string(),
+            http_address: member.http_address.to_string(),
+            weight: member.weight,
+            leaving: member.leaving,
+            version: member.version.to_string(),
+        }
+    }
+}
+
+impl From<MemberReport> for Member {
+    fn from(report: MemberReport) -> Self {
+        let is_named = |name: &str| report.roles.iter().any(|role| role == name);
+        let roles = ROLE_NAMES.iter().filter(|(_, name)| is_named(name));
+        Self {
+            roles: roles.map(|(role, _)| *role).collect(),
+            node: report.node.into(),
+            incarnation: report.incarnation,
+            zone: report.zone.into(),
+            address: report.address.into(),
+            public_address: report.public_address.into(),
+            http_address: report.http_address.into(),
+            weight: report.weight,
+            leaving: report.leaving,
+            version: report.version.into(),
+        }
+    }
+}
+
+/// The sources of a process's report.
+#[derive(Clone)]
+pub struct Reporter {
+    /// Name of the process.
+    pub me: Arc<str>,
+    /// The members of its cluster.
+    pub members: Members,
+    /// The definitions.
+    pub catalog: Arc<Catalog>,
+    /// Its stream-node, if it has that role.
+    pub streams: Option<Arc<StreamNodeService>>,
+    /// Its query-node, if it has that role.
+    pub queries: Option<Arc<QueryNodeService>>,
+    /// See [`Report::open_to_all`].
+    pub open_to_all: Option<SocketAddr>,
+}
+
+impl Reporter {
+    /// One line for each shard that can't be served because a file is damaged or missing.
+    pub fn damaged(&self) -> Vec<String> {
+        let flushed = self.queries.iter().flat_map(|queries| queries.damaged());
+        // The stream-node's message replaces the query-node's: it knows that a manifest is damaged,
+        // and what to do.
+        let owned = self.streams.iter().flat_map(|streams| streams.damaged());
+        let shards = BTreeMap::from_iter(flushed.chain(owned));
+        shards.into_values().map(|why| why.to_string()).collect()
+    }
+
+    /// Creates the report.
+    pub async fn report(self) -> Report {
+        let Self {
+            me,
+            members,
+            catalog,
+            streams,
+            queries,
+            open_to_all,
+        } = self;
+        let members = members.now();
+        let mut problems = BTreeMap::new();
+        let mut collections = Vec::new();
+        if let Some(queries) = &queries {
+            collections = served(&catalog, &**queries, &members, &me, &mut problems).await;
+        }
+        // As in `damaged`, the stream-node's message wins.
+        let owned = streams.iter().flat_map(|streams| streams.damaged());
+        problems.extend(owned.map(|(shard, failure)| (shard.collection, failure)));
+        let channel_statuses = streams
+            .iter()
+            .flat_map(|streams| streams.channel_statuses());
+        let catalog = catalog.snapshot();
+        let problem = |(id, failure): (CollectionId, Failure)| {
+            let meta = catalog.collection(id);
+            ProblemReport {
+                id: id.0,
+                database: meta.map_or_else(String::new, |meta| database(&catalog, meta)),
+                name: meta.map_or_else(|| id.to_string(), |meta| meta.name.clone()),
+                problem: failure.message,
+            }
+        };
+        Report {
+            node: me.to_string(),
+            channels: channel_statuses.map(Into::into).collect(),
+            collections,
+            problems: problems.into_iter().map(problem).collect(),
+            members: members.iter().map(Into::into).collect(),
+            open_to_all,
+        }
+    }
+}
+
+impl From<ChannelStatus> for ChannelReport {
+    fn from(status: ChannelStatus) -> Self {
+        let (part, epoch) = match status.role {
+            ChannelRole::Owner(epoch) => (Ownership::Owner, epoch.0),
+            ChannelRole::Hot => (Ownership::Hot, 0),
+            ChannelRole::Cold => (Ownership::Cold, 0),
+        };
+        Self {
+            channel: status.channel.0,
+            part,
+            epoch,
+            applied: status.applied.0,
+        }
+    }
+}
+
+/// The name of a collection's database.
+fn database(catalog: &CatalogSnapshot, collection: &CollectionMeta) -> String {
+    let found = catalog.database_by_id(collection.database);
+    found.map_or_else(String::new, |database| database.name.clone())
+}
+
+/// Reports what a query-node must serve, and adds collections that it can't serve to `problems`.
+/// Segments that it still has open although another node serves them now are left out.
+async fn served(
+    catalog: &Catalog,
+    queries: &dyn QueryNode,
+    members: &[Member],
+    me: &str,
+    problems: &mut BTreeMap<CollectionId, Failure>,
+) -> Vec<CollectionReport> {
+    let mut served = Vec::new();
+    let catalog = catalog.snapshot();
+    for meta in catalog.collections() {
+        let Some(load) = &meta.load else { continue };
+        let asked = async {
+            let progress = queries.progress(meta.id).await?;
+            Ok((progress, queries.segments(meta.id).await?))
+        };
+        let (progress, mut segments) = match asked.await {
+            Ok(answer) => answer,
+            Err(failure) => {
+                let failure: Failure = failure;
+                // The collection is not loaded here yet, or was released: nothing to report.
+                if !matches!(
+                    failure.code,
+                    Code::CollectionNotLoaded | Code::CollectionNotFound
+                ) {
+                    problems.insert(meta.id, failure);
+                }
+                continue;
+            }
+        };
+        let placement = placement(members, catalog.resource_groups(), Some(load));
+        let prepared = placement.prepare();
+        segments.retain(|segment| prepared.nodes(segment.id).contains(&me));
+        served.push(CollectionReport {
+            id: meta.id.0,
+            database: database(&catalog, meta),
+            name: meta.name.clone(),
+            replicas: load.replicas,
+            segments: segments.len(),
+            rows: segments.iter().map(|s| s.rows).sum(),
+            bytes: segments.iter().map(|s| s.bytes).sum(),
+            opening: progress.total.saturating_sub(progress.loaded),
+        });
+    }
+    served
+}

@@ -1,0 +1,244 @@
+//! Decides whether this process can do its work, and reports what it is missing from other
+//! processes.
+//!
+//! A restarted process may only wait for things that exist already or appear without help. It must
+//! never wait for something that needs the restart of the next process, or a rolling restart would
+//! get stuck.
+
+use std::sync::{Arc, OnceLock};
+
+use holdfast_members::{CoordinatorWatch, Member, MemberRole, Members, Owners};
+use holdfast_query_node::QueryNodeService;
+use holdfast_quorum_wal::write_quorum::WriteQuorum;
+use holdfast_types::ChannelId;
+use tokio::sync::watch;
+
+/// The sources that show whether this process can do its work.
+#[derive(Clone)]
+pub struct Requirements {
+    /// This process.
+    pub me: Member,
+    /// Number of channels.
+    pub channels: u32,
+    /// The members of the cluster.
+    pub members: Members,
+    /// The owners of the channels.
+    pub owners: Owners,
+    /// The active coordinator.
+    pub active: CoordinatorWatch,
+    /// `None` until the log-nodes have first been asked.
+    pub quorum: watch::Receiver<Option<WriteQuorum>>,
+    /// Its query-node, if it has that role.
+    pub queries: Option<Arc<QueryNodeService>>,
+    /// Set once this process is registered: the address of another process with the same name, if
+    /// there is one.
+    pub rival: Arc<OnceLock<watch::Receiver<Option<Arc<str>>>>>,
+}
+
+impl Requirements {
+    /// Reasons why this process can't do its work.
+    pub fn missing(&self) -> Vec<String> {
+        let mut missing = Vec::new();
+        if let Some(address) = self.rival.get().and_then(|rival| rival.borrow().clone()) {
+            missing.push(format!(
+                "another process has the name of this node, at {address}"
+            ));
+        }
+        if let Some(left) = self
+            .queries
+            .as_ref()
+            .and_then(|queries| queries.startup_work_left())
+        {
+            missing.push(left);
+        }
+        let (serves, owns) = (
+            self.me.has(MemberRole::Proxy),
+            self.me.has(MemberRole::StreamNode),
+        );
+        if serves || owns {
+            missing.extend(self.quorum_problem(|quorum| owns || !quorum.is_full));
+        }
+        if serves {
+            missing.extend(self.unowned());
+            if self.members.of(MemberRole::QueryNode).is_empty() {
+                missing.push("no query-node can answer".to_owned());
+            }
+        }
+        missing
+    }
+
+    /// Problems elsewhere that this process notices although it can do its own work.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.me.has(MemberRole::Proxy) {
+            if self
+                .active
+                .now()
+                .is_none_or(|active| !self.is_member(&active.node))
+            {
+                warnings.push("no coordinator is active: definitions can't be changed".to_owned());
+            }
+            warnings.extend(self.quorum_problem(|quorum| quorum.is_full));
+        }
+        let silent = self
+            .queries
+            .iter()
+            .flat_map(|queries| queries.unreadable_logs());
+        warnings.extend(silent.map(|channel| {
+            format!("the log of channel {channel} can't be read: reads of its collections may wait")
+        }));
+        warnings
+    }
+
+    fn is_member(&self, node: &str) -> bool {
+        self.members.named(node).is_some()
+    }
+
+    fn quorum_problem(&self, counts: impl Fn(&WriteQuorum) -> bool) -> Option<String> {
+        match &*self.quorum.borrow() {
+            None => Some("the log-nodes have not answered yet".to_owned())
+                .filter(|_| counts(&WriteQuorum::default())),
+            Some(quorum) => quorum.problem.clone().filter(|_| counts(quorum)),
+        }
+    }
+
+    fn unowned(&self) -> impl Iterator<Item = String> {
+        let owners = self.owners.now();
+        let has_owner = move |channel: &ChannelId| {
+            owners
+                .get(channel)
+                .is_some_and(|owner| self.is_member(&owner.node))
+        };
+        let unowned = (0..self.channels).map(ChannelId);
+        let unowned = unowned.filter(move |channel| !has_owner(channel));
+        unowned.map(|channel| format!("no stream-node owns channel {channel}"))
+    }
+}
+
+/// Reasons why a process that is only a log-node can't do its work. It is ready although it has
+/// never reached enough other log-nodes: when a cluster starts, one log-node must be the first.
+pub fn log_node_problems(quorum: &watch::Receiver<Option<WriteQuorum>>) -> Vec<String> {
+    let quorum = quorum.borrow();
+    let lost = quorum.as_ref().filter(|quorum| quorum.was_available);
+    lost.and_then(|quorum| quorum.problem.clone())
+        .into_iter()
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use holdfast_members::{ActiveCoordinator, CoordinatorElection, Owner};
+    use holdfast_types::Epoch;
+
+    use super::*;
+    use crate::testing::member;
+
+    /// A process with these roles in a cluster with these members. Node `s` owns the only channel,
+    /// and `c` is the active coordinator.
+    fn requirements(roles: &[MemberRole], others: &[Member], quorum: WriteQuorum) -> Requirements {
+        let me = member("me", "z", roles);
+        let members: Vec<Member> = others.iter().cloned().chain([me.clone()]).collect();
+        let owner = Owner {
+            epoch: Epoch(1),
+            node: "s".into(),
+        };
+        let elected = ActiveCoordinator {
+            node: "c".into(),
+            incarnation: 1,
+        };
+        let seated = CoordinatorElection {
+            elected: Some(elected),
+            revision: 1,
+        };
+        Requirements {
+            me,
+            channels: 1,
+            members: Members::from_watch(watch::channel(members.into()).1),
+            owners: Owners::from_watch(
+                watch::channel(Arc::new(BTreeMap::from([(ChannelId(0), owner)]))).1,
+            ),
+            active: CoordinatorWatch::from_watch(watch::channel(Arc::new(seated)).1),
+            quorum: watch::channel(Some(quorum)).1,
+            queries: None,
+            rival: Arc::default(),
+        }
+    }
+
+    fn others() -> [Member; 3] {
+        [
+            member("c", "z", &[MemberRole::Coordinator]),
+            member("q", "z", &[MemberRole::QueryNode]),
+            member("s", "z", &[MemberRole::StreamNode]),
+        ]
+    }
+
+    fn lost(is_full: bool) -> WriteQuorum {
+        WriteQuorum {
+            problem: Some("no write".to_owned()),
+            is_full,
+            was_available: true,
+        }
+    }
+
+    #[test]
+    fn a_proxy_needs_stream_nodes_and_query_nodes_but_no_coordinator() {
+        let proxy =
+            |others: &[Member]| requirements(&[MemberRole::Proxy], others, WriteQuorum::default());
+        let all = proxy(&others());
+        assert_eq!((all.missing(), all.warnings()), (vec![], vec![]));
+        let none = proxy(&others()[1..]);
+        assert_eq!(none.missing(), [""; 0]);
+        assert!(none.warnings()[0].starts_with("no coordinator is active"));
+        assert_eq!(
+            proxy(&others()[..2]).missing(),
+            ["no stream-node owns channel 0"]
+        );
+        let [coordinator, _, owner] = others();
+        assert_eq!(
+            proxy(&[coordinator, owner]).missing(),
+            ["no query-node can answer"]
+        );
+    }
+
+    #[test]
+    fn proxies_and_stream_nodes_need_log_nodes_but_full_ones_still_allow_reads() {
+        let with = |role, quorum| requirements(&[role], &others(), quorum);
+        for role in [MemberRole::Proxy, MemberRole::StreamNode] {
+            assert_eq!(with(role, lost(false)).missing(), ["no write"]);
+        }
+        let reads = with(MemberRole::Proxy, lost(true));
+        assert_eq!(
+            (reads.missing(), reads.warnings()),
+            (vec![], vec!["no write".to_owned()])
+        );
+        assert_eq!(
+            with(MemberRole::StreamNode, lost(true)).missing(),
+            ["no write"]
+        );
+        assert_eq!(with(MemberRole::Worker, lost(false)).missing(), [""; 0]);
+    }
+
+    #[test]
+    fn a_log_node_does_not_wait_for_others_that_it_never_reached() {
+        let problems = |quorum| log_node_problems(&watch::channel(quorum).1);
+        assert_eq!(problems(None), [""; 0]);
+        assert_eq!(problems(Some(lost(false))), ["no write"]);
+        let never = WriteQuorum {
+            was_available: false,
+            ..lost(false)
+        };
+        assert_eq!(problems(Some(never)), [""; 0]);
+    }
+
+    #[test]
+    fn a_process_whose_name_another_has_is_not_ready() {
+        let worker = requirements(&[MemberRole::Worker], &[], WriteQuorum::default());
+        let (sender, rival) = watch::channel(Some("10.0.0.1:1".into()));
+        worker.rival.set(rival).unwrap();
+        assert!(worker.missing()[0].ends_with("at 10.0.0.1:1"));
+        sender.send_replace(None);
+        assert_eq!(worker.missing(), [""; 0]);
+    }
+}

@@ -1,0 +1,160 @@
+//! The status of a server or a cluster: the nodes, their work, and current problems.
+//!
+//! The JSON of these types is what `holdfast ctl status --json` prints, so keys are never renamed.
+
+pub(crate) mod read;
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::wal::DamagedLog;
+
+/// The status of a server or a cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// The processes, then the log-nodes, then drained nodes that are not running.
+    pub nodes: Vec<NodeStatus>,
+    /// Name of the active coordinator.
+    pub coordinator: Option<String>,
+    /// The channels that some process owns or follows.
+    pub channels: Vec<ChannelStatus>,
+    /// The collections, by name.
+    pub collections: Vec<CollectionStatus>,
+    /// Collections that some or all nodes cannot serve.
+    pub problems: Vec<CollectionProblem>,
+    /// Processes whose last request to the object store failed.
+    pub without_object_store: Vec<String>,
+    /// Proxies that other machines can reach and that require no login.
+    pub open_to_all: Vec<String>,
+    /// Why etcd could not be read. Log-nodes, logs and overrides are missing then.
+    pub etcd_problem: Option<String>,
+    /// The process that listed the members in that case.
+    pub reported_by: Option<String>,
+    /// The logs. `None` without etcd, as for a standalone server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub logs: Option<Vec<LogStatus>>,
+    /// The logs whose metadata can't be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damaged_logs: Option<Vec<DamagedLog>>,
+}
+
+/// A process or a log-node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeStatus {
+    /// Its name.
+    pub node: String,
+    /// Its failure domain.
+    pub zone: String,
+    /// The names of its roles, or `standalone`.
+    pub roles: Vec<String>,
+    /// Its state in a few words, such as `ok`.
+    pub state: String,
+    /// Version of its program.
+    pub version: String,
+    /// Its address for other processes; empty for a standalone server.
+    pub address: String,
+    /// `None` for a log-node.
+    #[serde(flatten)]
+    pub process: Option<ProcessDetails>,
+}
+
+/// The details of a process other than a log-node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ProcessDetails {
+    /// Whether it is handing over its work.
+    pub leaving: bool,
+    /// Whether an operator has drained it.
+    pub drained: bool,
+    /// Its address for clients, if it is a proxy.
+    pub public_address: String,
+    /// The address of its HTTP endpoints.
+    pub http_address: String,
+    /// Its share of the work.
+    pub weight: f64,
+    /// Whether it answered.
+    pub answers: bool,
+    /// Why it did not answer, or is not ready.
+    pub problem: Option<String>,
+    /// The address at which it serves clients without a login, if other machines can reach it.
+    pub open_at: Option<SocketAddr>,
+}
+
+/// A channel, as the stream-nodes report it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ChannelStatus {
+    /// Its number.
+    pub channel: u32,
+    /// Epoch of its owner.
+    pub epoch: Option<u64>,
+    /// Name of its owner.
+    pub owner: Option<String>,
+    /// Position of the last log record that the owner has applied.
+    pub applied: Option<u64>,
+    /// The nodes that follow its log.
+    pub standbys: Vec<Standby>,
+    /// The node to which an operator has moved it.
+    pub moved_to: Option<String>,
+}
+
+/// A stream-node that follows the log of a channel.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Standby {
+    /// Its name.
+    pub node: String,
+    /// Whether it can take over at once.
+    pub hot: bool,
+    /// Number of records by which it lags behind the owner, if there is one.
+    pub behind: Option<u64>,
+}
+
+/// A collection, and the query-nodes that serve it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct CollectionStatus {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: i64,
+    /// Number of replicas that were requested.
+    pub replicas: u32,
+    /// Its flushed rows by query-node.
+    pub nodes: Vec<ServedPart>,
+}
+
+/// The part of a collection that one query-node serves.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ServedPart {
+    /// Name of the node.
+    pub node: String,
+    /// Number of segments.
+    pub segments: usize,
+    /// Number of rows in them.
+    pub rows: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// Number of segments that it must still open.
+    pub opening: usize,
+}
+
+/// Why a collection can't be served.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CollectionProblem {
+    /// Name of the collection.
+    pub name: String,
+    /// Its id.
+    pub id: i64,
+    /// What is wrong.
+    pub problem: String,
+    /// The nodes that report this.
+    pub nodes: Vec<String>,
+}
+
+/// The copies of a log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LogStatus {
+    /// Its number.
+    pub log: u32,
+    /// The segments that lack a copy.
+    pub under_replicated: Vec<u64>,
+}

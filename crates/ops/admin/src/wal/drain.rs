@@ -1,0 +1,165 @@
+//! Prepares the removal of a log-node without losing a copy.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, bail};
+use holdfast_meta::{MetaStore, Txn, TxnOutcome};
+use holdfast_proto::internal::log_node::NodeState as ReportedState;
+use holdfast_quorum_wal::Registry;
+use holdfast_wal_protocol::{
+    StorageId,
+    meta::{NodeRegistration, NodeState, node_key},
+    place::{CopyRule, place},
+};
+
+use super::{ClusterClient, Survey, read_complete_survey};
+
+/// Time between two checks of whether the node is still needed.
+const POLL_EVERY: Duration = Duration::from_secs(1);
+
+/// Options of [`drain`].
+#[derive(Clone, Copy, Debug)]
+pub struct DrainOptions {
+    /// Cancels an earlier drain.
+    pub cancel: bool,
+    /// Waits until no segment needs the node.
+    pub wait: bool,
+    /// Drains even if no other node can take the copies yet.
+    pub force: bool,
+}
+
+/// Gives a log-node no new segments. Returns log and number of the segments that still need it.
+///
+/// # Errors
+/// There is no such node, no other can take its copies, or etcd does not answer.
+pub async fn drain(
+    client: &ClusterClient,
+    name: &str,
+    how: DrainOptions,
+) -> anyhow::Result<Vec<(u32, u64)>> {
+    let store = &client.store;
+    let key = node_key(name);
+    let storage = loop {
+        let Some(found) = store.get(&key).await? else {
+            bail!("there is no log-node {name}: holdfast ctl wal status lists them");
+        };
+        let mut node = NodeRegistration::decode(&key, &found.value)?;
+        let state = match (node.state, how.cancel) {
+            (NodeState::ReadWrite, false) => {
+                check_drainable(&read_complete_survey(client).await?, name, how.force)?;
+                NodeState::Drain
+            }
+            (NodeState::Drain, true) => match read_complete_survey(client)
+                .await?
+                .reported_state(node.storage)
+            {
+                Some(ReportedState::ReadOnly) => NodeState::ReadOnly,
+                _ => NodeState::ReadWrite,
+            },
+            (NodeState::ReadOnly | NodeState::DataLoss, true) => {
+                bail!("{name} can't be given new segments: its disk failed or lost data")
+            }
+            // It already has this state, or there is no drain to cancel.
+            (state, _) => state,
+        };
+        if state == node.state {
+            break node.storage;
+        }
+        node.state = state;
+        let txn = Txn::new()
+            .expect_unchanged(&key, Some(&found))
+            .put(&key, node.encode(&key));
+        let outcome = store.txn(txn).await.context("etcd")?;
+        if let TxnOutcome::Done { .. } = outcome {
+            break node.storage;
+        }
+    };
+    let mut needed = needed_by(store, storage).await?;
+    while how.wait && !needed.is_empty() {
+        tokio::time::sleep(POLL_EVERY).await;
+        needed = needed_by(store, storage).await?;
+    }
+    Ok(needed)
+}
+
+/// Refuses to drain a node unless the other log-nodes that answer can hold as many copies of each
+/// log as there are now.
+fn check_drainable(survey: &Survey, name: &str, force: bool) -> anyhow::Result<()> {
+    let others = survey.nodes.nodes.iter();
+    let others = others.filter(|node| &*node.node != name && survey.is_healthy(node.storage));
+    let others: Vec<NodeRegistration> = others.cloned().collect();
+    for (log, view) in &survey.logs {
+        let Some((_, last)) = view.last() else {
+            continue;
+        };
+        let now = last.copies.holders.len();
+        let rule = CopyRule {
+            copies: now,
+            quorum: last.copies.quorum,
+            zones: last.copies.zones,
+            ..CopyRule::default()
+        };
+        match place(*log, &others, &[], rule) {
+            Ok(copies) if copies.holders.len() >= now || force => {}
+            Ok(copies) => bail!(
+                "{name} can't be drained: log {log} has {now} copies, and the other log-nodes that answer have room for {}. \
+                 Start another log-node first. With --force it is drained anyway: new segments then have fewer copies, and {name} \
+                 keeps its copies until another log-node can take them",
+                copies.holders.len()
+            ),
+            Err(few) => bail!(
+                "{name} can't be drained: log {log} could not be written without it, as {few}. Start another log-node first"
+            ),
+        }
+    }
+    Ok(())
+}
+
+/// Segments that still need their copy on a disk.
+pub(super) async fn needed_by(
+    store: &Arc<dyn MetaStore>,
+    storage: StorageId,
+) -> anyhow::Result<Vec<(u32, u64)>> {
+    let logs = Registry::new(Arc::clone(store)).logs().await?;
+    let all = logs
+        .iter()
+        .flat_map(|(log, view)| view.segments.iter().map(move |(s, d)| (log, s, d)));
+    Ok(all
+        .filter(|(_, _, d)| !d.is_settled())
+        .filter(|(_, _, d)| d.copies.holders.iter().any(|h| h.storage == storage))
+        .map(|(log, segment, _)| (log.0, segment.0))
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{cluster, make_unreachable};
+
+    #[test]
+    fn a_log_node_is_drained_only_when_others_can_have_its_copies() {
+        #[track_caller]
+        fn check(survey: &Survey, force: bool, expect: Option<&str>) {
+            let refused = check_drainable(survey, "n0", force)
+                .err()
+                .map(|e| e.to_string());
+            match expect {
+                Some(part) => assert!(
+                    refused.as_ref().is_some_and(|r| r.contains(part)),
+                    "{refused:?}"
+                ),
+                None => assert_eq!(refused, None),
+            }
+        }
+        let mut four = cluster(&["a", "b", "c", "a"]);
+        check(&four, false, None);
+        make_unreachable(&mut four, 3);
+        check(&four, false, Some("have room for 2. Start another"));
+        check(&four, true, None);
+        let three = cluster(&["a", "b", "b"]);
+        check(&three, true, Some("could not be written without it"));
+        let mut unused = cluster(&["a"]);
+        unused.logs.clear();
+        check(&unused, false, None);
+    }
+}

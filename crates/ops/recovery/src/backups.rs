@@ -1,0 +1,58 @@
+//! Lists, shows and verifies backups without a server: after a disaster there is none.
+
+use std::path::Path;
+
+use anyhow::bail;
+use holdfast_backup::Progress;
+use holdfast_stores::{Locations, StoreConfig};
+use holdfast_types::backup::{BackupName, BackupReport, BackupTask};
+
+/// Checks that a task can run without a server.
+///
+/// # Errors
+/// Why it needs one.
+pub fn can_run(task: &BackupTask) -> Result<(), &'static str> {
+    match task {
+        BackupTask::List { location, .. } | BackupTask::Verify(BackupName { location, .. }) => {
+            match location.is_empty() {
+                true => Err(
+                    "backups in a server's own store are read by that server: give the place of a copy with --from, or make a server from the store with `holdfast bootstrap`",
+                ),
+                false => Ok(()),
+            }
+        }
+        BackupTask::VerifyByRestore(_) => Err(
+            "--restore needs a server: leave it out, or prove the backup with `holdfast bootstrap --from PLACE/NAME --data-dir DIR`",
+        ),
+        BackupTask::Create(_)
+        | BackupTask::Delete(_)
+        | BackupTask::Restore(_)
+        | BackupTask::Undo { .. } => Err("only a server does this"),
+    }
+}
+
+/// Runs a task in this process.
+///
+/// # Errors
+/// The task needs a server, or the place can't be read.
+pub async fn run(
+    store: &StoreConfig,
+    task: &BackupTask,
+    progress: &Progress,
+) -> anyhow::Result<BackupReport> {
+    can_run(task).map_err(anyhow::Error::msg)?;
+    // No data directory is in the way.
+    let locations = Locations::new(store, Path::new(""));
+
+    Ok(match task {
+        BackupTask::List { location, name } => {
+            let place = locations.open_here(location).await?;
+            place.listing(name.as_deref()).await?
+        }
+        BackupTask::Verify(BackupName { location, name }) => {
+            let place = locations.open_here(location).await?;
+            place.verification(name, progress).await?
+        }
+        _ => bail!("only a server does this"),
+    })
+}

@@ -1,0 +1,144 @@
+//! Bootstraps a server from a backup, or from what is left of it.
+//!
+//! | module      | responsibility                                                       |
+//! |-------------|----------------------------------------------------------------------|
+//! | `backup`    | a data directory for a standalone server, from a backup              |
+//! | `directory` | the same, from an object store                                       |
+//! | `cluster`   | the metadata of a cluster, from its object store and its log-nodes   |
+//! | `waiting`   | what its processes do meanwhile                                      |
+//! | `disks`     | the disks of log-nodes that it counts on                             |
+//! | `logs`      | the metadata of its logs                                             |
+//! | `report`    | what the disk of a log-node has, on its way through etcd             |
+//! | `uploads`   | what the uploaded segments of a log have                             |
+//! | `summary`   | what each collection has afterwards                                  |
+
+mod backup;
+mod cluster;
+mod directory;
+pub(crate) mod disks;
+mod logs;
+mod report;
+mod summary;
+mod uploads;
+mod waiting;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use futures::StreamExt;
+use holdfast_stores::{StoreConfig, StoreKind, options_at};
+use object_store::{ObjectStore, path::Path as Location};
+
+pub use backup::{FromBackup, from_backup, warn_of_unknown_logins};
+pub use cluster::{InEtcd, in_etcd};
+pub use directory::from_store;
+use report::DiskReport;
+pub use summary::Summary;
+pub(crate) use waiting::wait_for_metadata;
+
+/// Folder of the copies of definitions in an object store.
+const DEFINITIONS: &str = "catalog";
+
+/// The settings of the object store at `from`; `None` if there are no copies of definitions. Other
+/// settings are those of `config`.
+///
+/// # Errors
+/// `from` is invalid, or the bucket can't be listed.
+pub async fn find_store(from: &str, config: &StoreConfig) -> anyhow::Result<Option<StoreConfig>> {
+    let store = store_at(from, config)?;
+    if store.kind == StoreKind::Local {
+        // The whole data directory may be given as well.
+        let folders = [store.path.clone(), store.path.join("objects")];
+        let found = folders
+            .into_iter()
+            .find(|path| path.join(DEFINITIONS).is_dir());
+        return Ok(found.map(|path| StoreConfig { path, ..store }));
+    }
+    let bucket = store.bucket()?;
+    let first = bucket.list(Some(&Location::from(DEFINITIONS))).next().await;
+    let first = first
+        .transpose()
+        .with_context(|| format!("--from {from}"))?;
+    Ok(first.map(|_| store))
+}
+
+/// The settings of an object store at `from`, which is a folder or a URL.
+fn store_at(from: &str, config: &StoreConfig) -> anyhow::Result<StoreConfig> {
+    let mut store = config.clone();
+    if let Some(place) = from.strip_prefix("s3://") {
+        store.kind = StoreKind::S3;
+        store.path = PathBuf::new();
+        store.s3 = options_at(place, &config.s3);
+    } else {
+        store.kind = StoreKind::Local;
+        store.path = std::path::absolute(from)?;
+    }
+    store.validate().with_context(|| format!("--from {from}"))?;
+    Ok(store)
+}
+
+/// Whether both settings mean the same place.
+fn is_same_place(one: &StoreConfig, other: &StoreConfig) -> bool {
+    match (one.kind, other.kind) {
+        (StoreKind::S3, StoreKind::S3) => one.s3.name() == other.s3.name(),
+        (StoreKind::Local, StoreKind::Local) => {
+            let real = |path: &Path| path.canonicalize().ok();
+            real(&one.path).is_some_and(|path| Some(path) == real(&other.path))
+        }
+        _ => false,
+    }
+}
+
+/// Refuses a store other than that of the configuration.
+fn check_configured(from: &StoreConfig, configured: &StoreConfig) -> anyhow::Result<()> {
+    let name = |store: &StoreConfig| match store.kind {
+        StoreKind::S3 => store.s3.name(),
+        StoreKind::Local if store.path.as_os_str().is_empty() => {
+            "a folder in the data directory".to_owned()
+        }
+        StoreKind::Local => store.path.display().to_string(),
+    };
+    ensure!(
+        is_same_place(from, configured),
+        "--from: {} is not the object store of the configuration, which is {}: objects stay where they are, so set [store] to it",
+        name(from),
+        name(configured)
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_store_is_told_from_a_backup() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = StoreConfig::default();
+        let found = async |path: &Path| {
+            let found = find_store(path.to_str().unwrap(), &config).await;
+            found.unwrap().map(|store| store.path)
+        };
+        assert_eq!(found(dir.path()).await, None);
+        let objects = dir.path().join("objects");
+        std::fs::create_dir_all(objects.join("catalog")).unwrap();
+        assert_eq!(found(dir.path()).await, Some(objects.clone()));
+        assert_eq!(found(&objects).await, Some(objects));
+    }
+
+    #[test]
+    fn only_the_configured_store_is_bootstrapped_in_place() {
+        let mut config = StoreConfig::default();
+        let from = store_at("s3://books/live/", &config).unwrap();
+        let refused = check_configured(&from, &config).unwrap_err().to_string();
+        assert!(
+            refused.contains("a folder in the data directory"),
+            "{refused}"
+        );
+        config.kind = StoreKind::S3;
+        config.s3.bucket = "books".to_owned();
+        config.s3.prefix = "live".to_owned();
+        check_configured(&from, &config).unwrap();
+        assert!(store_at("s3://", &config).is_err());
+    }
+}

@@ -1,0 +1,237 @@
+//! Bootstraps the data directory of a standalone server from a backup.
+//!
+//! Everything is made in a folder beside the new one, which then gets its name. So an interrupted
+//! attempt leaves no directory that looks whole.
+
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use anyhow::{Context, ensure};
+use holdfast_access::Access;
+use holdfast_backup::{Backup, Import, ImportTarget, Location, Progress};
+use holdfast_coordinator::{restore_users, users_of};
+use holdfast_meta::{Catalog, LoadSpec, MetaStore, RedbStore, RestoredCollection};
+use holdfast_quorum_wal::registry::cluster_id;
+use holdfast_runtime::{Clock, SystemClock};
+use holdfast_settings::Config;
+use holdfast_storage::{Manifests, Mirror, Store};
+use holdfast_stores::{Claimant, DataDir, Locations};
+use holdfast_types::{
+    ChannelId, Lsn, Timestamp,
+    backup::{BackupName, Logins},
+};
+
+/// A file in a data directory that was made from a backup which does not say whether its server asked
+/// for logins.
+const UNKNOWN_LOGINS: &str = "LOGINS-UNKNOWN";
+
+/// The result of [`from_backup`].
+#[derive(Clone, Debug)]
+pub struct FromBackup {
+    /// The backup that was restored.
+    pub backup: Backup,
+    /// Number of restored rows.
+    pub rows: u64,
+    /// What the operator should know about the restored users.
+    pub notes: Vec<String>,
+}
+
+/// Creates the data directory of `config` from a backup.
+///
+/// # Errors
+/// The directory or the object store is not empty, or the backup is damaged.
+pub async fn from_backup(
+    from: &BackupName,
+    config: &Config,
+    with_users: bool,
+) -> anyhow::Result<FromBackup> {
+    let (new, unfinished) = check_target(&config.data_dir)?;
+    let locations = Locations::new(&config.store, &unfinished);
+    let location = locations.open_here(&from.location).await?;
+    let backup = location.read(&from.name).await?;
+    let all: Vec<_> = backup.collections.iter().collect();
+    location.check_objects(&backup, &all).await?;
+    let users = match with_users {
+        true => users_of(&backup)?,
+        false => None,
+    };
+    let data = DataDir::open(&unfinished)?;
+    let store = match open_unused_store(config, &data).await {
+        Ok(store) => store,
+        Err(refused) => {
+            // Nothing is in it yet. If it stays, the next attempt says so.
+            drop(std::fs::remove_dir_all(&unfinished));
+            return Err(refused.context("store"));
+        }
+    };
+    let filling = async {
+        let meta: Arc<dyn MetaStore> = Arc::new(RedbStore::open(data.meta()).await?);
+        let claimant = Claimant {
+            meta: &*meta,
+            cluster: cluster_id(&*meta).await?,
+            is_shared: false,
+        };
+        config.store.confirm(&store, claimant).await?;
+        let access = Access::open(Arc::clone(&meta)).await?;
+        match backup.logins {
+            Logins::On => access.note_logins().await?,
+            Logins::Off => {}
+            Logins::Unknown => note_unknown_logins(&unfinished)?,
+        }
+        let rows = fill(config, meta, store, &location, &backup).await?;
+        let notes = match with_users {
+            true => restore_users(&access, users.as_ref()).await?,
+            false => Vec::new(),
+        };
+        anyhow::Ok((rows, notes))
+    };
+    let (rows, notes) = Box::pin(filling).await.with_context(|| {
+        let also = match config.store.is_separate() {
+            true => ", and all objects in the store of the configuration",
+            false => "",
+        };
+        format!("{} is unfinished: delete it{also}", unfinished.display())
+    })?;
+    publish(&unfinished, &new)?;
+    Ok(FromBackup {
+        backup,
+        rows,
+        notes,
+    })
+}
+
+/// The store of the configuration, which no server may have used.
+async fn open_unused_store(config: &Config, data: &DataDir) -> anyhow::Result<Arc<Store>> {
+    let store = Arc::new(config.store.connect(&data.objects(), data.cache()).await?);
+    if config.store.is_separate() {
+        let mirrored = Mirror::new(Arc::clone(&store)).position().await?;
+        ensure!(
+            mirrored.is_none() && config.store.owner().await?.is_none(),
+            "it has the objects of another server: give the new one an empty bucket, prefix or folder"
+        );
+    }
+    Ok(store)
+}
+
+fn note_unknown_logins(data_dir: &Path) -> anyhow::Result<()> {
+    let path = data_dir.join(UNKNOWN_LOGINS);
+    let text = "This directory was made from a backup that does not say whether its server asked for logins.\n";
+    let write = || {
+        std::fs::write(&path, text)?;
+        File::open(&path)?.sync_all()?;
+        File::open(data_dir)?.sync_all()
+    };
+    write().with_context(|| path.display().to_string())
+}
+
+/// Warns if this server requires no login, although the server of its backup may have.
+pub fn warn_of_unknown_logins(config: &Config) {
+    let path = config.data_dir.join(UNKNOWN_LOGINS);
+    if !config.auth.enabled && path.exists() {
+        tracing::warn!(
+            file = %path.display(),
+            "these data are from a backup that does not say whether its server asked for a login, and this server asks for none: it is \
+             open to everybody who reaches it; set auth.enabled = true, or delete the file if that is right"
+        );
+    }
+}
+
+/// The full path of the new directory, and of the one in which it is made.
+pub(super) fn check_target(data_dir: &Path) -> anyhow::Result<(PathBuf, PathBuf)> {
+    let new = std::path::absolute(data_dir)?;
+    if let Ok(mut entries) = std::fs::read_dir(&new) {
+        ensure!(
+            entries.next().is_none(),
+            "{} is not empty: choose a new directory",
+            data_dir.display()
+        );
+    }
+    let name = new.file_name().context("--data-dir: it has no name")?;
+    let mut unfinished = name.to_owned();
+    unfinished.push(".unfinished");
+    let unfinished = new.with_file_name(unfinished);
+    ensure!(
+        !unfinished.exists(),
+        "{} exists: an earlier bootstrap was interrupted, or is still running; delete the folder if not",
+        unfinished.display()
+    );
+    Ok((new, unfinished))
+}
+
+/// Restores all databases and collections into new stores. Returns the number of rows.
+async fn fill(
+    config: &Config,
+    meta: Arc<dyn MetaStore>,
+    store: Arc<Store>,
+    location: &Location,
+    backup: &Backup,
+) -> anyhow::Result<u64> {
+    let now = Timestamp::from_unix_ms(SystemClock::new().unix_ms());
+    // The clock that made the backup may be ahead of this one.
+    let now = now.max(backup.ts.next());
+    let catalog = Catalog::open(Arc::clone(&meta), now).await?;
+    let target = ImportTarget {
+        manifests: Arc::new(Manifests::new(meta, store)),
+        catalog: Arc::clone(&catalog),
+    };
+    for database in &backup.databases {
+        let (name, properties) = (&database.name, &database.properties);
+        match catalog.snapshot().database(name) {
+            // The default database exists from the start.
+            Ok(_) => {
+                catalog
+                    .alter_database(name, |_| Ok(properties.clone()))
+                    .await?
+            }
+            Err(_) => {
+                catalog
+                    .create_database(name, properties.clone(), now)
+                    .await?
+            }
+        };
+    }
+    let progress = Progress::new(None);
+    let mut channels = (0..config.channels).map(ChannelId).cycle();
+    let mut rows = 0;
+    for collection in &backup.collections {
+        let import = Import {
+            name: collection.meta.name.clone(),
+            // The logs of the new server begin after this.
+            shards: channels
+                .by_ref()
+                .take(collection.meta.shards.len())
+                .map(|channel| (channel, Lsn(0)))
+                .collect(),
+            now,
+        };
+        let imported = location.import(backup, collection, &target, &import, &progress);
+        let mut meta = imported.await?;
+        // A standalone server has one node.
+        meta.load = meta.load.map(|load| LoadSpec {
+            replicas: 1,
+            groups: Vec::new(),
+            ..load
+        });
+        let restored = RestoredCollection {
+            database: backup.database_of(collection).to_owned(),
+            meta,
+            previous_name: None,
+        };
+        catalog.publish_restored(&restored, now).await?;
+        rows += collection.rows;
+    }
+    Ok(rows)
+}
+
+/// Gives the finished directory its name.
+pub(super) fn publish(unfinished: &Path, new: &Path) -> anyhow::Result<()> {
+    let naming = || format!("naming {}", new.display());
+    std::fs::rename(unfinished, new).with_context(naming)?;
+    let parent = new.parent().context("--data-dir: it has no parent")?;
+    File::open(parent)
+        .and_then(|parent| parent.sync_all())
+        .with_context(naming)
+}

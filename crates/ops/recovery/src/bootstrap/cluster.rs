@@ -1,0 +1,286 @@
+//! Bootstraps the metadata of a cluster in its etcd, from the object store and the log-nodes.
+//!
+//! All coordination goes through etcd: the processes of the cluster see there that a bootstrap is
+//! running, and log-nodes report there what is on their disks. The old owners of the logs are fenced by the next
+//! ones, whose higher epochs a quorum of log-nodes promises; old coordinators by the era in the
+//! object store. So nothing has to be stopped first.
+
+use std::{
+    collections::BTreeSet,
+    fs::Permissions,
+    os::unix::fs::PermissionsExt,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, bail, ensure};
+use holdfast_meta::{
+    MetaStore, Txn,
+    keys::{BOOTSTRAP, CLUSTER_ID, ERA, OUTDATED},
+    store::MAX_TXN_OPERATIONS,
+};
+use holdfast_meta_etcd::EtcdStore;
+use holdfast_quorum_wal::registry::cluster_id;
+use holdfast_runtime::{Clock, SystemClock};
+use holdfast_settings::Config;
+use holdfast_storage::{
+    Mirror, Store,
+    manifests::found,
+    mirror::{
+        Mirrored,
+        bootstrap::{Recovered, write},
+    },
+};
+use holdfast_stores::StoreKind;
+use holdfast_types::Timestamp;
+use holdfast_wal_protocol::{meta::NodeState, place::CopyRule};
+
+use super::{
+    DiskReport, Summary, check_configured,
+    disks::{Attendance, KnownDisks},
+    logs::{Logs, Uploaded},
+    store_at,
+};
+use crate::{
+    channel_count::CHANNEL_COUNT,
+    history::{self, Verdict},
+    last_change_in_bucket,
+};
+
+/// Time between two reads of the log-nodes' reports.
+const POLL_EVERY: Duration = Duration::from_millis(200);
+/// Log-nodes that can be missing are waited for this long after the last one has answered.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// A log-node that runs has restarted and answered within this time, even if it first has to finish
+/// its requests. Before that, it is not taken for dead.
+const RESTART_MAX: Duration = Duration::from_secs(45);
+
+/// The result of [`in_etcd`].
+#[derive(Clone, Debug)]
+pub struct InEtcd {
+    /// What the collections contain.
+    pub summary: Summary,
+    /// Number of log-nodes whose disks have the logs.
+    pub log_nodes: usize,
+    /// If those may lack acknowledged writes: the number of known disks that were given up.
+    pub given_up: Option<usize>,
+}
+
+/// Bootstraps the metadata of a cluster from its object store at `from`. `say` is told what the
+/// bootstrap is waiting for.
+///
+/// # Errors
+/// etcd is intact, or a store can't be read or written. A failed bootstrap can be repeated.
+pub async fn in_etcd(
+    from: &str,
+    config: &Config,
+    assume_dead: bool,
+    say: &(dyn Fn(&str) + Sync),
+) -> anyhow::Result<InEtcd> {
+    let place = store_at(from, &config.store)?;
+    check_configured(&place, &config.store)?;
+    // Other users must not read the cached objects.
+    let mut cache = tempfile::Builder::new();
+    let cache = cache
+        .prefix("holdfast-bootstrap-")
+        .permissions(Permissions::from_mode(0o700));
+    let cache = cache
+        .tempdir()
+        .context("cannot create a temporary folder")?;
+    let store = place.connect(&config.store.path, cache.path().into()).await;
+    let store: Arc<Store> = Arc::new(store.context("store")?);
+    let mirror = Mirror::new(Arc::clone(&store));
+    let Some(mirrored) = mirror.read().await? else {
+        bail!(
+            "{from} has no copy of the definitions, which only later releases write: if it is a copy of a bucket, copy catalog/ too; otherwise restore a backup into a new cluster"
+        );
+    };
+    let etcd = EtcdStore::connect_to_replace(config.etcd.clone()).await;
+    let etcd = etcd.context("etcd")?;
+    refuse_intact(&etcd, &store, &mirrored, assume_dead).await?;
+    say("reading the objects");
+    let recovered = mirror.bootstrap().await?;
+    let recovered = recovered.context("the copy of the definitions has vanished")?;
+    let note = mirror.read_disks(recovered.mirrored.era).await?;
+    let known = KnownDisks::new(&recovered.log_nodes, note.as_deref())?;
+    begin(&etcd, &recovered).await?;
+    if place.kind == StoreKind::S3 {
+        last_change_in_bucket::forget(&*place.bucket()?).await?;
+    }
+    let objects = config.log_store(cluster_id(&etcd).await?)?;
+    let uploaded = match &objects {
+        Some(objects) => objects.find_segments().await?,
+        None => Uploaded::new(),
+    };
+    let rule = config.quorum_wal.rule();
+    let (disks, attendance) =
+        collect_disks(&etcd, &known, &uploaded, rule, assume_dead, say).await?;
+    let mut lost = attendance.obsolete.clone();
+    if !attendance.suffices {
+        lost.extend(attendance.missing.keys());
+    }
+    lost.retain(|storage| !known.is_given_up(*storage));
+    let recorded = recovered.keys.iter().find(|(key, _)| key == CHANNEL_COUNT);
+    let recorded = recorded.and_then(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok());
+    let logs = Logs {
+        disks: &disks,
+        lost: &lost,
+        disks_suffice: attendance.suffices,
+        objects: objects.as_ref(),
+        uploaded,
+        channels: recorded.unwrap_or(config.channels),
+        rule,
+        now: Timestamp::from_unix_ms(SystemClock::new().unix_ms()),
+    };
+    let made = logs.keys(&recovered).await?;
+    let outcome = recovered.open_shards(&made.remains, assume_dead).await?;
+    let keys = known.kept.into_iter().chain(made.keys);
+    let keys = keys.chain(outcome.keys.iter().cloned());
+    write(&etcd, keys).await.context("etcd")?;
+    finish(&etcd).await?;
+    Ok(InEtcd {
+        summary: Summary::new(&recovered, outcome),
+        log_nodes: disks.len(),
+        given_up: (!attendance.suffices).then_some(attendance.missing.len()),
+    })
+}
+
+/// Refuses an etcd that has everything. With `assume_dead`, one is replaced all the same if a
+/// collection waits for objects that are missing.
+async fn refuse_intact(
+    etcd: &EtcdStore,
+    store: &Arc<Store>,
+    mirrored: &Mirrored,
+    assume_dead: bool,
+) -> anyhow::Result<()> {
+    let id = etcd.get(CLUSTER_ID).await.context("etcd")?;
+    let is_ours = id.map(|id| id.value) == mirrored.keys.get(CLUSTER_ID).cloned();
+    let is_marked = etcd.get(OUTDATED).await?.is_some() || etcd.get(BOOTSTRAP).await?.is_some();
+    ensure!(
+        !is_ours
+            || is_marked
+            || history::compare(etcd, store, true).await? != Verdict::Current
+            || assume_dead && found::any_lacks_objects(store, etcd).await?,
+        "etcd has the definitions and the manifests that the object store has: there is nothing to bootstrap. Log-nodes compare it \
+         with their disks when they start; if one refuses it then, run this again"
+    );
+    Ok(())
+}
+
+/// Replaces everything in etcd by the definitions. From here on all processes wait, and log-nodes say
+/// what they have.
+async fn begin(etcd: &EtcdStore, recovered: &Recovered) -> anyhow::Result<()> {
+    let marker =
+        "`holdfast bootstrap` is replacing the metadata. Run it once more if it was interrupted.";
+    let identity = |key: &str| {
+        let found = recovered.keys.iter().find(|(known, _)| known == key);
+        found
+            .cloned()
+            .with_context(|| format!("{key} is not among the definitions"))
+    };
+    let (id_key, id) = identity(CLUSTER_ID)?;
+    // Together, because a log-node that starts now takes its cluster from here.
+    let waiting = Txn::new().put(BOOTSTRAP, marker.into()).put(id_key, id);
+    etcd.txn(waiting).await.map(drop).context("etcd")?;
+    let kept = [BOOTSTRAP, CLUSTER_ID, OUTDATED];
+    let old = etcd.range("").await.context("etcd")?.items;
+    let old = old.into_iter().map(|item| item.key);
+    delete(etcd, old.filter(|key| !kept.contains(&&**key))).await?;
+    let separate = [ERA, CLUSTER_ID];
+    let rest = recovered.keys.iter().cloned();
+    let rest = rest.filter(|(key, _)| !separate.contains(&&**key));
+    write(etcd, rest).await.context("etcd")?;
+    // Processes that run restart when they see the era.
+    let (era_key, era) = identity(ERA)?;
+    let began = Txn::new().put(era_key, era).delete(OUTDATED);
+    etcd.txn(began).await.map(drop).context("etcd")
+}
+
+async fn delete(etcd: &EtcdStore, keys: impl Iterator<Item = String>) -> anyhow::Result<()> {
+    let keys: Vec<String> = keys.collect();
+    for some in keys.chunks(MAX_TXN_OPERATIONS) {
+        let txn = some.iter().fold(Txn::new(), |txn, key| txn.delete(key));
+        etcd.txn(txn).await.map(drop).context("etcd")?;
+    }
+    Ok(())
+}
+
+/// Waits for the log-nodes, until their disks suffice or the others are given up.
+async fn collect_disks(
+    etcd: &EtcdStore,
+    known: &KnownDisks,
+    uploaded: &Uploaded,
+    rule: CopyRule,
+    assume_dead: bool,
+    say: &(dyn Fn(&str) + Sync),
+) -> anyhow::Result<(Vec<DiskReport>, Attendance)> {
+    let (mut said, mut changed, mut has_advised) = (String::new(), Instant::now(), false);
+    loop {
+        let items = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
+        let mut disks = DiskReport::read(&items)?;
+        // A disk that may have lost promises proves nothing.
+        disks.retain(|disk| {
+            disk.node.state != NodeState::DataLoss && !known.is_given_up(disk.storage())
+        });
+        let attendance = known.attendance(&disks, uploaded, rule);
+        let now = format!(
+            "log-nodes: {} answered; waiting for {}",
+            list(disks.iter().map(DiskReport::name)),
+            list(attendance.awaited.iter())
+        );
+        if said != now {
+            say(&now);
+            (said, changed, has_advised) = (now, Instant::now(), false);
+        }
+        let quiet = changed.elapsed();
+        let is_nobody_awaited = attendance.awaited.is_empty();
+        if attendance.suffices && (is_nobody_awaited || quiet >= PATIENCE) {
+            return Ok((disks, attendance));
+        }
+        let are_all_here = is_nobody_awaited && disks.len() >= rule.copies;
+        if are_all_here || quiet >= RESTART_MAX {
+            if assume_dead && !disks.is_empty() {
+                return Ok((disks, attendance));
+            }
+            if !std::mem::replace(&mut has_advised, true) {
+                say(&advice(&attendance, disks.len(), assume_dead));
+            }
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+/// What to do about log-nodes that do not answer.
+fn advice(attendance: &Attendance, answered: usize, assume_dead: bool) -> String {
+    if assume_dead {
+        return "no log-node has answered: start them now, with empty disks where the old ones are lost"
+            .to_owned();
+    }
+    let missing = match (attendance.missing.is_empty(), answered) {
+        (true, 0) => "no log-node has answered".to_owned(),
+        (true, _) => "the disks that have answered may not be those that have the logs".to_owned(),
+        (false, _) => format!(
+            "the disks that {} had may hold acknowledged writes",
+            list(attendance.missing.values())
+        ),
+    };
+    format!(
+        "{missing}: start the log-nodes with their disks. Only if those are lost for good, run this again with --assume-dead"
+    )
+}
+
+/// Lets all processes go on.
+async fn finish(etcd: &EtcdStore) -> anyhow::Result<()> {
+    let reports = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
+    let reports = reports.into_iter().map(|item| item.key);
+    delete(etcd, reports.filter(|key| key != BOOTSTRAP)).await?;
+    delete(etcd, std::iter::once(BOOTSTRAP.to_owned())).await
+}
+
+fn list<'n>(names: impl Iterator<Item = &'n Arc<str>>) -> String {
+    let names: BTreeSet<&str> = names.map(|name| &**name).collect();
+    match names.is_empty() {
+        true => "none".to_owned(),
+        false => Vec::from_iter(names).join(", "),
+    }
+}

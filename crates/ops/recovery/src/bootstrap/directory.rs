@@ -1,0 +1,90 @@
+//! Bootstraps the data directory of a standalone server from an object store. The logs are lost, so it
+//! has what was flushed.
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::{Context, ensure};
+use futures::TryStreamExt;
+use holdfast_settings::Config;
+use holdfast_storage::{Mirror, Store};
+use holdfast_stores::{DataDir, StoreConfig, StoreKind};
+use object_store::{ObjectStore, ObjectStoreExt, WriteMultipart, local::LocalFileSystem};
+
+use super::{
+    Summary,
+    backup::{check_target, publish},
+    check_configured,
+};
+use crate::standalone;
+
+/// Creates the data directory of `config` from an object store.
+///
+/// # Errors
+/// The directory is not empty, or the store is incomplete or may still be in use.
+pub async fn from_store(
+    from: &StoreConfig,
+    config: &Config,
+    assume_dead: bool,
+) -> anyhow::Result<Summary> {
+    let (new, unfinished) = check_target(&config.data_dir)?;
+    let has_own_objects = !config.store.is_separate();
+    if !has_own_objects {
+        check_configured(from, &config.store)?;
+        ensure!(
+            assume_dead,
+            "the new server will use the objects where they are, and must be the only one: make sure that the old server never \
+             starts again, and say so with --assume-dead"
+        );
+    }
+    let filled = fill(from, config, &unfinished, has_own_objects).await;
+    let summary =
+        filled.with_context(|| format!("{} is unfinished: delete it", unfinished.display()))?;
+    publish(&unfinished, &new)?;
+    Ok(summary)
+}
+
+async fn fill(
+    from: &StoreConfig,
+    config: &Config,
+    root: &Path,
+    has_own_objects: bool,
+) -> anyhow::Result<Summary> {
+    let data = DataDir::lock(root)?;
+    if has_own_objects {
+        copy(from, &data.objects()).await?;
+    }
+    let store = config.store.connect(&data.objects(), data.cache()).await;
+    let store: Arc<Store> = Arc::new(store.context("store")?);
+    let recovered = Mirror::new(store).bootstrap().await?;
+    let recovered =
+        recovered.context("the object store has no complete copy of the definitions")?;
+    standalone::write(config, &data, &recovered, true).await
+}
+
+/// Copies all objects into a folder.
+async fn copy(from: &StoreConfig, folder: &Path) -> anyhow::Result<()> {
+    let source: Arc<dyn ObjectStore> = match from.kind {
+        StoreKind::S3 => from.bucket()?,
+        StoreKind::Local => Arc::new(LocalFileSystem::new_with_prefix(&from.path)?),
+    };
+    std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+    let target = LocalFileSystem::new_with_prefix(folder)?.with_fsync(true);
+    let mut listed = source.list(None);
+    while let Some(object) = listed.try_next().await? {
+        let name = object.location;
+        let copying = async {
+            let mut bytes = source.get(&name).await?.into_stream();
+            let mut writing = WriteMultipart::new(target.put_multipart(&name).await?);
+            while let Some(chunk) = bytes.try_next().await? {
+                writing.put(chunk);
+            }
+            writing.finish().await
+        };
+        match copying.await {
+            // A server that still runs has deleted it.
+            Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+            Err(error) => return Err(error).with_context(|| format!("copying {name}")),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,173 @@
+//! The metadata of a cluster's logs and channels, from what is left of the logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context;
+use bytes::Bytes;
+use holdfast_log_store::LogStore;
+use holdfast_storage::mirror::bootstrap::{LogRemains, Recovered};
+use holdfast_stream_node::LostChannel;
+use holdfast_types::{ChannelId, Epoch, LogSegment, Timestamp};
+use holdfast_wal_protocol::{
+    Copies, CopyHolder, StorageId,
+    bootstrap::{Continuation, Remains, UploadedSegment, before_first, keys},
+    meta::{LostDisk, NodeState, lost_disk_key},
+    place::{CopyRule, place},
+};
+
+use super::{
+    DiskReport,
+    uploads::{self, Contents},
+};
+
+/// Epochs that are skipped: a disk that did not answer may know higher ones.
+const EPOCHS_SKIPPED: u64 = 1_024;
+
+/// Uploaded segments of all logs.
+pub(super) type Uploaded = BTreeMap<ChannelId, BTreeMap<LogSegment, UploadedSegment>>;
+
+/// What is left of the logs of a cluster.
+pub(super) struct Logs<'l> {
+    pub(super) disks: &'l [DiskReport],
+    /// Disks that are given up.
+    pub(super) lost: &'l BTreeSet<StorageId>,
+    /// Whether the disks have everything that was acknowledged and is not in the object store.
+    pub(super) disks_suffice: bool,
+    pub(super) objects: Option<&'l LogStore>,
+    pub(super) uploaded: Uploaded,
+    pub(super) channels: u32,
+    pub(super) rule: CopyRule,
+    pub(super) now: Timestamp,
+}
+
+/// The keys, and what is left of each log.
+#[derive(Default)]
+pub(super) struct LogKeys {
+    pub(super) keys: Vec<(String, Bytes)>,
+    pub(super) remains: BTreeMap<ChannelId, LogRemains>,
+}
+
+impl Logs<'_> {
+    /// Makes the metadata of all logs and channels.
+    pub(super) async fn keys(mut self, recovered: &Recovered) -> anyhow::Result<LogKeys> {
+        let mut made = LogKeys::default();
+        for storage in self.lost {
+            let key = lost_disk_key(*storage);
+            let lost = LostDisk {
+                storage: *storage,
+                forfeit: true,
+                reason: "holdfast bootstrap".into(),
+            };
+            let value = lost.encode(&key);
+            made.keys.push((key, value));
+        }
+        for id in (0..self.channels).map(ChannelId) {
+            let uploaded = self.uploaded.remove(&id).unwrap_or_default();
+            self.add_log(id, uploaded, recovered, &mut made).await?;
+        }
+        Ok(made)
+    }
+
+    async fn add_log(
+        &self,
+        id: ChannelId,
+        uploaded: BTreeMap<LogSegment, UploadedSegment>,
+        recovered: &Recovered,
+        made: &mut LogKeys,
+    ) -> anyhow::Result<()> {
+        let covered = recovered.covered.get(&id).copied().unwrap_or_default();
+        let disks = self.disks.iter();
+        let mut remains = Remains {
+            images: disks.filter_map(|disk| disk.image.logs.get(&id)).collect(),
+            uploaded,
+        };
+        let stored = remains.uploaded.values().map(|segment| segment.last).max();
+        let next = Continuation {
+            epoch: Epoch(remains.epoch().max(recovered.epoch).0 + EPOCHS_SKIPPED),
+            // Also the positions of segments that are left out below must not be used again.
+            covered: covered.lsn.max(stored.unwrap_or_default()),
+            copies: self.copies(id).context("no log-node accepts writes")?,
+        };
+        let held = remains.images.iter().flat_map(|log| log.segments.values());
+        let on_disks = held.map(|held| held.certain).max();
+        let mut contents: BTreeMap<LogSegment, Contents> = BTreeMap::new();
+        if let Some(objects) = self.objects.filter(|_| !self.disks_suffice) {
+            for (number, segment) in &remains.uploaded {
+                let read = uploads::read(objects, id, segment, recovered).await?;
+                contents.extend(read.map(|read| (*number, read)));
+            }
+            let uploaded = &mut remains.uploaded;
+            uploaded.retain(|number, _| contents.contains_key(number));
+        }
+        let mut view = remains.view(&next);
+        // A copy of a bucket may lack a segment. What follows it would be applied to a state that
+        // never was, so the log ends there, unless nothing before it is needed.
+        while on_disks.is_none() {
+            let before = before_first(&view);
+            let count = remains.uploaded.len();
+            let is_cut_off = remains.uploaded.iter().any(|(number, segment)| {
+                segment.last <= before && contents.get(number).is_some_and(|read| read.is_needed)
+            });
+            if is_cut_off {
+                remains.uploaded.retain(|_, segment| segment.last <= before);
+            }
+            if remains.uploaded.len() == count {
+                break;
+            }
+            view = remains.view(&next);
+        }
+        let stored = remains.uploaded.values().map(|segment| segment.last).max();
+        let last = on_disks.max(stored);
+        let read = self.disks.iter().filter_map(|disk| disk.last_ts.get(&id));
+        let mut left = LogRemains {
+            before: before_first(&view),
+            last: last.unwrap_or_default(),
+            last_ts: read.max().copied().unwrap_or_default(),
+            // Disks that end before the manifests are old copies.
+            has_end: self.disks_suffice && last.is_none_or(|last| last >= covered.lsn),
+            undefined: BTreeMap::new(),
+        };
+        contents.retain(|number, _| view.segments.contains_key(number));
+        for read in contents.into_values() {
+            left.last_ts = left.last_ts.max(read.last_ts);
+            for (collection, ts) in read.undefined {
+                left.undefined.entry(collection).or_insert(ts);
+            }
+        }
+        made.keys.extend(keys(id, &view));
+        let channel = LostChannel {
+            id,
+            epoch: next.epoch,
+            before: left.before,
+            now: self.now.max(covered.ts),
+        };
+        made.keys.extend(channel.keys()?);
+        made.remains.insert(id, left);
+        Ok(())
+    }
+
+    /// Disks for a segment that nobody has written.
+    fn copies(&self, log: ChannelId) -> Option<Copies> {
+        let nodes: Vec<_> = self.disks.iter().map(|disk| disk.node.clone()).collect();
+        if let Ok(copies) = place(log, &nodes, &[], self.rule) {
+            return Some(copies);
+        }
+        // The segment stays empty, and the next owner places its own one by the rules.
+        let usable = nodes
+            .iter()
+            .filter(|node| node.state == NodeState::ReadWrite);
+        let holders: Vec<CopyHolder> = usable
+            .take(self.rule.copies)
+            .map(|node| CopyHolder {
+                node: node.node.clone(),
+                storage: node.storage,
+                zone: node.zone.clone(),
+            })
+            .collect();
+        (!holders.is_empty()).then_some(Copies {
+            holders,
+            quorum: 1,
+            zones: 1,
+        })
+    }
+}

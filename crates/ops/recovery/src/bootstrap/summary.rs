@@ -1,0 +1,80 @@
+//! What the collections contain after a bootstrap.
+
+use std::collections::BTreeMap;
+
+use holdfast_storage::mirror::bootstrap::{Completeness, Outcome, Recovered};
+
+/// The result of a bootstrap from an object store.
+#[derive(Clone, Debug)]
+pub struct Summary {
+    /// How complete each collection is, by `database.collection`.
+    pub collections: BTreeMap<String, Completeness>,
+    /// One sentence for each collection or change of definitions that may be incomplete.
+    pub losses: Vec<String>,
+}
+
+impl Summary {
+    pub(crate) fn new(recovered: &Recovered, outcome: Outcome) -> Self {
+        Self {
+            losses: losses(recovered, &outcome),
+            collections: outcome.collections,
+        }
+    }
+}
+
+fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (name, completeness) in &outcome.collections {
+        let said = match completeness {
+            Completeness::Complete => continue,
+            Completeness::UpTo {
+                moment,
+                has_later,
+                problem,
+            } => {
+                let mut said = format!("complete up to {}", moment.to_utc());
+                if *has_later {
+                    said += "; it may have some of the later writes";
+                }
+                if let Some(problem) = problem {
+                    said += &format!("; a later state is given up, because {problem}");
+                }
+                said
+            }
+            Completeness::Damaged {
+                problem,
+                has_earlier,
+            } => {
+                let earlier = match has_earlier {
+                    true => {
+                        ", go back to its newest whole state with `holdfast bootstrap --assume-dead`"
+                    }
+                    false => "",
+                };
+                format!(
+                    "can't be opened, because {problem}. Copy what is missing into the object store{earlier}, \
+                     restore the collection from a backup, or drop it"
+                )
+            }
+        };
+        lines.push(format!("collection {name}: {said}"));
+    }
+    if let Some(revision) = recovered.undone_from {
+        lines.push(format!(
+            "changes of databases and collections from revision {revision} on are given up, because an object with an earlier one is \
+             missing in catalog/"
+        ));
+    }
+    for name in &recovered.dropped {
+        lines.push(format!(
+            "collection {name}: it was dropped after the definitions were copied, and stays dropped"
+        ));
+    }
+    for id in &recovered.undefined {
+        lines.push(format!(
+            "the collection with the id {id} is missing: it has objects, but was created after the definitions were copied. \
+             Its objects are left as they are"
+        ));
+    }
+    lines
+}

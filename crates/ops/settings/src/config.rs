@@ -1,0 +1,431 @@
+//! All settings of a standalone server and of a cluster node, their defaults and their validation.
+
+use std::{
+    fmt,
+    net::{Ipv4Addr, SocketAddr},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use holdfast_log_store::LogStore;
+use holdfast_members::MemberRole;
+use holdfast_stores::{Locations, Size, StoreConfig, StoreKind};
+use holdfast_tls::{Certificates, Connector};
+use holdfast_wal_protocol::messages::ClusterId;
+use serde::{Deserialize, Serialize};
+
+use crate::{Log, Trace};
+
+/// The kind of process that settings are for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Kind {
+    /// `holdfast standalone`.
+    #[default]
+    Standalone,
+    /// `holdfast server`.
+    Node,
+}
+
+impl Kind {
+    /// The keys and tables that only the other kind has.
+    pub(crate) fn foreign_keys(self) -> &'static [&'static str] {
+        match self {
+            Self::Node => &["grpc_socket", "wal"],
+            Self::Standalone => &[
+                "roles",
+                "node",
+                "zone",
+                "log_node_address",
+                "log_node_advertised",
+                "rpc_address",
+                "rpc_advertised",
+                "weight",
+                "grpc_advertised",
+                "session_ttl",
+                "shutdown_delay",
+                "peer_tls",
+                "etcd",
+                "quorum_wal",
+                "log_node",
+                "log_maintenance",
+                "log_objects",
+            ],
+        }
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Standalone => "a standalone server",
+            Self::Node => "a cluster node",
+        })
+    }
+}
+
+/// A role as the setting `roles` and the flag `--roles` name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConfiguredRole {
+    /// Keeps copies of the log.
+    LogNode,
+    /// Serves the public API.
+    Proxy,
+    /// Manages definitions and background jobs.
+    Coordinator,
+    /// Owns channels: takes writes, and serves rows that are not flushed.
+    StreamNode,
+    /// Serves flushed rows.
+    QueryNode,
+    /// Builds indexes and merges segments.
+    Worker,
+    /// All roles.
+    All,
+}
+
+/// Roles that need metadata, log and objects, each with the role that other members see.
+const SERVING: [(ConfiguredRole, MemberRole); 5] = [
+    (ConfiguredRole::Proxy, MemberRole::Proxy),
+    (ConfiguredRole::Coordinator, MemberRole::Coordinator),
+    (ConfiguredRole::StreamNode, MemberRole::StreamNode),
+    (ConfiguredRole::QueryNode, MemberRole::QueryNode),
+    (ConfiguredRole::Worker, MemberRole::Worker),
+];
+
+/// All settings of a process. An unknown key is refused, and so is one of the other [`Kind`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// The kind of process. It is not a setting.
+    #[serde(skip)]
+    pub kind: Kind,
+    /// Roles of this process.
+    pub roles: Vec<ConfiguredRole>,
+    /// Name of this node: unique in the cluster, and the same at every start.
+    pub node: String,
+    /// Failure domain of this node, such as a rack or an availability zone. Copies are spread over
+    /// different zones.
+    pub zone: String,
+    /// Directory for this node's data.
+    pub data_dir: PathBuf,
+    /// Address that the log-node role listens on.
+    pub log_node_address: SocketAddr,
+    /// Address (`host:port`) under which other processes reach the log-node. Empty: the one it
+    /// listens on.
+    pub log_node_advertised: String,
+    /// Address that all other roles listen on for calls within the cluster.
+    pub rpc_address: SocketAddr,
+    /// Address (`host:port`) under which other processes reach these roles. Empty: the one they
+    /// listen on.
+    pub rpc_advertised: String,
+    /// Share of work that this node gets, relative to other nodes with the same role.
+    pub weight: f64,
+    /// Address of the public gRPC API.
+    pub grpc_address: SocketAddr,
+    /// A Unix socket that serves the public API instead of `grpc_address`. Empty: none.
+    pub grpc_socket: PathBuf,
+    /// Address (`host:port`) under which clients reach the public API. Empty: the one it listens
+    /// on.
+    pub grpc_advertised: String,
+    /// Address for health, readiness, metrics, status and version.
+    pub http_address: SocketAddr,
+    /// Memory that data and queries may use. 0: half of the memory of the machine or its container.
+    pub memory_budget: Size,
+    /// Number of threads for short computing jobs. Long ones, such as index builds, run on further
+    /// threads with a lower priority. 0: one per core.
+    pub cpu_threads: usize,
+    /// Number of channels, each with its own log, over which the shards of all collections are
+    /// spread. Must be the same in all processes. Fixed once there is data.
+    pub channels: u32,
+    /// A process that has been silent for this long counts as dead. Other processes often notice a
+    /// failure earlier.
+    #[serde(with = "humantime_serde")]
+    pub session_ttl: Duration,
+    /// After SIGTERM a proxy reports that it is not ready, but keeps answering for this long. Set
+    /// it to the time that the load balancer needs to notice.
+    #[serde(with = "humantime_serde")]
+    pub shutdown_delay: Duration,
+    /// TLS for clients.
+    pub tls: holdfast_tls::Options,
+    /// TLS between the processes of a cluster.
+    pub peer_tls: holdfast_tls::PeerOptions,
+    /// Logins.
+    pub auth: holdfast_access::Options,
+    /// The audit log.
+    pub audit: holdfast_proxy::audit::file::Options,
+    /// Log lines.
+    pub log: Log,
+    /// Traces.
+    pub trace: Trace,
+    /// The metadata store of a cluster.
+    pub etcd: holdfast_meta_etcd::Options,
+    /// The object store.
+    pub store: StoreConfig,
+    /// The log of a standalone server.
+    pub wal: holdfast_wal::local::Options,
+    /// The log of a cluster.
+    pub quorum_wal: holdfast_quorum_wal::Options,
+    /// The log-node role.
+    pub log_node: holdfast_log_node::Options,
+    /// Uploads and repairs of a log-node.
+    pub log_maintenance: holdfast_log_maintenance::Options,
+    /// Sealed log segments in the object store.
+    pub log_objects: holdfast_log_store::Options,
+    /// The proxy role.
+    pub proxy: holdfast_proxy::Options,
+    /// Model servers.
+    pub models: holdfast_models::Options,
+    /// Bulk imports.
+    pub import: holdfast_row_files::Options,
+    /// The coordinator role.
+    pub coordinator: holdfast_coordinator::Options,
+    /// The stream-node role.
+    pub stream_node: holdfast_stream_node::Options,
+    /// The query-node role.
+    pub query_node: holdfast_query_node::Options,
+    /// The worker role.
+    pub worker: holdfast_worker::Options,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        Self {
+            kind: Kind::default(),
+            roles: Vec::new(),
+            node: String::new(),
+            zone: "zone-1".to_owned(),
+            data_dir: PathBuf::from("holdfast-data"),
+            log_node_address: local(19_540),
+            log_node_advertised: String::new(),
+            rpc_address: local(19_531),
+            rpc_advertised: String::new(),
+            weight: 1.0,
+            grpc_address: local(19_530),
+            grpc_socket: PathBuf::new(),
+            grpc_advertised: String::new(),
+            http_address: local(9_091),
+            memory_budget: Size(0),
+            cpu_threads: 0,
+            channels: 1,
+            session_ttl: Duration::from_secs(5),
+            shutdown_delay: Duration::from_secs(5),
+            tls: holdfast_tls::Options::default(),
+            peer_tls: holdfast_tls::PeerOptions::default(),
+            auth: holdfast_access::Options::default(),
+            audit: holdfast_proxy::audit::file::Options::default(),
+            log: Log::default(),
+            trace: Trace::default(),
+            etcd: holdfast_meta_etcd::Options::default(),
+            store: StoreConfig::default(),
+            wal: holdfast_wal::local::Options::default(),
+            quorum_wal: holdfast_quorum_wal::Options::default(),
+            log_node: holdfast_log_node::Options::default(),
+            log_maintenance: holdfast_log_maintenance::Options::default(),
+            log_objects: holdfast_log_store::Options::default(),
+            proxy: holdfast_proxy::Options::default(),
+            models: holdfast_models::Options::default(),
+            import: holdfast_row_files::Options::default(),
+            coordinator: holdfast_coordinator::Options::default(),
+            stream_node: holdfast_stream_node::Options::default(),
+            query_node: holdfast_query_node::Options::default(),
+            worker: holdfast_worker::Options::default(),
+        }
+    }
+}
+
+impl Config {
+    /// The name of this process.
+    pub fn name(&self) -> &str {
+        match self.kind {
+            Kind::Standalone => "standalone",
+            Kind::Node => &self.node,
+        }
+    }
+
+    /// Whether this process has the role.
+    pub fn has(&self, role: ConfiguredRole) -> bool {
+        match self.kind {
+            Kind::Standalone => role != ConfiguredRole::LogNode,
+            Kind::Node => self.roles.contains(&role) || self.roles.contains(&ConfiguredRole::All),
+        }
+    }
+
+    /// The roles of this process except log-node, as other members see them.
+    pub fn member_roles(&self) -> Vec<MemberRole> {
+        let served = SERVING.iter().filter(|(role, _)| self.has(*role));
+        served.map(|(_, role)| *role).collect()
+    }
+
+    /// The configured roles, written as on the command line.
+    pub fn role_names(&self) -> String {
+        let name = |role| figment::value::Value::serialize(role).ok()?.into_string();
+        Vec::from_iter(self.roles.iter().filter_map(name)).join(",")
+    }
+
+    /// The path of `grpc_socket`, if it is set.
+    pub fn socket(&self) -> Option<&Path> {
+        (!self.grpc_socket.as_os_str().is_empty()).then_some(&self.grpc_socket)
+    }
+
+    /// The places that this process may use for backups and imports.
+    pub fn locations(&self) -> Locations {
+        Locations::new(&self.store, &self.data_dir)
+    }
+
+    /// The object store for sealed log segments: a directory of its own if one is set, otherwise
+    /// the bucket that has all other objects.
+    ///
+    /// # Errors
+    /// The directory or the bucket can't be opened.
+    pub fn log_store(&self, cluster: ClusterId) -> anyhow::Result<Option<LogStore>> {
+        let opened = LogStore::open(&self.log_objects, cluster)
+            .with_context(|| format!("objects.dir: {}", self.log_objects.dir.display()))?;
+        if opened.is_some() || self.store.kind != StoreKind::S3 {
+            return Ok(opened);
+        }
+        let (bucket, options) = (self.store.bucket()?, self.log_objects.clone());
+        Ok(Some(LogStore::new(bucket, cluster, options)))
+    }
+
+    /// The settings of this kind of process, as TOML.
+    ///
+    /// # Errors
+    /// TOML can't represent one of the values.
+    pub fn to_toml(&self) -> anyhow::Result<String> {
+        // Unlike a TOML table, a JSON object keeps the order of its keys.
+        let mut shown = serde_json::to_value(self)?;
+        if let Some(keys) = shown.as_object_mut() {
+            keys.retain(|key, _| !self.kind.foreign_keys().contains(&key.as_str()));
+            remove_unset(keys);
+        }
+        toml::to_string(&shown).context("cannot convert the configuration to TOML")
+    }
+
+    /// Reads the certificates and checks everything that others will check when they connect.
+    ///
+    /// # Errors
+    /// A certificate can't be read, or would be refused.
+    pub fn check_certificates(&self) -> anyhow::Result<()> {
+        if let Some(clients) = Certificates::for_clients(&self.tls).context("tls")? {
+            clients.check(host(&self.grpc_advertised)).context("tls")?;
+        }
+        if let Some(peers) = Certificates::for_peers(&self.peer_tls).context("peer_tls")? {
+            table("peer_tls", Connector::new(None, &self.peer_tls).map(drop))?;
+            let name = Some(&*self.peer_tls.server_name).filter(|name| !name.is_empty());
+            for address in [&self.rpc_advertised, &self.log_node_advertised] {
+                peers.check(name.or(host(address))).context("peer_tls")?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn validate(&self) -> anyhow::Result<()> {
+        match self.kind {
+            Kind::Standalone => self.validate_standalone()?,
+            Kind::Node => self.validate_node()?,
+        }
+        self.validate_connections()?;
+        table("auth", self.auth.validate())?;
+        table("audit", self.audit.validate())?;
+        self.log.validate().context("log")?;
+        self.trace.validate().context("trace")?;
+        if self.member_roles().is_empty() {
+            return Ok(());
+        }
+        let channels = self.channels;
+        ensure!(
+            (1..=64).contains(&channels),
+            "channels: {channels} is not in 1..=64"
+        );
+        if self.kind == Kind::Node {
+            self.validate_member()?;
+        }
+        self.store.validate().context("store")?;
+        table("models", self.models.validate())?;
+        table("import", self.import.validate())?;
+        table("coordinator", self.coordinator.validate())?;
+        table("stream_node", self.stream_node.validate())?;
+        table("query_node", self.query_node.validate())
+    }
+
+    pub(crate) fn validate_connections(&self) -> anyhow::Result<()> {
+        table("etcd", self.etcd.validate())?;
+        table("tls", self.tls.validate())?;
+        table("peer_tls", self.peer_tls.validate())
+    }
+
+    fn validate_standalone(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.socket().is_none() || !self.tls.is_on(),
+            "grpc_socket: a Unix socket is served without TLS: remove grpc_socket or tls.cert_file"
+        );
+        self.wal.validate().context("wal")
+    }
+
+    fn validate_node(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.roles.is_empty(),
+            "roles: none is given, such as --roles log-node or --roles all"
+        );
+        ensure!(
+            self.weight.is_finite() && self.weight > 0.0,
+            "weight: {} is not above 0",
+            self.weight
+        );
+        check_name("node", &self.node)?;
+        check_name("zone", &self.zone)?;
+        table("log_node", self.log_node.validate())?;
+        table("log_maintenance", self.log_maintenance.validate())?;
+        table("log_objects", self.log_objects.validate())
+    }
+
+    /// For a node with any role other than log-node.
+    fn validate_member(&self) -> anyhow::Result<()> {
+        let ttl = self.session_ttl;
+        ensure!(
+            (2..=60).contains(&ttl.as_secs()),
+            "session_ttl: {ttl:?} is not in 2s..=60s"
+        );
+        ensure!(
+            self.store.is_separate(),
+            "store: a cluster's objects must be in a place that all its processes reach: set kind = \"s3\" and a bucket, or \
+             set path to a shared folder"
+        );
+        let delay = self.shutdown_delay;
+        ensure!(
+            delay.as_secs() <= 300,
+            "shutdown_delay: {delay:?} is not in 0s..=5m"
+        );
+        table("quorum_wal", self.quorum_wal.validate())
+    }
+}
+
+/// TOML has no null.
+fn remove_unset(keys: &mut serde_json::Map<String, serde_json::Value>) {
+    keys.retain(|_, value| !value.is_null());
+    let tables = keys.values_mut().filter_map(|value| value.as_object_mut());
+    tables.for_each(remove_unset);
+}
+
+/// Prefixes a problem with the name of its table.
+fn table(name: &'static str, checked: Result<(), String>) -> anyhow::Result<()> {
+    checked.map_err(anyhow::Error::msg).context(name)
+}
+
+/// The host of `host:port`, without the brackets of an IPv6 address. `None` for an empty text.
+fn host(address: &str) -> Option<&str> {
+    let (host, _) = address.rsplit_once(':')?;
+    Some(host.trim_start_matches('[').trim_end_matches(']'))
+}
+
+/// Checks a name that becomes part of keys and labels.
+fn check_name(field: &str, name: &str) -> anyhow::Result<()> {
+    let ordinary = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    ensure!(
+        (1..=64).contains(&name.len()) && name.chars().all(ordinary),
+        "{field}: {name:?} is not 1 to 64 letters, digits, '-', '_' or '.'"
+    );
+    Ok(())
+}

@@ -1,0 +1,19 @@
+//! The settings of a standalone server and of a cluster node.
+//!
+//! | module      | responsibility                                                  |
+//! |-------------|-----------------------------------------------------------------|
+//! | `config`    | all settings, their defaults and their validation               |
+//! | `load`      | merges them: defaults, then a file, the environment, and flags  |
+//! | `telemetry` | settings of log lines and traces                                |
+//! | [`machine`] | the memory and cores from which some defaults follow            |
+
+mod config;
+mod load;
+pub mod machine;
+mod telemetry;
+#[cfg(test)]
+mod tests;
+
+pub use config::{Config, ConfiguredRole, Kind};
+pub use load::{Sources, load_store};
+pub use telemetry::{Log, LogFormat, Trace};

@@ -1,0 +1,146 @@
+//! Loads settings. Each source overrides the one before: defaults, a file, the environment
+//! (`HOLDFAST_WAL__SEGMENT_BYTES=...`), flags.
+
+mod renamed;
+pub(crate) mod sources;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use figment::{
+    Figment, Metadata, Profile, Provider,
+    providers::{Env, Format, Serialized},
+    value::{Dict, Map, Value},
+};
+use holdfast_stores::StoreConfig;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use self::sources::{Coerced, ENVIRONMENT, Environment, Toml};
+use crate::{Config, Kind};
+
+/// Where settings come from, besides the defaults and the environment.
+#[derive(Clone, Debug, Default)]
+pub struct Sources {
+    file: Option<PathBuf>,
+    flags: Vec<(&'static str, Result<Value, figment::Error>)>,
+}
+
+impl Sources {
+    /// A configuration file, if there is one, and no flags.
+    pub fn new(file: Option<&Path>) -> Self {
+        Self {
+            file: file.map(Path::to_owned),
+            flags: Vec::new(),
+        }
+    }
+
+    /// Adds a flag, if it was given. `key` is the path of its setting, such as `log.filter`.
+    pub fn flag(mut self, key: &'static str, value: Option<impl Serialize>) -> Self {
+        self.flags.extend(value.map(|v| (key, Value::serialize(v))));
+        self
+    }
+
+    /// Loads and validates the settings of a process. Without a `kind`, the keys that are set
+    /// decide it.
+    ///
+    /// # Errors
+    /// Names the setting that is unknown or invalid.
+    pub fn load(&self, kind: Option<Kind>) -> anyhow::Result<Config> {
+        let config = self.merge(kind)?;
+        config.validate().context("configuration")?;
+        Ok(config)
+    }
+
+    /// Like [`Self::load`], for a command that only connects to a server: just the settings of
+    /// etcd and TLS are validated.
+    ///
+    /// # Errors
+    /// Names the setting that is unknown or invalid.
+    pub fn load_client(&self, kind: Option<Kind>) -> anyhow::Result<Config> {
+        let config = self.merge(kind)?;
+        config.validate_connections().context("configuration")?;
+        Ok(config)
+    }
+
+    /// One warning for each setting in file and environment that was renamed or has no effect.
+    ///
+    /// # Errors
+    /// The file can't be read.
+    pub fn warnings(&self) -> anyhow::Result<Vec<String>> {
+        let mut given = Figment::from(Env::prefixed(ENVIRONMENT).split("__"));
+        if let Some(file) = &self.file {
+            given = given.merge(Toml::file_exact(file));
+        }
+        Ok(renamed::warnings(&given.extract()?))
+    }
+
+    fn merge(&self, kind: Option<Kind>) -> anyhow::Result<Config> {
+        let (config, given) = self.extract::<Config>()?;
+        let foreign_key = |kind: Kind| kind.foreign_keys().iter().find(|key| given.contains(key));
+        let kind = kind.unwrap_or_else(|| match foreign_key(Kind::Standalone) {
+            Some(_) => Kind::Node,
+            None => Kind::Standalone,
+        });
+        if let Some(key) = foreign_key(kind) {
+            let source = given.find_metadata(key).map_or("", |source| &source.name);
+            bail!("configuration: {key} (from {source}) is not a setting of {kind}: remove it");
+        }
+        Ok(Config { kind, ..config })
+    }
+
+    /// The merged settings, and those that were set explicitly.
+    fn extract<T: Default + Serialize + DeserializeOwned>(&self) -> anyhow::Result<(T, Figment)> {
+        let defaults = &as_dict(T::default())?;
+        let mut given = Figment::new();
+        if let Some(file) = &self.file {
+            ensure!(file.is_file(), "{} is not a file", file.display());
+            let source = Toml::file_exact(file);
+            given = given.merge(Coerced { source, defaults });
+        }
+        let source = Environment::new(defaults);
+        let given = given.merge(Coerced { source, defaults }).merge(Flags(self));
+        let merged = Figment::from(Serialized::defaults(defaults)).merge(given.clone());
+        match merged.extract() {
+            Ok(settings) => Ok((settings, given)),
+            Err(error) => bail!("configuration: {}", sources::explain(&error, defaults)),
+        }
+    }
+}
+
+/// Loads only the `[store]` table, from a file of either kind and from the environment.
+///
+/// # Errors
+/// Names the setting that is unknown or invalid.
+pub fn load_store(file: Option<&Path>) -> anyhow::Result<StoreConfig> {
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Section {
+        store: StoreConfig,
+    }
+    let (Section { store }, _) = Sources::new(file).extract::<Section>()?;
+    store.validate().context("configuration: store")?;
+    Ok(store)
+}
+
+/// Converts settings to a map of keys and values.
+fn as_dict(settings: impl Serialize) -> anyhow::Result<Dict> {
+    let data = Serialized::defaults(settings).data()?;
+    Ok(data.into_values().next().unwrap_or_default())
+}
+
+/// The flags that were given, as a source of settings.
+struct Flags<'a>(&'a Sources);
+
+impl Provider for Flags<'_> {
+    fn metadata(&self) -> Metadata {
+        Metadata::named("command line")
+    }
+
+    fn data(&self) -> Result<Map<Profile, Dict>, figment::Error> {
+        let mut given = Dict::new();
+        for (key, value) in &self.0.flags {
+            renamed::insert(&mut given, key, value.clone()?);
+        }
+        Ok(Profile::Default.collect(given))
+    }
+}

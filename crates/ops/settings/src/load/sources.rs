@@ -1,0 +1,236 @@
+//! Sources of settings, and the conversion of their values to the type that each key needs: a size
+//! with a unit becomes a number, words separated by commas become a list, and the value of a text
+//! key stays text. The key's default tells its type.
+
+use bytesize::ByteSize;
+use figment::{
+    Error, Metadata, Profile, Provider,
+    providers::{Env, Format},
+    value::{Dict, Map, Value},
+};
+use serde::de::DeserializeOwned;
+
+use super::renamed;
+
+/// Prefix of environment variables.
+pub(crate) const ENVIRONMENT: &str = "HOLDFAST_";
+/// A variable with this prefix that is no setting: `HOLDFAST_SERVER` tells `backup` and `restore` which
+/// server to ask.
+const NO_SETTING: &str = "server";
+
+/// Files in TOML. That of figment itself needs an older version of the parser.
+pub(super) struct Toml;
+
+impl Format for Toml {
+    type Error = toml::de::Error;
+
+    const NAME: &'static str = "TOML";
+
+    fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, toml::de::Error> {
+        toml::from_str(text)
+    }
+}
+
+/// A source whose values are converted to the types of their keys.
+pub(super) struct Coerced<'d, P> {
+    pub(super) source: P,
+    pub(super) defaults: &'d Dict,
+}
+
+impl<P: Provider> Provider for Coerced<'_, P> {
+    fn metadata(&self) -> Metadata {
+        self.source.metadata()
+    }
+
+    fn data(&self) -> Result<Map<Profile, Dict>, Error> {
+        let mut data = self.source.data()?;
+        for given in data.values_mut() {
+            *given = renamed::with_current_names(std::mem::take(given))?;
+            coerce(given, self.defaults);
+        }
+        Ok(data)
+    }
+}
+
+/// Converts values in place. A value that cannot be converted stays as it is and is refused later,
+/// together with its key.
+fn coerce(given: &mut Dict, defaults: &Dict) {
+    for (key, value) in given {
+        let coerced = match (defaults.get(key), &mut *value) {
+            (Some(Value::Dict(_, defaults)), Value::Dict(_, given)) => {
+                coerce(given, defaults);
+                None
+            }
+            (Some(Value::Num(..)), Value::String(_, text)) if is_size(key) => bytes(text),
+            (Some(Value::Array(..)), Value::String(_, text)) => Some(list(text)),
+            _ => None,
+        };
+        if let Some(coerced) = coerced {
+            *value = coerced;
+        }
+    }
+}
+
+/// Whether a key is a size in bytes, such as `segment_bytes` or `scrub_bytes_per_second`.
+pub(super) fn is_size(key: &str) -> bool {
+    key.split('_').any(|word| word == "bytes")
+}
+
+fn bytes(text: &str) -> Option<Value> {
+    let size = text.parse::<ByteSize>().ok()?;
+    Some(size.as_u64().into())
+}
+
+fn list(text: &str) -> Value {
+    let words = text
+        .split(',')
+        .map(str::trim)
+        .filter(|word| !word.is_empty());
+    words.collect::<Vec<_>>().into()
+}
+
+/// The environment variables that are settings: `HOLDFAST_WAL__SEGMENT_BYTES` is `segment_bytes` in
+/// `wal`.
+pub(super) struct Environment<'d> {
+    variables: Env,
+    defaults: &'d Dict,
+}
+
+impl<'d> Environment<'d> {
+    pub(super) fn new(defaults: &'d Dict) -> Self {
+        Self {
+            variables: Env::prefixed(ENVIRONMENT).ignore(&[NO_SETTING]).split("__"),
+            defaults,
+        }
+    }
+}
+
+impl Provider for Environment<'_> {
+    fn metadata(&self) -> Metadata {
+        self.variables.metadata()
+    }
+
+    fn data(&self) -> Result<Map<Profile, Dict>, Error> {
+        let mut given = Dict::new();
+        let variables = self.variables.iter();
+        let variables = variables.map(|(key, text)| (key.into_string(), text));
+        for (key, text) in renamed::current_names(variables)? {
+            insert_variable(&mut given, self.defaults, &key, &text);
+        }
+        Ok(Profile::Default.collect(given))
+    }
+}
+
+/// Adds one variable. If its key takes text, the value stays text even if it looks like something
+/// else: a node may be called `7`.
+fn insert_variable(given: &mut Dict, defaults: &Dict, key: &str, text: &str) {
+    let Some((table, rest)) = key.split_once('.') else {
+        let value: Value = text.parse().expect("every text parses as a value");
+        let default = defaults.get(key);
+        let takes_text = matches!(default, None | Some(Value::String(..) | Value::Empty(..)));
+        let is_text = matches!(value, Value::String(..));
+        let value = match takes_text && !is_text {
+            true => text.trim().into(),
+            false => value,
+        };
+        given.insert(key.to_owned(), value);
+        return;
+    };
+    let nothing = Dict::new();
+    let defaults = defaults.get(table).and_then(Value::as_dict);
+    let inner = given
+        .entry(table.to_owned())
+        .or_insert_with(|| Dict::new().into());
+    // If the variable of the table itself was set to something that is not a table, that value
+    // stays and is refused.
+    if let Value::Dict(_, inner) = inner {
+        insert_variable(inner, defaults.unwrap_or(&nothing), rest, text);
+    }
+}
+
+/// The error's text, with a hint about the expected value where the text alone does not help.
+pub(super) fn explain(error: &Error, defaults: &Dict) -> String {
+    let mut default = None;
+    let mut table = Some(defaults);
+    for part in &error.path {
+        default = table.and_then(|table| table.get(part));
+        table = default.and_then(Value::as_dict);
+    }
+    let key = error.path.last().map_or("", String::as_str);
+    let hint = match default {
+        Some(Value::String(_, default)) if key.ends_with("_address") => {
+            format!("; it takes an IP address and a port, such as {default}")
+        }
+        Some(Value::Num(..)) if is_size(key) => {
+            "; it takes bytes, such as 67108864 or \"64MiB\"".to_owned()
+        }
+        _ => String::new(),
+    };
+    format!("{error}{hint}")
+}
+
+#[cfg(test)]
+mod tests {
+    use figment::{Figment, providers::Serialized};
+
+    use super::*;
+
+    fn defaults() -> Dict {
+        let mut wal = Dict::new();
+        wal.insert("segment_bytes".into(), 1_u64.into());
+        wal.insert("copies".into(), 3_u64.into());
+        wal.insert(
+            "password".into(),
+            Value::Empty(Default::default(), figment::value::Empty::None),
+        );
+        let mut defaults = Dict::new();
+        defaults.insert("wal".into(), wal.into());
+        defaults.insert("node".into(), "".into());
+        defaults.insert("roles".into(), Vec::<String>::new().into());
+        defaults.insert("is_on".into(), false.into());
+        defaults
+    }
+
+    /// Checks the value that a variable is converted to.
+    #[track_caller]
+    fn check(key: &str, text: &str, expect: impl Into<Value>) {
+        let defaults = defaults();
+        let mut given = Dict::new();
+        insert_variable(&mut given, &defaults, key, text);
+        coerce(&mut given, &defaults);
+        let given = Value::from(given);
+        assert_eq!(given.find_ref(key), Some(&expect.into()));
+    }
+
+    #[test]
+    fn variables_are_converted_to_the_type_of_their_key() {
+        check("roles", "query-node", vec!["query-node"]);
+        check("roles", "log-node, worker", vec!["log-node", "worker"]);
+        check("roles", r#"["query-node"]"#, vec!["query-node"]);
+        check("wal.segment_bytes", "64MiB", 64_u64 << 20);
+        check("wal.segment_bytes", "4096", 4096_u64);
+        check("wal.segment_bytes", "lots", "lots");
+        check("wal.copies", "3KiB", "3KiB");
+        check("node", "7", "7");
+        check("node", "007", "007");
+        check("node", r#""n-1""#, "n-1");
+        check("wal.password", "1234", "1234");
+        check("is_on", "true", true);
+    }
+
+    #[test]
+    fn files_may_use_units_too() {
+        let mut wal = Dict::new();
+        wal.insert("segment_bytes".into(), "1.5GiB".into());
+        let mut given = Dict::new();
+        given.insert("wal".into(), wal.into());
+        let defaults = defaults();
+        let source = Serialized::globals(given);
+        let coerced = Figment::from(Coerced {
+            source,
+            defaults: &defaults,
+        });
+        let bytes: u64 = coerced.extract_inner("wal.segment_bytes").unwrap();
+        assert_eq!(bytes, 3 << 29);
+    }
+}

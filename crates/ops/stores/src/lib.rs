@@ -1,0 +1,18 @@
+//! Where a server keeps its data, and the checks that these places are its own.
+//!
+//! | module      | responsibility                                                  |
+//! |-------------|-----------------------------------------------------------------|
+//! | `data_dir`  | the data directory and its lock                                 |
+//! | `store`     | opens, claims and tests the object store: a folder or a bucket  |
+//! | `locations` | the folders and buckets that backups and imports may use        |
+//! | `size`      | a size in bytes as a setting                                    |
+
+mod data_dir;
+mod locations;
+mod size;
+mod store;
+
+pub use data_dir::DataDir;
+pub use locations::Locations;
+pub use size::Size;
+pub use store::{ClaimState, Claimant, StoreConfig, StoreKind, options_at};

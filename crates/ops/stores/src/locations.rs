@@ -1,0 +1,393 @@
+//! The places that a server may use for backups, and the one that files are imported from.
+//!
+//! Whoever may ask for a backup names the place, so a server writes only to a place that is empty or
+//! has backups already, and never to one with its own data.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use futures::{FutureExt, future::BoxFuture};
+use holdfast_backup::{Lifecycle, Location, OpenLocation};
+use holdfast_row_files::{Files, Place as ImportPlace};
+use holdfast_storage_s3::{Credentials, Options, lifecycle};
+use holdfast_types::{Code, Failure};
+use object_store::{ObjectStore, local::LocalFileSystem};
+
+use crate::store::{StoreConfig, StoreKind, credentials, options_at, place_credentials};
+
+/// Folders on this machine, buckets at the endpoint of the object store's settings, and the places
+/// that have settings of their own.
+pub struct Locations {
+    /// Folders with the data of this server.
+    own: Vec<PathBuf>,
+    s3: Options,
+    /// The bucket with the data of this server: its endpoint, and its name with the prefix.
+    own_bucket: Option<(String, String)>,
+    named: BTreeMap<String, Options>,
+}
+
+impl Locations {
+    /// The places that a server with this store and data directory may use.
+    pub fn new(store: &StoreConfig, data_dir: &Path) -> Self {
+        let mut own = vec![data_dir.to_owned()];
+        if !store.path.as_os_str().is_empty() {
+            own.push(store.path.clone());
+        }
+        Self {
+            own,
+            s3: store.s3.clone(),
+            own_bucket: (store.kind == StoreKind::S3).then(|| identity(&store.s3)),
+            named: store.backup_places.clone(),
+        }
+    }
+
+    /// Opens a place of backups for a command that runs without a server, so a relative path is
+    /// accepted too.
+    ///
+    /// # Errors
+    /// The place is unknown, unreachable, or has no backups.
+    pub async fn open_here(&self, location: &str) -> Result<Location, Failure> {
+        let objects = match Place::of(location)? {
+            Place::Named(name) if !self.named.contains_key(name) && Path::new(name).is_dir() => {
+                self.folder(Path::new(name))?
+            }
+            _ => self.existing(location)?,
+        };
+        Location::open(objects, location).await
+    }
+
+    /// The settings and the credentials of a place of backups. `None` for a folder.
+    pub(crate) fn bucket_of(
+        &self,
+        location: &str,
+    ) -> anyhow::Result<Option<(Options, Credentials)>> {
+        Ok(match Place::of(location)? {
+            Place::Folder(_) => None,
+            Place::Bucket(place) => {
+                let options = options_at(place, &self.s3);
+                Some((options.clone(), credentials(&options)?))
+            }
+            Place::Named(name) => {
+                let options = self.options_of(name)?;
+                Some((options.clone(), place_credentials(name, options)?))
+            }
+        })
+    }
+
+    fn folder(&self, path: &Path) -> Result<Arc<dyn ObjectStore>, Failure> {
+        let path = self.apart(path)?;
+        let files = LocalFileSystem::new_with_prefix(&path).map_err(|e| unusable(&path, &e))?;
+        let files = files.with_automatic_cleanup(true).with_fsync(true);
+        Ok(Arc::new(files))
+    }
+
+    /// The real path of a folder that is separate from the server's own data.
+    fn apart(&self, path: &Path) -> Result<PathBuf, Failure> {
+        let shown = path.display();
+        let path = path.canonicalize().map_err(|e| unusable(path, &e))?;
+        for own in &self.own {
+            // A folder that does not exist has no data.
+            let Ok(own) = own.canonicalize() else {
+                continue;
+            };
+            if path.starts_with(&own) || own.starts_with(&path) {
+                return Err(Failure::invalid(format!(
+                    "{shown} is not apart from the server's own data in {}: choose another folder, best on another disk",
+                    own.display()
+                )));
+            }
+        }
+        Ok(path)
+    }
+
+    /// The files that clients may import. Their place is resolved when a file is opened, so a folder
+    /// may be mounted later.
+    pub fn import_files(self, options: &holdfast_row_files::Options) -> Files {
+        let location = options.location.clone();
+        Files::new(options.clone(), move || self.for_imports(&location))
+    }
+
+    /// The place that files are imported from, by `import.location`.
+    fn for_imports(&self, location: &str) -> Result<ImportPlace, Failure> {
+        let place = match Place::of(location)? {
+            Place::Folder(path) => {
+                self.apart(path)?;
+                // Not its real path: clients name files by the path in the settings.
+                return Ok(ImportPlace::Folder(path.to_owned()));
+            }
+            Place::Bucket(place) => place,
+            Place::Named(name) => {
+                return Err(Failure::invalid(format!(
+                    "import.location: {name:?} is neither the full path of a folder nor like s3://bucket/prefix"
+                )));
+            }
+        };
+        let options = options_at(place, &self.s3);
+        let is_ours = self.own_bucket.is_some() && options.bucket == self.s3.bucket;
+        if is_ours && may_have_own_objects(&options.prefix, &self.s3.prefix) {
+            return Err(Failure::invalid(format!(
+                "import.location: {location} may have the server's own objects: choose another bucket, or a prefix beside \
+                 store.s3.prefix; if that is empty, one that begins with import"
+            )));
+        }
+        Ok(ImportPlace::Bucket {
+            objects: self.bucket(location, &options)?,
+            bucket: options.bucket,
+            prefix: options.prefix,
+        })
+    }
+
+    /// A bucket at the endpoint of the object store.
+    fn bucket(&self, location: &str, options: &Options) -> Result<Arc<dyn ObjectStore>, Failure> {
+        self.open(location, options, || credentials(options))
+    }
+
+    /// A bucket with settings of its own.
+    fn named(&self, name: &str) -> Result<Arc<dyn ObjectStore>, Failure> {
+        let options = self.options_of(name)?;
+        self.open(name, options, || place_credentials(name, options))
+    }
+
+    fn options_of(&self, name: &str) -> Result<&Options, Failure> {
+        if let Some(options) = self.named.get(name) {
+            return Ok(options);
+        }
+        let mut known: Vec<&str> = self.named.keys().map(String::as_str).collect();
+        if known.is_empty() {
+            known.push("none");
+        }
+        Err(Failure::invalid(format!(
+            "{name:?} is no place for backups: it takes s3://bucket/prefix, the full path of a folder on the server's machine, or the name of one of store.backup_places in its settings, which has {}",
+            known.join(", ")
+        )))
+    }
+
+    fn open(
+        &self,
+        location: &str,
+        options: &Options,
+        credentials: impl FnOnce() -> anyhow::Result<Credentials>,
+    ) -> Result<Arc<dyn ObjectStore>, Failure> {
+        let refused = |problem: String| Failure::invalid(format!("{location}: {problem}"));
+        options.validate().map_err(refused)?;
+        if self.own_bucket.as_ref() == Some(&identity(options)) {
+            return Err(refused(
+                "this is where the server's own data is: choose another bucket or prefix"
+                    .to_owned(),
+            ));
+        }
+        let credentials = credentials().map_err(|e| refused(format!("{e:#}")))?;
+        let opened = holdfast_storage_s3::open(options, &credentials);
+        opened.map_err(|e| Failure::new(Code::Unavailable, format!("{location}: {e}")))
+    }
+}
+
+fn unusable(path: &Path, problem: &dyn std::fmt::Display) -> Failure {
+    Failure::invalid(format!(
+        "the folder {} can't be used: {problem}",
+        path.display()
+    ))
+}
+
+/// Whether a prefix contains, or is in, the one of the server's own objects. Without a prefix, these
+/// have several folders, of which none begins with `import`.
+fn may_have_own_objects(prefix: &str, own: &str) -> bool {
+    let is_in = |inner: &str, outer: &str| {
+        let rest = inner.strip_prefix(outer);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    match (prefix, own) {
+        ("", _) => true,
+        (prefix, "") => !prefix.starts_with("import"),
+        (prefix, own) => is_in(prefix, own) || is_in(own, prefix),
+    }
+}
+
+/// What identifies a bucket and prefix.
+fn identity(options: &Options) -> (String, String) {
+    (options.endpoint_name(), options.name())
+}
+
+/// Where a location is.
+enum Place<'l> {
+    Folder(&'l Path),
+    /// The text after `s3://`.
+    Bucket(&'l str),
+    /// The name of a place in the settings.
+    Named(&'l str),
+}
+
+impl<'l> Place<'l> {
+    fn of(location: &'l str) -> Result<Self, Failure> {
+        if let Some(place) = location.strip_prefix("s3://") {
+            return Ok(Self::Bucket(place));
+        }
+        if location.is_empty() {
+            return Err(Failure::invalid(
+                "a backup without a place is in the store of a running server: give the place of a copy, such as /backups/nightly",
+            ));
+        }
+        let folder = Path::new(location);
+        Ok(match folder.is_absolute() {
+            true => Self::Folder(folder),
+            false => Self::Named(location),
+        })
+    }
+}
+
+impl OpenLocation for Locations {
+    fn existing(&self, location: &str) -> Result<Arc<dyn ObjectStore>, Failure> {
+        match Place::of(location)? {
+            Place::Folder(path) => self.folder(path),
+            Place::Bucket(place) => self.bucket(location, &options_at(place, &self.s3)),
+            Place::Named(name) => self.named(name),
+        }
+    }
+
+    fn for_backups(&self, location: &str) -> Result<Arc<dyn ObjectStore>, Failure> {
+        // Only the last folder is created: if a disk is not mounted, the backup must not end up
+        // below its mount point.
+        if let Place::Folder(path) = Place::of(location)?
+            && let Err(e) = std::fs::create_dir(path)
+            && e.kind() != std::io::ErrorKind::AlreadyExists
+        {
+            return Err(Failure::invalid(format!(
+                "the folder {location} can't be created: {e}"
+            )));
+        }
+        self.existing(location)
+    }
+
+    fn lifecycle<'l>(&'l self, location: &'l str) -> BoxFuture<'l, Lifecycle> {
+        async move {
+            let found = match self.bucket_of(location) {
+                Ok(None) => Ok(None),
+                Ok(Some((options, credentials))) => rules_of_place(&options, &credentials).await,
+                Err(error) => Err(format!("{error:#}")),
+            };
+            match found {
+                Ok(None) => Lifecycle::Keeps,
+                Ok(Some(rules)) => Lifecycle::Removes(rules),
+                Err(why) => Lifecycle::Unknown(why),
+            }
+        }
+        .boxed()
+    }
+}
+
+/// What the lifecycle rules of a bucket do to the objects that backups share.
+pub(crate) async fn rules_of_place(
+    options: &Options,
+    credentials: &Credentials,
+) -> lifecycle::Found {
+    let objects = format!("{}/", holdfast_backup::OBJECTS);
+    lifecycle::read(
+        options,
+        credentials,
+        &[objects.as_str()],
+        holdfast_backup::MARKER,
+    )
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn refused(opened: Result<Arc<dyn ObjectStore>, Failure>, expect: &str) {
+        let failure = opened.err().unwrap();
+        assert_eq!(failure.code, Code::InvalidArgument);
+        assert!(failure.message.contains(expect), "{failure}");
+    }
+
+    #[test]
+    fn a_server_does_not_write_backups_to_its_own_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("data");
+        std::fs::create_dir_all(data.join("objects")).unwrap();
+        let locations = Locations::new(&StoreConfig::default(), &data);
+        let text = |path: &Path| path.to_str().unwrap().to_owned();
+        for own in [&data, &data.join("objects"), dir.path()] {
+            refused(locations.for_backups(&text(own)), "own data");
+        }
+        refused(locations.for_backups("backups"), "full path");
+        let missing = dir.path().join("no/such");
+        refused(locations.for_backups(&text(&missing)), "can't be created");
+        refused(locations.existing(&text(&missing)), "can't be used");
+        let new = dir.path().join("backups");
+        locations.for_backups(&text(&new)).unwrap();
+        locations.for_backups(&text(&new)).unwrap();
+    }
+
+    #[test]
+    fn a_server_does_not_write_backups_over_its_own_bucket() {
+        let mut store = StoreConfig {
+            kind: StoreKind::S3,
+            ..StoreConfig::default()
+        };
+        store.s3.bucket = "books".to_owned();
+        store.s3.prefix = "live".to_owned();
+        let locations = Locations::new(&store, Path::new("nowhere"));
+        refused(locations.existing("s3://books/live"), "own data");
+        refused(locations.existing("s3://books/live/"), "own data");
+        refused(locations.existing("s3://"), "bucket");
+        refused(locations.existing("s3://books/../x"), "prefix");
+    }
+
+    #[test]
+    fn files_are_not_imported_from_the_server_s_own_data() {
+        for (prefix, own, expect) in [
+            ("", "live", true),
+            ("live", "live", true),
+            ("live/data", "live", true),
+            ("live", "live/a", true),
+            ("lively", "live", false),
+            ("imports", "live", false),
+            ("imports/a", "", false),
+            ("data", "", true),
+        ] {
+            assert_eq!(may_have_own_objects(prefix, own), expect, "{prefix} {own}");
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("data");
+        std::fs::create_dir_all(data.join("objects")).unwrap();
+        let locations = Locations::new(&StoreConfig::default(), &data);
+        let open = |path: PathBuf| locations.for_imports(path.to_str().unwrap()).map(drop);
+        assert!(open(data.join("objects")).is_err());
+        assert!(open(dir.path().to_owned()).is_err());
+        std::fs::create_dir(dir.path().join("imports")).unwrap();
+        assert_eq!(open(dir.path().join("imports")), Ok(()));
+        let link = dir.path().join("link");
+        std::os::unix::fs::symlink("imports", &link).unwrap();
+        let found = locations.for_imports(link.to_str().unwrap()).unwrap();
+        assert!(matches!(found, ImportPlace::Folder(folder) if folder == link));
+    }
+
+    #[test]
+    fn a_place_has_its_own_endpoint() {
+        let mut store = StoreConfig {
+            kind: StoreKind::S3,
+            ..StoreConfig::default()
+        };
+        store.s3.bucket = "books".to_owned();
+        let mut elsewhere = store.s3.clone();
+        elsewhere.endpoint = "http://127.0.0.1:1".to_owned();
+        let places = [("offsite", elsewhere), ("here", store.s3.clone())];
+        store.backup_places = places.map(|(name, o)| (name.to_owned(), o)).into();
+        store.validate().unwrap();
+        let locations = Locations::new(&store, Path::new("nowhere"));
+        // The same bucket name at another endpoint is another bucket.
+        locations.existing("offsite").unwrap();
+        refused(locations.existing("here"), "own data");
+        refused(locations.existing("onsite"), "which has here, offsite");
+        refused(locations.existing(""), "running server");
+        let nameless = store.backup_places.remove("here").unwrap();
+        store.backup_places.insert("a/b".to_owned(), nameless);
+        let error = format!("{:#}", store.validate().unwrap_err());
+        assert!(error.contains("a/b"), "{error}");
+    }
+}
