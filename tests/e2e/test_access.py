@@ -435,6 +435,10 @@ def test_a_cluster_asks_for_a_login_on_every_proxy(closed_cluster, tmp_path):
     token.write_text(ROOT)
     shown = run_holdfast(*status, "--token-file", str(token), "status", timeout=60)
     assert "server-2" in shown.stdout, shown.stderr
+    shown = run_holdfast("ctl", "status", "--server", first.uri, "--token-file", str(token), "--json", timeout=90)
+    seen = json.loads(shown.stdout)
+    assert shown.returncode != 0 and seen["etcd_problem"], shown.stderr
+    assert [node["answers"] for node in seen["nodes"]] == [True, True]
     root.close()
 
 

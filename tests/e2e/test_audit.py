@@ -30,6 +30,12 @@ def test_definitions_and_access_changes_are_recorded_with_user_and_result(start_
     app = MilvusClient(server.uri, token=f"app:{APP}")
     with pytest.raises(grpc.RpcError):
         app.drop_collection("books")
+    token = tmp_path / "token"
+    for login, is_allowed in (("app:wrong", False), (f"app:{APP}", False), (f"root:{ROOT}", True)):
+        token.write_text(login)
+        shown = run_holdfast("ctl", "status", "--server", server.uri, "--token-file", str(token), timeout=60)
+        assert (shown.returncode == 0, "books" in shown.stdout) == (is_allowed, is_allowed), shown
+        assert ("the role admin" in shown.stderr) != is_allowed, shown
     root.close()
     app.close()
     server.stop()
@@ -44,6 +50,8 @@ def test_definitions_and_access_changes_are_recorded_with_user_and_result(start_
     assert created["peer"].startswith("127.0.0.1:")
     assert recorded["CreateCredential", "root"]["subject"] == "app"
     assert recorded["DropCollection", "app"]["result"] != "ok"
+    assert recorded["GetClusterStatus", "root"]["result"] == "ok"
+    assert recorded["GetClusterStatus", "app"]["result"] != "ok"
     assert not {"Insert", "Search", "Query"} & {line["call"] for line in lines}
 
 

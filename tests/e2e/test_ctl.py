@@ -79,6 +79,24 @@ def test_status_shows_all_nodes_and_what_they_serve(cluster, client):
     assert "every copy is there" in text
 
 
+def test_any_proxy_has_the_same_status(cluster, client):
+    settled(cluster)
+    client.create_collection("unflushed", dimension=2)
+    client.insert("unflushed", [{"id": n, "vector": [n, 1.0]} for n in range(3)])
+
+    def through(proxy):
+        done = run_holdfast("ctl", "status", "--server", cluster[proxy].uri, "--json", timeout=120)
+        assert done.returncode == 0, done.stderr
+        seen = json.loads(done.stdout)
+        return seen if {c["name"]: c["rows"] for c in seen["collections"]}.get("unflushed") == 3 else None
+
+    for proxy in ("server-1", "server-2"):
+        seen = wait_until("the rows are counted", lambda proxy=proxy: through(proxy), timeout=60)
+        assert {node["node"] for node in seen["nodes"]} == {node.name for node in cluster.nodes}
+        assert seen.keys() == status(cluster).keys()
+    client.drop_collection("unflushed")
+
+
 def test_status_shows_what_it_knows_without_etcd(cluster, client):
     settled(cluster)
     address = f"127.0.0.1:{cluster['server-1'].http_port}"

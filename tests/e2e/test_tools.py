@@ -7,7 +7,7 @@ from datetime import datetime
 import grpc
 import pytest
 from pymilvus.grpc_gen import milvus_pb2, milvus_pb2_grpc
-from server import free_port, run_holdfast
+from server import free_port, run_holdfast, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -27,6 +27,27 @@ def test_times_are_in_the_units_that_tools_expect(start_server):
     ]
     for seconds in [ns / 1e9 for ns in created] + [moment.timestamp() for moment in started]:
         assert before < seconds < time.time() + 1
+
+
+def test_status_has_all_rows_of_every_collection(server, client, new_name):
+    name = new_name()
+    client.create_collection(name, dimension=2)
+    client.insert(name, [{"id": n, "vector": [n, 1.0]} for n in range(5)])
+    client.flush(name)
+    client.insert(name, [{"id": n, "vector": [n, 1.0]} for n in range(5, 8)])
+    client.release_collection(name)
+    direct = ("--etcd", f"http://127.0.0.1:{free_port()}", "--http-address", f"127.0.0.1:{server.http_port}", "status")
+    for words in (direct, ("status", "--server", server.uri)):
+
+        def has_all_rows(words=words):
+            done = run_holdfast("ctl", *words, "--json", timeout=60)
+            assert done.returncode == 0, done.stderr
+            return [c["rows"] for c in json.loads(done.stdout)["collections"] if c["name"] == name] == [8]
+
+        wait_until("the status has flushed and unflushed rows", has_all_rows)
+    refused = run_holdfast("ctl", "rebalance", "--server", server.uri)
+    assert "--server is only for `status`" in refused.stderr
+    client.drop_collection(name)
 
 
 def test_status_shows_a_standalone_server(server, client, new_name):

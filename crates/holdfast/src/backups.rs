@@ -5,7 +5,7 @@
 //! | `remote`    | sends a task to a server, and waits for its end               |
 //! | `shown`     | reports as text and JSON                                      |
 
-mod remote;
+pub(crate) mod remote;
 mod shown;
 
 use std::time::Duration;

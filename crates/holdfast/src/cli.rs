@@ -41,10 +41,12 @@ pub(crate) enum Command {
     },
     /// Run one or more roles of a cluster in this process.
     Server(ServerFlags),
-    /// Inspect and manage a running cluster.
+    /// Inspect and manage a running cluster. `status` also shows a standalone server.
     Ctl {
         #[command(flatten)]
         cluster: ClusterFlags,
+        #[command(flatten)]
+        proxy: ProxyFlags,
         #[command(subcommand)]
         command: CtlCommand,
     },
@@ -302,13 +304,25 @@ pub(crate) struct ClusterFlags {
     /// when etcd does not answer.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
     pub(crate) http_address: Option<SocketAddr>,
-    /// File with `user:password` or an API key. `status` needs it when etcd does not answer and the
-    /// cluster asks for a login.
-    #[arg(long, value_name = "FILE")]
+    /// File with `user:password` or an API key. If a login is required, `status` needs it with
+    /// --server, for a standalone server, and when etcd does not answer.
+    #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// Print JSON.
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub(crate) json: bool,
+}
+
+/// Selects a proxy that is asked instead of etcd.
+#[derive(Debug, Args)]
+pub(crate) struct ProxyFlags {
+    /// Ask for the status at the public gRPC API of a standalone server, or of any proxy of a
+    /// cluster. A Unix socket is named as unix:PATH.
+    #[arg(long, value_name = "HOST:PORT", global = true)]
+    pub(crate) server: Option<String>,
+    /// CAs of the certificate of --server, in PEM, if it requires TLS.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) ca_file: Option<PathBuf>,
 }
 
 impl ClusterFlags {
@@ -321,8 +335,8 @@ impl ClusterFlags {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CtlCommand {
-    /// Show the nodes, who owns and follows each channel, who serves each collection, and which
-    /// logs lack copies.
+    /// Show the nodes, who owns and follows each channel, the rows of each collection and who
+    /// serves them, and which logs lack copies.
     Status,
     /// Move all work from a node to others, and give it no new work until this is cancelled.
     Drain {

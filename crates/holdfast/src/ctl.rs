@@ -4,26 +4,55 @@ mod status;
 pub(crate) mod table;
 mod wal;
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use holdfast_admin::{ClusterClient, nodes, status::Status};
+use holdfast_proto::admin::{GetStatusRequest, cluster_client};
 use serde_json::json;
 
-use crate::cli::{ClusterFlags, CtlCommand};
+use crate::{
+    backups::remote,
+    cli::{ClusterFlags, CtlCommand, ProxyFlags, RemoteFlags},
+};
+
+/// Time that a proxy gets to collect the status.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a command. Returns its output, and an error if the output is incomplete.
 pub(crate) async fn run(
     flags: &ClusterFlags,
+    proxy: ProxyFlags,
     command: &CtlCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
-    let config = flags.sources().load_client(None)?;
-    let connect = || ClusterClient::connect(&config);
+    let uses_etcd = flags.config.is_some() || flags.etcd.is_some() || flags.http_address.is_some();
+    ensure!(
+        proxy.server.is_some() || proxy.ca_file.is_none(),
+        "--ca-file needs --server"
+    );
+    ensure!(
+        proxy.server.is_none() || matches!(command, CtlCommand::Status) && !uses_etcd,
+        "--server is only for `status`, in place of --etcd, --config and --http-address"
+    );
+    let config = || flags.sources().load_client(None);
+    let connect = async || ClusterClient::connect(&config()?).await;
     let mut complete = Ok(());
     let answer = match command {
         CtlCommand::Status => {
-            let login = authorization(flags.token_file.as_deref())?;
-            let status = Status::read(config.clone(), login).await?;
+            let status = match proxy.server {
+                Some(server) => {
+                    ask_server(&RemoteFlags {
+                        server,
+                        token_file: flags.token_file.clone(),
+                        ca_file: proxy.ca_file,
+                        json: flags.json,
+                    })
+                    .await?
+                }
+                None => {
+                    Status::read(config()?, authorization(flags.token_file.as_deref())?).await?
+                }
+            };
             if let Some(problem) = &status.etcd_problem {
                 complete = Err(anyhow!("{problem}"));
             }
@@ -51,6 +80,17 @@ pub(crate) async fn run(
         CtlCommand::Wal { command } => wal::run(&connect().await?, command).await?,
     };
     Ok((answer.shown(flags.json), complete))
+}
+
+/// Asks a proxy for the status.
+async fn ask_server(flags: &RemoteFlags) -> anyhow::Result<Status> {
+    let client = cluster_client::ClusterClient::new(remote::open(flags).await?);
+    let mut client = client.max_decoding_message_size(usize::MAX);
+    let asking = tokio::time::timeout(SERVER_TIMEOUT, client.get_status(GetStatusRequest {}));
+    let silent = || format!("{} does not answer", flags.server);
+    let answer = asking.await.with_context(silent)?;
+    let answer = answer.map_err(|refused| remote::explain(flags, &refused))?;
+    serde_json::from_str(&answer.into_inner().json).context("invalid answer from the server")
 }
 
 async fn drain(client: &ClusterClient, node: &str, wait: bool) -> anyhow::Result<Answer> {

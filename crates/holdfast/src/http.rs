@@ -10,7 +10,7 @@ use std::{
 
 use axum::{
     Extension, Json, Router,
-    extract::State,
+    extract::{Query, State},
     http::StatusCode,
     middleware,
     routing::{delete, get},
@@ -123,6 +123,12 @@ impl Endpoints {
         self.guard.set(Arc::clone(gate), audit.clone());
     }
 
+    /// A function that renders the metrics of this process.
+    pub(crate) fn renderer(&self) -> Arc<dyn Fn() -> String + Send + Sync> {
+        let metrics = self.metrics.clone();
+        Arc::new(move || metrics.render())
+    }
+
     fn missing(&self) -> Vec<String> {
         self.missing.get().map_or_else(Vec::new, |lines| lines())
     }
@@ -227,11 +233,21 @@ async fn metrics(State(endpoints): State<Endpoints>) -> String {
     endpoints.metrics.render()
 }
 
+/// The parameters of `/status`.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct StatusQuery {
+    /// Also counts the rows of all collections.
+    rows: bool,
+}
+
 async fn status(
     State(endpoints): State<Endpoints>,
+    Query(query): Query<StatusQuery>,
     Extension(visitor): Extension<Visitor>,
 ) -> Json<Report> {
     let report = match endpoints.reporter.get() {
+        Some(reporter) if query.rows => reporter.clone().report_with_rows().await,
         Some(reporter) => reporter.clone().report().await,
         None => Report::default(),
     };

@@ -99,7 +99,11 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
             serve(&flags.sources(), Kind::Standalone, run)
         }
         cli::Command::Server(flags) => serve(&flags.sources(), Kind::Node, server::run),
-        cli::Command::Ctl { cluster, command } => answer(ctl::run(&cluster, &command)),
+        cli::Command::Ctl {
+            cluster,
+            proxy,
+            command,
+        } => answer(ctl::run(&cluster, proxy, &command)),
         cli::Command::Store {
             command: cli::StoreCommand::Check(flags),
         } => answer(store_check::run(&flags)),

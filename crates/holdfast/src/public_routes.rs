@@ -10,7 +10,7 @@ use axum::{
     middleware,
     response::{IntoResponse, Response},
 };
-use holdfast_proxy::Proxy;
+use holdfast_admin::AdminService;
 use holdfast_rest::{Resources, Rest};
 use holdfast_runtime::{Shutdown, trace_context};
 use holdfast_tls::Listener;
@@ -28,14 +28,14 @@ use crate::unread_body::read_after_refusal;
 
 /// Serves the public API over gRPC and REST, health checks and reflection until shutdown.
 pub(crate) async fn serve(
-    proxy: &Proxy,
+    admin: &AdminService,
     listener: Listener,
     shutdown: &Shutdown,
 ) -> anyhow::Result<(
     HealthReporter,
     JoinHandle<Result<(), tonic::transport::Error>>,
 )> {
-    let (health, routes) = public_routes(proxy)?;
+    let (health, routes) = public_routes(admin)?;
     health.set_service_status("", ServingStatus::Serving).await;
     let server = Server::builder()
         .tcp_nodelay(true)
@@ -56,7 +56,7 @@ pub(crate) async fn serve(
 }
 
 /// The routes, and the reporter of the gRPC health service.
-fn public_routes(proxy: &Proxy) -> anyhow::Result<(HealthReporter, Routes)> {
+fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes)> {
     let (health, health_service) = tonic_health::server::health_reporter();
     let reflection = || {
         tonic_reflection::server::Builder::configure()
@@ -64,9 +64,11 @@ fn public_routes(proxy: &Proxy) -> anyhow::Result<(HealthReporter, Routes)> {
             .register_encoded_file_descriptor_set(holdfast_proto::admin::FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
+    let proxy = &admin.proxy;
     let service = proxy.clone().into_server();
     let grpc = Routes::new(service.clone())
         .add_service(proxy.clone().into_backups_server())
+        .add_service(admin.clone().into_cluster_server())
         .add_service(health_service)
         .add_service(reflection().build_v1().context("reflection")?)
         .add_service(reflection().build_v1alpha().context("reflection")?);

@@ -7,7 +7,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use holdfast_access::Gate;
-use holdfast_admin::report::Reporter;
+use holdfast_admin::{AdminService, report::Reporter};
 use holdfast_coordinator::CoordinatorService;
 use holdfast_members::{Member, MemberRole, Members};
 use holdfast_meta::{Catalog, MetaStore, claim_epoch};
@@ -26,7 +26,7 @@ use holdfast_wal::Wal;
 use holdfast_worker::WorkerService;
 use tokio::sync::watch;
 
-use crate::{VERSION, allocator, server::membership::Cluster};
+use crate::{VERSION, allocator, http::Endpoints, server::membership::Cluster};
 
 /// Time for pending writes to finish at shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,6 +41,7 @@ pub(crate) struct Process<'p> {
     pub(crate) clock: Arc<SteadyClock>,
     pub(crate) gate: Arc<Gate>,
     pub(crate) audit: AuditLog,
+    pub(crate) endpoints: &'p Endpoints,
     /// The address of the public API if it is open to everybody who reaches it.
     pub(crate) open_to_all: Option<SocketAddr>,
     pub(crate) shutdown: &'p Shutdown,
@@ -67,16 +68,15 @@ pub(crate) struct Nodes {
 pub(crate) struct Roles {
     /// Services for other processes.
     pub(crate) services: Services,
-    /// Clients reach it only if the process has that role.
-    pub(crate) proxy: Proxy,
-    pub(crate) reporter: Reporter,
+    /// What the public port serves, if the process has the proxy role.
+    pub(crate) admin: AdminService,
     _log_memory: Reservation,
 }
 
 impl Roles {
     /// Refuses new writes and waits for pending ones. Returns whether they finished in time.
     pub(crate) async fn close(&self) -> bool {
-        match &self.reporter.streams {
+        match &self.admin.reporter.streams {
             Some(streams) => streams.close(CLOSE_TIMEOUT).await,
             None => true,
         }
@@ -128,14 +128,7 @@ impl Process<'_> {
             clock: Some(Arc::clone(&self.clock)),
             ..Services::default()
         };
-        let mut reporter = Reporter {
-            me: config.name().into(),
-            members: cluster.map_or_else(|| alone(config), |cluster| cluster.members.clone()),
-            catalog: Arc::clone(&catalog),
-            streams: None,
-            queries: None,
-            open_to_all: self.open_to_all,
-        };
+        let (mut streams, mut queries) = (None, None);
 
         if config.has(ConfiguredRole::StreamNode) {
             let components = holdfast_stream_node::Components {
@@ -166,7 +159,7 @@ impl Process<'_> {
                 )));
             }
             services.stream_node = Some(service.clone());
-            reporter.streams = Some(service);
+            streams = Some(service);
         }
         if config.has(ConfiguredRole::QueryNode) {
             let components = holdfast_query_node::Components {
@@ -192,7 +185,7 @@ impl Process<'_> {
                 }
             });
             services.query_node = Some(service.clone());
-            reporter.queries = Some(service);
+            queries = Some(service);
         }
         if config.has(ConfiguredRole::Worker) {
             let components = holdfast_worker::Components {
@@ -242,6 +235,15 @@ impl Process<'_> {
                 service
             }
         };
+        let reporter = Reporter {
+            me: config.name().into(),
+            members: cluster.map_or_else(|| alone(config), |cluster| cluster.members.clone()),
+            catalog: Arc::clone(&catalog),
+            coordinator: Arc::clone(&coordinator),
+            streams,
+            queries,
+            open_to_all: self.open_to_all,
+        };
         let proxy = Proxy::new(
             config.proxy.clone(),
             holdfast_proxy::Components {
@@ -282,10 +284,18 @@ impl Process<'_> {
             }
             Some(_) => {}
         }
+        let admin = AdminService {
+            proxy,
+            config: Arc::new(config.clone()),
+            meta: Arc::clone(meta),
+            gate: Arc::clone(&self.gate),
+            reporter,
+            metrics: self.endpoints.renderer(),
+        };
+        self.endpoints.set_reporter(&admin.reporter);
         Ok(Roles {
             services,
-            proxy,
-            reporter,
+            admin,
             _log_memory: log_memory,
         })
     }

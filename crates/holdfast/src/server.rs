@@ -217,12 +217,13 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
             clock: Arc::clone(&clock),
             gate,
             audit: audit.log(),
+            endpoints: &endpoints,
             open_to_all: serves.and_then(|address| login::open_to_all(&config.auth, address)),
             shutdown: &shutdown,
         };
         let connector = &transport.connector;
-        let node = Node::open(&process, me, metadata, &data, connector, quorum, problem).await?;
-        endpoints.set_reporter(&node.roles.reporter);
+        let node = Node::open(&process, me, metadata, &data, connector, quorum).await?;
+
         let requirements = node.requirements.clone();
         endpoints.set_missing(move || requirements.missing());
         let requirements = node.requirements.clone();
@@ -236,7 +237,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
         if let Some(listener) = public {
             let listener = Listener::new(listener, transport.public.clone());
             let (health, server) =
-                public_routes::serve(&node.roles.proxy, listener, &shutdown).await?;
+                public_routes::serve(&node.roles.admin, listener, &shutdown).await?;
             serving.public = Some(server);
             serving.health = Some(health);
         }
@@ -347,7 +348,7 @@ fn serve_roles(
     listener: Listener,
     shutdown: &Shutdown,
 ) -> Server {
-    let catalog = Arc::clone(&roles.reporter.catalog);
+    let catalog = Arc::clone(&roles.admin.reporter.catalog);
     let routes = rpc::routes(roles.services.clone(), cluster, catalog);
     let server = rpc::server().add_routes(routes);
     let stopping = shutdown.clone();

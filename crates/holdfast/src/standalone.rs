@@ -72,8 +72,8 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     let roles = opening
         .await
         .with_context(|| format!("data directory {}", config.data_dir.display()))?;
-    let (_health, serving) = public_routes::serve(&roles.proxy, grpc, &shutdown).await?;
-    endpoints.set_reporter(&roles.reporter);
+    let (_health, serving) = public_routes::serve(&roles.admin, grpc, &shutdown).await?;
+
     endpoints.set(Readiness::Ready);
     report_ready(&format!(
         "grpc={grpc_address} http={http_address} data={}",
@@ -129,6 +129,7 @@ async fn open(
         clock,
         gate,
         audit,
+        endpoints,
         open_to_all: port.and_then(|port| login::open_to_all(&config.auth, port)),
         shutdown,
     };

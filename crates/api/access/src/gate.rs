@@ -263,6 +263,13 @@ impl Gate {
         secret.is_some_and(|secret| times.any(|now| operator::verify(secret, authorization, now)))
     }
 
+    /// A token as from [`operator::token`], without asking the metadata store.
+    #[must_use]
+    pub fn operator_token(&self) -> Option<String> {
+        let secret = self.access.directory().operator_secret()?;
+        Some(operator::new_token(secret, self.clock.unix_ms()))
+    }
+
     fn check_key(&self, key: &Secret) -> Result<Arc<Account>, Refused> {
         let hash = blake3::hash(key.reveal().as_bytes());
         let directory = self.access.directory();

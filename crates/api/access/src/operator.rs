@@ -18,7 +18,11 @@ pub async fn token(store: &dyn MetaStore, now_ms: u64) -> Result<Option<String>,
         return Ok(None);
     };
     let secret = codec::decode_secret(&stored.value)?;
-    Ok(Some(token_until(secret, now_ms.saturating_add(VALID_MS))))
+    Ok(Some(new_token(secret, now_ms)))
+}
+
+pub(crate) fn new_token(secret: [u8; 32], now_ms: u64) -> String {
+    token_until(secret, now_ms.saturating_add(VALID_MS))
 }
 
 fn token_until(secret: [u8; 32], until: u64) -> String {

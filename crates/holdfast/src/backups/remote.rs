@@ -51,23 +51,11 @@ pub(super) async fn run(
     flags: &RemoteFlags,
     task: BackupTask,
 ) -> anyhow::Result<(BackupReport, BackupProgress)> {
-    let login = Login(read_login(flags)?);
-    let client = BackupsClient::with_interceptor(connect(flags).await?, login);
+    let client = BackupsClient::new(open(flags).await?);
     let mut client = client.max_decoding_message_size(usize::MAX);
     let wire = backup::task_to_wire(task.clone());
     let started = client.start(wire.clone()).await;
-    let started = started.map_err(|refused| match refused.source() {
-        None if matches!(refused.code(), Code::Unauthenticated | Code::PermissionDenied) => anyhow::anyhow!(
-            "{}: give --token-file a file with user:password or an API key of a user with the role admin",
-            refused.message()
-        ),
-        None => anyhow::anyhow!("{}", refused.message()),
-        Some(_) => anyhow::anyhow!(
-            "{} breaks the connection ({}): set --ca-file if it demands TLS",
-            flags.server,
-            refused.message()
-        ),
-    })?;
+    let started = started.map_err(|refused| explain(flags, &refused))?;
     let mut job = backup::job_from_wire(started.into_inner());
     let mut pause = ASK_FIRST;
     let mut line = ProgressLine::default();
@@ -129,9 +117,34 @@ fn can_repeat(task: &BackupTask) -> bool {
     }
 }
 
+/// Connects to a server, with the login of the flags.
+pub(crate) async fn open(
+    flags: &RemoteFlags,
+) -> anyhow::Result<InterceptedService<Channel, Login>> {
+    let login = Login(read_login(flags)?);
+    Ok(InterceptedService::new(connect(flags).await?, login))
+}
+
+/// Says why the first call to a server failed, and what to do.
+pub(crate) fn explain(flags: &RemoteFlags, refused: &Status) -> anyhow::Error {
+    let (server, message) = (&flags.server, refused.message());
+    anyhow::Error::msg(match (refused.source(), refused.code()) {
+        (Some(_), _) => {
+            format!("{server} breaks the connection ({message}): set --ca-file if it demands TLS")
+        }
+        (None, Code::Unauthenticated | Code::PermissionDenied) => format!(
+            "{message}: give --token-file a file with user:password or an API key of a user with the role admin"
+        ),
+        (None, Code::Unimplemented) if message.is_empty() => {
+            format!("{server} does not know this command: upgrade it")
+        }
+        (None, _) => message.to_owned(),
+    })
+}
+
 /// Adds who asks to every request.
 #[derive(Clone)]
-struct Login(Option<MetadataValue<Ascii>>);
+pub(crate) struct Login(Option<MetadataValue<Ascii>>);
 
 impl Interceptor for Login {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {

@@ -3,6 +3,7 @@
 use holdfast_admin::status::{
     ChannelStatus, CollectionStatus, LogStatus, NodeStatus, ServedPart, Standby, Status,
 };
+use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::escape::one_line;
 
 use super::{table::Table, wal::print_damaged};
@@ -87,22 +88,29 @@ fn print_channels(channels: &[ChannelStatus], text: &mut String) {
 }
 
 fn print_collections(collections: &[CollectionStatus], text: &mut String) {
-    let mut table = Table::new(&["COLLECTION", "REPLICAS", "SEGMENTS BY QUERY-NODE"]);
+    let mut table = Table::new(&["COLLECTION", "ROWS", "REPLICAS", "SEGMENTS BY QUERY-NODE"]);
     let words = |part: &ServedPart| match part.opening {
         0 => format!("{}: {}", part.node, part.segments),
         opening => format!("{}: {} ({opening} being opened)", part.node, part.segments),
     };
     for collection in collections {
         table.row([
-            collection.name.clone(),
+            match &*collection.database {
+                "" | DEFAULT_DATABASE => collection.name.clone(),
+                database => format!("{database}.{}", collection.name),
+            },
+            collection.rows.map_or("?".to_owned(), |n| n.to_string()),
             collection.replicas.to_string(),
             Vec::from_iter(collection.nodes.iter().map(words)).join(", "),
         ]);
     }
-    table.print(text, "no collection is served");
+    table.print(text, "no collections");
 }
 
 fn print_problems(status: &Status, text: &mut String) {
+    if let Some(problem) = &status.rows_problem {
+        *text += &format!("not all rows could be counted: {problem}\n");
+    }
     for found in &status.problems {
         let (name, who, why) = (
             &found.name,

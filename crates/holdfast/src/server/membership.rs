@@ -12,7 +12,7 @@ use holdfast_meta::Catalog;
 use holdfast_node_api::{Coordinator, NodeClients, QueryNode, StreamNode, Worker};
 use holdfast_node_rpc::{RemoteNodes, Services};
 use holdfast_quorum_wal::{QuorumWal, TcpConnect, write_quorum::WriteQuorum};
-use holdfast_recovery::{MetadataProblem, channel_count::check_channel_count, cluster::Metadata};
+use holdfast_recovery::{channel_count::check_channel_count, cluster::Metadata};
 use holdfast_routing::{
     CoordinatorRouter, LocalCoordinator, QueryRouter, RetryTimeout, StreamRouter, WorkerRouter,
     election::{ElectionParticipant, OpenCoordinator},
@@ -163,7 +163,6 @@ impl Node {
         data: &DataDir,
         connector: &Connector,
         quorum: watch::Receiver<Option<WriteQuorum>>,
-        problem: &MetadataProblem,
     ) -> anyhow::Result<Self> {
         let (config, shutdown, meta) = (process.config, process.shutdown, &process.meta);
         let budget = process.memory_budget();
@@ -179,6 +178,7 @@ impl Node {
         };
         // Before any role reads the clock.
         timekeeping::keep(process.clock.clone(), data.clock(), Some(peers), shutdown).await;
+        let problem = &process.endpoints.metadata_problem;
         let store = metadata.open_store(config, data, problem).await?;
         let refilling = Arc::clone(&catalog).keep_ids_in_reserve().await?;
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(refilling)));
@@ -220,7 +220,7 @@ impl Node {
             owners: cluster.owners.clone(),
             active: cluster.active.clone(),
             quorum,
-            queries: roles.reporter.queries.clone(),
+            queries: roles.admin.reporter.queries.clone(),
             rival: Arc::default(),
         };
         Ok(Self {
@@ -313,7 +313,7 @@ impl Node {
                 .await;
             registration.change(|me| me.leaving = true);
             registration.wait_until_written().await;
-            let streams = self.roles.reporter.streams.as_ref();
+            let streams = self.roles.admin.reporter.streams.as_ref();
             if let Some(streams) = streams.filter(|_| self.has_successor()) {
                 // All processes may be stopped at once. Then no successor is left.
                 tokio::select! {

@@ -22,6 +22,8 @@ const ANSWER_BYTES_MAX: u64 = 16 << 20;
 pub struct HttpClient {
     tls: StatusClient,
     authorization: Option<String>,
+    /// Time that a process gets to answer.
+    pub(crate) read_timeout: Duration,
 }
 
 impl HttpClient {
@@ -34,6 +36,7 @@ impl HttpClient {
         Ok(Self {
             tls,
             authorization: None,
+            read_timeout: STEP_TIMEOUT,
         })
     }
 
@@ -42,6 +45,7 @@ impl HttpClient {
         Self {
             tls: StatusClient::without_check(),
             authorization: None,
+            read_timeout: STEP_TIMEOUT,
         }
     }
 
@@ -78,10 +82,10 @@ pub(crate) fn get(client: &HttpClient, address: &str, path: &str) -> anyhow::Res
 fn ask(client: &HttpClient, address: &str, path: &str) -> std::io::Result<String> {
     let who = client.authorization.as_deref();
     if !client.tls.requires_tls() {
-        let answer = request(connect(address)?, address, path, None)?;
+        let answer = request(connect(client, address)?, address, path, None)?;
         if !answer.starts_with(TLS_REQUIRED) {
             return match who {
-                Some(_) => request(connect(address)?, address, path, who),
+                Some(_) => request(connect(client, address)?, address, path, who),
                 None => Ok(answer),
             };
         }
@@ -91,15 +95,15 @@ fn ask(client: &HttpClient, address: &str, path: &str) -> std::io::Result<String
             "no token is sent to a port whose certificate is not checked: set tls.ca_file";
         return Err(std::io::Error::other(problem));
     }
-    let stream = client.tls.open(address, connect(address)?)?;
+    let stream = client.tls.open(address, connect(client, address)?)?;
     request(stream, address, path, who)
 }
 
-fn connect(address: &str) -> std::io::Result<TcpStream> {
+fn connect(client: &HttpClient, address: &str) -> std::io::Result<TcpStream> {
     let resolved = address.to_socket_addrs()?.next();
     let resolved = resolved.ok_or(std::io::ErrorKind::AddrNotAvailable)?;
     let stream = TcpStream::connect_timeout(&resolved, STEP_TIMEOUT)?;
-    stream.set_read_timeout(Some(STEP_TIMEOUT))?;
+    stream.set_read_timeout(Some(client.read_timeout))?;
     stream.set_write_timeout(Some(STEP_TIMEOUT))?;
     Ok(stream)
 }

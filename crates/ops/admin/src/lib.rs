@@ -5,6 +5,7 @@
 //! |------------------|----------------------------------------------------------------|
 //! | `client`         | [`ClusterClient`]: connections to etcd and to the processes    |
 //! | [`status`]       | the nodes, their work, and current problems                    |
+//! | `service`        | [`AdminService`]: the same for administrators, over gRPC       |
 //! | [`nodes`]        | drains nodes and moves channels                                |
 //! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
 //! | [`report`]       | what one process reports about its own work                    |
@@ -18,9 +19,11 @@ pub mod nodes;
 mod process_status;
 pub mod report;
 pub mod requirements;
+mod service;
 pub mod status;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod wal;
 
 pub use client::ClusterClient;
+pub use service::AdminService;

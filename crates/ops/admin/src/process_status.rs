@@ -7,7 +7,7 @@ use holdfast_members::Member;
 
 use crate::{
     http::{self, HttpClient},
-    report::Report,
+    report::{COUNT_TIMEOUT, Report, RowCount},
 };
 
 /// The status of one process.
@@ -60,9 +60,7 @@ fn fetch(client: &HttpClient, member: &Member) -> Result<ProcessStatus, String> 
                     .trim_start_matches("not ready: ")
                     .to_owned()
             }),
-            store_is_failing: metrics
-                .lines()
-                .any(|line| line == "holdfast_storage_failing 1"),
+            store_is_failing: is_store_failing(&metrics),
         })
     });
     status.map_err(|problem| {
@@ -75,6 +73,13 @@ fn fetch(client: &HttpClient, member: &Member) -> Result<ProcessStatus, String> 
             false => problem,
         }
     })
+}
+
+/// Whether the metrics of a process say that its last request to the object store failed.
+pub(crate) fn is_store_failing(metrics: &str) -> bool {
+    metrics
+        .lines()
+        .any(|line| line == "holdfast_storage_failing 1")
 }
 
 /// Whether a timeout was the cause. The system's text for that would not help the reader.
@@ -93,6 +98,19 @@ fn is_only_local(member: &Member) -> bool {
         address.is_ok_and(|address| address.ip().is_loopback())
     };
     is_local(&member.http_address) && !is_local(&member.address)
+}
+
+/// Asks a member for the rows of all collections.
+pub(crate) async fn fetch_row_counts(
+    member: &Member,
+    client: &HttpClient,
+) -> anyhow::Result<Vec<RowCount>> {
+    let (mut client, at) = (client.clone(), Arc::clone(&member.http_address));
+    client.read_timeout += COUNT_TIMEOUT;
+    let body = tokio::task::spawn_blocking(move || http::get(&client, &at, "/status?rows=true"));
+    let report: Report = serde_json::from_str(&body.await??)?;
+    let older = || format!("{} is of an earlier release", member.node);
+    report.row_counts.with_context(older)
 }
 
 /// The report of a process about its work.

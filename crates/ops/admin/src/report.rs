@@ -1,15 +1,24 @@
 //! The report of a process about its work, for operators: served at `/status`, and read by
 //! `holdfast ctl`.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
+use futures::{StreamExt, stream};
 use holdfast_members::{Member, MemberRole, Members, placement};
 use holdfast_meta::{Catalog, CatalogSnapshot, CollectionMeta};
-use holdfast_node_api::QueryNode;
+use holdfast_node_api::{Coordinator, QueryNode, coordinator::CollectionName};
 use holdfast_query_node::QueryNodeService;
 use holdfast_stream_node::{ChannelRole, ChannelStatus, StreamNodeService};
 use holdfast_types::{Code, CollectionId, Failure};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+/// Number of collections whose rows are counted at the same time.
+const COUNTS_MAX: usize = 16;
+/// Counting ends when no count arrives for this long, as during an outage.
+const COUNT_SILENCE_MAX: Duration = Duration::from_secs(2);
+/// Counting ends after this time in any case.
+pub(crate) const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The work of one process. Missing keys get defaults, because another version may not report them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -21,6 +30,9 @@ pub struct Report {
     pub(crate) channels: Vec<ChannelReport>,
     /// Collections whose flushed rows it serves.
     pub(crate) collections: Vec<CollectionReport>,
+    /// All collections of the cluster, if they were asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) row_counts: Option<Vec<RowCount>>,
     /// Collections that it can't serve, or only in part.
     pub(crate) problems: Vec<ProblemReport>,
     /// The members of the cluster that it knows. `holdfast ctl status` uses them while etcd is
@@ -40,6 +52,9 @@ impl Report {
     /// Keeps only the collections for whose database and name `is_seen` is true.
     pub fn only(mut self, is_seen: impl Fn(&str, &str) -> bool) -> Self {
         self.collections.retain(|c| is_seen(&c.database, &c.name));
+        if let Some(counts) = &mut self.row_counts {
+            counts.retain(|c| is_seen(&c.database, &c.name));
+        }
         self.problems.retain(|c| is_seen(&c.database, &c.name));
         self
     }
@@ -82,6 +97,16 @@ pub(crate) struct CollectionReport {
     pub(crate) bytes: u64,
     /// Number of segments that it must still open.
     pub(crate) opening: usize,
+}
+
+/// The rows of a collection, flushed or not.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RowCount {
+    pub(crate) id: i64,
+    pub(crate) database: String,
+    pub(crate) name: String,
+    /// `None` if they could not be counted.
+    pub(crate) rows: Option<u64>,
 }
 
 /// Why a collection can't be served.
@@ -170,6 +195,8 @@ pub struct Reporter {
     pub members: Members,
     /// The definitions.
     pub catalog: Arc<Catalog>,
+    /// Reaches the active coordinator, which counts rows.
+    pub coordinator: Arc<dyn Coordinator>,
     /// Its stream-node, if it has that role.
     pub streams: Option<Arc<StreamNodeService>>,
     /// Its query-node, if it has that role.
@@ -189,6 +216,31 @@ impl Reporter {
         shards.into_values().map(|why| why.to_string()).collect()
     }
 
+    /// Creates the report, with the number of rows of every collection in the cluster.
+    pub async fn report_with_rows(self) -> Report {
+        let catalog = self.catalog.snapshot();
+        let mut counts = Vec::from_iter(catalog.collections().map(|meta| RowCount {
+            id: meta.id.0,
+            database: database(&catalog, meta),
+            name: meta.name.clone(),
+            rows: None,
+        }));
+        let mut counting = Vec::new();
+        for count in &mut counts {
+            counting.push(count_rows(&*self.coordinator, count));
+        }
+        let mut counting = stream::iter(counting).buffer_unordered(COUNTS_MAX);
+        let all =
+            async { while let Ok(Some(())) = timeout(COUNT_SILENCE_MAX, counting.next()).await {} };
+        // What was not counted in time stays `None`.
+        timeout(COUNT_TIMEOUT, all).await.unwrap_or_default();
+        drop(counting);
+        Report {
+            row_counts: Some(counts),
+            ..self.report().await
+        }
+    }
+
     /// Creates the report.
     pub async fn report(self) -> Report {
         let Self {
@@ -198,6 +250,7 @@ impl Reporter {
             streams,
             queries,
             open_to_all,
+            coordinator: _,
         } = self;
         let members = members.now();
         let mut problems = BTreeMap::new();
@@ -225,6 +278,7 @@ impl Reporter {
             node: me.to_string(),
             channels: channel_statuses.map(Into::into).collect(),
             collections,
+            row_counts: None,
             problems: problems.into_iter().map(problem).collect(),
             members: members.iter().map(Into::into).collect(),
             open_to_all,
@@ -246,6 +300,15 @@ impl From<ChannelStatus> for ChannelReport {
             applied: status.applied.0,
         }
     }
+}
+
+async fn count_rows(coordinator: &dyn Coordinator, count: &mut RowCount) {
+    let name = CollectionName {
+        database: count.database.clone(),
+        collection: count.name.clone(),
+    };
+    let statistics = coordinator.statistics(&name, None).await;
+    count.rows = statistics.ok().map(|statistics| statistics.rows);
 }
 
 /// The name of a collection's database.

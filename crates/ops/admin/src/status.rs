@@ -22,6 +22,8 @@ pub struct Status {
     pub channels: Vec<ChannelStatus>,
     /// The collections, by name.
     pub collections: Vec<CollectionStatus>,
+    /// Why row counts are missing. Collections that are not loaded may be missing too then.
+    pub rows_problem: Option<String>,
     /// Collections that some or all nodes cannot serve.
     pub problems: Vec<CollectionProblem>,
     /// Processes whose last request to the object store failed.
@@ -116,7 +118,11 @@ pub struct CollectionStatus {
     pub name: String,
     /// Its id.
     pub id: i64,
-    /// Number of replicas that were requested.
+    /// Name of its database.
+    pub database: String,
+    /// Number of rows, flushed or not, as `get_collection_stats` reports it.
+    pub rows: Option<u64>,
+    /// Number of replicas that were requested; 0 if no query-node serves it.
     pub replicas: u32,
     /// Its flushed rows by query-node.
     pub nodes: Vec<ServedPart>,

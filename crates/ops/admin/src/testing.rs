@@ -17,7 +17,7 @@ use holdfast_wal_protocol::{
 
 use crate::{
     process_status::ProcessStatus,
-    report::{ChannelReport, CollectionReport, Ownership, ProblemReport, Report},
+    report::{ChannelReport, CollectionReport, Ownership, ProblemReport, Report, RowCount},
     status::{
         LogStatus, NodeStatus, Status,
         read::{Cluster, EtcdState, EtcdUnavailable},
@@ -105,7 +105,7 @@ pub fn example_status() -> Status {
 /// The same cluster while etcd does not answer.
 pub fn example_status_without_etcd() -> Status {
     let etcd = Err(EtcdUnavailable {
-        problem: "etcd: out of reach".to_owned(),
+        problem: Some("etcd: out of reach".to_owned()),
         reported_by: "s1".to_owned(),
     });
     Cluster { etcd, ..example() }.status()
@@ -188,6 +188,12 @@ fn example() -> Cluster {
         channel(1, Ownership::Owner, 2, 6),
     ]);
     let third = stream(&[channel(1, Ownership::Owner, 3, 8)]);
+    let count = |id, database: &str, name: &str, rows| RowCount {
+        id,
+        database: database.to_owned(),
+        name: name.to_owned(),
+        rows,
+    };
     Cluster {
         members: vec![
             member("c", "a", &[MemberRole::Coordinator, MemberRole::Proxy]),
@@ -207,6 +213,10 @@ fn example() -> Cluster {
             ("w".into(), Err("refused".to_owned())),
         ]
         .into(),
+        row_counts: Ok(vec![
+            count(7, "default", "books", Some(1_200)),
+            count(9, "shop", "cold", None),
+        ]),
         etcd: Ok(EtcdState {
             coordinator: Some("c".into()),
             overrides: OperatorOverrides {

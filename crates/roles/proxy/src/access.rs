@@ -150,6 +150,34 @@ pub(crate) async fn admit_admin<T: Send + Sync>(
     Ok((request, pending))
 }
 
+impl Proxy {
+    /// Answers a call of a service outside this crate, if its caller has the role `admin`. The
+    /// audit log records it under the name `call`.
+    ///
+    /// # Errors
+    /// The caller is refused, or `answer` fails.
+    pub async fn answer_admin<T: Send + Sync, R, F: Future<Output = Result<R, Failure>>>(
+        &self,
+        call: &'static str,
+        request: Request<T>,
+        answer: impl FnOnce(T) -> F,
+    ) -> Result<tonic::Response<R>, Status> {
+        let admitted = admit_admin(self, call, Class::Definition, request, |_| Names::default());
+        let (request, event) = admitted.await?;
+        let answer = answer(request).await;
+        if let Some(event) = event {
+            event.done(
+                answer
+                    .as_ref()
+                    .err()
+                    .map_or("ok", |failure| failure.code.name()),
+            );
+        }
+        let answer = answer.map_err(|failure| holdfast_proto::status::tonic_status(&failure))?;
+        Ok(tonic::Response::new(answer))
+    }
+}
+
 /// Checks the caller of a query that another call makes.
 pub(crate) fn require_query(
     proxy: &Proxy,

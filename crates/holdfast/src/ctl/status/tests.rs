@@ -24,8 +24,10 @@ CHANNEL  EPOCH  OWNER  STANDBY (RECORDS BEHIND)  MOVED TO
 0        4      s1     s2 (2)                    -
 1        3      s3     s1 (not ready)            s3
 
-COLLECTION  REPLICAS  SEGMENTS BY QUERY-NODE
-books       2         q: 3 (1 being opened)
+COLLECTION  ROWS  REPLICAS  SEGMENTS BY QUERY-NODE
+books       1200  2         q: 3 (1 being opened)
+shop.cold   ?     0         -
+not all rows could be counted: the coordinator or a stream-node failed, or did not answer in time
 collection films can't be served by q, s1, s2, s3: segments/7 is missing
 the object store failed the last time that it was asked by q: their logs say how, holdfast store check says more
 
@@ -52,6 +54,9 @@ fn status_is_json_for_programs() {
     assert_eq!(json["problems"], json!([problem]));
     assert_eq!(json["without_object_store"], json!(["q"]));
     assert_eq!(json["etcd_problem"], Value::Null);
+    // As it travels from a proxy.
+    let read: Status = serde_json::from_value(json.clone()).unwrap();
+    assert_eq!((json!(read), text(&read)), (json, text(&example_status())));
 }
 
 #[test]

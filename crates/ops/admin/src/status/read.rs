@@ -6,30 +6,35 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io::ErrorKind,
     net::SocketAddr,
     sync::Arc,
     time::Duration,
 };
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use holdfast_members::{CoordinatorWatch, Member, Members, OperatorOverrides};
-use holdfast_settings::Config;
+use holdfast_settings::{Config, Kind};
 use holdfast_types::ChannelId;
+use tokio::{net::TcpStream, time::timeout};
 
 use super::{
     ChannelStatus, CollectionProblem, CollectionStatus, LogStatus, NodeStatus, ProcessDetails,
     ServedPart, Standby, Status,
 };
 use crate::{
-    ClusterClient,
+    AdminService, ClusterClient,
     http::HttpClient,
     process_status::{self, ProcessStatus, ProcessStatuses},
-    report::{ChannelReport, Ownership, role_name},
+    report::{ChannelReport, Ownership, RowCount, role_name},
     wal::{self, DamagedLog},
 };
 
 /// How long etcd is waited for before the status is collected without it.
 const ETCD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout for finding out whether anything listens at an address of etcd.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Status {
     /// Reads the status from the etcd in the settings, or else through the process at their
@@ -40,24 +45,115 @@ impl Status {
     pub async fn read(mut config: Config, authorization: Option<String>) -> anyhow::Result<Self> {
         let client = HttpClient::new(&config.tls)?.authorized_by(authorization);
         config.etcd.operation_timeout = config.etcd.operation_timeout.min(ETCD_TIMEOUT);
+        // A standalone server has no etcd, so there is no reason to wait for one.
+        if refuses_connections(&config.etcd.endpoints).await
+            && let Ok((members, node)) = ask_for_members(config.http_address, &client).await
+            && members.iter().any(is_standalone)
+        {
+            let cluster = Cluster::ask(
+                members.into(),
+                &client,
+                Err(EtcdUnavailable::new(node, None)),
+            );
+            return Ok(cluster.await?.status());
+        }
         let read = async { Cluster::read(&ClusterClient::connect(&config).await?).await };
         let etcd_error = match read.await {
             Ok(cluster) => return Ok(cluster.status()),
             Err(etcd_error) => etcd_error,
         };
-        match Cluster::read_without_etcd(config.http_address, client, &etcd_error).await {
-            Ok(cluster) => Ok(cluster.status()),
-            Err(process_error) => Err(etcd_error).context(format!(
-                "etcd does not answer, and neither does a process that could list the others: {process_error:#}; set --http-address to the http_address of a running process"
-            )),
+        match ask_for_members(config.http_address, &client).await {
+    Ok((members, node)) => {
+        let etcd = Err(EtcdUnavailable::new(node, Some(etcd_error)));
+        Ok(Cluster::ask(members.into(), &client, etcd).await?.status())
+    }
+    Err(process_error) => Err(etcd_error).context(format!(
+        "etcd does not answer, and neither does a process that could list the others: {process_error:#}; set --http-address to the http_address of a running process"
+    )),
+}
+    }
+
+    /// Reads the status from within a running process.
+    pub(crate) async fn read_in(process: &AdminService) -> anyhow::Result<Self> {
+        let AdminService {
+            config, reporter, ..
+        } = process;
+        let (me, members) = (reporter.me.to_string(), reporter.members.now());
+        if config.kind == Kind::Standalone {
+            let mut report = reporter.clone().report_with_rows().await;
+            let row_counts = Ok(report.row_counts.take().unwrap_or_default());
+            let status = ProcessStatus {
+                report,
+                not_ready: None,
+                store_is_failing: process_status::is_store_failing(&(process.metrics)()),
+            };
+            let statuses = [(Arc::clone(&reporter.me), Ok(status))].into();
+            let etcd = Err(EtcdUnavailable::new(me, None));
+            return Ok(Cluster {
+                members,
+                statuses,
+                row_counts,
+                etcd,
+            }
+            .status());
+        }
+        let client = ClusterClient::new(Arc::clone(&process.meta), config)?;
+        // The store of a running process would try for much longer.
+        let probe = timeout(ETCD_TIMEOUT, CoordinatorWatch::read(&*client.store)).await;
+        let etcd_error = match probe {
+            Err(_) => anyhow!("etcd: no answer within {ETCD_TIMEOUT:?}"),
+            Ok(_) => match Cluster::read(&client).await {
+                Ok(cluster) => return Ok(cluster.status()),
+                Err(error) => error,
+            },
+        };
+        let http = HttpClient::new(&config.tls)?.authorized_by(process.gate.operator_token());
+        let etcd = Err(EtcdUnavailable::new(me, Some(etcd_error)));
+        Ok(Cluster::ask(members, &http, etcd).await?.status())
+    }
+}
+
+/// Whether certainly nothing listens at any of these URLs.
+async fn refuses_connections(endpoints: &[String]) -> bool {
+    for url in endpoints {
+        let address = url.split_once("://").map_or(&**url, |(_, rest)| rest);
+        let connecting = TcpStream::connect(address.trim_end_matches('/'));
+        let connected = timeout(PROBE_TIMEOUT, connecting).await;
+        if !matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused) {
+            return false;
         }
     }
+    true
+}
+
+/// The members that a process knows, and its name.
+async fn ask_for_members(
+    process: SocketAddr,
+    client: &HttpClient,
+) -> anyhow::Result<(Vec<Member>, String)> {
+    let client = client.clone();
+    let asked = tokio::task::spawn_blocking(move || {
+        process_status::fetch_report(&client, &process.to_string())
+    });
+    let report = asked.await??;
+    let mut members: Vec<Member> = report.members.into_iter().map(Member::from).collect();
+    if let [alone] = &mut members[..]
+        && is_standalone(alone)
+    {
+        alone.http_address = process.to_string().into();
+    }
+    ensure!(
+        !members.is_empty(),
+        "{process} knows no members of a cluster"
+    );
+    Ok((members, report.node))
 }
 
 /// The state of a cluster, as its processes and etcd report it.
 pub(crate) struct Cluster {
     pub(crate) members: Arc<[Member]>,
     pub(crate) statuses: ProcessStatuses,
+    pub(crate) row_counts: Result<Vec<RowCount>, String>,
     pub(crate) etcd: Result<EtcdState, EtcdUnavailable>,
 }
 
@@ -73,9 +169,20 @@ pub(crate) struct EtcdState {
 
 /// Why etcd's state is missing.
 pub(crate) struct EtcdUnavailable {
-    pub(crate) problem: String,
+    /// `None` for a standalone server, which has no etcd.
+    pub(crate) problem: Option<String>,
     /// The process that listed the members instead.
     pub(crate) reported_by: String,
+}
+
+impl EtcdUnavailable {
+    pub(crate) fn new(reported_by: String, problem: Option<anyhow::Error>) -> Self {
+        let problem = problem.map(|error| format!("{error:#}"));
+        Self {
+            problem,
+            reported_by,
+        }
+    }
 }
 
 impl Cluster {
@@ -85,8 +192,7 @@ impl Cluster {
         let active = CoordinatorWatch::read(&**store).await?;
         let members = Members::read(&**store).await?;
         let overrides = OperatorOverrides::read(&**store).await?;
-        let http = client.status_client().await?;
-        let statuses = process_status::fetch_all(&members, &http).await?;
+
         let survey = wal::read_survey(client).await?;
         let log_nodes = survey.nodes.nodes.iter().map(|node| NodeStatus {
             node: node.node.to_string(),
@@ -111,41 +217,26 @@ impl Cluster {
             logs: logs.collect(),
             damaged: survey.damaged_logs(),
         });
+        Self::ask(members, &client.status_client().await?, etcd).await
+    }
+
+    /// Asks all members for their work, and one of those that answer for the row counts.
+    async fn ask(
+        members: Arc<[Member]>,
+        http: &HttpClient,
+        etcd: Result<EtcdState, EtcdUnavailable>,
+    ) -> anyhow::Result<Self> {
+        let statuses = process_status::fetch_all(&members, http).await?;
+        let row_counts = match members.iter().find(|m| statuses[&m.node].is_ok()) {
+            Some(member) => process_status::fetch_row_counts(member, http).await,
+            None => Err(anyhow!("no process answers")),
+        };
+        let row_counts = row_counts.map_err(|error| format!("{error:#}"));
         Ok(Self {
             members,
             statuses,
+            row_counts,
             etcd,
-        })
-    }
-
-    /// Asks one process for the members, and then all of them.
-    async fn read_without_etcd(
-        process: SocketAddr,
-        client: HttpClient,
-        problem: &anyhow::Error,
-    ) -> anyhow::Result<Self> {
-        let asking = client.clone();
-        let asked = tokio::task::spawn_blocking(move || {
-            process_status::fetch_report(&asking, &process.to_string())
-        });
-        let report = asked.await??;
-        let mut members: Vec<Member> = report.members.into_iter().map(Member::from).collect();
-        if let [alone] = &mut members[..]
-            && is_standalone(alone)
-        {
-            alone.http_address = process.to_string().into();
-        }
-        ensure!(
-            !members.is_empty(),
-            "{process} knows no members of a cluster"
-        );
-        Ok(Self {
-            statuses: process_status::fetch_all(&members, &client).await?,
-            members: members.into(),
-            etcd: Err(EtcdUnavailable {
-                problem: format!("{problem:#}"),
-                reported_by: report.node,
-            }),
         })
     }
 
@@ -178,10 +269,17 @@ impl Cluster {
             coordinator: etcd.coordinator.clone(),
             channels: self.channels(&etcd.overrides),
             collections: self.collections(),
+            rows_problem: match &self.row_counts {
+                Err(problem) => Some(problem.clone()),
+                Ok(counts) if counts.iter().all(|count| count.rows.is_some()) => None,
+                Ok(_) => Some(
+                    "the coordinator or a stream-node failed, or did not answer in time".to_owned(),
+                ),
+            },
             problems: self.problems(),
             without_object_store: nodes_with(|status| status.store_is_failing),
             open_to_all: nodes_with(|status| status.report.open_to_all.is_some()),
-            etcd_problem: unavailable.map(|etcd| etcd.problem.clone()),
+            etcd_problem: unavailable.and_then(|etcd| etcd.problem.clone()),
             reported_by: unavailable.map(|etcd| etcd.reported_by.clone()),
             logs: known.map(|etcd| etcd.logs.clone()),
             damaged_logs: known.map(|etcd| etcd.damaged.clone()),
@@ -258,11 +356,21 @@ impl Cluster {
     }
 
     fn collections(&self) -> Vec<CollectionStatus> {
-        let mut of: BTreeMap<(&str, i64), CollectionStatus> = BTreeMap::new();
+        let mut of: BTreeMap<i64, CollectionStatus> = BTreeMap::new();
+        let named = |id, database: &str, name: &str| CollectionStatus {
+            id,
+            database: database.to_owned(),
+            name: name.to_owned(),
+            ..CollectionStatus::default()
+        };
+        for count in self.row_counts.iter().flatten() {
+            let collection = named(count.id, &count.database, &count.name);
+            of.entry(count.id).or_insert(collection).rows = count.rows;
+        }
         for (node, status) in self.answers() {
             for served in &status.report.collections {
-                let collection = of.entry((&served.name, served.id)).or_default();
-                (collection.name, collection.id) = (served.name.clone(), served.id);
+                let collection = named(served.id, &served.database, &served.name);
+                let collection = of.entry(served.id).or_insert(collection);
                 collection.replicas = collection.replicas.max(served.replicas);
                 collection.nodes.push(ServedPart {
                     node: node.clone(),
@@ -273,7 +381,9 @@ impl Cluster {
                 });
             }
         }
-        of.into_values().collect()
+        let mut collections = Vec::from_iter(of.into_values());
+        collections.sort_by(|a, b| a.name.cmp(&b.name));
+        collections
     }
 
     fn problems(&self) -> Vec<CollectionProblem> {

@@ -1,0 +1,64 @@
+//! Answers administrators on the public port, so that they need no access to etcd.
+
+use std::sync::Arc;
+
+use holdfast_access::Gate;
+use holdfast_meta::MetaStore;
+use holdfast_proto::admin::{
+    ClusterStatus, GetStatusRequest,
+    cluster_server::{Cluster, ClusterServer},
+};
+use holdfast_proxy::Proxy;
+use holdfast_settings::Config;
+use holdfast_types::{Code, Failure};
+use tonic::{Request, Response};
+
+use crate::{report::Reporter, status::Status};
+
+/// Maximum size of a request. It is decoded before its sender is known.
+const REQUEST_BYTES_MAX: usize = 1 << 10;
+
+/// The parts of a running process that calls of administrators need.
+#[derive(Clone)]
+pub struct AdminService {
+    /// Admits callers, and records their calls.
+    pub proxy: Proxy,
+    /// The settings of this process.
+    pub config: Arc<Config>,
+    /// Its metadata store.
+    pub meta: Arc<dyn MetaStore>,
+    /// Makes the tokens with which other processes are asked.
+    pub gate: Arc<Gate>,
+    /// Its own work, and its catalog.
+    pub reporter: Reporter,
+    /// Renders its metrics.
+    pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
+}
+
+impl AdminService {
+    /// The gRPC service `holdfast.admin.Cluster`.
+    pub fn into_cluster_server(self) -> ClusterServer<Self> {
+        ClusterServer::new(self).max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+
+    async fn status_json(&self) -> anyhow::Result<String> {
+        Ok(serde_json::to_string(&Status::read_in(self).await?)?)
+    }
+}
+
+#[tonic::async_trait]
+impl Cluster for AdminService {
+    async fn get_status(
+        &self,
+        request: Request<GetStatusRequest>,
+    ) -> Result<Response<ClusterStatus>, tonic::Status> {
+        let answer = |_| async {
+            match self.status_json().await {
+                Ok(json) => Ok(ClusterStatus { json }),
+                Err(error) => Err(Failure::new(Code::Unavailable, format!("{error:#}"))),
+            }
+        };
+        let call = "GetClusterStatus";
+        self.proxy.answer_admin(call, request, answer).await
+    }
+}
