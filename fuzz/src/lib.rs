@@ -10,6 +10,7 @@
 //! | [`index`]     | `index_hnsw`, `index_sparse`, `index_scalar`                                 |
 //! | [`text`]      | `text_index`, `text_analyzer`                                                |
 //! | [`stored`]    | `manifest_decode`, `pointer_decode`, `delete_log`, `catalog_decode`          |
+//! |               | `archive_object`                                                             |
 //! | [`wire`]      | `proto_field_data`, `placeholder`, `proto_schema`, `proto_template`          |
 //! | [`node`]      | `node_request`, `log_node`                                                   |
 //! | [`import`]    | `import_text`, `import_numpy`, `import_parquet`                              |

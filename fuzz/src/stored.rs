@@ -1,4 +1,4 @@
-//! Manifests, their pointers, delete logs and the catalog.
+//! Manifests, their pointers, delete logs, the archive and the catalog.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,9 @@ use holdfast_meta::{
 };
 use holdfast_storage::{
     DeleteLogEntry, Digest, FileEntry, IndexEntry, Manifest, Manifests, ObjectInfo, ObjectPath,
-    SegmentEntry, Store, decode_manifest,
+    SegmentEntry, Store,
+    archive::{ArchivedRecord, FlushMark, codec as archive},
+    decode_manifest,
     delete_log::{self, DeleteLog},
     encode_manifest, paths,
 };
@@ -183,6 +185,51 @@ pub fn delete_log(input: &[u8]) {
         let runs: usize = log.runs().map(|(_, keys)| keys.len()).sum();
         assert_eq!(runs, log.len());
         assert_eq!(delete_log::encode(&log), bytes);
+    }
+}
+
+/// A file of records and a flush mark, each with its magic.
+static ARCHIVED: LazyLock<[([u8; 4], Vec<u8>); 2]> = LazyLock::new(|| {
+    let records = (5..8).map(|lsn| ArchivedRecord {
+        lsn: Lsn(lsn),
+        epoch: Epoch(3),
+        payload: Bytes::from_static(b"record"),
+    });
+    let file = archive::RecordFile {
+        channel: ChannelId(1),
+        era: 2,
+        records: records.collect(),
+    };
+    let mark = FlushMark {
+        lsn: Lsn(5),
+        end: Lsn(7),
+        ts: Timestamp(400),
+        shards: BTreeMap::from([(ShardId { index: 0, ..SHARD }, Lsn(0)), (SHARD, Lsn(4))]),
+    };
+    [
+        (*b"HFAR", archive::encode_records(&file).to_vec()),
+        (*b"HFAM", archive::encode_mark(&mark).to_vec()),
+    ]
+});
+
+/// Decodes an object of the archive. An accepted one must be encoded to the same bytes.
+pub fn archive_object(input: &[u8]) {
+    let Some((&which, input)) = input.split_first() else {
+        return;
+    };
+    let (magic, valid) = &ARCHIVED[usize::from(which & 1)];
+    let bytes = Bytes::from(match input.first() {
+        Some(mode) if mode & 2 != 0 => checksums::envelope(
+            *magic,
+            &edits::file(&valid[ENVELOPE_BYTES..], input, |_| {}),
+        ),
+        _ => edits::file(valid, input, |_| {}),
+    });
+    if let Ok(file) = archive::decode_records(&bytes) {
+        assert_eq!(archive::encode_records(&file), bytes);
+    }
+    if let Ok(mark) = archive::decode_mark(&bytes) {
+        assert_eq!(archive::encode_mark(&mark), bytes);
     }
 }
 

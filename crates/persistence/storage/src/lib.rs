@@ -14,6 +14,7 @@
 //! | `codec`        | the encoding of manifests and pointers                                      |
 //! | [`manifests`]  | the newest manifest of each shard, moved by compare-and-set                 |
 //! | [`mirror`]     | definitions as objects, from which metadata can be bootstrapped               |
+//! | [`archive`]    | the records of the logs as objects                                          |
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
 //! | [`error`]      | errors, each with the name of the object                                    |
@@ -23,6 +24,7 @@
 //! **Invariant:** an object is written once and never changed; only pointers move.
 //! **Invariant:** only [`gc`] deletes objects of shards.
 
+pub mod archive;
 mod cache;
 mod codec;
 #[cfg(any(test, feature = "testing"))]

@@ -24,7 +24,9 @@ use holdfast_types::{ChannelId, CollectionId, Epoch, Failure, Lsn, ShardId, Time
 
 use super::{LOG_NODES, Mirror, Position};
 use crate::{
-    StorageError, Store, codec,
+    StorageError, Store,
+    archive::Archive,
+    codec,
     manifests::found::{self, FoundManifests},
 };
 
@@ -50,6 +52,8 @@ pub struct Recovered {
     pub undefined: BTreeSet<CollectionId>,
     /// Names of collections that have a definition, and a proof that they were dropped after it.
     pub dropped: Vec<String>,
+    /// The era that begins with these metadata.
+    era: u64,
     found: FoundManifests,
     /// The definitions, and a catalog over them.
     meta: Arc<dyn MetaStore>,
@@ -79,6 +83,23 @@ impl Recovered {
         let found = self.found.shards.get(&shard);
         let state = found.and_then(|found| found.state.as_ref());
         state.map_or(Lsn(0), |state| state.covers_lsn)
+    }
+
+    /// The archive of a channel as it was left.
+    ///
+    /// # Errors
+    /// The object store is unreachable.
+    pub async fn archive(&self, channel: ChannelId) -> Result<Archive, StorageError> {
+        Archive::newest(Arc::clone(&self.store), self.mirrored.era, channel).await
+    }
+
+    /// Makes the records of [`Self::archive`] up to `last` a part of the new era, and gives up the
+    /// later ones. The log must go on after `last`, and have the same records up to there.
+    ///
+    /// # Errors
+    /// The object store is unreachable.
+    pub async fn continue_archive(&self, archive: &Archive, last: Lsn) -> Result<(), StorageError> {
+        archive.fork(self.era, last).await
     }
 }
 
@@ -183,6 +204,7 @@ impl Mirror {
             epoch: found.epoch,
             undefined,
             dropped,
+            era,
             found,
             meta,
             catalog,

@@ -1,7 +1,7 @@
 //! Objects that are no part of a shard: garbage collection neither lists nor deletes them.
 
 use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use object_store::{Error, ObjectStoreExt, PutPayload, path::Path as Location};
 
 use super::{Backing, Store, blocking};
@@ -49,6 +49,25 @@ impl Store {
         };
         names.sort_unstable();
         Ok(names)
+    }
+
+    /// The names and sizes of all objects in a folder, in no particular order. Objects may be deleted
+    /// meanwhile.
+    pub(crate) async fn list_sizes(
+        &self,
+        folder: &str,
+    ) -> Result<Vec<(String, u64)>, StorageError> {
+        let mut listed = self.objects.list(Some(&Location::from(folder)));
+        let mut sizes = Vec::new();
+        while let Some(object) = listed.next().await {
+            match object {
+                Ok(object) => sizes.push((object.location.to_string(), object.size)),
+                // A folder that does not exist yet, or that has just lost its last file.
+                Err(Error::NotFound { .. }) => {}
+                Err(e) => return Err(StorageError::of_store("list", &folder, e)),
+            }
+        }
+        Ok(sizes)
     }
 
     /// Deletes an object. Succeeds if there is none.

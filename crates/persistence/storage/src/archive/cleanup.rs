@@ -1,0 +1,101 @@
+//! Combines small files, and deletes what is no longer needed.
+//!
+//! Files that were combined are deleted by the next pass, so that whoever reads or copies the archive
+//! meanwhile finds what it has listed. Two owners may clean up at once: a file is deleted only if
+//! nobody needs its records, or a longer file has them.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_types::Lsn;
+
+use super::{Archive, Listing, listing::File, names::Name};
+use crate::StorageError;
+
+/// Files of this many bytes are not combined any further.
+const SMALL_BYTES: u64 = 1 << 20;
+/// Maximum bytes of the files that become one.
+const COMBINED_BYTES_MAX: u64 = 4 << 20;
+/// Flush marks that stay. A copy of the store may lack the manifests for the newest one.
+const MARKS_KEPT: usize = 2;
+/// Objects that are deleted at the same time.
+const DELETES: usize = 16;
+
+impl Archive {
+    /// Deletes the files whose records are all at or before `unneeded`, as far as a flush mark
+    /// vouches for them, and combines small ones among the others. Returns whether it has combined
+    /// any: then the next pass has something to delete.
+    ///
+    /// # Errors
+    /// The object store is unreachable or full. No record that is needed was deleted.
+    pub async fn clean_up(&self, unneeded: Lsn) -> Result<bool, StorageError> {
+        let listing = self.list().await?;
+        let unneeded = unneeded.min(listing.marked());
+        stream::iter(self.garbage(&listing, unneeded))
+            .map(|name| async move { self.store.delete_named(&name.to_string()).await })
+            .buffer_unordered(DELETES)
+            .try_collect::<()>()
+            .await?;
+        let mut has_combined = false;
+        for files in groups(listing.files_from(unneeded.next())) {
+            let mut records = Vec::new();
+            match self.read_files(files, files[0].first, &mut records).await {
+                Ok(()) => {
+                    self.put(records).await?;
+                    has_combined = true;
+                }
+                Err(error @ (StorageError::Damaged { .. } | StorageError::NotFound { .. })) => {
+                    tracing::warn!(%error, "files of the archive can't be combined");
+                }
+                Err(other) => return Err(other),
+            }
+        }
+        Ok(has_combined)
+    }
+
+    fn garbage(&self, listing: &Listing, unneeded: Lsn) -> Vec<Name> {
+        let mut garbage = listing.superseded.clone();
+        let old = listing.files.iter().filter(|file| file.last <= unneeded);
+        garbage.extend(old.map(|file| file.name));
+        let old = listing.marks.iter().rev().skip(MARKS_KEPT);
+        garbage.extend(old.map(|(_, name)| *name));
+        // The forks of earlier eras lead to files and marks, so they stay as long as those.
+        let mut marks = listing.marks.iter();
+        if listing.fork <= unneeded && marks.any(|(_, name)| name.era == self.era) {
+            garbage.extend(&listing.earlier);
+        }
+        garbage
+    }
+}
+
+/// The files to combine: small ones without a gap between them.
+fn groups(files: &[File]) -> Vec<&[File]> {
+    let is_joined = |one: &File, next: &File| {
+        one.size.max(next.size) < SMALL_BYTES && next.first <= one.last.next()
+    };
+    let mut groups = Vec::new();
+    for mut rest in files.chunk_by(is_joined) {
+        while !rest.is_empty() {
+            let mut bytes = 0;
+            let fitting = rest.iter().take_while(|file| {
+                bytes += file.size;
+                bytes <= COMBINED_BYTES_MAX
+            });
+            let (group, later) = rest.split_at(fitting.count().max(1));
+            groups.push(without_larger(group));
+            rest = later;
+        }
+    }
+    groups.retain(|group| group.len() > 1);
+    groups
+}
+
+/// Leaves out the first files while one is larger than all after it together. So a record is written
+/// again only if that about doubles its file.
+fn without_larger(mut files: &[File]) -> &[File] {
+    let mut bytes: u64 = files.iter().map(|file| file.size).sum();
+    while let [first, rest @ ..] = files
+        && first.size > bytes - first.size
+    {
+        (files, bytes) = (rest, bytes - first.size);
+    }
+    files
+}

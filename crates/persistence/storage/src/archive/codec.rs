@@ -1,0 +1,133 @@
+//! The bytes of the archive's objects, in an [`envelope`], as `docs/formats/archive.md` describes
+//! them.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut, Bytes, TryGetError};
+use holdfast_types::{ChannelId, CollectionId, Epoch, Lsn, ShardId, Timestamp};
+
+use super::{ArchivedRecord, FlushMark};
+use crate::envelope;
+
+const RECORDS_MAGIC: [u8; 4] = *b"HFAR";
+const MARK_MAGIC: [u8; 4] = *b"HFAM";
+const FORMAT_VERSION: u32 = 1;
+
+/// Bytes before the first record of a file.
+const HEAD_BYTES: usize = 4 + 8 + 8;
+/// Bytes before the payload of each record.
+const RECORD_HEAD_BYTES: usize = 8 + 4;
+
+/// A file of records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordFile {
+    /// The channel.
+    pub channel: ChannelId,
+    /// The era in which it was written.
+    pub era: u64,
+    /// Consecutive records, at least one.
+    pub records: Vec<ArchivedRecord>,
+}
+
+/// The bytes of a file.
+///
+/// # Panics
+/// If it has no records, or they are not consecutive, or one is empty or has 4 GiB.
+#[must_use]
+pub fn encode_records(file: &RecordFile) -> Bytes {
+    let sizes = file.records.iter();
+    let sizes = sizes.map(|record| RECORD_HEAD_BYTES + record.payload.len());
+    let mut out = Vec::with_capacity(HEAD_BYTES + sizes.sum::<usize>());
+    let mut next = file.records[0].lsn;
+    out.put_u32_le(file.channel.0);
+    out.put_u64_le(file.era);
+    out.put_u64_le(next.0);
+    for record in &file.records {
+        assert_eq!(record.lsn, next, "the records of a file are consecutive");
+        assert!(!record.payload.is_empty(), "no record is empty");
+        out.put_u64_le(record.epoch.0);
+        out.put_u32_le(u32::try_from(record.payload.len()).expect("no log takes such a record"));
+        out.put_slice(&record.payload);
+        next = next.next();
+    }
+    envelope::seal(RECORDS_MAGIC, FORMAT_VERSION, &out)
+}
+
+/// Reads a file. The records share memory with `bytes`.
+///
+/// # Errors
+/// A message that says what is wrong.
+pub fn decode_records(bytes: &Bytes) -> Result<RecordFile, String> {
+    let mut rest = envelope::open(RECORDS_MAGIC, FORMAT_VERSION, bytes)?;
+    let channel = ChannelId(rest.try_get_u32_le().map_err(cut_short)?);
+    let era = rest.try_get_u64_le().map_err(cut_short)?;
+    let mut lsn = Lsn(rest.try_get_u64_le().map_err(cut_short)?);
+    let mut records = Vec::new();
+    while records.is_empty() || rest.has_remaining() {
+        let epoch = Epoch(rest.try_get_u64_le().map_err(cut_short)?);
+        let length = rest.try_get_u32_le().map_err(cut_short)? as usize;
+        if !(1..u64::MAX).contains(&lsn.0) {
+            return Err(format!("no record has the position {lsn}"));
+        }
+        if !(1..=rest.len()).contains(&length) {
+            let left = rest.len();
+            return Err(format!("record {lsn} has {length} bytes, not 1 to {left}"));
+        }
+        records.push(ArchivedRecord {
+            lsn,
+            epoch,
+            payload: rest.split_to(length),
+        });
+        lsn = lsn.next();
+    }
+    Ok(RecordFile {
+        channel,
+        era,
+        records,
+    })
+}
+
+/// The bytes of a flush mark.
+#[must_use]
+pub fn encode_mark(mark: &FlushMark) -> Bytes {
+    let mut out = Vec::new();
+    for number in [mark.lsn.0, mark.end.0, mark.ts.0] {
+        out.put_u64_le(number);
+    }
+    for (shard, covers) in &mark.shards {
+        out.put_i64_le(shard.collection.0);
+        out.put_u32_le(shard.index);
+        out.put_u64_le(covers.0);
+    }
+    envelope::seal(MARK_MAGIC, FORMAT_VERSION, &out)
+}
+
+/// Reads a flush mark.
+///
+/// # Errors
+/// A message that says what is wrong.
+pub fn decode_mark(bytes: &Bytes) -> Result<FlushMark, String> {
+    let mut rest = envelope::open(MARK_MAGIC, FORMAT_VERSION, bytes)?;
+    let mut mark = FlushMark {
+        lsn: Lsn(rest.try_get_u64_le().map_err(cut_short)?),
+        end: Lsn(rest.try_get_u64_le().map_err(cut_short)?),
+        ts: Timestamp(rest.try_get_u64_le().map_err(cut_short)?),
+        shards: BTreeMap::new(),
+    };
+    while rest.has_remaining() {
+        let shard = ShardId {
+            collection: CollectionId(rest.try_get_i64_le().map_err(cut_short)?),
+            index: rest.try_get_u32_le().map_err(cut_short)?,
+        };
+        let covers = Lsn(rest.try_get_u64_le().map_err(cut_short)?);
+        if mark.shards.keys().next_back() >= Some(&shard) {
+            return Err(format!("shard {shard} is out of order"));
+        }
+        mark.shards.insert(shard, covers);
+    }
+    Ok(mark)
+}
+
+fn cut_short(_: TryGetError) -> String {
+    "it ends within a number".to_owned()
+}

@@ -1,0 +1,120 @@
+//! Which objects make up the history of an era, by their names alone.
+
+use std::{cmp::Reverse, collections::BTreeMap, ops::RangeInclusive};
+
+use holdfast_types::Lsn;
+
+use super::names::{Kind, Name};
+
+/// A file of records.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct File {
+    pub(super) name: Name,
+    pub(super) size: u64,
+    pub(super) first: Lsn,
+    /// Its last record that belongs to this history.
+    pub(super) last: Lsn,
+}
+
+/// What the archive of a channel had at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Listing {
+    /// In order. Each has records that those before it lack.
+    pub(super) files: Vec<File>,
+    /// Files whose records are all in one of [`Self::files`].
+    pub(super) superseded: Vec<Name>,
+    /// Flush marks, in order.
+    pub(super) marks: Vec<(Lsn, Name)>,
+    /// The last position that is shared with earlier eras.
+    pub(super) fork: Lsn,
+    /// The other objects of earlier eras: their forks, and what they have after the fork.
+    pub(super) earlier: Vec<Name>,
+}
+
+impl Listing {
+    pub(super) fn new(era: u64, names: Vec<(Name, u64)>) -> Self {
+        let ends = ends(era, &names);
+        let mut listing = Self::default();
+        let mut files = Vec::new();
+        for (name, size) in names.into_iter().filter(|(name, _)| name.era <= era) {
+            let end = ends.get(&name.era).copied();
+            match (name.kind, end) {
+                (Kind::Records { first, last }, Some(end)) if first <= end => files.push(File {
+                    name,
+                    size,
+                    first,
+                    last: last.min(end),
+                }),
+                (Kind::Mark(lsn), Some(end)) if lsn <= end => listing.marks.push((lsn, name)),
+                (Kind::Fork { last, .. }, _) if name.era == era => listing.fork = last,
+                _ => listing.earlier.push(name),
+            }
+        }
+        listing.marks.sort_by_key(|(lsn, name)| (*lsn, name.era));
+        files.sort_by_key(|file| (file.first, Reverse((file.last, file.name.era))));
+        for file in files {
+            match listing.files.last() {
+                Some(before) if before.last >= file.last => listing.superseded.push(file.name),
+                _ => listing.files.push(file),
+            }
+        }
+        listing
+    }
+
+    /// The last position that was archived, even if its file was deleted; 0 if there is none.
+    #[must_use]
+    pub fn last(&self) -> Lsn {
+        let files = self.files.last().map_or(Lsn(0), |file| file.last);
+        files.max(self.marked()).max(self.fork)
+    }
+
+    /// The position of the newest flush mark; 0 if there is none.
+    #[must_use]
+    pub fn marked(&self) -> Lsn {
+        self.marks.last().map_or(Lsn(0), |(lsn, _)| *lsn)
+    }
+
+    /// The records that can be read, in order. Between two ranges is a gap.
+    #[must_use]
+    pub fn runs(&self) -> Vec<RangeInclusive<Lsn>> {
+        let mut runs: Vec<RangeInclusive<Lsn>> = Vec::new();
+        for file in &self.files {
+            match runs.last_mut() {
+                Some(run) if file.first <= run.end().next() => *run = *run.start()..=file.last,
+                _ => runs.push(file.first..=file.last),
+            }
+        }
+        runs
+    }
+
+    /// The last position up to [`Self::last`] that can't be read; 0 if there is none.
+    #[must_use]
+    pub fn last_missing(&self) -> Lsn {
+        match self.runs().last() {
+            Some(run) if *run.end() == self.last() => Lsn(run.start().0 - 1),
+            _ => self.last(),
+        }
+    }
+
+    /// The files with records from `from` on.
+    pub(super) fn files_from(&self, from: Lsn) -> &[File] {
+        &self.files[self.files.partition_point(|file| file.last < from)..]
+    }
+}
+
+/// The eras that `era` descends from and itself, each with its last position that counts.
+fn ends(mut era: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Lsn> {
+    let forks = names.iter().filter_map(|(name, _)| match name.kind {
+        Kind::Fork { parent, last } => Some((name.era, (parent, last))),
+        Kind::Records { .. } | Kind::Mark(_) => None,
+    });
+    let forks: BTreeMap<u64, (u64, Lsn)> = forks.collect();
+    let mut end = Lsn(u64::MAX);
+    let mut ends = BTreeMap::from([(era, end)]);
+    // This ends: no name has a parent that is not below its era.
+    while let Some((parent, last)) = forks.get(&era) {
+        (era, end) = (*parent, end.min(*last));
+        ends.insert(era, end);
+    }
+    ends
+}

@@ -1,0 +1,127 @@
+//! Reads the records of a channel from a position on.
+
+use futures::{
+    StreamExt, future,
+    stream::{self, BoxStream},
+};
+use holdfast_types::Lsn;
+
+use super::{Archive, ArchiveError, ArchivedRecord, Listing, codec, compute, listing::File};
+use crate::{StorageError, archive::names::Kind};
+
+/// Maximum files that are read at the same time.
+const READS: usize = 32;
+/// Approximate maximum bytes of one batch.
+const BATCH_BYTES: u64 = 16 << 20;
+/// How often the files are listed anew for one batch. They change when they are combined.
+const LISTINGS_MAX: usize = 3;
+
+impl Archive {
+    /// Streams the records from `from` on (0 means 1) in batches: in order, each once, none left out.
+    /// The stream ends with the archive, or after an error: [`ArchiveError::Gap`] if records are
+    /// missing, or a file is damaged, or the store is unreachable. All records before a gap or a
+    /// damaged file come first.
+    #[must_use]
+    pub fn read(&self, from: Lsn) -> BoxStream<'static, Result<Vec<ArchivedRecord>, ArchiveError>> {
+        let start = (self.clone(), None, from.max(Lsn(1)));
+        let batches = stream::try_unfold(start, |(archive, mut listing, next)| async move {
+            let batch = archive.read_batch(&mut listing, next).await?;
+            let after = batch.last().map(|record| record.lsn.next());
+            Ok(after.map(|next| (batch, (archive, listing, next))))
+        });
+        batches.boxed()
+    }
+
+    /// Some records from `next` on; none at the end of the archive.
+    async fn read_batch(
+        &self,
+        listing: &mut Option<Listing>,
+        next: Lsn,
+    ) -> Result<Vec<ArchivedRecord>, ArchiveError> {
+        let mut listings = 0;
+        loop {
+            let known = match listing.take() {
+                Some(known) => known,
+                None => self.list().await?,
+            };
+            listings += 1;
+            match self.read_listed(&known, next).await {
+                // Also a gap is looked at again: a listing is not one moment of the store.
+                Err(
+                    ArchiveError::Gap { .. } | ArchiveError::Storage(StorageError::NotFound { .. }),
+                ) if listings < LISTINGS_MAX => {}
+                read => {
+                    *listing = Some(known);
+                    return read;
+                }
+            }
+        }
+    }
+
+    async fn read_listed(
+        &self,
+        listing: &Listing,
+        next: Lsn,
+    ) -> Result<Vec<ArchivedRecord>, ArchiveError> {
+        if next > listing.last() {
+            return Ok(Vec::new());
+        }
+        let files = listing.files_from(next);
+        let (mut count, mut bytes, mut reached) = (0, 0, next);
+        for file in files.iter().take(READS) {
+            bytes += file.size;
+            if file.first > reached || (count > 0 && bytes > BATCH_BYTES) {
+                break;
+            }
+            (count, reached) = (count + 1, file.last.next());
+        }
+        if count == 0 {
+            let later = files.first();
+            return Err(ArchiveError::Gap {
+                channel: self.channel,
+                first: next,
+                last: later.map_or(listing.last(), |file| Lsn(file.first.0 - 1)),
+            });
+        }
+        let mut records = Vec::new();
+        match self.read_files(&files[..count], next, &mut records).await {
+            Err(error) if records.is_empty() => Err(error.into()),
+            // The next batch begins with the file that failed.
+            _ => Ok(records),
+        }
+    }
+
+    /// Adds the records from `next` on to `records`, up to the first file that can't be read. There
+    /// must be no gap between the files.
+    pub(super) async fn read_files(
+        &self,
+        files: &[File],
+        mut next: Lsn,
+        records: &mut Vec<ArchivedRecord>,
+    ) -> Result<(), StorageError> {
+        for some in files.chunks(READS) {
+            for read in future::join_all(some.iter().map(|file| self.read_file(*file))).await {
+                records.extend(read?.into_iter().filter(|record| record.lsn >= next));
+                next = records.last().map_or(next, |record| record.lsn.next());
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_file(&self, file: File) -> Result<Vec<ArchivedRecord>, StorageError> {
+        let name = file.name.to_string();
+        let bytes = self.store.get_named(&name).await?;
+        let decoded = compute(&name, bytes.len(), move || codec::decode_records(&bytes)).await?;
+        let mut found = decoded.map_err(|problem| StorageError::damaged(&name, problem))?;
+        let kind = Kind::Records {
+            first: found.records[0].lsn,
+            last: found.records[found.records.len() - 1].lsn,
+        };
+        if (found.channel, found.era, kind) != (self.channel, file.name.era, file.name.kind) {
+            let problem = "it has other records than its name says";
+            return Err(StorageError::damaged(&name, problem));
+        }
+        found.records.retain(|record| record.lsn <= file.last);
+        Ok(found.records)
+    }
+}

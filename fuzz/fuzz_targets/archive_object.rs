@@ -1,0 +1,6 @@
+//! See `holdfast_fuzz::stored::archive_object`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    holdfast_fuzz::stored::archive_object(input);
+});
