@@ -73,6 +73,15 @@ groups:
           summary: "{{ $labels.instance }} can't flush. Memory fills, then writes are refused."
           runbook: docs/runbook.md#the-object-store-fails
 
+      - alert: HoldfastArchiveIsBehind
+        # Keep the limit well above stream_node.archive_interval.
+        expr: max by (instance, channel) (holdfast_stream_archive_lag_seconds) > 30
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "The archive of channel {{ $labels.channel }} is {{ $value | humanizeDuration }} behind. The log is not trimmed, and losing its disks would lose these writes."
+          runbook: docs/runbook.md#the-archive-is-behind
+
       - alert: HoldfastObjectStoreFails
         expr: |
           max(holdfast_log_keeper_object_storage_down) == 1

@@ -1,11 +1,15 @@
 """What the tests of `holdfast bootstrap` share: writes with their times, and the moments that it names."""
 
+import json
 import re
 import time
 from datetime import datetime
 
 from pymilvus import MilvusClient
+from server import Server, wait_until
 
+#: With this setting, only flushes and uploaded log segments bring rows to the object store.
+NO_ARCHIVE = {"HOLDFAST_STREAM_NODE__ARCHIVE": "false"}
 COMPLETE = re.compile(r"^collection default\.(\w+): complete up to ([^;\s]+)", re.MULTILINE)
 
 
@@ -18,6 +22,18 @@ def keys(client: MilvusClient, name: str) -> list[int]:
     """The keys of all rows that a Strong read sees."""
     found = client.query(name, filter="id >= 0", output_fields=["id"], consistency_level="Strong", timeout=60)
     return sorted(row["id"] for row in found)
+
+
+def archive_lag(server: Server) -> float:
+    """By how many seconds the archive of the server's channels is behind."""
+    channels = json.loads(server.get("/status")[1])["channels"]
+    return max(channel["archive_lag_ms"] for channel in channels) / 1000
+
+
+def wait_for_archive(server: Server) -> None:
+    """Waits until every write that was acknowledged is archived."""
+    called = time.monotonic()
+    wait_until("the archive has caught up", lambda: time.monotonic() - called > archive_lag(server) + 0.001)
 
 
 class Ledger:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from cluster import ALL_ROLES, Cluster, run_cluster
 from pymilvus import MilvusClient
-from recovery import Ledger, keys, moments
+from recovery import NO_ARCHIVE, Ledger, keys, moments
 from s3 import BUCKET
 from server import run_holdfast, wait_until
 
@@ -236,6 +236,7 @@ def test_after_a_lost_region_each_collection_is_complete_up_to_its_own_moment(cl
     kill_all(cluster)
     for node in cluster.nodes:
         node.env |= {"HOLDFAST_QUORUM_WAL__SEGMENT_AGE": "1s", "HOLDFAST_LOG_MAINTENANCE__PASS_INTERVAL": "500ms"}
+        node.env |= NO_ARCHIVE
     cluster.start_missing()
 
     def upload(ledger: Ledger, client) -> set[str]:
@@ -291,6 +292,7 @@ def late_log_nodes(tmp_path, _servers):
     """A cluster whose definitions were copied before any log-node had registered."""
     layout = (("server", 1, "proxy,coordinator,stream-node,query-node"), *(("log", z, "log-node") for z in (1, 2, 3)))
     cluster = Cluster(tmp_path, layout)
+    cluster["server-1"].env |= NO_ARCHIVE
     _servers.extend(cluster.nodes)
     try:
         cluster.etcd.start()

@@ -26,6 +26,8 @@ SETTINGS = {
     "HOLDFAST_WAL__SEGMENT_BYTES": str(256 << 10),
     "HOLDFAST_WAL__RESERVE_BYTES": "0",
     "HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "64",
+    # It would bring back what a log has lost.
+    "HOLDFAST_STREAM_NODE__ARCHIVE": "false",
 }
 CORRUPT = 1001
 

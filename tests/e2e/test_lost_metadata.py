@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 from cluster import run_cluster
 from pymilvus import DataType, MilvusClient
+from recovery import NO_ARCHIVE, wait_for_archive
 from s3 import BUCKET
 from server import run_holdfast, wait_until
 
@@ -98,7 +99,7 @@ def test_a_standalone_server_makes_lost_metadata_again(start_server, tmp_path):
 
 
 def test_a_directory_is_made_from_objects_alone(start_server, tmp_path):
-    server = start_server()
+    server = start_server(env=NO_ARCHIVE)
     with closing(MilvusClient(server.uri)) as client:
         define(client)
         expect = rows(client)
@@ -180,11 +181,13 @@ def test_an_etcd_that_went_back_in_time_is_replaced(cluster, tmp_path):
 
 
 @pytest.mark.slow
-def test_what_was_flushed_survives_the_loss_of_all_log_disks_too(cluster):
+def test_what_was_flushed_or_archived_survives_the_loss_of_all_log_disks_too(cluster):
     with closing(MilvusClient(cluster["server-2"].uri)) as client:
         client.flush("books")
-        flushed = rows(client)
         insert(client, range(20_000, 20_010))
+        client.delete("books", ids=[1])
+        expect = rows(client)
+    wait_for_archive(cluster["server-2"])
     for node in cluster.nodes:
         node.kill9()
         shutil.rmtree(node.data_dir)
@@ -197,6 +200,7 @@ def test_what_was_flushed_survives_the_loss_of_all_log_disks_too(cluster):
         done = running.result()
     assert done.returncode == 0, done.stderr
     assert "3 disks are given up" in done.stdout
+    assert "gap" not in done.stdout
     with closing(MilvusClient(cluster["server-2"].uri)) as client:
-        wait_until("the collection is served", lambda: rows(client) == flushed, timeout=60)
-        check_usable(client, (definitions(client), flushed))
+        wait_until("the collection is served", lambda: rows(client) == expect, timeout=60)
+        check_usable(client, (definitions(client), expect))

@@ -9,6 +9,7 @@ import pytest
 from bad_disk import BadDisk
 from exact import assert_hits, scores
 from pymilvus import DataType, MilvusClient
+from recovery import NO_ARCHIVE
 from s3 import ACCESS_KEY, BUCKET, S3, SECRET_KEY, S3Proxy, SeaweedFS
 from server import StartFailed, run_holdfast, wait_until
 
@@ -181,7 +182,7 @@ def test_seaweedfs_works(tmp_path, start_server):
 
 
 def test_a_lost_machine_is_replaced_by_one_over_the_same_bucket(s3, start_server, tmp_path):
-    env = s3.env(prefix="e2e/lost")
+    env = s3.env(prefix="e2e/lost") | NO_ARCHIVE
     server = start_server(env=env)
     client = MilvusClient(server.uri)
     client.create_collection("c", dimension=2, consistency_level="Strong")

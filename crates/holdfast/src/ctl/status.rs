@@ -20,6 +20,7 @@ pub(super) fn text(status: &Status) -> String {
     print_nodes(&status.nodes, &mut text);
     text.push('\n');
     print_channels(&status.channels, &mut text);
+    print_archive(&status.channels, &mut text);
     text.push('\n');
     print_collections(&status.collections, &mut text);
     print_problems(status, &mut text);
@@ -85,6 +86,26 @@ fn print_channels(channels: &[ChannelStatus], text: &mut String) {
         ]);
     }
     table.print(text, "no process has a channel");
+}
+
+/// Says how far the archive is behind, and which channels have none.
+fn print_archive(channels: &[ChannelStatus], text: &mut String) {
+    let lags = channels.iter();
+    let lags = lags.filter_map(|c| Some((c.archive_lag_ms?, c.channel)));
+    match lags.max() {
+        Some((0, _)) => *text += "the archive is up to date\n",
+        Some((ms, channel)) => {
+            let seconds = ms as f64 / 1e3;
+            *text += &format!("the archive is {seconds:.1} s behind (channel {channel})\n");
+        }
+        None => {}
+    }
+    let owned = channels.iter().filter(|c| c.owner.is_some());
+    let without = owned.filter(|c| c.archive_lag_ms.is_none());
+    let without: Vec<String> = without.map(|c| c.channel.to_string()).collect();
+    if !without.is_empty() {
+        *text += &format!("channels that are not archived: {}\n", without.join(", "));
+    }
 }
 
 fn print_collections(collections: &[CollectionStatus], text: &mut String) {

@@ -69,6 +69,10 @@ pub(crate) struct ChannelReport {
     pub(crate) epoch: u64,
     /// Position of the last log record that it has applied.
     pub(crate) applied: u64,
+    /// For how long the oldest record that is not archived has been waiting. Only an owner that
+    /// archives reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) archive_lag_ms: Option<u64>,
 }
 
 /// The relation of a process to a channel.
@@ -298,6 +302,7 @@ impl From<ChannelStatus> for ChannelReport {
             part,
             epoch,
             applied: status.applied.0,
+            archive_lag_ms: status.archive_lag.map(|lag| lag.as_millis() as u64),
         }
     }
 }

@@ -136,6 +136,7 @@ fn channel(channel: u32, part: Ownership, epoch: u64, applied: u64) -> ChannelRe
         part,
         epoch,
         applied,
+        archive_lag_ms: (part == Ownership::Owner && channel == 0).then_some(2_340),
     }
 }
 

@@ -10,8 +10,10 @@
 //! | `logs`      | the metadata of its logs                                             |
 //! | `report`    | what the disk of a log-node has, on its way through etcd             |
 //! | `uploads`   | what the uploaded segments of a log have                             |
+//! | `archived`  | a lost log, made from the archive                                    |
 //! | `summary`   | what each collection has afterwards                                  |
 
+mod archived;
 mod backup;
 mod cluster;
 mod directory;

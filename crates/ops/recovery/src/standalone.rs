@@ -18,9 +18,9 @@ use holdfast_storage::{
     },
 };
 use holdfast_stores::{Claimant, DataDir};
-use holdfast_stream_node::LostChannel;
+use holdfast_stream_node::{LostChannel, Replay, append_records};
 use holdfast_types::{ChannelId, Epoch, Lsn, Timestamp};
-use holdfast_wal::LocalWal;
+use holdfast_wal::{LocalWal, Wal, local::Remains};
 use holdfast_wal_protocol::messages::ClusterId;
 
 use crate::bootstrap::Summary;
@@ -230,33 +230,64 @@ async fn write_channels(
     let mut logs = BTreeMap::new();
     for id in (0..config.channels.max(used.unwrap_or(0))).map(ChannelId) {
         let Covered { lsn, ts } = recovered.covered.get(&id).copied().unwrap_or_default();
-        let remains = wal.remains(id, lsn).await?;
-        ensure!(
-            remains.last >= lsn,
-            "the log of channel {id} ends at record {}, but the objects have records up to {lsn}: it is an older copy. \
-             Restore the newest one, or make a directory without it: holdfast bootstrap --data-dir",
-            remains.last
-        );
+        let (remains, left) = open_log(config, &wal, id, lsn, recovered).await?;
         let lost = LostChannel {
             id,
             epoch: remains.epoch.max(recovered.epoch),
             before: remains.before,
-            now: now.max(ts),
+            now: now.max(ts).max(left.last_ts),
         };
         bootstrap::write(meta, lost.keys()?).await?;
-        // A log that nobody has opened is not the one that was written.
-        let is_there = remains.epoch > Epoch(0);
-        let left = LogRemains {
-            before: remains.before,
-            last: if is_there { remains.last } else { Lsn(0) },
-            has_end: is_there,
-            ..LogRemains::default()
-        };
         logs.insert(id, left);
     }
     // Waits for the threads of the log.
     tokio::task::spawn_blocking(move || drop(wal)).await?;
     Ok(logs)
+}
+
+/// Finds out what is left of a log whose records up to `covered` are in manifests. One without any
+/// records is made from the archive.
+async fn open_log(
+    config: &Config,
+    wal: &LocalWal,
+    id: ChannelId,
+    covered: Lsn,
+    recovered: &Recovered,
+) -> anyhow::Result<(Remains, LogRemains)> {
+    let archive = recovered.archive(id).await?;
+    if wal.remains(id, Lsn(0)).await?.last == Lsn(0)
+        && let Some(replay) = Replay::plan(recovered, id, &archive, covered).await?
+    {
+        let mut remains = wal.remains(id, replay.before).await?;
+        remains.epoch = Epoch(remains.epoch.max(recovered.epoch).0 + 1);
+        let (writer, _) = wal.open_writer(id, remains.epoch).await?;
+        append_records(&*writer, replay.records()).await?;
+        recovered.continue_archive(&archive, replay.shared).await?;
+        return Ok((remains, replay.remains));
+    }
+    let remains = wal.remains(id, covered).await?;
+    ensure!(
+        remains.last >= covered,
+        "the log of channel {id} ends at record {}, but the objects have records up to {covered}: it is an older copy. \
+         Restore the newest one, or make a directory without it: holdfast bootstrap --data-dir",
+        remains.last
+    );
+    let archived = archive.list().await?.last();
+    let shared = match config.stream_node.archive {
+        // What the log lacks of it is appended when the channel is opened.
+        true => archived,
+        false => archived.min(remains.last),
+    };
+    recovered.continue_archive(&archive, shared).await?;
+    // A log that nobody has opened is not the one that was written.
+    let is_there = remains.epoch > Epoch(0);
+    let left = LogRemains {
+        before: remains.before,
+        last: if is_there { remains.last } else { Lsn(0) },
+        has_end: is_there && archived <= remains.last,
+        ..LogRemains::default()
+    };
+    Ok((remains, left))
 }
 
 fn remove(path: &Path) -> anyhow::Result<()> {

@@ -26,12 +26,13 @@ pub use claim::ClaimState;
 mod claim;
 
 /// The folders of a store whose objects are needed for longer than any rule can know.
-const FOLDERS: [&str; 8] = [
+const FOLDERS: [&str; 9] = [
     "data/",
     "idx/",
     "del/",
     "man/",
     "catalog/",
+    "archive/",
     "own-backups/",
     "cluster",
     "store-",

@@ -36,6 +36,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use self::sequencing::Sequencer;
 use crate::{
+    archiver::Backlog,
     channel_state::{ChannelState, StateAt},
     checkpoint::{Checkpoint, CheckpointPosition},
     claim::Claim,
@@ -78,6 +79,8 @@ pub(crate) struct Channel {
     pub(crate) claim: Claim,
     watermark: Watermark,
     pub(crate) checkpoint: Checkpoint,
+    /// The records that are not archived yet; `None` if the archive is turned off.
+    pub(crate) backlog: Option<Arc<Backlog>>,
     sequencer: Mutex<Sequencer>,
     writer: Box<dyn WalWriter>,
     /// Held while a write waits for free space in the log's queue and uses it, so that no other
@@ -132,6 +135,7 @@ impl Channel {
         let channel = Arc::new(Self {
             id: state.id,
             epoch: claim.epoch(),
+            backlog: node.options.archive.then(|| Backlog::new(&node, position)),
             node,
             state,
             claim,

@@ -320,20 +320,27 @@ impl Flusher {
         Ok(())
     }
 
-    /// Shards that must be flushed: they are too large, they keep too much of the log, or memory is
-    /// short.
-    fn shards_to_flush(&self) -> BTreeSet<ShardId> {
+    /// Shards that must be flushed: they are too large, they keep too much of the log, the archive
+    /// lacks their records, or memory is short.
+    pub(crate) fn shards_to_flush(&self) -> BTreeSet<ShardId> {
         let channel = &self.channel;
         let mut shards = channel.state.due_for_flush();
+        if let Some(gap) = channel.backlog.as_ref().and_then(|backlog| backlog.gap()) {
+            shards.extend(channel.state.unflushed_upto(gap));
+        }
         if shards.is_empty() && channel.memory_is_short() {
             shards.extend(channel.state.largest_unflushed());
         }
         shards
     }
 
-    async fn maintain(&self) {
+    /// One round of maintenance.
+    pub(crate) async fn maintain(&self) {
         let channel = &self.channel;
-        let upto = channel.state.run_maintenance(channel.applied().lsn);
+        let mut upto = channel.state.run_maintenance(channel.applied().lsn);
+        if let Some(backlog) = &channel.backlog {
+            upto = upto.min(backlog.archived());
+        }
         if upto > Lsn(0)
             && !channel.state.damage.is_any()
             && let Err(error) = channel.node.components.wal.trim(channel.id, upto).await

@@ -22,6 +22,7 @@
 //! | [`channel_state`] | a channel's log applied in memory, for owner and standby alike           |
 //! | [`shard`]         | the segments in memory of one shard, and which reads see which           |
 //! | [`flush`]         | sealing, files, delete logs, the manifest commit                         |
+//! | [`archiver`]      | every record into the object store, and back into a lost log             |
 //! | [`export`]        | a shard as it was at a timestamp, for a backup                           |
 //! | [`checkpoint`]    | where a restart begins to replay                                         |
 //! | [`claim`]         | what a channel's owner keeps in the metadata store                       |
@@ -34,6 +35,7 @@
 //! **Invariant:** a row is in exactly one of these: the segments of manifest version V, or the
 //! segments with which a stream-node completes V.
 
+mod archiver;
 mod bootstrap;
 mod channel;
 mod channel_state;
@@ -57,6 +59,7 @@ mod take_over;
 mod testing;
 mod watermark;
 
+pub use archiver::{LogContents, Replay, append_records};
 pub use bootstrap::LostChannel;
 pub use options::Options;
 pub use plan::{PlannedOwner, balance_channels};

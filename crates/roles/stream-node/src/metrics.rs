@@ -1,5 +1,7 @@
 //! What the stream-node measures.
 
+use std::time::Duration;
+
 use metrics::{counter, gauge, histogram};
 
 /// Counts the rows and deleted keys of a write, and how long it took from arrival to
@@ -26,6 +28,23 @@ pub(crate) fn flush_done(rows: u64, bytes: u64, seconds: f64) {
 /// Counts a flush that failed and will be tried again.
 pub(crate) fn flush_failed() {
     counter!("holdfast_stream_flush_failures_total").increment(1);
+}
+
+/// Counts a file that was put into the archive, and the bytes of its records.
+pub(crate) fn archived(bytes: u64) {
+    counter!("holdfast_stream_archived_files_total").increment(1);
+    counter!("holdfast_stream_archived_bytes_total").increment(bytes);
+}
+
+/// Counts an attempt to archive records that failed and will be repeated.
+pub(crate) fn archive_failed() {
+    counter!("holdfast_stream_archive_failures_total").increment(1);
+}
+
+/// For how long the oldest record that is not archived has been waiting.
+pub(crate) fn archive_lag(channel: u32, lag: Duration) {
+    gauge!("holdfast_stream_archive_lag_seconds", "channel" => channel.to_string())
+        .set(lag.as_secs_f64());
 }
 
 /// Position of the last applied record.

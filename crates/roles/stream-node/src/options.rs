@@ -33,6 +33,13 @@ pub struct Options {
     /// How far ahead of this node's clock the timestamp of a read may be.
     #[serde(with = "humantime_serde")]
     pub future_read_max: Duration,
+    /// Whether the log is archived: copied to the object store continuously. If not, losing the
+    /// log's disks loses what was not flushed.
+    pub archive: bool,
+    /// Time between two puts into the archive, per channel that is written to. Losing the log's
+    /// disks loses the writes of this time and of one put.
+    #[serde(with = "humantime_serde")]
+    pub archive_interval: Duration,
 }
 
 impl Default for Options {
@@ -46,6 +53,8 @@ impl Default for Options {
             inflight_bytes_max: 256 << 20,
             flush_retry_max: Duration::from_secs(10),
             future_read_max: Duration::from_secs(5),
+            archive: true,
+            archive_interval: Duration::from_millis(500),
         }
     }
 }
@@ -67,6 +76,13 @@ impl Options {
         }
         if self.maintenance_period.is_zero() {
             return Err("maintenance_period: it must not be zero".to_owned());
+        }
+        let (least, most) = (Duration::from_millis(10), Duration::from_secs(3_600));
+        if !(least..=most).contains(&self.archive_interval) {
+            return Err(format!(
+                "archive_interval: {:?} is not in 10ms..=1h; to turn the archive off, set archive = false",
+                self.archive_interval
+            ));
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ use holdfast_wal::Wal;
 use parking_lot::RwLock;
 
 use crate::{
+    archiver::restore_log,
     node::Node,
     options::Options,
     shard::{MemorySegment, TooOld},
@@ -84,6 +85,9 @@ impl StreamNodeService {
     ) -> Result<Self, Failure> {
         let mut service = Self::new(owner, options, components, shutdown);
         for &id in channels {
+            if options.archive {
+                restore_log(id, &service.node).await?;
+            }
             let opened = take_over(id, &service.node, &mut None).await;
             let opened = opened.map_err(|failed| failed.failure)?;
             service.replayed += opened.records;
@@ -192,12 +196,15 @@ impl StreamNodeService {
         self.replayed
     }
 
-    /// Takes no more writes, and waits until those under way are decided. False if `deadline` came
-    /// first.
+    /// Takes no more writes, and waits until those under way are decided and archived. False if
+    /// `deadline` came before they were decided.
     pub async fn close(&self, deadline: Duration) -> bool {
         let owned = self.owned();
         let closing = owned.iter().map(|owned| owned.channel.close(deadline));
-        join_all(closing).await.into_iter().all(|decided| decided)
+        let are_decided = join_all(closing).await.into_iter().all(|decided| decided);
+        let archivers = owned.iter().filter_map(|owned| owned.archiver.as_ref());
+        join_all(archivers.map(|archiver| archiver.finish())).await;
+        are_decided
     }
 
     /// The shards whose manifests can't be read, and why.

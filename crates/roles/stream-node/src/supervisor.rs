@@ -28,6 +28,7 @@ use tokio::{
 };
 
 use crate::{
+    archiver::Archiver,
     channel::{Channel, StopReason},
     channel_state::StateAt,
     flush::Flusher,
@@ -70,6 +71,8 @@ pub(crate) enum Status {
 pub(crate) struct OwnedChannel {
     pub(crate) channel: Arc<Channel>,
     pub(crate) flusher: Arc<Flusher>,
+    /// `None` if the archive is turned off.
+    pub(crate) archiver: Option<Arc<Archiver>>,
     /// Wakes the flusher: a segment is full, or memory is short.
     pub(crate) full: Arc<Notify>,
     applier: JoinHandle<()>,
@@ -90,9 +93,14 @@ impl OwnedChannel {
         drop(shutdown.spawn(Arc::clone(&flusher).run(Arc::clone(&full), stop.clone())));
         drop(shutdown.spawn(Arc::clone(&flusher).run_maintenance(stop.clone())));
         drop(shutdown.spawn(Arc::clone(&flusher).watch_manifests(stop.clone())));
+        let archiver = Archiver::new(&channel);
+        if let Some(archiver) = &archiver {
+            drop(shutdown.spawn(Arc::clone(archiver).run(stop.clone())));
+        }
         Arc::new(Self {
             channel,
             flusher,
+            archiver,
             full,
             applier,
             stop,
@@ -118,6 +126,9 @@ pub struct ChannelStatus {
     pub role: ChannelRole,
     /// Position of the last log record that is in the node's memory.
     pub applied: Lsn,
+    /// For how long the oldest record that is not archived has been waiting. `None` unless the node
+    /// owns the channel and archives it.
+    pub archive_lag: Option<Duration>,
 }
 
 /// The role of a node for a channel.
@@ -222,7 +233,10 @@ impl ChannelSupervisor {
 
     /// Role and progress of this node; `None` if it neither owns nor follows the channel.
     pub(crate) fn channel_status(&self) -> Option<ChannelStatus> {
-        let (role, applied) = match (self.owned(), &*self.status.borrow()) {
+        let owned = self.owned();
+        let backlog = owned.as_ref().and_then(|o| o.channel.backlog.as_ref());
+        let archive_lag = backlog.map(|backlog| backlog.lag());
+        let (role, applied) = match (owned, &*self.status.borrow()) {
             (Some(owned), _) => {
                 let channel = &owned.channel;
                 (ChannelRole::Owner(channel.epoch), channel.applied().lsn)
@@ -240,6 +254,7 @@ impl ChannelSupervisor {
             channel: self.id,
             role,
             applied,
+            archive_lag,
         })
     }
 

@@ -23,6 +23,8 @@ w does not answer: refused
 CHANNEL  EPOCH  OWNER  STANDBY (RECORDS BEHIND)  MOVED TO
 0        4      s1     s2 (2)                    -
 1        3      s3     s1 (not ready)            s3
+the archive is 2.3 s behind (channel 0)
+channels that are not archived: 1
 
 COLLECTION  ROWS  REPLICAS  SEGMENTS BY QUERY-NODE
 books       1200  2         q: 3 (1 being opened)
@@ -42,7 +44,7 @@ fn status_is_json_for_programs() {
     assert_eq!(json["coordinator"], "c");
     assert_eq!(json["nodes"][3]["drained"], true);
     let expected = json!({
-        "channel": 0, "epoch": 4, "owner": "s1", "applied": 90, "moved_to": null,
+        "channel": 0, "epoch": 4, "owner": "s1", "applied": 90, "moved_to": null, "archive_lag_ms": 2340,
         "standbys": [{ "node": "s2", "hot": true, "behind": 2 }],
     });
     assert_eq!(json["channels"][0], expected);

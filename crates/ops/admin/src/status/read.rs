@@ -348,6 +348,7 @@ impl Cluster {
                 epoch: owner.map(|(_, o)| o.epoch),
                 owner: owner.map(|(node, _)| node.clone()),
                 applied: owner.map(|(_, o)| o.applied),
+                archive_lag_ms: owner.and_then(|(_, o)| o.archive_lag_ms),
                 standbys: standbys.collect(),
                 moved_to: moved_to.map(|node| node.to_string()),
             }

@@ -1,5 +1,5 @@
 //! Bootstraps the data directory of a standalone server from an object store. The logs are lost, so it
-//! has what was flushed.
+//! has what was flushed or archived.
 
 use std::{path::Path, sync::Arc};
 

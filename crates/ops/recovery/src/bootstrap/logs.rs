@@ -6,7 +6,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use holdfast_log_store::LogStore;
 use holdfast_storage::mirror::bootstrap::{LogRemains, Recovered};
-use holdfast_stream_node::LostChannel;
+use holdfast_stream_node::{LogContents, LostChannel, Replay};
 use holdfast_types::{ChannelId, Epoch, LogSegment, Timestamp};
 use holdfast_wal_protocol::{
     Copies, CopyHolder, StorageId,
@@ -15,10 +15,7 @@ use holdfast_wal_protocol::{
     place::{CopyRule, place},
 };
 
-use super::{
-    DiskReport,
-    uploads::{self, Contents},
-};
+use super::{DiskReport, archived, uploads};
 
 /// Epochs that are skipped: a disk that did not answer may know higher ones.
 const EPOCHS_SKIPPED: u64 = 1_024;
@@ -82,7 +79,7 @@ impl Logs<'_> {
             uploaded,
         };
         let stored = remains.uploaded.values().map(|segment| segment.last).max();
-        let next = Continuation {
+        let mut next = Continuation {
             epoch: Epoch(remains.epoch().max(recovered.epoch).0 + EPOCHS_SKIPPED),
             // Also the positions of segments that are left out below must not be used again.
             covered: covered.lsn.max(stored.unwrap_or_default()),
@@ -90,7 +87,7 @@ impl Logs<'_> {
         };
         let held = remains.images.iter().flat_map(|log| log.segments.values());
         let on_disks = held.map(|held| held.certain).max();
-        let mut contents: BTreeMap<LogSegment, Contents> = BTreeMap::new();
+        let mut contents: BTreeMap<LogSegment, LogContents> = BTreeMap::new();
         if let Some(objects) = self.objects.filter(|_| !self.disks_suffice) {
             for (number, segment) in &remains.uploaded {
                 let read = uploads::read(objects, id, segment, recovered).await?;
@@ -106,7 +103,8 @@ impl Logs<'_> {
             let before = before_first(&view);
             let count = remains.uploaded.len();
             let is_cut_off = remains.uploaded.iter().any(|(number, segment)| {
-                segment.last <= before && contents.get(number).is_some_and(|read| read.is_needed)
+                let read = contents.get(number);
+                segment.last <= before && read.is_some_and(|read| read.first_needed.is_some())
             });
             if is_cut_off {
                 remains.uploaded.retain(|_, segment| segment.last <= before);
@@ -119,13 +117,16 @@ impl Logs<'_> {
         let stored = remains.uploaded.values().map(|segment| segment.last).max();
         let last = on_disks.max(stored);
         let read = self.disks.iter().filter_map(|disk| disk.last_ts.get(&id));
+        let archive = recovered.archive(id).await?;
+        let archived = archive.list().await?.last();
         let mut left = LogRemains {
             before: before_first(&view),
             last: last.unwrap_or_default(),
             last_ts: read.max().copied().unwrap_or_default(),
-            // Disks that end before the manifests are old copies.
-            has_end: self.disks_suffice && last.is_none_or(|last| last >= covered.lsn),
-            undefined: BTreeMap::new(),
+            // Disks that end before the manifests or the archive are old copies.
+            has_end: self.disks_suffice
+                && last.is_none_or(|last| last >= covered.lsn.max(archived)),
+            ..LogRemains::default()
         };
         contents.retain(|number, _| view.segments.contains_key(number));
         for read in contents.into_values() {
@@ -134,12 +135,22 @@ impl Logs<'_> {
                 left.undefined.entry(collection).or_insert(ts);
             }
         }
+        let mut shared = archived.min(left.last);
+        if !left.has_end {
+            let used = next.covered.max(left.last);
+            let replay = Replay::plan(recovered, id, &archive, used).await?;
+            if let Some(replay) = replay.filter(|replay| replay.has_more_than(&left)) {
+                view = archived::make_log(self.objects, id, &replay, &mut next).await?;
+                (shared, left) = (replay.shared, replay.remains);
+            }
+        }
+        recovered.continue_archive(&archive, shared).await?;
         made.keys.extend(keys(id, &view));
         let channel = LostChannel {
             id,
             epoch: next.epoch,
-            before: left.before,
-            now: self.now.max(covered.ts),
+            before: before_first(&view),
+            now: self.now.max(covered.ts).max(left.last_ts),
         };
         made.keys.extend(channel.keys()?);
         made.remains.insert(id, left);

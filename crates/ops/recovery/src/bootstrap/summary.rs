@@ -59,6 +59,7 @@ fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
         };
         lines.push(format!("collection {name}: {said}"));
     }
+    lines.extend(outcome.gaps.iter().cloned());
     if let Some(revision) = recovered.undone_from {
         lines.push(format!(
             "changes of databases and collections from revision {revision} on are given up, because an object with an earlier one is \

@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_node_api::write::WriteAck;
 use holdfast_runtime::Reservation;
+use holdfast_storage::archive::ArchivedRecord;
 use holdfast_types::{Code, Coded, Failure, Lsn, Timestamp};
 use holdfast_wal::{AppendError, record::Record};
 use tokio::sync::mpsc;
@@ -20,7 +22,7 @@ impl Channel {
                 sequence,
                 record,
                 keys,
-                bytes,
+                payload,
                 done,
                 memory,
                 queued,
@@ -32,7 +34,8 @@ impl Channel {
             drop(queued);
             let result = match decided {
                 Ok(lsn) => {
-                    self.state.logged(lsn, bytes);
+                    self.state.logged(lsn, payload.len() as u64);
+                    self.archive(lsn, payload);
                     self.apply_live(lsn, record, keys, memory)
                         .await
                         .map(|ts| (lsn, ts))
@@ -54,6 +57,17 @@ impl Channel {
             }
             // The client may have gone away. The write is done all the same.
             drop(reply.send(result.map(|(_, ts)| WriteAck { ts })));
+        }
+    }
+
+    /// Hands a record that was just logged to the archiver.
+    fn archive(&self, lsn: Lsn, payload: Bytes) {
+        if let Some(backlog) = &self.backlog {
+            backlog.add(ArchivedRecord {
+                lsn,
+                epoch: self.epoch,
+                payload,
+            });
         }
     }
 

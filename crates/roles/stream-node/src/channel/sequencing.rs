@@ -8,6 +8,7 @@ use std::{
     sync::{Arc, MutexGuard, PoisonError},
 };
 
+use bytes::Bytes;
 use holdfast_node_api::write::WriteAck;
 use holdfast_runtime::Reservation;
 use holdfast_types::{Code, Failure, PkList, Timestamp};
@@ -48,8 +49,8 @@ pub(super) struct Pending {
     pub(super) record: Record,
     /// The primary keys of the rows of each part.
     pub(super) keys: RowKeys,
-    /// Size of the record in the log.
-    pub(super) bytes: u64,
+    /// The record as it is in the log.
+    pub(super) payload: Bytes,
     pub(super) done: AppendDone,
     pub(super) memory: Option<Reservation>,
     /// Memory for the record while it is in the log's queue.
@@ -194,15 +195,14 @@ impl Channel {
         } = write;
         record.set_ts(ts);
         let payload = encoded.with_timestamp(ts);
-        let bytes = payload.len() as u64;
-        let (_, done) = self.writer.append(payload);
+        let (_, done) = self.writer.append(payload.clone());
         sequencer.issued += 1;
         let pending = Pending {
             sequence: sequencer.issued,
             request: record.request(),
             record,
             keys,
-            bytes,
+            payload,
             done,
             memory,
             queued,

@@ -218,6 +218,14 @@ impl ChannelState {
         upkeep.full.iter().copied().chain(keep_log).collect()
     }
 
+    /// The shards with a record at or before `lsn` that is not flushed.
+    pub(crate) fn unflushed_upto(&self, lsn: Lsn) -> Vec<ShardId> {
+        let upkeep = self.upkeep();
+        let by_position = upkeep.by_position.iter();
+        let early = by_position.take_while(|(first, _)| *first <= lsn);
+        early.map(|(_, id)| *id).collect()
+    }
+
     /// The shard whose new rows take the most memory. Looks at all that have any.
     pub(crate) fn largest_unflushed(&self) -> Option<ShardId> {
         let upkeep = self.upkeep();

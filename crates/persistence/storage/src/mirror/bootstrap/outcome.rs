@@ -3,7 +3,7 @@
 //! The moment is a lower bound, never a guess. A manifest vouches for its shard up to the timestamp
 //! that it covers. A log vouches for more only if it goes on from there without a hole.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_meta::{CollectionMeta, keys};
@@ -36,6 +36,10 @@ pub struct LogRemains {
     pub has_end: bool,
     /// The first write of each collection to a partition or a field that the definitions lack.
     pub undefined: BTreeMap<CollectionId, Timestamp>,
+    /// Shards that are known to have no record between their last flush and [`Self::before`].
+    pub connected: BTreeSet<ShardId>,
+    /// What is missing or damaged in the archive that the records come from.
+    pub gaps: Vec<String>,
 }
 
 /// What a collection has.
@@ -68,6 +72,8 @@ pub struct Outcome {
     pub keys: Vec<(String, Bytes)>,
     /// What each collection has, by `database.collection`.
     pub collections: BTreeMap<String, Completeness>,
+    /// The [`LogRemains::gaps`] of all channels.
+    pub gaps: Vec<String>,
 }
 
 impl Completeness {
@@ -146,7 +152,10 @@ impl Recovered {
                 }
             }
         }
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome {
+            gaps: logs.values().flat_map(|log| log.gaps.clone()).collect(),
+            ..Outcome::default()
+        };
         for collection in catalog.collections() {
             let mut all = Completeness::Complete;
             for (shard, channel) in collection.shard_ids().zip(&collection.shards) {
@@ -197,12 +206,13 @@ impl Recovered {
                 has_earlier: false,
             };
         }
+        let is_connected = log.before <= flushed || log.connected.contains(&shard);
         let mut lost = None;
         if let Some(found) = found
             && let Some(problem) = &found.problem
         {
             let newest = found.covers_lsn.unwrap_or(Lsn(u64::MAX));
-            let is_in_log = log.before <= flushed && (log.has_end || newest <= log.last);
+            let is_in_log = is_connected && (log.has_end || newest <= log.last);
             let is_lossless = newest <= flushed || is_in_log;
             // Before its first flush a shard was empty. But if a part of that flush is there, the
             // rest was more likely lost than not copied yet, and can be put back.
@@ -217,7 +227,6 @@ impl Recovered {
             }
             lost = (!is_lossless).then(|| problem.clone());
         }
-        let is_connected = log.before <= flushed;
         // A log is trimmed once no shard needs it. If neither a manifest nor a drop accounts for that,
         // the objects are older than the log.
         let covered = self

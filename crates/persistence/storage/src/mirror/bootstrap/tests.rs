@@ -78,7 +78,7 @@ impl World {
             last: Lsn(last),
             last_ts: Timestamp(10 * last),
             has_end,
-            undefined: BTreeMap::new(),
+            ..LogRemains::default()
         };
         let logs = BTreeMap::from([(self.channel, log)]);
         let outcome = recovered.open_shards(&logs, accepts).await.unwrap();

@@ -1,0 +1,129 @@
+//! Writes flush marks, and decides which part of the archive is still needed.
+
+use std::time::Duration;
+
+use holdfast_storage::archive::FlushMark;
+use holdfast_types::{Failure, Lsn, Timestamp};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::Archiver;
+use crate::channel::{Applied, Channel};
+
+/// Time between two passes. What is superfluous stays at least this long, for those who read or copy
+/// the archive.
+const PERIOD: Duration = Duration::from_secs(300);
+/// Time between two attempts to close a gap.
+const GAP_PERIOD: Duration = Duration::from_millis(500);
+
+/// What one pass leaves for the next.
+#[derive(Debug, Default)]
+pub(super) struct LastPass {
+    /// The stored checkpoint.
+    checkpoint: Lsn,
+    /// The end of the archive and the position up to which it was not needed, if nothing is left to do
+    /// for them.
+    finished: Option<(Lsn, Lsn)>,
+}
+
+impl Archiver {
+    /// Cleans up at regular intervals, and closes gaps. Never ends.
+    pub(super) async fn run_cleanup(&self) {
+        let (mut last, mut due) = (LastPass::default(), Instant::now() + PERIOD);
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(due) => {
+                    if let Err(error) = self.clean_up(&mut last).await {
+                        tracing::warn!(
+                            channel = %self.channel.id, %error, again_in = ?PERIOD,
+                            "the archive could not be cleaned up"
+                        );
+                    }
+                    due = Instant::now() + PERIOD;
+                }
+                () = self.backlog.has_gap() => {
+                    if let Err(error) = self.mark().await {
+                        tracing::debug!(
+                            channel = %self.channel.id, %error,
+                            "a flush mark could not be written; trying again"
+                        );
+                    }
+                    sleep(GAP_PERIOD).await;
+                }
+            }
+        }
+    }
+
+    /// One pass. It makes no request for a channel in which nothing has changed.
+    pub(super) async fn clean_up(&self, last: &mut LastPass) -> Result<(), Failure> {
+        let Some(archive) = self.archive.get() else {
+            return Ok(());
+        };
+        let channel = &self.channel;
+        // A drop frees records too, and so does the end of the time for repeated requests.
+        let position = channel.checkpoint_position();
+        channel.checkpoint.advance(position).await?;
+        self.mark().await?;
+        let unneeded = needed_after(channel, last.checkpoint).await?;
+        let state = (self.backlog.archived(), unneeded);
+        if last.finished != Some(state) {
+            let has_combined = archive.clean_up(unneeded).await?;
+            last.finished = (!has_combined).then_some(state);
+        }
+        last.checkpoint = channel.checkpoint.stored().await.lsn;
+        Ok(())
+    }
+
+    /// Writes a flush mark, if more is flushed than the last one says.
+    pub(super) async fn mark(&self) -> Result<(), Failure> {
+        let Some(archive) = self.archive.get() else {
+            return Ok(());
+        };
+        let mut marked = self.marked.lock().await;
+        let mark = flush_mark(&self.channel, self.backlog.archived());
+        if let Some(mark) = mark.filter(|mark| mark.lsn > *marked) {
+            archive.put_mark(&mark).await?;
+            *marked = mark.lsn;
+        }
+        self.backlog.close_gap(*marked);
+        Ok(())
+    }
+}
+
+/// The position after which the archive must be kept. A restart needs the records after `checkpoint`.
+#[expect(
+    clippy::unused_async,
+    reason = "other needs than a restart's are read from a store"
+)]
+async fn needed_after(_channel: &Channel, checkpoint: Lsn) -> Result<Lsn, Failure> {
+    Ok(checkpoint)
+}
+
+/// What is flushed, as far as it is archived. `None` while a manifest can't be read.
+fn flush_mark(channel: &Channel, archived: Lsn) -> Option<FlushMark> {
+    let components = &channel.node.components;
+    if channel.state.damage.is_any() {
+        return None;
+    }
+    let now = Timestamp::from_unix_ms(components.clock.unix_ms());
+    // In this order: a shard that has a record up to the position is then known, and covers it.
+    let Applied { lsn: end, ts, .. } = channel.applied();
+    let unflushed = channel.state.first_unflushed().unwrap_or(end.next());
+    let lsn = Lsn(unflushed.0 - 1).min(end).min(archived);
+    let catalog = components.catalog.snapshot();
+    let shards = catalog.collections().flat_map(|meta| {
+        let placed = meta.shard_ids().zip(&meta.shards);
+        placed.filter_map(|(shard, on)| (*on == channel.id).then_some(shard))
+    });
+    let shards = shards.map(|id| {
+        let covers = channel.state.shard(id).map(|shard| shard.covers());
+        (id, covers.unwrap_or_default().min(lsn))
+    });
+    Some(FlushMark {
+        lsn,
+        end,
+        // After a take-over, timestamps are ahead of the clock.
+        ts: ts.min(now),
+        shards: shards.collect(),
+    })
+}

@@ -1,0 +1,294 @@
+//! What the archive has for a channel whose log is lost, and up to when that is complete.
+//!
+//! The archive may come from a copy of the object store that was made while files were written and
+//! deleted. So every file is verified, and the records end before a gap: those after it would be
+//! applied to a state that never was.
+
+use std::collections::BTreeMap;
+
+use futures::{
+    StreamExt, TryStreamExt, future,
+    stream::{self, BoxStream},
+};
+use holdfast_meta::{CatalogSnapshot, CollectionMeta};
+use holdfast_storage::{
+    archive::{Archive, ArchiveError, ArchivedRecord, FlushMark},
+    mirror::bootstrap::{LogRemains, Recovered},
+};
+use holdfast_types::{
+    ChannelId, Code, Coded, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp, columns,
+};
+use holdfast_wal::{EncodedRecord, Record, WriteRecord};
+
+/// Maximum number of empty records that fill a log up to the position that manifests cover.
+const PADDING_MAX: u64 = 10_000_000;
+/// Empty records of one batch.
+const PADDING_BATCH: usize = 4_096;
+
+/// A log that is made from the archive.
+#[derive(Debug)]
+pub struct Replay {
+    /// The position before its first record.
+    pub before: Lsn,
+    /// Its last record; [`Self::before`] if no shard needs any.
+    pub end: Lsn,
+    /// The last position that it shares with the archive. Later records are empty.
+    pub shared: Lsn,
+    /// What is known about the log that was lost.
+    pub remains: LogRemains,
+    /// Whether the records go on from the last flush of every shard.
+    is_connected: bool,
+    archive: Archive,
+}
+
+impl Replay {
+    /// Reads what the shards need of `archive`, which is that of the channel. The log reaches at least
+    /// to `used`, because no position may have two records. `None` if nothing was archived.
+    ///
+    /// # Errors
+    /// The object store is unreachable.
+    pub async fn plan(
+        recovered: &Recovered,
+        channel: ChannelId,
+        archive: &Archive,
+        used: Lsn,
+    ) -> Result<Option<Self>, Failure> {
+        let listing = archive.list().await?;
+        let archived = listing.last();
+        if archived == Lsn(0) {
+            return Ok(None);
+        }
+        let marks = archive.read_marks(&listing).await?;
+        let needs = needs(recovered, channel, &marks);
+        let unneeded = needs.values().copied().fold(archived, Lsn::min);
+        // Without a file, there are no records up to the end.
+        let mut run = Run::after(archived);
+        for positions in listing.runs() {
+            if *positions.end() > unneeded && run.contents.first_needed.is_none() {
+                let first = unneeded.next().max(*positions.start());
+                run = Run::read(recovered, archive, first).await?;
+            }
+        }
+        let mut gaps = Vec::new();
+        let is_connected = run.before <= unneeded;
+        if !is_connected {
+            let (first, last) = (unneeded.next(), run.before);
+            gaps.push(format!(
+                "the archive of channel {channel} has a gap within records {first} to {last}, which may have writes that were not flushed"
+            ));
+        }
+        if let Some(problem) = &run.problem {
+            gaps.push(format!(
+                "{problem}; later records, up to {archived}, are given up"
+            ));
+        }
+        let known = marks.iter().filter(|mark| mark.end <= run.last);
+        let connected = needs.into_iter().filter(|(_, after)| *after >= run.before);
+        let end = run.last.max(used);
+        let first_needed = run.contents.first_needed;
+        let mut replay = Self {
+            before: first_needed.map_or(end, |first| Lsn(first.0 - 1)),
+            end,
+            shared: run.last,
+            remains: LogRemains {
+                before: run.before,
+                last: run.last,
+                last_ts: known.fold(run.contents.last_ts, |ts, mark| ts.max(mark.ts)),
+                has_end: false,
+                undefined: run.contents.undefined,
+                connected: connected.map(|(shard, _)| shard).collect(),
+                gaps,
+            },
+            is_connected,
+            archive: archive.clone(),
+        };
+        if first_needed.is_some() && end.0 - run.last.0 > PADDING_MAX {
+            replay.give_up(channel);
+        }
+        Ok(Some(replay))
+    }
+
+    /// Leaves all records out.
+    fn give_up(&mut self, channel: ChannelId) {
+        let gap = format!(
+            "the archive of channel {channel} has a gap: it lacks records {} to {}; its records from {} on are given up",
+            self.shared.next(),
+            self.end,
+            self.before.next()
+        );
+        (self.shared, self.before, self.is_connected) = (self.before, self.end, false);
+        self.remains = LogRemains {
+            before: self.end,
+            gaps: vec![gap],
+            ..LogRemains::default()
+        };
+    }
+
+    /// Whether this has more than `log`, which is what else is left of the log.
+    #[must_use]
+    pub fn has_more_than(&self, log: &LogRemains) -> bool {
+        let has_start = self.before < self.end.min(log.before);
+        let reaches_back = self.is_connected || self.remains.before <= log.before;
+        log.last == Lsn(0) || has_start || (reaches_back && self.remains.last >= log.last)
+    }
+
+    /// The records of the log, in batches.
+    #[must_use]
+    pub fn records(&self) -> BoxStream<'static, Result<Vec<ArchivedRecord>, ArchiveError>> {
+        if self.before == self.end {
+            return stream::empty().boxed();
+        }
+        let (shared, mut is_done) = (self.shared, false);
+        let archived = self.archive.read(self.before.next());
+        // What comes after the last record may be an error.
+        let archived = archived.scan((), move |(), mut batch| {
+            if let Ok(records) = &mut batch {
+                records.retain(|record| record.lsn <= shared);
+            }
+            let was_done = is_done;
+            let last = batch.as_ref().ok().and_then(|records| records.last());
+            is_done = last.is_some_and(|record| record.lsn == shared);
+            future::ready((!was_done).then_some(batch))
+        });
+        let empty = EncodedRecord::write(CollectionId(0), None, &[]);
+        let empty = empty.with_timestamp(self.remains.last_ts);
+        let padding = stream::iter(shared.next().0..=self.end.0).map(move |lsn| ArchivedRecord {
+            lsn: Lsn(lsn),
+            epoch: Epoch(0),
+            payload: empty.clone(),
+        });
+        archived
+            .chain(padding.chunks(PADDING_BATCH).map(Ok))
+            .boxed()
+    }
+}
+
+/// The shards on a channel, each with the position up to which it needs no record.
+fn needs(recovered: &Recovered, channel: ChannelId, marks: &[FlushMark]) -> BTreeMap<ShardId, Lsn> {
+    let mut needs = BTreeMap::new();
+    for collection in recovered.catalog().collections() {
+        let placed = collection.shard_ids().zip(&collection.shards);
+        for (shard, _) in placed.filter(|(_, on)| **on == channel) {
+            let flushed = recovered.flushed(shard);
+            let vouching = marks.iter().filter(|mark| match mark.shards.get(&shard) {
+                Some(covers) => flushed >= *covers,
+                // Otherwise it was dropped before the mark, and these definitions are older.
+                None => collection.created > mark.ts,
+            });
+            needs.insert(shard, vouching.fold(flushed, |lsn, mark| lsn.max(mark.lsn)));
+        }
+    }
+    needs
+}
+
+/// Consecutive records of the archive.
+struct Run {
+    before: Lsn,
+    last: Lsn,
+    contents: LogContents,
+    /// Why it ends before the archive does.
+    problem: Option<String>,
+}
+
+impl Run {
+    fn after(before: Lsn) -> Self {
+        Self {
+            before,
+            last: before,
+            contents: LogContents::default(),
+            problem: None,
+        }
+    }
+
+    /// Reads from `first` on, up to a gap or a damaged file.
+    async fn read(recovered: &Recovered, archive: &Archive, first: Lsn) -> Result<Self, Failure> {
+        let (catalog, mut run) = (recovered.catalog(), Self::after(Lsn(first.0 - 1)));
+        let mut batches = archive.read(first);
+        loop {
+            let records = match batches.try_next().await {
+                Ok(Some(records)) => records,
+                Ok(None) => return Ok(run),
+                Err(error) if error.code() == Code::Corrupt => {
+                    run.problem = Some(error.to_string());
+                    return Ok(run);
+                }
+                Err(error) => return Err(error.into()),
+            };
+            for ArchivedRecord { lsn, payload, .. } in records {
+                run.last = lsn;
+                match Record::decode(payload) {
+                    Ok(record) => run.contents.note(lsn, &record, &catalog, recovered),
+                    // The next owner of the log reports it.
+                    Err(_) => run.contents.need(lsn),
+                }
+            }
+        }
+    }
+}
+
+/// What some records of a lost log say.
+#[derive(Debug, Default)]
+pub struct LogContents {
+    /// The timestamp of the last one.
+    pub last_ts: Timestamp,
+    /// The first one that is in no manifest.
+    pub first_needed: Option<Lsn>,
+    /// The first write of each collection that is in no manifest, and that the definitions have no
+    /// partition or no field for.
+    pub undefined: BTreeMap<CollectionId, Timestamp>,
+}
+
+impl LogContents {
+    /// Takes the next record into account. `catalog` is that of `recovered`.
+    pub fn note(
+        &mut self,
+        lsn: Lsn,
+        record: &Record,
+        catalog: &CatalogSnapshot,
+        recovered: &Recovered,
+    ) {
+        self.last_ts = self.last_ts.max(record.ts());
+        let is_unflushed = |shard| lsn > recovered.flushed(shard);
+        match record {
+            Record::Write(write) => {
+                let Some(collection) = catalog.collection(write.collection) else {
+                    return;
+                };
+                let mut shards = write.parts.iter().map(|part| ShardId {
+                    collection: collection.id,
+                    index: part.shard,
+                });
+                if shards.any(is_unflushed) {
+                    self.need(lsn);
+                    if !is_defined(write, collection) {
+                        self.undefined.entry(collection.id).or_insert(write.ts);
+                    }
+                }
+            }
+            Record::Truncate { collection, .. } => {
+                let collection = catalog.collection(*collection);
+                if collection.is_some_and(|collection| collection.shard_ids().any(is_unflushed)) {
+                    self.need(lsn);
+                }
+            }
+        }
+    }
+
+    fn need(&mut self, lsn: Lsn) {
+        self.first_needed.get_or_insert(lsn);
+    }
+}
+
+/// Whether the collection has the partitions and the fields of these rows.
+fn is_defined(write: &WriteRecord, collection: &CollectionMeta) -> bool {
+    write.parts.iter().all(|part| {
+        let Some(rows) = &part.rows else { return true };
+        let fields = rows.schema_ref().fields().iter();
+        let mut ids = fields.filter_map(|field| columns::field_id(field));
+        collection.partition_by_id(part.partition).is_some()
+            && ids.all(|id| id < collection.next_field_id)
+    })
+}
+
+#[cfg(test)]
+mod tests;
