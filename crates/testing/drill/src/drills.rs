@@ -283,8 +283,16 @@ pub const ALL: &[Drill] = &[
     },
     Drill {
         name: "region-lost",
-        description: "only a copy of the bucket is left, which was behind",
+        description: "only the bucket is left, and nothing was flushed; measures the seconds that are lost",
         fault: Fault::Recovery(Recovery::RegionLost),
+        expect: &[],
+        replicas: 1,
+        short: false,
+    },
+    Drill {
+        name: "bucket-copied",
+        description: "only a copy of the bucket is left, which was behind",
+        fault: Fault::Recovery(Recovery::BucketCopied),
         expect: &[],
         replicas: 1,
         short: false,

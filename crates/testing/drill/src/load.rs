@@ -55,8 +55,9 @@ pub struct LoadProfile {
     pub read_every: Duration,
     /// Time between creations of a collection that is dropped again.
     pub define_every: Duration,
-    /// Time between flushes, so that there are always flushed and unflushed rows.
-    pub flush_every: Duration,
+    /// Time between flushes, so that there are always flushed and unflushed rows. `None`: no client
+    /// flushes.
+    pub flush_every: Option<Duration>,
 }
 
 impl Default for LoadProfile {
@@ -67,7 +68,7 @@ impl Default for LoadProfile {
             write_every: Duration::from_millis(50),
             read_every: Duration::from_millis(50),
             define_every: Duration::from_secs(1),
-            flush_every: Duration::from_secs(2),
+            flush_every: Some(Duration::from_secs(2)),
         }
     }
 }
@@ -81,7 +82,7 @@ impl LoadProfile {
             write_every: Duration::from_secs(1),
             read_every: Duration::from_secs(1),
             define_every: Duration::from_secs(10),
-            flush_every: Duration::from_secs(3),
+            flush_every: Some(Duration::from_secs(3)),
             ..Self::default()
         }
     }

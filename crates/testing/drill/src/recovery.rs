@@ -38,8 +38,10 @@ pub enum Recovery {
     EtcdOld,
     /// etcd and all log-nodes lose their data.
     LogDisksLost,
-    /// Everything is lost but a copy of the bucket.
+    /// Everything is lost but the bucket, and nothing was flushed.
     RegionLost,
+    /// Everything is lost but a copy of the bucket.
+    BucketCopied,
     /// Backups are copied while clients are measured.
     BackupUnderLoad,
     /// A backup becomes another server.
@@ -57,6 +59,7 @@ impl Recovery {
             Self::EtcdOld => etcd::old(testbed).await,
             Self::LogDisksLost => bucket::log_disks_lost(testbed).await,
             Self::RegionLost => bucket::region_lost(testbed).await,
+            Self::BucketCopied => bucket::only_a_copy_left(testbed).await,
             Self::BackupUnderLoad => backups::under_load(testbed).await,
             Self::RestoreElsewhere => backups::restore_elsewhere(testbed).await,
             Self::RestoreUndo => backups::restore_undo(testbed).await,

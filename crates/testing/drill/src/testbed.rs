@@ -134,6 +134,12 @@ async fn attempt(drill: &Drill, plan: &Plan, outcome: &mut Outcome) -> anyhow::R
     let profile = match drill.fault {
         // That one measures latencies, which needs many requests.
         Fault::Recovery(Recovery::BackupUnderLoad) => plan.profile.clone(),
+        // Only the archive has its rows, and frequent writes show how far that is behind.
+        Fault::Recovery(Recovery::RegionLost) => LoadProfile {
+            write_every: Duration::from_millis(100),
+            flush_every: None,
+            ..LoadProfile::gentle()
+        },
         // libfaketime makes every look at the time slow.
         Fault::Recovery(_) | Fault::Clock(_) => LoadProfile::gentle(),
         _ => plan.profile.clone(),

@@ -74,7 +74,9 @@ pub(super) fn start(
         client.clone(),
         profile.define_every,
     ));
-    tasks.spawn(flush(Arc::clone(recorder), client, profile.flush_every));
+    if let Some(every) = profile.flush_every {
+        tasks.spawn(flush(Arc::clone(recorder), client, every));
+    }
     tasks
 }
 

@@ -30,8 +30,15 @@ pub(super) struct Books {
 }
 
 impl Books {
-    /// Creates the collection with one page of rows, its alias, and a collection that it drops again.
+    /// As [`Self::create_unflushed`], and flushes the rows.
     pub(super) async fn create(testbed: &Testbed) -> anyhow::Result<Self> {
+        let mut books = Self::create_unflushed(testbed).await?;
+        books.flush().await?;
+        Ok(books)
+    }
+
+    /// Creates the collection with one page of rows, its alias, and a collection that it drops again.
+    pub(super) async fn create_unflushed(testbed: &Testbed) -> anyhow::Result<Self> {
         let mut client = Client::new(testbed.cluster.public_api()?, 0, ANSWER_MAX);
         // All of these can be repeated when their outcome is unknown.
         retry(&mut client, async |client| {
@@ -51,7 +58,6 @@ impl Books {
         let rows = Vec::new();
         let mut books = Self { client, id, rows };
         books.insert(PAGE).await?;
-        books.flush().await?;
         Ok(books)
     }
 

@@ -8,6 +8,7 @@ use std::{
 
 use futures::future::try_join_all;
 use holdfast_runtime::{Clock, SystemClock};
+use rand::Rng;
 use tokio::{task::spawn_blocking, time::Instant};
 
 use super::{Testbed, books::Books, bootstrap, copy_folder, replace_etcd};
@@ -19,6 +20,8 @@ use crate::{
 
 /// The copy of the bucket is behind by this time when the region is lost.
 const BEHIND: Duration = Duration::from_secs(3);
+/// What the archive promises with default settings.
+const LOSS_MAX: Duration = Duration::from_secs(1);
 /// How the command says up to when a collection has all rows.
 const COMPLETE: &str = ": complete up to ";
 
@@ -26,11 +29,30 @@ const COMPLETE: &str = ": complete up to ";
 pub(super) async fn log_disks_lost(testbed: &mut Testbed) -> anyhow::Result<()> {
     let books = Books::create(testbed).await?;
     let is_lost = |spec: &ProcessSpec| spec.has("log-node");
-    lose(testbed, books, is_lost, None).await
+    lose(testbed, books, is_lost, None).await.map(drop)
+}
+
+/// Loses everything but the bucket. No client has flushed, so all rows come from the archive.
+pub(super) async fn region_lost(testbed: &mut Testbed) -> anyhow::Result<()> {
+    let books = Books::create_unflushed(testbed).await?;
+    // The loss is to come at any moment between two puts.
+    let wait = BEHIND + Duration::from_millis(testbed.rng.random_range(0..1_000));
+    testbed.wait(wait).await?;
+    let lost = lose(testbed, books, is_holdfast, None).await?;
+    tracing::info!("lost the last {:.2} s of writes", lost.as_secs_f64());
+    if lost > LOSS_MAX {
+        let text = format!("writes of {lost:.2?} are lost, more than {LOSS_MAX:?}");
+        testbed.fault_failures.push(text);
+    }
+    Ok(())
+}
+
+fn is_holdfast(spec: &ProcessSpec) -> bool {
+    matches!(spec.kind, ProcessKind::Holdfast(_))
 }
 
 /// Copies the bucket under load, as replication does, and loses everything else shortly afterwards.
-pub(super) async fn region_lost(testbed: &mut Testbed) -> anyhow::Result<()> {
+pub(super) async fn only_a_copy_left(testbed: &mut Testbed) -> anyhow::Result<()> {
     let books = Books::create(testbed).await?;
     let copy = testbed.cluster.dir().join("copy-of-the-bucket");
     let original = testbed.cluster.members[bucket_index(testbed)?].data.clone();
@@ -40,19 +62,19 @@ pub(super) async fn region_lost(testbed: &mut Testbed) -> anyhow::Result<()> {
     testbed.during(copying).await???;
     testbed.measure_time("copy_of_bucket_ms", copied.elapsed());
     testbed.wait(BEHIND).await?;
-    let is_lost = |spec: &ProcessSpec| matches!(spec.kind, ProcessKind::Holdfast(_));
-    lose(testbed, books, is_lost, Some((copied, &copy))).await
+    let lost = lose(testbed, books, is_holdfast, Some((copied, &copy)));
+    lost.await.map(drop)
 }
 
 /// Kills everything under load, and deletes etcd and the data of some processes. Then it recovers the
 /// cluster from the bucket, or from a copy that was begun at the given moment, and compares all rows
-/// with the history.
+/// with the history. Returns how long before the loss the first missing write was acknowledged.
 async fn lose(
     testbed: &mut Testbed,
     mut books: Books,
     is_lost: impl Fn(&ProcessSpec) -> bool,
     copy: Option<(Instant, &Path)>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Duration> {
     let bucket = bucket_index(testbed)?;
     let members = testbed.cluster.members.iter_mut();
     let killed = members.filter(|m| copy.is_some() || m.spec.kind != ProcessKind::Bucket);
@@ -94,8 +116,8 @@ async fn lose(
     let (violations, lost) = testbed.load.check_copy(&api, expected).await?;
     testbed.fault_violations.extend(violations);
     testbed.measure("lost_rows", lost.rows);
-    let span = lost.since.map(|since| lost_at - since);
-    testbed.measure_time("lost_span_ms", span.unwrap_or_default());
+    let lost_span = lost.since.map_or(Duration::ZERO, |since| lost_at - since);
+    testbed.measure_time("lost_span_ms", lost_span);
     if let Some(named) = named {
         let span = lost_at.saturating_duration_since(named);
         testbed.measure_time("announced_span_ms", span);
@@ -105,7 +127,8 @@ async fn lose(
     testbed
         .load
         .start_over(began.elapsed().as_millis() as u64)
-        .await
+        .await?;
+    Ok(lost_span)
 }
 
 /// The moment until which no row is missing in any collection, according to the command.
