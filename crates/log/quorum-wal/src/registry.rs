@@ -8,7 +8,7 @@ use futures::StreamExt;
 use holdfast_meta::{
     FormatLevel, MetaError, MetaStore, Txn,
     format_level::cluster_id_in,
-    keys::{CATALOG, CLUSTER_ID},
+    keys::{CATALOG, CLUSTER_ID, log_node_level},
     store,
 };
 use holdfast_types::ChannelId;
@@ -209,7 +209,8 @@ impl Registry {
             {
                 txn = txn
                     .expect_unchanged(&node_key, Some(&read))
-                    .delete(&node_key);
+                    .delete(&node_key)
+                    .delete(log_node_level(node));
             }
             match self.store.txn(txn).await? {
                 holdfast_meta::TxnOutcome::Done { .. } => return Ok(()),

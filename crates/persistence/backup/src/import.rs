@@ -8,8 +8,8 @@ use std::{collections::HashMap, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
-    Catalog, CollectionMeta, CollectionState, IndexMeta, LoadSpec, PartitionMeta, SegmentIndex,
-    band_above_keys,
+    Catalog, CollectionMeta, CollectionState, FormatLevel, IndexMeta, LoadSpec, PartitionMeta,
+    SegmentIndex, band_above_keys,
 };
 use holdfast_storage::{
     FileEntry, IndexEntry, Manifest, Manifests, NextManifest, ObjectInfo, ObjectPath, SegmentEntry,
@@ -124,6 +124,9 @@ impl Location {
         progress: &Progress,
     ) -> Result<CollectionMeta, Failure> {
         let meta = &collection.meta;
+        let restoring = format!("the restore of collection {}", meta.name);
+        let snapshot = target.catalog.snapshot();
+        snapshot.require_level(FormatLevel::needed_by(meta), &restoring)?;
         // A generated key that the collection has already would replace its row.
         let floor = match meta.schema.fields.iter().any(|field| field.auto_id) {
             true => band_above_keys(meta.id, backup.next_id),

@@ -12,7 +12,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_journal::{AppendError, Identity};
-use holdfast_meta::{MetaError, MetaStore, Txn, TxnOutcome, Versioned};
+use holdfast_meta::{
+    MetaError, MetaStore, Txn, TxnOutcome, Versioned, format_level::processes::LogNodeRun,
+};
 use holdfast_runtime::Shutdown;
 use holdfast_wal_protocol::{
     StorageId, Zone,
@@ -293,13 +295,28 @@ async fn update(
         let Some(wanted) = change(&registered) else {
             return Ok(TxnOutcome::Done { revision: 0 });
         };
-        let txn = Txn::new()
+        let mut txn = Txn::new()
             .expect_unchanged(&key, Some(&read))
             .put(&key, wanted.encode(&key));
+        // Only the node that runs raises the generation.
+        if wanted.generation > registered.generation && key == node_key(node) {
+            txn = with_level(txn, &wanted);
+        }
         return Ok(store.txn(txn).await?);
     }
     refuse_given_up(store, storage).await?;
     Ok(TxnOutcome::Done { revision: 0 })
+}
+
+/// Adds the note of the format level that this release knows. It counts for this generation only.
+fn with_level(txn: Txn, registration: &NodeRegistration) -> Txn {
+    let run = LogNodeRun {
+        node: &registration.node,
+        storage: registration.storage.0,
+        generation: registration.generation,
+    };
+    let (key, note) = run.note();
+    txn.put(key, note)
 }
 
 /// Registers the node before it serves anyone. Returns whether its disk has lost data: because it
@@ -349,6 +366,7 @@ async fn try_register(
         .expect_unchanged(&key, read)
         .expect_unchanged(&retired, known.retired.as_ref().map(|(read, _)| read))
         .put(&key, bytes);
+    txn = with_level(txn, &wanted);
     if known.retired.is_some() {
         txn = txn.delete(&retired);
     }

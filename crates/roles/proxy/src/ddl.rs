@@ -6,6 +6,7 @@
 //! | `channel`    | names of channels as clients see them                 |
 //! | `collection` | create, describe, list, rename, alter, truncate, drop |
 //! | `field`      | add, alter, drop                                      |
+//! | `analyzer_versions` | which version the analyzers of new fields get  |
 //! | `function`   | functions of an existing collection                   |
 //! | `partition`  | create, list, drop                                    |
 //! | `alias`      | create, describe, list, move, drop                    |
@@ -15,6 +16,7 @@
 //! | `groups`     | resource groups                                       |
 
 pub(crate) mod alias;
+mod analyzer_versions;
 mod change;
 pub(crate) mod channel;
 pub(crate) mod collection;

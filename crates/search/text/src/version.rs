@@ -5,8 +5,10 @@
 //! refuses to analyze the field's texts, and does not write other terms.
 
 use holdfast_types::FieldSchema;
+use serde_json::Value;
 
 use crate::{
+    FieldAnalyzer,
     field::{ONE, SEVERAL},
     params::InvalidAnalyzer,
 };
@@ -55,7 +57,11 @@ impl Rules {
 
 /// The stored form of a new definition.
 pub(crate) fn wrap(sent: Option<&str>) -> String {
-    let number = Version::NEWEST as u64;
+    wrap_as(Version::NEWEST, sent)
+}
+
+fn wrap_as(version: Version, sent: Option<&str>) -> String {
+    let number = version as u64;
     match sent {
         Some(sent) => format!("{OPENING}{number}{DEFINITION}{sent}}}"),
         None => format!("{OPENING}{number}}}"),
@@ -98,13 +104,38 @@ fn is_definition(key: &str) -> bool {
 
 /// Gives the analyzers of a new field the newest version, unless their definition names another.
 pub fn assign(field: &mut FieldSchema) {
+    assign_as(Version::NEWEST, field);
+}
+
+/// Leaves the analyzers of a new field in the form that releases without versions read, which has the first one.
+/// Returns that, or the later version that the definition names: then the field can't be stored in this form.
+///
+/// # Errors
+/// The definition is not valid, or exceeds a limit of new definitions.
+pub fn assign_first(field: &mut FieldSchema) -> Result<Version, InvalidAnalyzer> {
+    let mut checked = field.clone();
+    assign_as(Version::One, &mut checked);
+    let version = FieldAnalyzer::of(&checked)?.for_name(None).version();
+    let params = field.type_params.iter_mut();
+    for (_, definition) in params.filter(|(key, _)| is_definition(key)) {
+        // Those releases refuse the key.
+        if let Ok(Value::Object(mut entries)) = serde_json::from_str(definition)
+            && entries.shift_remove("version").is_some()
+        {
+            *definition = Value::Object(entries).to_string();
+        }
+    }
+    Ok(version)
+}
+
+fn assign_as(version: Version, field: &mut FieldSchema) {
     if !field.enables_analyzer() {
         return;
     }
     let params = &mut field.type_params;
     match params.iter_mut().find(|(key, _)| is_definition(key)) {
-        Some((_, definition)) => *definition = wrap(Some(definition)),
-        None => params.push((ONE.to_owned(), wrap(None))),
+        Some((_, definition)) => *definition = wrap_as(version, Some(definition)),
+        None => params.push((ONE.to_owned(), wrap_as(version, None))),
     }
 }
 

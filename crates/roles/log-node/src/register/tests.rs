@@ -4,7 +4,7 @@
 use futures::StreamExt;
 use holdfast_disk::{RealDisk, SimDisk};
 use holdfast_journal::{ExpectedIdentity, Journal, JournalThread, Options, stored_identity};
-use holdfast_meta::MemoryStore;
+use holdfast_meta::{FormatLevel, MemoryStore};
 use holdfast_wal_protocol::{messages::ClusterId, meta::LostDisk};
 
 use super::*;
@@ -205,6 +205,16 @@ async fn copies_of_a_running_nodes_disk_become_old() {
     shutdown.trigger();
     raising.await.unwrap();
     drop(device);
+    // The note of the format level has kept up with the generation.
+    let logs = store.range("wal/").await.unwrap().items;
+    let found = logs.iter().find(|item| item.key == node_key(NODE)).unwrap();
+    let registered = NodeRegistration::decode(&found.key, &found.value).unwrap();
+    let run = LogNodeRun {
+        node: NODE,
+        storage: registered.storage.0,
+        generation: registered.generation,
+    };
+    assert_eq!(run.level(&logs), FormatLevel::NEWEST.number());
     // The disk itself can be used again.
     let stored = stored_identity(&sim, dir).unwrap().unwrap();
     detect_old_copy(&*store, NODE, &stored).await.unwrap();

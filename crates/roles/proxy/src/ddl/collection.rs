@@ -21,7 +21,7 @@ use holdfast_types::{
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
 
-use super::{change::change, channel};
+use super::{analyzer_versions, change::change, channel};
 use crate::{
     Proxy, resolve,
     session::Caller,
@@ -45,8 +45,13 @@ pub(crate) async fn create(
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     let sent = schema::to_domain(&schema::decode(&request.schema)?)?;
     let mut schema = sent.clone();
-    schema.fields.iter_mut().for_each(version::assign);
-    let refused = match create_with(proxy, name.clone(), schema.clone(), &request).await {
+    let creating = async {
+        for field in &mut schema.fields {
+            *field = analyzer_versions::assign(proxy, field.clone()).await?;
+        }
+        create_with(proxy, name.clone(), schema.clone(), &request).await
+    };
+    let refused = match creating.await {
         Err(refused) if refused.code == Code::InvalidArgument => refused,
         created => return created,
     };
@@ -56,7 +61,7 @@ pub(crate) async fn create(
         .resolve(&name.database, &name.collection)
         .map(|meta| Arc::clone(&meta.schema));
     match existing {
-        Ok(stored) if *stored != schema && has_fields_of(&stored, &sent) => {
+        Ok(stored) if has_fields_of(&stored, &sent) => {
             let mut schema = sent;
             for (field, stored) in schema.fields.iter_mut().zip(&stored.fields) {
                 field.type_params.clone_from(&stored.type_params);

@@ -15,11 +15,10 @@ use holdfast_proto::{
     },
     schema, status,
 };
-use holdfast_text::version;
 use holdfast_types::{Code, CollectionSchema, Failure, FieldId};
 use prost::Message;
 
-use super::{change::change, function};
+use super::{analyzer_versions, change::change, function};
 use crate::{Proxy, resolve, session::Caller};
 
 /// Adds a field.
@@ -47,8 +46,8 @@ async fn add_field(
     field: &wire::FieldSchema,
 ) -> Result<(), Failure> {
     // The coordinator assigns the id.
-    let mut field = schema::field_to_domain(field, FieldId(0))?;
-    version::assign(&mut field);
+    let field = schema::field_to_domain(field, FieldId(0))?;
+    let field = analyzer_versions::assign(proxy, field).await?;
     let snapshot = proxy.snapshot();
     let meta = snapshot.resolve(&name.database, &name.collection)?;
     if field.enables_analyzer() {

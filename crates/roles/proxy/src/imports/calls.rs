@@ -1,6 +1,6 @@
 //! The calls that start imports and tell how far they are.
 
-use holdfast_meta::{Import, ImportFile, ImportState, KEY_BLOCK_ROWS};
+use holdfast_meta::{FormatLevel, Import, ImportFile, ImportState, KEY_BLOCK_ROWS};
 use holdfast_proto::{
     kv::pair,
     milvus::{common, milvus},
@@ -42,6 +42,7 @@ pub(crate) async fn start(
         }
         Form::of(name)?;
     }
+    check_level(proxy.snapshot().format_level(), &request.files, &options)?;
     let database = caller.database(&request.db_name);
     open(proxy, database, &request.files[0]).await?;
     let (imports, _) = proxy.catalog.imports().await?;
@@ -83,6 +84,24 @@ pub(crate) async fn start(
         status: Some(status::ok()),
         tasks: vec![import.id],
     })
+}
+
+/// Refuses what a coordinator of level 1 could not carry out, if it took over.
+fn check_level(level: FormatLevel, files: &[String], options: &Options) -> Result<(), Failure> {
+    const ENDS_OF_LEVEL_1: [&str; 5] = [".parquet", ".json", ".jsonl", ".ndjson", ".csv"];
+    if !options.csv.null_key.is_empty() {
+        level.require(FormatLevel::V2, "the option nullkey")?;
+    }
+    for name in files {
+        let lower = name.to_ascii_lowercase();
+        if !ENDS_OF_LEVEL_1.iter().any(|end| lower.ends_with(end)) {
+            level.require(
+                FormatLevel::V2,
+                &format!("the import of a file like {name}"),
+            )?;
+        }
+    }
+    Ok(())
 }
 
 /// Tells how far an import is.

@@ -447,6 +447,34 @@ fn a_new_field_keeps_its_version_and_what_its_client_sent() {
     assert!(Analyzer::new(&wrap(None)).is_err());
 }
 
+#[test]
+fn a_field_for_releases_without_versions_has_the_clients_text_and_names_none() {
+    for (sent, stored, version) in [
+        (
+            r#"{ "type": "english" }"#,
+            r#"{ "type": "english" }"#,
+            Version::One,
+        ),
+        (
+            r#"{"version": 1, "type": "english"}"#,
+            r#"{"type":"english"}"#,
+            Version::One,
+        ),
+        (r#"{"version": 2}"#, "{}", Version::Two),
+    ] {
+        let mut new = field(&[(ONE, sent)]);
+        assert_eq!(assign_first(&mut new).unwrap(), version);
+        assert_eq!(new, field(&[(ONE, stored)]));
+    }
+    let mut plain = field(&[]);
+    assert_eq!(assign_first(&mut plain).unwrap(), Version::One);
+    assert_eq!(plain, field(&[]));
+    let costly = r#"{"tokenizer": "jieba", "filter": ["pinyin", "pinyin", "pinyin"]}"#;
+    for refused in [&*wrap(None), costly] {
+        assert!(assign_first(&mut field(&[(ONE, refused)])).is_err());
+    }
+}
+
 /// Chains in which filters drop, divide and replace what others made.
 fn awkward_chains() -> Vec<Analyzer> {
     let stop = json!({"type": "stop", "stop_words": ["c", "北京大学"]});

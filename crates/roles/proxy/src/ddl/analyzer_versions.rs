@@ -1,0 +1,31 @@
+//! Gives the analyzers of new fields the newest version that the format level allows.
+
+use holdfast_meta::FormatLevel;
+use holdfast_text::{Version, version};
+use holdfast_types::{Failure, FieldSchema};
+
+use crate::Proxy;
+
+/// A new field as it is stored.
+pub(super) async fn assign(proxy: &Proxy, mut field: FieldSchema) -> Result<FieldSchema, Failure> {
+    let level = proxy.snapshot().format_level();
+    if level >= FormatLevel::V2 || !field.enables_analyzer() {
+        version::assign(&mut field);
+        return Ok(field);
+    }
+    // This may load dictionaries.
+    proxy.pool.run(move || at_level_1(field)).await?
+}
+
+fn at_level_1(mut field: FieldSchema) -> Result<FieldSchema, Failure> {
+    let asked = version::assign_first(&mut field);
+    let asked = asked.map_err(|e| Failure::invalid(format!("field {}: {e}", field.name)))?;
+    if asked > Version::One {
+        let feature = format!(
+            "version {} of the analyzer of field {}",
+            asked as u8, field.name
+        );
+        FormatLevel::V1.require(FormatLevel::V2, &feature)?;
+    }
+    Ok(field)
+}
