@@ -433,7 +433,7 @@ pub fn check(metadata: &str, arrows: &[(&str, &[&str])]) -> Result<Vec<String>, 
         let name = text(package, "name")?;
         let Some((_, allowed)) = arrows.iter().find(|(known, _)| *known == name) else {
             findings.push(format!(
-                "{name}: is not in ARROWS; say there what it may use, and why it is a room of its own"
+                "{name}: is not in ARROWS; say there what it may use, and why it is a crate of its own"
             ));
             continue;
         };
@@ -451,14 +451,14 @@ pub fn check(metadata: &str, arrows: &[(&str, &[&str])]) -> Result<Vec<String>, 
     Ok(findings)
 }
 
-fn list<'a>(value: &'a Value, key: &str) -> Result<&'a Vec<Value>, String> {
+pub(crate) fn list<'a>(value: &'a Value, key: &str) -> Result<&'a Vec<Value>, String> {
     value
         .get(key)
         .and_then(Value::as_array)
         .ok_or_else(|| format!("cargo metadata has no list `{key}`"))
 }
 
-fn text<'a>(value: &'a Value, key: &str) -> Result<&'a str, String> {
+pub(crate) fn text<'a>(value: &'a Value, key: &str) -> Result<&'a str, String> {
     value
         .get(key)
         .and_then(Value::as_str)
@@ -469,13 +469,13 @@ fn text<'a>(value: &'a Value, key: &str) -> Result<&'a str, String> {
 mod tests {
     use super::*;
 
-    const WORKSPACE: &[(&str, &[&str])] = &[("cellar", &[]), ("kitchen", &["cellar"])];
+    const WORKSPACE: &[(&str, &[&str])] = &[("disk", &[]), ("log", &["disk"])];
 
     fn metadata(package: &str, dependency: &str, kind: &str) -> String {
         format!(
             r#"{{"packages": [
-                {{"name": "cellar", "dependencies": [{{"name": "serde", "kind": null}}]}},
-                {{"name": "kitchen", "dependencies": [{{"name": "cellar", "kind": null}}]}},
+                {{"name": "disk", "dependencies": [{{"name": "serde", "kind": null}}]}},
+                {{"name": "log", "dependencies": [{{"name": "disk", "kind": null}}]}},
                 {{"name": "{package}", "dependencies": [{{"name": "{dependency}", "kind": {kind}}}]}}
             ]}}"#
         )
@@ -491,38 +491,28 @@ mod tests {
 
     #[test]
     fn an_allowed_dependency_passes() {
-        check_one("kitchen", "cellar", "null", &[]);
+        check_one("log", "disk", "null", &[]);
     }
 
     #[test]
     fn a_dependency_that_is_not_listed_fails() {
-        check_one(
-            "cellar",
-            "kitchen",
-            "null",
-            &["cellar: may not use kitchen"],
-        );
-        check_one(
-            "cellar",
-            "kitchen",
-            r#""build""#,
-            &["cellar: may not use kitchen"],
-        );
+        check_one("disk", "log", "null", &["disk: may not use log"]);
+        check_one("disk", "log", r#""build""#, &["disk: may not use log"]);
     }
 
     #[test]
     fn dev_dependencies_are_not_restricted() {
-        check_one("cellar", "kitchen", r#""dev""#, &[]);
+        check_one("disk", "log", r#""dev""#, &[]);
     }
 
     #[test]
     fn a_crate_that_is_not_listed_fails() {
         check_one(
-            "attic",
-            "cellar",
+            "cache",
+            "disk",
             "null",
             &[
-                "attic: is not in ARROWS; say there what it may use, and why it is a room of its own",
+                "cache: is not in ARROWS; say there what it may use, and why it is a crate of its own",
             ],
         );
     }

@@ -4,6 +4,7 @@
 //! |----------------|---------------------------------------------------------------------|
 //! | [`arrows`]     | which crate may depend on which                                     |
 //! | [`data_types`] | no catch-all arm in a match on a data type                          |
+//! | [`groups`]     | which folder of crates may depend on which                          |
 //! | [`metrics`]    | metrics in the code, compared with docs, dashboard and alerts       |
 //! | [`sources`]    | module docs, file lengths, `lib.rs`, sleeps, machine-specific paths |
 //! | [`tree`]       | the files of the repository                                         |
@@ -11,6 +12,7 @@
 
 pub mod arrows;
 pub mod data_types;
+pub mod groups;
 pub mod metrics;
 pub mod sources;
 pub mod tree;

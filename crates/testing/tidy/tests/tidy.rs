@@ -4,7 +4,9 @@ use std::{path::PathBuf, process::Command};
 
 use holdfast_tidy::{
     arrows::{self, ARROWS},
-    data_types, metrics,
+    data_types,
+    groups::{self, GROUPS},
+    metrics,
     sources::{self, LONGER, Source},
     tree, words,
 };
@@ -46,6 +48,7 @@ fn crates_use_only_allowed_dependencies() {
     );
     let metadata = String::from_utf8(done.stdout).expect("cargo prints UTF-8");
     assert_tidy(&arrows::check(&metadata, ARROWS).expect("cargo prints metadata"));
+    assert_tidy(&groups::check(&metadata, GROUPS).expect("cargo prints metadata"));
 }
 
 #[test]
