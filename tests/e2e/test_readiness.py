@@ -112,11 +112,17 @@ def test_a_second_process_with_the_same_name_is_refused(cluster, name, role):
 
 
 def test_a_killed_process_can_use_its_name_again_at_once(cluster):
-    node = cluster["query-1"]
-    node.kill9()
-    node.start()
-    print(f"\nready after {node.ready_after:.2f} s")
-    cluster.start_missing()
+    # Its entry outlives it by a minute, twice as long as a start may take.
+    node = extra_node(cluster, "again", "worker", HOLDFAST_SESSION_TTL="60s").start()
+    try:
+        node.kill9()
+        left = cluster.etcd.value("member/again")
+        assert left
+        node.start(30)
+        assert cluster.etcd.value("member/again") not in (left, b"")
+    finally:
+        if node.running():
+            node.stop()
 
 
 def test_without_a_coordinator_a_proxy_is_ready_and_reports_what_waits(cluster, client, new_name):
