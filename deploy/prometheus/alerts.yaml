@@ -84,7 +84,7 @@ groups:
 
       - alert: HoldfastObjectStoreFails
         expr: |
-          max(holdfast_log_keeper_object_storage_down) == 1
+          max(holdfast_log_maintenance_object_storage_down) == 1
             or sum(rate(holdfast_storage_operations_total{result=~"unavailable|deadline_exceeded"}[5m])) > 0.1
         for: 5m
         labels: {severity: page}
@@ -101,8 +101,8 @@ groups:
 
       - alert: HoldfastEtcdFails
         expr: |
-          sum(rate(holdfast_meta_etcd_operations{result=~"unavailable|deadline_exceeded|outcome_unknown"}[2m]))
-            / sum(rate(holdfast_meta_etcd_operations[2m])) > 0.5
+          sum(rate(holdfast_meta_etcd_operations_total{result=~"unavailable|deadline_exceeded|outcome_unknown"}[2m]))
+            / sum(rate(holdfast_meta_etcd_operations_total[2m])) > 0.5
         for: 1m
         labels: {severity: page}
         annotations:
@@ -126,7 +126,7 @@ groups:
           runbook: docs/runbook.md#etcd-runs-full
 
       - alert: HoldfastLogLacksCopies
-        expr: max(holdfast_log_keeper_under_replicated_segments) > 0
+        expr: max(holdfast_log_maintenance_under_replicated_segments) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -134,7 +134,7 @@ groups:
           runbook: docs/runbook.md#a-log-lacks-copies
 
       - alert: HoldfastLogUnreadable
-        expr: max(holdfast_log_keeper_unreadable_segments) > 0
+        expr: max(holdfast_log_maintenance_unreadable_segments) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -142,7 +142,7 @@ groups:
           runbook: docs/runbook.md#a-log-cant-be-read
 
       - alert: HoldfastLogRecordDamaged
-        expr: max(holdfast_log_keeper_damaged_logs) > 0
+        expr: max(holdfast_log_maintenance_damaged_logs) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -168,7 +168,7 @@ groups:
       - alert: HoldfastLogDiskFull
         expr: |
           max by (instance) (holdfast_log_node_disk_full) == 1
-            or sum by (instance) (rate(holdfast_wal_reject_records{reason="full"}[5m])) > 0
+            or sum by (instance) (rate(holdfast_wal_rejected_records_total{reason="full"}[5m])) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -184,7 +184,7 @@ groups:
           runbook: docs/runbook.md#a-file-is-damaged
 
       - alert: HoldfastDiskDamage
-        expr: sum by (instance) (increase(holdfast_log_keeper_damaged_places[1h])) > 0
+        expr: sum by (instance) (increase(holdfast_log_maintenance_damaged_reads_total[1h])) > 0
         labels: {severity: ticket}
         annotations:
           summary: "The disk of {{ $labels.instance }} returned data that differs from what was written."

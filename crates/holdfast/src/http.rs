@@ -227,10 +227,10 @@ async fn metrics(State(endpoints): State<Endpoints>) -> String {
     let is_ready = readiness == Readiness::Ready && endpoints.missing().is_empty();
     gauge!("holdfast_ready", "roles" => endpoints.roles.to_string())
         .set(f64::from(u8::from(is_ready)));
-    gauge!("holdfast_version", "version" => VERSION).set(1.0);
+    gauge!("holdfast_build_info", "version" => VERSION).set(1.0);
     gauge!("holdfast_damaged_shards").set(endpoints.damaged().len() as f64);
     process_metrics::update();
-    endpoints.metrics.render()
+    process_metrics::with_deprecated_names(endpoints.metrics.render())
 }
 
 /// The parameters of `/status`.

@@ -4,11 +4,15 @@
 //! If a counter first appeared with its first event, Prometheus would see it start at 1, and
 //! `increase` would miss that event.
 
+mod renamed;
+
 use std::fs;
 
 use holdfast_settings::{Config, ConfiguredRole, Kind};
 use holdfast_types::Code;
 use metrics::{KeyName, SharedString, counter, gauge};
+
+pub(crate) use self::renamed::with_deprecated_names;
 
 /// The page that describes each metric. A test checks that it matches the code.
 const PAGE: &str = include_str!("../../../docs/metrics.md");
@@ -93,12 +97,12 @@ pub(crate) fn create_counters(config: &Config) {
         }
     }
     if has(ConfiguredRole::LogNode) {
-        counter!("holdfast_log_keeper_damaged_places").increment(0);
+        counter!("holdfast_log_maintenance_damaged_reads_total").increment(0);
     }
     if config.kind == Kind::Node {
         for operation in ["get", "range", "txn"] {
             for code in &failures[..3] {
-                counter!("holdfast_meta_etcd_operations", "operation" => operation, "result" => code.name())
+                counter!("holdfast_meta_etcd_operations_total", "operation" => operation, "result" => code.name())
                     .increment(0);
             }
         }
@@ -180,7 +184,7 @@ mod tests {
         // These are created in other crates.
         let elsewhere = [
             "holdfast_runtime_memory_refusals_total",
-            "holdfast_wal_reject_records",
+            "holdfast_wal_rejected_records_total",
         ];
         let counters = PAGE.lines().filter_map(row);
         let counters =

@@ -220,7 +220,7 @@ struct Pending {
 
 impl Pending {
     fn new() -> Self {
-        gauge!("holdfast_runtime_cpu_pending_works").increment(1.0);
+        gauge!("holdfast_runtime_cpu_pending_jobs").increment(1.0);
         Self {
             since: Instant::now(),
         }
@@ -234,7 +234,7 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        gauge!("holdfast_runtime_cpu_pending_works").decrement(1.0);
+        gauge!("holdfast_runtime_cpu_pending_jobs").decrement(1.0);
     }
 }
 

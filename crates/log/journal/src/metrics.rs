@@ -6,8 +6,8 @@ use metrics::{counter, gauge, histogram};
 
 /// Records that a group became durable. Writing and syncing it took `took`.
 pub(crate) fn group(submissions: usize, records: usize, bytes: usize, took: Duration) {
-    counter!("holdfast_journal_syncs").increment(1);
-    counter!("holdfast_journal_append_bytes").increment(bytes as u64);
+    counter!("holdfast_journal_syncs_total").increment(1);
+    counter!("holdfast_journal_appended_bytes_total").increment(bytes as u64);
     histogram!("holdfast_journal_group_submissions").record(submissions as f64);
     histogram!("holdfast_journal_group_records").record(records as f64);
     histogram!("holdfast_journal_group_bytes").record(bytes as f64);
@@ -16,7 +16,7 @@ pub(crate) fn group(submissions: usize, records: usize, bytes: usize, took: Dura
 
 /// Records that submissions were rejected. `reason` is one of a few fixed words.
 pub(crate) fn rejected(submissions: usize, reason: &'static str) {
-    counter!("holdfast_journal_reject_submissions", "reason" => reason)
+    counter!("holdfast_journal_rejected_submissions_total", "reason" => reason)
         .increment(submissions as u64);
 }
 

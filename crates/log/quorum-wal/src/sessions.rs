@@ -151,7 +151,7 @@ impl<I: Inbox> Sessions<I> {
             Session { requests, task }
         });
         if session.requests.lock().try_send(request).is_err() {
-            metrics::counter!("holdfast_quorum_wal_requests_dropped").increment(1);
+            metrics::counter!("holdfast_quorum_wal_dropped_requests_total").increment(1);
         }
     }
 }

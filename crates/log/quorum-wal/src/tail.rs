@@ -165,7 +165,7 @@ async fn deliver(
                     segment,
                     descriptor,
                 } => {
-                    metrics::counter!("holdfast_quorum_wal_unreadable").increment(1);
+                    metrics::counter!("holdfast_quorum_wal_stalled_reads_total").increment(1);
                     let (log, next) = (tail.log, reader.next());
                     return Err(unreadable(log, next, segment, &descriptor));
                 }

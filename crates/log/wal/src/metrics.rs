@@ -25,8 +25,10 @@ impl ChannelMetrics {
     /// Records that a batch became durable.
     pub(crate) fn batch(&self, records: usize, bytes: usize, took: Duration, last: Lsn) {
         let channel = || self.channel.clone();
-        counter!("holdfast_wal_append_records", "channel" => channel()).increment(records as u64);
-        counter!("holdfast_wal_append_bytes", "channel" => channel()).increment(bytes as u64);
+        counter!("holdfast_wal_appended_records_total", "channel" => channel())
+            .increment(records as u64);
+        counter!("holdfast_wal_appended_bytes_total", "channel" => channel())
+            .increment(bytes as u64);
         histogram!("holdfast_wal_batch_records", "channel" => channel()).record(records as f64);
         histogram!("holdfast_wal_batch_seconds", "channel" => channel()).record(took);
         gauge!("holdfast_wal_committed_lsn", "channel" => channel()).set(last.0 as f64);
@@ -34,7 +36,7 @@ impl ChannelMetrics {
 
     /// Records that appends were rejected. `reason` is one of a few fixed words.
     pub(crate) fn rejected(&self, records: usize, reason: &'static str) {
-        counter!("holdfast_wal_reject_records", "channel" => self.channel.clone(), "reason" => reason)
+        counter!("holdfast_wal_rejected_records_total", "channel" => self.channel.clone(), "reason" => reason)
             .increment(records as u64);
     }
 
@@ -45,7 +47,7 @@ impl ChannelMetrics {
 
     /// Records that a reader was too far behind for the ring and read from files.
     pub(crate) fn read_from_files(&self, bytes: usize) {
-        counter!("holdfast_wal_file_read_bytes", "channel" => self.channel.clone())
+        counter!("holdfast_wal_file_read_bytes_total", "channel" => self.channel.clone())
             .increment(bytes as u64);
     }
 }

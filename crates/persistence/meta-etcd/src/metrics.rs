@@ -7,18 +7,18 @@ use metrics::{Gauge, counter, gauge, histogram};
 /// An operation has ended. `result` is `ok` or the name of a [`Code`](holdfast_types::Code).
 pub(crate) fn operation(operation: &'static str, result: &'static str, took: Duration) {
     histogram!("holdfast_meta_etcd_operation_seconds", "operation" => operation).record(took);
-    counter!("holdfast_meta_etcd_operations", "operation" => operation, "result" => result)
+    counter!("holdfast_meta_etcd_operations_total", "operation" => operation, "result" => result)
         .increment(1);
 }
 
 /// A member failed a request, and the next one is asked.
 pub(crate) fn member_failed(operation: &'static str) {
-    counter!("holdfast_meta_etcd_member_failures", "operation" => operation).increment(1);
+    counter!("holdfast_meta_etcd_member_failures_total", "operation" => operation).increment(1);
 }
 
 /// A watch has opened a stream: its first one, or another one after a break.
 pub(crate) fn watch_opened() {
-    counter!("holdfast_meta_etcd_watch_streams").increment(1);
+    counter!("holdfast_meta_etcd_watch_streams_total").increment(1);
 }
 
 /// Whether the etcd that answers is outdated, and therefore refused.

@@ -272,7 +272,7 @@ impl Node {
             match shard.lookup(view, wanted, now)? {
                 Lookup::Open(segments) => return Ok(segments),
                 Lookup::NotOpen(closed) => {
-                    counter!("holdfast_query_node_reads_that_open_segments_total").increment(1);
+                    counter!("holdfast_query_node_cold_reads_total").increment(1);
                     for opening in self.begin_opening(shard, view, meta, closed) {
                         failed = opening.await.err().or(failed);
                     }

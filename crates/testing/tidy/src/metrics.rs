@@ -82,6 +82,13 @@ pub fn recorded(files: &[Source<'_>]) -> (Metrics, Vec<String>) {
                 _ if name.ends_with("_seconds") => Kind::Histogram,
                 _ => Kind::Summary,
             };
+            if name.ends_with("_total") != (kind == Kind::Counter) {
+                findings.push(format!(
+                    "{}: {name} is a {}; counters end in _total, and nothing else does",
+                    file.path,
+                    kind.name()
+                ));
+            }
             let metric = Metric {
                 kind,
                 labels: labels_of(arguments),
@@ -300,6 +307,13 @@ mod tests {
     #[test]
     fn names_with_a_wrong_prefix_or_without_a_literal_are_reported() {
         let text = "gauge!(\"heat\").set(1.0); gauge!(name).set(1.0);";
+        let (_, findings) = recorded(&[Source { path: "x", text }]);
+        assert_eq!(findings.len(), 2, "{findings:?}");
+    }
+
+    #[test]
+    fn only_counters_end_in_total() {
+        let text = "gauge!(\"holdfast_heat_total\"); counter!(\"holdfast_loaves\");";
         let (_, findings) = recorded(&[Source { path: "x", text }]);
         assert_eq!(findings.len(), 2, "{findings:?}");
     }

@@ -263,5 +263,5 @@ impl State {
 }
 
 fn publish(long: usize) {
-    gauge!("holdfast_runtime_cpu_long_works").set(long as f64);
+    gauge!("holdfast_runtime_cpu_long_jobs").set(long as f64);
 }

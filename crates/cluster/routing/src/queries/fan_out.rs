@@ -160,8 +160,7 @@ impl<T: Send> FanOut<'_, T> {
                     Err(failure) => return Err(failure),
                 },
                 Some(rest) => {
-                    counter!("holdfast_routes_shares_asked_again_total", "why" => "late")
-                        .increment(1);
+                    counter!("holdfast_routing_retried_reads_total", "why" => "late").increment(1);
                     let mut others = self.ask_all(rest);
                     tokio::select! {
                         answer = &mut call => match self.check_answer(&node, began, answer) {
@@ -184,8 +183,7 @@ impl<T: Send> FanOut<'_, T> {
         };
         match rest(&node, true) {
             Some(rest) => {
-                counter!("holdfast_routes_shares_asked_again_total", "why" => "failed")
-                    .increment(1);
+                counter!("holdfast_routing_retried_reads_total", "why" => "failed").increment(1);
                 tracing::debug!(%node, error = %failure, "a query-node failed; asking others for its segments");
                 self.ask_all(rest).await
             }
