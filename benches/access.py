@@ -62,7 +62,7 @@ class Measured:
 
     name: str
     uri: str
-    authority: Path | None
+    ca: Path | None
     pid: int
     #: Processor time of each second without searches.
     idle: float = 0.0
@@ -93,7 +93,7 @@ def servers(folder: Path) -> Iterator[list[Measured]]:
 
 def fill(server: Measured, rows: int, dim: int) -> None:
     """Makes a collection with an index."""
-    trusted = {"server_pem_path": str(server.authority)} if server.authority else {}
+    trusted = {"server_pem_path": str(server.ca)} if server.ca else {}
     client, chance = MilvusClient(server.uri, **trusted), random.Random(1)
     index = client.prepare_index_params()
     index.add_index("vector", index_type="HNSW", metric_type="L2", params={"M": 16, "efConstruction": 200})
@@ -130,7 +130,7 @@ def search(dim: int, chance: random.Random) -> bytes:
 
 def measure(server: Measured, searches: list[bytes]) -> None:
     """Sends the searches, and opens some connections."""
-    with open_channel(server.uri, server.authority) as channel, ThreadPoolExecutor(CLIENTS) as clients:
+    with open_channel(server.uri, server.ca) as channel, ThreadPoolExecutor(CLIENTS) as clients:
         call = channel.unary_unary(
             "/milvus.proto.milvus.MilvusService/Search", response_deserializer=milvus_pb2.SearchResults.FromString
         )
@@ -152,7 +152,7 @@ def measure(server: Measured, searches: list[bytes]) -> None:
     for _ in range(CONNECTIONS):
         sent = time.perf_counter()
         # Otherwise gRPC uses a connection that is open already.
-        with open_channel(server.uri, server.authority, use_local_subchannel_pool=1) as channel:
+        with open_channel(server.uri, server.ca, use_local_subchannel_pool=1) as channel:
             milvus_pb2_grpc.MilvusServiceStub(channel).GetVersion(milvus_pb2.GetVersionRequest())
         opened.append(time.perf_counter() - sent)
     server.connection.append(statistics.median(opened) * 1e6)

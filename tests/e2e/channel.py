@@ -16,14 +16,14 @@ def authorization(uri: str) -> str:
     return base64.b64encode(f"{parts.username}:{parts.password}".encode()).decode() if parts.username else ""
 
 
-def open_channel(uri: str, authority: Path | None = None, **options: int) -> grpc.Channel:
-    """Connects with TLS and logs in, if the address says so. `authority` has the certificates to trust, otherwise those
+def open_channel(uri: str, ca: Path | None = None, **options: int) -> grpc.Channel:
+    """Connects with TLS and logs in, if the address says so. `ca` has the certificates to trust, otherwise those
     that gRPC trusts by default.
     """
     parts = urlsplit(uri)
     address, arguments = f"{parts.hostname}:{parts.port}", [(f"grpc.{name}", value) for name, value in options.items()]
     if parts.scheme == "https":
-        trusted = grpc.ssl_channel_credentials(authority and authority.read_bytes())
+        trusted = grpc.ssl_channel_credentials(ca and ca.read_bytes())
         channel = grpc.secure_channel(address, trusted, arguments)
     else:
         channel = grpc.insecure_channel(address, arguments)

@@ -461,8 +461,8 @@ def test_the_set_up_of_the_documentation_works(start_server, tmp_path):
     files = {name: str(tmp_path / value) for name, value in exported.items() if name.endswith("_FILE")}
     server = start_server(env=exported | files)
 
-    token, authority = f"root:{exported['HOLDFAST_AUTH__ROOT_PASSWORD']}", files["HOLDFAST_TLS__CA_FILE"]
-    root = MilvusClient(f"https://{server.grpc_address}", token=token, server_pem_path=authority)
+    token, ca = f"root:{exported['HOLDFAST_AUTH__ROOT_PASSWORD']}", files["HOLDFAST_TLS__CA_FILE"]
+    root = MilvusClient(f"https://{server.grpc_address}", token=token, server_pem_path=ca)
     root.create_collection("books", dimension=2)
     root.create_collection("others", dimension=2)
     root.close()

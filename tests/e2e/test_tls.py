@@ -22,7 +22,7 @@ PASSWORD = "correct-horse-battery"
 
 @pytest.fixture(scope="module")
 def certs(tmp_path_factory, monkeypatch_module):
-    """A set of certificates, whose authority Python trusts."""
+    """A set of certificates, whose CA Python trusts."""
     folder = write_certificates(tmp_path_factory.mktemp("tls") / "certs")
     monkeypatch_module.setenv("SSL_CERT_FILE", str(folder / "ca.pem"))
     return folder
@@ -117,9 +117,9 @@ def test_clients_are_refused_without_their_own_certificate(start_server, certs):
     )
     assert client.list_collections() == []
     client.close()
-    authority = grpc.ssl_channel_credentials((certs / "ca.pem").read_bytes())
+    ca = grpc.ssl_channel_credentials((certs / "ca.pem").read_bytes())
     with (
-        grpc.secure_channel(f"127.0.0.1:{server.grpc_port}", authority) as channel,
+        grpc.secure_channel(f"127.0.0.1:{server.grpc_port}", ca) as channel,
         pytest.raises(grpc.RpcError) as refused,
     ):
         milvus_pb2_grpc.MilvusServiceStub(channel).GetVersion(milvus_pb2.GetVersionRequest(), timeout=10)

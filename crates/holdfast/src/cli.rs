@@ -130,8 +130,8 @@ pub(crate) struct StoreFlags {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsCommand {
-    /// Write a set for trying things out: an authority with certificates of a server and a client,
-    /// and another one for the processes of a cluster. Run again, it renews all but the authorities.
+    /// Write a set for trying things out: a CA with certificates of a server and a client,
+    /// and another one for the processes of a cluster. Run again, it renews all but the CAs.
     Dev(DevCertsFlags),
 }
 

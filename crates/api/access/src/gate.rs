@@ -4,7 +4,7 @@
 //! remembered, as a keyed hash, until the user changes; every further call costs microseconds.
 
 mod refusals;
-mod senders;
+mod throttle;
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::{
     password,
 };
 use refusals::RefusalLog;
-use senders::Senders;
+use throttle::LoginThrottle;
 
 /// Passwords that are verified at the same time, each with 19 MiB of memory.
 const VERIFIED_AT_ONCE: usize = 2;
@@ -103,14 +103,14 @@ struct Verified {
 /// Lets users in.
 pub struct Gate {
     access: Arc<Access>,
-    is_closed: bool,
+    requires_login: bool,
     clock: Arc<dyn Clock>,
     pool: Arc<CpuPool>,
     /// Chosen at random, so that the remembered hashes are of no use elsewhere.
     key: [u8; 32],
     /// By name of the user. It has no entries of users who never existed.
     verified: Mutex<HashMap<String, Verified>>,
-    senders: Senders,
+    throttle: LoginThrottle,
     refusals: RefusalLog,
     verifying: Arc<Semaphore>,
 }
@@ -139,12 +139,12 @@ impl Gate {
     ) -> Result<Arc<Self>, OpenError> {
         Ok(Arc::new(Self {
             access: Access::open(store).await?,
-            is_closed: options.enabled,
+            requires_login: options.enabled,
             clock,
             pool: CpuPool::new(1)?,
             key: rand::random(),
             verified: Mutex::default(),
-            senders: Senders::default(),
+            throttle: LoginThrottle::default(),
             refusals: RefusalLog::default(),
             verifying: Arc::new(Semaphore::new(VERIFIED_AT_ONCE)),
         }))
@@ -164,8 +164,8 @@ impl Gate {
 
     /// Whether clients must log in.
     #[must_use]
-    pub fn is_closed(&self) -> bool {
-        self.is_closed
+    pub fn requires_login(&self) -> bool {
+        self.requires_login
     }
 
     /// Gives `root` its first password: the configured one, or else a generated one, which is
@@ -218,7 +218,7 @@ impl Gate {
         authorization: Option<&str>,
         address: Option<IpAddr>,
     ) -> Result<Principal, Refused> {
-        if !self.is_closed {
+        if !self.requires_login {
             return Ok(Principal::Anybody);
         }
         match authorization.map(Credentials::parse) {
@@ -294,8 +294,8 @@ impl Gate {
         if let Some(account) = self.remembered(user, digest) {
             return Ok(account);
         }
-        let sender = self.senders.of(address, self.clock.monotonic());
-        let mut turn = sender.turn().await.ok_or(Refused::TooManyAttempts)?;
+        let client = self.throttle.of(address, self.clock.monotonic());
+        let mut turn = client.turn().await.ok_or(Refused::TooManyAttempts)?;
         // A client often opens many connections at once. The first one has verified the password
         // meanwhile.
         if let Some(account) = self.remembered(user, digest) {

@@ -30,7 +30,7 @@ use self::{
 };
 use crate::options::{Options, PeerOptions};
 
-pub(crate) use files::read_authorities;
+pub(crate) use files::read_cas;
 
 /// Time between two looks at the files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -56,7 +56,7 @@ impl CertificateError {
     }
 }
 
-/// The certificate of this process for one purpose, with its key and the authorities that it trusts.
+/// The certificate of this process for one purpose, with its key and the CAs that it trusts.
 pub struct Certificates {
     /// The section of the settings, which also names the metric.
     section: &'static str,
@@ -94,7 +94,7 @@ impl Certificates {
         let files = Files {
             cert: options.cert_file.clone(),
             key: options.key_file.clone(),
-            authorities: checks_clients.then(|| ("client_ca_file", client_ca.clone())),
+            cas: checks_clients.then(|| ("client_ca_file", client_ca.clone())),
         };
         let read = options.is_on().then(|| Self::read("tls", files));
         read.transpose()
@@ -108,7 +108,7 @@ impl Certificates {
         let files = Files {
             cert: options.cert_file.clone(),
             key: options.key_file.clone(),
-            authorities: Some(("ca_file", options.ca_file.clone())),
+            cas: Some(("ca_file", options.ca_file.clone())),
         };
         let read = options.is_on().then(|| Self::read("peer_tls", files));
         read.transpose()
@@ -217,15 +217,15 @@ impl Loaded {
     fn build(files: &Files, contents: &files::Contents) -> Result<Self, CertificateError> {
         let Identity {
             certified,
-            authorities,
+            cas,
             validity,
         } = files.parse(contents)?;
         let unusable = |error: rustls::Error| {
             CertificateError::new("cert_file", &files.cert, error.to_string())
         };
-        let verifier = authorities.as_ref().map(client_verifier).transpose();
+        let verifier = cas.as_ref().map(client_verifier).transpose();
         let verifier = verifier.map_err(|problem| {
-            let (setting, file) = files.authorities.as_ref().expect("it has authorities");
+            let (setting, file) = files.cas.as_ref().expect("it has CAs");
             CertificateError::new(setting, file, problem)
         })?;
         let server_for_anybody = server_config(&certified, None).map_err(unusable)?;
@@ -236,7 +236,7 @@ impl Loaded {
                 None => Arc::clone(&server_for_anybody),
             },
             server_for_anybody,
-            client: client_config(&certified, authorities).map_err(unusable)?,
+            client: client_config(&certified, cas).map_err(unusable)?,
             certified,
             validity,
         })
@@ -248,10 +248,8 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn client_verifier(
-    authorities: &Arc<RootCertStore>,
-) -> Result<Arc<dyn ClientCertVerifier>, String> {
-    WebPkiClientVerifier::builder_with_provider(Arc::clone(authorities), provider())
+fn client_verifier(cas: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    WebPkiClientVerifier::builder_with_provider(Arc::clone(cas), provider())
         .build()
         .map_err(|error| error.to_string())
 }
@@ -274,9 +272,9 @@ fn server_config(
 
 fn client_config(
     certified: &Arc<CertifiedKey>,
-    authorities: Option<Arc<RootCertStore>>,
+    cas: Option<Arc<RootCertStore>>,
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
-    let roots = authorities.unwrap_or_else(|| Arc::new(RootCertStore::empty()));
+    let roots = cas.unwrap_or_else(|| Arc::new(RootCertStore::empty()));
     let resolver = SingleCertAndKey::from(Arc::clone(certified));
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?

@@ -1,7 +1,7 @@
-//! A set of certificates for trying things out: an authority for clients and servers, and a separate
+//! A set of certificates for trying things out: a CA for clients and servers, and a separate
 //! one for the processes of a cluster.
 //!
-//! Written again into the same folder, the authorities stay and everything else is renewed. So
+//! Written again into the same folder, the CAs stay and everything else is renewed. So
 //! clients go on trusting the servers.
 
 use std::{
@@ -17,8 +17,8 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 
-/// How long authorities are valid.
-const AUTHORITY_DAYS: i64 = 3650;
+/// How long CAs are valid.
+const CA_DAYS: i64 = 3650;
 /// How long all other certificates are valid.
 const CERTIFICATE_DAYS: i64 = 365;
 /// Hosts that every server certificate has.
@@ -36,8 +36,8 @@ pub enum DevError {
         source: io::Error,
     },
     /// A file is there and is not what it should be.
-    #[error("{} can't be used; delete it to make a new authority, which clients then have to be told", file.display())]
-    Authority {
+    #[error("{} can't be used; delete it to make a new CA, which clients then have to be told", file.display())]
+    Ca {
         /// The file.
         file: PathBuf,
     },
@@ -79,12 +79,12 @@ impl Use {
 ///
 /// | file                      | what it is                                              |
 /// |---------------------------|---------------------------------------------------------|
-/// | `ca.pem`                  | the authority of the next two                           |
+/// | `ca.pem`                  | the CA of the next two                           |
 /// | `server.pem`, `.key`      | for servers                                             |
 /// | `client.pem`, `.key`      | for clients                                             |
-/// | `peer-ca.pem`             | the authority of the processes of a cluster             |
+/// | `peer-ca.pem`             | the CA of the processes of a cluster             |
 /// | `peer.pem`, `.key`        | for these processes                                     |
-/// | `ca.key`, `peer-ca.key`   | keys of the authorities, with which they are used again |
+/// | `ca.key`, `peer-ca.key`   | keys of the CAs, with which they are used again |
 ///
 /// # Errors
 /// A file can't be written, or a host is neither a name nor an IP address.
@@ -97,21 +97,21 @@ pub fn write_set(dir: &Path, hosts: &[String]) -> Result<(), DevError> {
             .filter(|host| !LOCAL.contains(&host.as_str()))
             .cloned(),
     );
-    let clients = authority(dir, "ca", "Holdfast development")?;
+    let clients = ca(dir, "ca", "Holdfast development")?;
     issue(dir, "server", &clients, Use::Server, &all)?;
     issue(dir, "client", &clients, Use::Client, &[])?;
-    let peers = authority(dir, "peer-ca", "Holdfast development, processes")?;
+    let peers = ca(dir, "peer-ca", "Holdfast development, processes")?;
     issue(dir, "peer", &peers, Use::Peer, &all)
 }
 
-type Authority = Issuer<'static, KeyPair>;
+type Ca = Issuer<'static, KeyPair>;
 
-/// The authority whose files are there, or a new one.
-fn authority(dir: &Path, name: &str, title: &str) -> Result<Authority, DevError> {
+/// The CA whose files are there, or a new one.
+fn ca(dir: &Path, name: &str, title: &str) -> Result<Ca, DevError> {
     let (cert_file, key_file) = files(dir, name);
     if cert_file.exists() && key_file.exists() {
         let read = |file: &Path| fs::read_to_string(file).map_err(about(file));
-        let unusable = |file: &Path| DevError::Authority {
+        let unusable = |file: &Path| DevError::Ca {
             file: file.to_owned(),
         };
         let key = KeyPair::from_pem(&read(&key_file)?).map_err(|_| unusable(&key_file))?;
@@ -125,7 +125,7 @@ fn authority(dir: &Path, name: &str, title: &str) -> Result<Authority, DevError>
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    describe(&mut params, title, AUTHORITY_DAYS);
+    describe(&mut params, title, CA_DAYS);
     let key = KeyPair::generate().map_err(failed)?;
     let certificate = params.self_signed(&key).map_err(failed)?;
     write(&key_file, &key.serialize_pem(), 0o600)?;
@@ -134,13 +134,7 @@ fn authority(dir: &Path, name: &str, title: &str) -> Result<Authority, DevError>
 }
 
 /// Writes a certificate with its key.
-fn issue(
-    dir: &Path,
-    name: &str,
-    authority: &Authority,
-    purpose: Use,
-    hosts: &[String],
-) -> Result<(), DevError> {
+fn issue(dir: &Path, name: &str, ca: &Ca, purpose: Use, hosts: &[String]) -> Result<(), DevError> {
     let failed = |source| DevError::Certificate {
         hosts: hosts.join(", "),
         source,
@@ -151,7 +145,7 @@ fn issue(
     params.use_authority_key_identifier_extension = true;
     describe(&mut params, &format!("holdfast {name}"), CERTIFICATE_DAYS);
     let key = KeyPair::generate().map_err(failed)?;
-    let certificate = params.signed_by(&key, authority).map_err(failed)?;
+    let certificate = params.signed_by(&key, ca).map_err(failed)?;
     let (cert_file, key_file) = files(dir, name);
     write(&key_file, &key.serialize_pem(), 0o600)?;
     write(&cert_file, &certificate.pem(), 0o644)

@@ -47,7 +47,7 @@ pub struct Acceptor(Option<Arc<TlsPort>>);
 #[derive(Debug)]
 struct TlsPort {
     certificates: Arc<Certificates>,
-    /// Whether clients must show a certificate if the settings name authorities for them.
+    /// Whether clients must show a certificate if the settings name CAs for them.
     checks_clients: bool,
     /// Whether connections without TLS are accepted too.
     plain_text: bool,

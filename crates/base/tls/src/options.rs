@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Certificate of this server, followed by those of intermediate authorities, in PEM. Empty: no
+    /// Certificate of this server, followed by those of intermediate CAs, in PEM. Empty: no
     /// TLS for clients.
     pub cert_file: PathBuf,
     /// Private key of the certificate, in PEM and not encrypted.
     pub key_file: PathBuf,
-    /// Authorities of client certificates, in PEM. If set, the public port refuses clients without
+    /// CAs of client certificates, in PEM. If set, the public port refuses clients without
     /// a certificate of one of them. The HTTP port never asks for one.
     pub client_ca_file: PathBuf,
     /// `require` TLS, or `allow` clients without it too, while they are switched over.
     pub mode: Mode,
-    /// Authorities of `cert_file`, in PEM. With them, `holdfast ctl` checks the processes that it
+    /// CAs of `cert_file`, in PEM. With them, `holdfast ctl` checks the processes that it
     /// asks for their status. Empty: it does not.
     pub ca_file: PathBuf,
 }
@@ -38,13 +38,13 @@ pub enum Mode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PeerOptions {
-    /// Certificate of this process, followed by those of intermediate authorities, in PEM. Empty:
+    /// Certificate of this process, followed by those of intermediate CAs, in PEM. Empty:
     /// no TLS between processes.
     pub cert_file: PathBuf,
     /// Private key of the certificate, in PEM and not encrypted.
     pub key_file: PathBuf,
-    /// Authorities of the certificates of all processes, in PEM. Whoever has a certificate of one
-    /// of them is a member of the cluster, so use an authority that issues no others.
+    /// CAs of the certificates of all processes, in PEM. Whoever has a certificate of one
+    /// of them is a member of the cluster, so use a CA that issues no others.
     pub ca_file: PathBuf,
     /// Name in the certificates of all processes. Empty: the host under which each is reached.
     pub server_name: String,

@@ -15,7 +15,7 @@ use rustls::{
 };
 
 use crate::{
-    certificates::{CertificateError, provider, read_authorities},
+    certificates::{CertificateError, provider, read_cas},
     connector::host_name,
     options::{Mode, Options},
 };
@@ -29,7 +29,7 @@ pub struct StatusClient {
 }
 
 impl StatusClient {
-    /// Accepts only processes with a certificate of an authority in `ca_file`, or all if it is not
+    /// Accepts only processes with a certificate of a CA in `ca_file`, or all if it is not
     /// set.
     ///
     /// # Errors
@@ -39,7 +39,7 @@ impl StatusClient {
         if file.as_os_str().is_empty() {
             return Ok(Self::without_check());
         }
-        let roots = read_authorities("ca_file", file)?;
+        let roots = read_cas("ca_file", file)?;
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("the provider has the default versions")

@@ -102,7 +102,7 @@ async fn meet(
 }
 
 #[tokio::test]
-async fn processes_accept_only_certificates_of_their_authority() {
+async fn processes_accept_only_certificates_of_their_ca() {
     let (dir, other) = (new_set(), new_set());
     let (mut listener, address) = peer_port(dir.path(), PeerMode::Require).await;
     let member = connector(dir.path(), PeerMode::Require);

@@ -22,7 +22,7 @@ pub(crate) struct RemoteFlags {
     /// File with `user:password` or an API key of an administrator, if the server asks for a login.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
-    /// Authorities of the server's certificate, in PEM, if it demands TLS.
+    /// CAs of the server's certificate, in PEM, if it demands TLS.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) ca_file: Option<PathBuf>,
     /// Print JSON.

@@ -8,7 +8,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::Tls;
 
-/// The certificates of this client, and the authority of the members.
+/// The certificates of this client, and the CA of the members.
 #[derive(Debug)]
 pub(crate) struct Certificates {
     options: Tls,

@@ -55,7 +55,7 @@ pub struct Options {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Tls {
-    /// Certificate authority of the members. Needed for `https` endpoints, because the system's
+    /// CA of the members. Needed for `https` endpoints, because the system's
     /// list is not used.
     pub ca_file: Option<PathBuf>,
     /// Certificate of this client, if etcd requires one.

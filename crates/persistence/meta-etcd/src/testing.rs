@@ -82,7 +82,7 @@ pub struct Setup {
 /// Certificates of members and clients, as PEM files. Both use the same one.
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    /// The certificate authority.
+    /// The CA.
     pub ca: PathBuf,
     /// The certificate, for `127.0.0.1` and `localhost`.
     pub cert: PathBuf,

@@ -41,7 +41,7 @@ fn answer(proxy: &Proxy, job: Result<BackupJob, Failure>, event: Option<Pending>
         Ok(mut job) => {
             // Only a proxy knows whether its clients must log in.
             if let Some(BackupOutcome::Done(report)) = &mut job.outcome
-                && !proxy.entrance.gate.is_closed()
+                && !proxy.entrance.gate.requires_login()
                 && let Some(warning) = report.source_logins.and_then(Logins::warning_if_open)
             {
                 report.notes.push(warning.to_owned());

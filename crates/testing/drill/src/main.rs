@@ -257,8 +257,8 @@ async fn run_cluster(setup: &Setup) -> anyhow::Result<()> {
     write!(out, "{}", cluster.table())?;
     writeln!(out, "data and logs: {}", cluster.dir().display())?;
     if let Some(security) = cluster.security() {
-        let authority = security.authority();
-        writeln!(out, "clients must trust: {}", authority.display())?;
+        let ca = security.ca();
+        writeln!(out, "clients must trust: {}", ca.display())?;
     }
     writeln!(
         out,

@@ -27,10 +27,10 @@ impl Operator {
     /// cluster asks for one.
     pub(crate) fn new(env: &ClusterEnv, proxy: &str, dir: &Path) -> anyhow::Result<Self> {
         let mut remote = vec!["--server".to_owned(), proxy.to_owned()];
-        if let Some(authority) = env.security.as_ref().map(Security::authority) {
+        if let Some(ca) = env.security.as_ref().map(Security::ca) {
             let login = dir.join("login");
             fs::write(&login, format!("{USER}:{PASSWORD}"))?;
-            for (flag, file) in [("--ca-file", authority), ("--token-file", login)] {
+            for (flag, file) in [("--ca-file", ca), ("--token-file", login)] {
                 remote.extend([flag.to_owned(), file.display().to_string()]);
             }
         }

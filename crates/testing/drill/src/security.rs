@@ -44,9 +44,9 @@ impl Security {
         self.certificates.join(name)
     }
 
-    /// The authority that clients must trust.
+    /// The CA that clients must trust.
     #[must_use]
-    pub fn authority(&self) -> PathBuf {
+    pub fn ca(&self) -> PathBuf {
         self.file("ca.pem")
     }
 
@@ -58,7 +58,7 @@ impl Security {
             // Nobody can log in before a proxy has started, and metrics are read without a login.
             ("auth.open_metrics".to_owned(), "true".to_owned()),
         ];
-        for (section, name, authority) in [
+        for (section, name, ca) in [
             ("tls", "server", "ca.pem"),
             ("peer_tls", "peer", "peer-ca.pem"),
             ("etcd.tls", "peer", "peer-ca.pem"),
@@ -66,7 +66,7 @@ impl Security {
             for (key, file) in [
                 ("cert_file", format!("{name}.pem")),
                 ("key_file", format!("{name}.key")),
-                ("ca_file", authority.to_owned()),
+                ("ca_file", ca.to_owned()),
             ] {
                 let file = self.file(&file).display().to_string();
                 settings.push((format!("{section}.{key}"), file));
@@ -98,7 +98,7 @@ impl Security {
 
     /// Opens connections to the HTTP ports of `holdfast` processes.
     pub(crate) fn http_client(&self) -> anyhow::Result<Connector> {
-        self.connector("client", self.authority())
+        self.connector("client", self.ca())
     }
 
     /// Opens connections to the ports between processes.
@@ -119,7 +119,7 @@ impl Security {
 
     /// How clients connect to the public API.
     pub(crate) fn api_client(&self) -> anyhow::Result<ClientTlsConfig> {
-        let authority = std::fs::read(self.authority())?;
-        Ok(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority)))
+        let ca = std::fs::read(self.ca())?;
+        Ok(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)))
     }
 }

@@ -130,7 +130,7 @@ async fn a_client_that_does_not_wait_for_the_answer_is_slowed_down_too() {
     for _ in 0..1_000 {
         let wrong = sign_in(&gate, "root:wrong");
         drop(tokio::time::timeout(Duration::from_millis(5), wrong).await);
-        let sender = gate.senders.of(None, clock.monotonic());
+        let sender = gate.throttle.of(None, clock.monotonic());
         // Its turn comes when the password was verified.
         let mut turn = sender.turn().await.unwrap();
         if turn.pause(clock.monotonic()) > Duration::ZERO {

@@ -21,31 +21,31 @@ use super::{CertificateError, provider, validity::Validity};
 pub(super) struct Files {
     pub(super) cert: PathBuf,
     pub(super) key: PathBuf,
-    /// Authorities of the other side's certificates, if these are checked.
-    pub(super) authorities: Option<(&'static str, PathBuf)>,
+    /// CAs of the other side's certificates, if these are checked.
+    pub(super) cas: Option<(&'static str, PathBuf)>,
 }
 
 /// The bytes of the files.
 pub(super) struct Contents {
     cert: Vec<u8>,
     key: Vec<u8>,
-    authorities: Option<Vec<u8>>,
+    cas: Option<Vec<u8>>,
 }
 
 /// What the files say.
 pub(super) struct Identity {
     pub(super) certified: Arc<CertifiedKey>,
-    pub(super) authorities: Option<Arc<RootCertStore>>,
+    pub(super) cas: Option<Arc<RootCertStore>>,
     pub(super) validity: Validity,
 }
 
 impl Files {
     pub(super) fn read(&self) -> Result<Contents, CertificateError> {
-        let authorities = self.authorities.as_ref();
+        let cas = self.cas.as_ref();
         Ok(Contents {
             cert: read("cert_file", &self.cert)?,
             key: read("key_file", &self.key)?,
-            authorities: authorities.map(|(key, file)| read(key, file)).transpose()?,
+            cas: cas.map(|(key, file)| read(key, file)).transpose()?,
         })
     }
 
@@ -69,13 +69,13 @@ impl Files {
                 _ => about_key("the private key is of an unknown kind or damaged; RSA, ECDSA (P-256, P-384) and Ed25519 work"),
             }
         })?;
-        let authorities = match (&self.authorities, &contents.authorities) {
-            (Some((key, file)), Some(pem)) => Some(authorities(key, file, pem)?),
+        let cas = match (&self.cas, &contents.cas) {
+            (Some((key, file)), Some(pem)) => Some(cas(key, file, pem)?),
             _ => None,
         };
         Ok(Identity {
             certified: Arc::new(certified),
-            authorities,
+            cas,
             validity,
         })
     }
@@ -85,30 +85,26 @@ impl Contents {
     /// Tells whether the files changed without keeping their contents.
     pub(super) fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (&self.cert, &self.key, &self.authorities).hash(&mut hasher);
+        (&self.cert, &self.key, &self.cas).hash(&mut hasher);
         hasher.finish()
     }
 }
 
-/// Reads a file with certificates of authorities.
-pub(crate) fn read_authorities(
+/// Reads a file with certificates of CAs.
+pub(crate) fn read_cas(
     key: &'static str,
     file: &Path,
 ) -> Result<Arc<RootCertStore>, CertificateError> {
-    authorities(key, file, &read(key, file)?)
+    cas(key, file, &read(key, file)?)
 }
 
-fn authorities(
-    key: &'static str,
-    file: &Path,
-    pem: &[u8],
-) -> Result<Arc<RootCertStore>, CertificateError> {
+fn cas(key: &'static str, file: &Path, pem: &[u8]) -> Result<Arc<RootCertStore>, CertificateError> {
     let refused = |problem: String| CertificateError::new(key, file, problem);
     let mut roots = RootCertStore::empty();
     for certificate in certificates(pem).map_err(refused)? {
         roots
             .add(certificate)
-            .map_err(|error| refused(format!("is not the certificate of an authority: {error}")))?;
+            .map_err(|error| refused(format!("is not the certificate of a CA: {error}")))?;
     }
     Ok(Arc::new(roots))
 }

@@ -110,7 +110,7 @@ pub(crate) async fn a_password_is_asked_for() {
     assert!(matches!(error, MetaError::Denied { .. }), "{error}");
 }
 
-/// Makes a certificate authority, and one certificate for members and clients, with the openssl
+/// Makes a CA, and one certificate for members and clients, with the openssl
 /// program.
 fn certificates(dir: &Path) -> Certificates {
     let certificates = Certificates {
@@ -166,7 +166,7 @@ pub(crate) async fn certificates_are_asked_for() {
         second
     );
 
-    // The client refuses a member with a certificate of another authority, and a member refuses a
+    // The client refuses a member with a certificate of another CA, and a member refuses a
     // client without a certificate.
     let strange = tempfile::tempdir().unwrap();
     let mut other_ca = good.clone();

@@ -11,7 +11,7 @@ use crate::{
     version::Rules,
 };
 
-/// Writes letters small, one by one: a sigma at the end of a word is the same as elsewhere.
+/// Lowercases letters one by one: a sigma at the end of a word is the same as elsewhere.
 pub(crate) fn lowercase(rules: Rules) -> Filter {
     Filter::change(move |term| {
         if term.is_ascii() {

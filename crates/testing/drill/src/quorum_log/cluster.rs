@@ -58,18 +58,18 @@ impl Maintenance {
     fn settings(self) -> &'static [(&'static str, &'static str)] {
         match self {
             // Longer than any benchmark.
-            Self::Off => &[("keeper.pass_interval", "1day")],
+            Self::Off => &[("log_maintenance.pass_interval", "1day")],
             // Long enough that short faults do not trigger new copies, and short enough to be done
             // before the next fault.
             Self::Frequent => &[
-                ("keeper.pass_interval", "500ms"),
-                ("keeper.loss_grace", "5s"),
-                ("keeper.progress_timeout", "5s"),
-                ("keeper.store_retry_pause", "2s"),
-                ("keeper.local_age_max", "10s"),
-                ("keeper.garbage_interval", "5s"),
-                ("keeper.garbage_grace", "5s"),
-                ("keeper.scrub_interval", "20s"),
+                ("log_maintenance.pass_interval", "500ms"),
+                ("log_maintenance.loss_grace", "5s"),
+                ("log_maintenance.progress_timeout", "5s"),
+                ("log_maintenance.store_retry_pause", "2s"),
+                ("log_maintenance.local_age_max", "10s"),
+                ("log_maintenance.garbage_interval", "5s"),
+                ("log_maintenance.garbage_grace", "5s"),
+                ("log_maintenance.scrub_interval", "20s"),
             ],
         }
     }

@@ -1,4 +1,4 @@
-//! The addresses from which passwords are sent. Each has its passwords verified one after the other,
+//! Throttles logins by address. Each address has its passwords verified one after the other,
 //! and waits longer after each wrong one. So an address that tries many passwords delays nobody
 //! else.
 
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// Wrong passwords that cost nothing but their verification.
-const WRONG_FREE: u32 = 5;
+const FREE_FAILURES: u32 = 5;
 /// Pause after the next one. It doubles with each further one.
 const PAUSE_FIRST: Duration = Duration::from_millis(250);
 /// How often it doubles.
@@ -28,38 +28,38 @@ const WAITING_MAX: usize = 1_000;
 /// The same after too many wrong passwords.
 const WAITING_MAX_WHEN_SLOWED: usize = 16;
 /// Addresses that are remembered.
-const SENDERS_MAX: usize = 10_000;
+const CLIENTS_MAX: usize = 10_000;
 
 /// All addresses that sent a password lately.
 #[derive(Default)]
-pub(super) struct Senders(Mutex<HashMap<IpAddr, Arc<Sender>>>);
+pub(super) struct LoginThrottle(Mutex<HashMap<IpAddr, Arc<Client>>>);
 
 /// An address.
 #[derive(Default)]
-pub(super) struct Sender {
+pub(super) struct Client {
     waiting: AtomicUsize,
-    /// A copy of [`Wrong::count`] that can be read by those who wait.
+    /// A copy of [`Failures::count`] that can be read by those who wait.
     wrong: AtomicUsize,
-    turn: Arc<AsyncMutex<Wrong>>,
+    turn: Arc<AsyncMutex<Failures>>,
 }
 
 /// The wrong passwords of an address.
 #[derive(Default)]
-struct Wrong {
+struct Failures {
     count: u32,
     last: Duration,
 }
 
 /// The right to verify the next password of an address.
 pub(super) struct Turn {
-    sender: Arc<Sender>,
-    wrong: OwnedMutexGuard<Wrong>,
+    client: Arc<Client>,
+    wrong: OwnedMutexGuard<Failures>,
 }
 
-impl Senders {
+impl LoginThrottle {
     /// The address, or the network if a customer usually has a whole one. All unknown addresses
     /// count as one.
-    pub(super) fn of(&self, address: Option<IpAddr>, now: Duration) -> Arc<Sender> {
+    pub(super) fn of(&self, address: Option<IpAddr>, now: Duration) -> Arc<Client> {
         let address = match address.map(|address| address.to_canonical()) {
             None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             Some(IpAddr::V6(v6)) => {
@@ -67,22 +67,22 @@ impl Senders {
             }
             Some(v4) => v4,
         };
-        let mut senders = self.0.lock();
-        if senders.len() >= SENDERS_MAX && !senders.contains_key(&address) {
-            senders.retain(|_, sender| !sender.is_forgotten(now));
-            if senders.len() >= SENDERS_MAX {
+        let mut clients = self.0.lock();
+        if clients.len() >= CLIENTS_MAX && !clients.contains_key(&address) {
+            clients.retain(|_, client| !client.is_forgotten(now));
+            if clients.len() >= CLIENTS_MAX {
                 // Whoever has so many addresses is not slowed down by remembering them.
-                senders.retain(|_, sender| Arc::strong_count(sender) > 1);
+                clients.retain(|_, client| Arc::strong_count(client) > 1);
             }
         }
-        Arc::clone(senders.entry(address).or_default())
+        Arc::clone(clients.entry(address).or_default())
     }
 }
 
-impl Sender {
+impl Client {
     /// Waits until no other password of the address is verified. `None` if too many wait already.
     pub(super) async fn turn(self: &Arc<Self>) -> Option<Turn> {
-        let is_slowed = self.wrong.load(Ordering::Relaxed) > WRONG_FREE as usize;
+        let is_slowed = self.wrong.load(Ordering::Relaxed) > FREE_FAILURES as usize;
         let most = match is_slowed {
             true => WAITING_MAX_WHEN_SLOWED,
             false => WAITING_MAX,
@@ -93,7 +93,7 @@ impl Sender {
         }
         let wrong = Arc::clone(&self.turn).lock_owned().await;
         Some(Turn {
-            sender: Arc::clone(self),
+            client: Arc::clone(self),
             wrong,
         })
     }
@@ -107,12 +107,12 @@ impl Sender {
 impl Turn {
     /// How long the address still has to wait, because of its wrong passwords.
     pub(super) fn pause(&mut self, now: Duration) -> Duration {
-        let Wrong { count, last } = *self.wrong;
+        let Failures { count, last } = *self.wrong;
         if now.saturating_sub(last) > FORGOTTEN_AFTER {
-            self.set(Wrong::default());
+            self.set(Failures::default());
             return Duration::ZERO;
         }
-        let Some(beyond) = count.checked_sub(WRONG_FREE) else {
+        let Some(beyond) = count.checked_sub(FREE_FAILURES) else {
             return Duration::ZERO;
         };
         let pause = PAUSE_FIRST * (1 << beyond.min(DOUBLED_MAX));
@@ -122,12 +122,12 @@ impl Turn {
     /// Notes that the password was wrong.
     pub(super) fn note_wrong(&mut self, now: Duration) {
         let count = self.wrong.count.saturating_add(1);
-        self.set(Wrong { count, last: now });
+        self.set(Failures { count, last: now });
     }
 
-    fn set(&mut self, wrong: Wrong) {
+    fn set(&mut self, wrong: Failures) {
         let count = wrong.count as usize;
-        self.sender.wrong.store(count, Ordering::Relaxed);
+        self.client.wrong.store(count, Ordering::Relaxed);
         *self.wrong = wrong;
     }
 }
@@ -159,11 +159,11 @@ mod tests {
 
     #[tokio::test]
     async fn wrong_passwords_make_an_address_wait_longer_and_longer() {
-        let senders = Senders::default();
+        let throttle = LoginThrottle::default();
         let now = 100 * SECOND;
-        let sender = senders.of(Some([10, 0, 0, 1].into()), now);
-        let mut turn = sender.turn().await.unwrap();
-        for _ in 0..WRONG_FREE {
+        let client = throttle.of(Some([10, 0, 0, 1].into()), now);
+        let mut turn = client.turn().await.unwrap();
+        for _ in 0..FREE_FAILURES {
             assert_eq!(turn.pause(now), Duration::ZERO);
             turn.note_wrong(now);
         }
@@ -182,34 +182,34 @@ mod tests {
         assert_eq!(turn.pause(now + 61 * SECOND), Duration::ZERO, "forgotten");
         assert_eq!(turn.pause(now), Duration::ZERO);
         drop(turn);
-        let other = senders.of(Some([10, 0, 0, 2].into()), now);
+        let other = throttle.of(Some([10, 0, 0, 2].into()), now);
         assert_eq!(other.turn().await.unwrap().pause(now), Duration::ZERO);
     }
 
     #[tokio::test]
     async fn a_slowed_address_may_not_have_many_calls_waiting() {
-        let senders = Senders::default();
-        let sender = senders.of(None, SECOND);
-        let mut turn = sender.turn().await.unwrap();
+        let throttle = LoginThrottle::default();
+        let client = throttle.of(None, SECOND);
+        let mut turn = client.turn().await.unwrap();
         for _ in 0..10 {
             turn.note_wrong(SECOND);
         }
         let mut waiting: Vec<_> = (0..WAITING_MAX_WHEN_SLOWED)
-            .map(|_| Box::pin(sender.turn()))
+            .map(|_| Box::pin(client.turn()))
             .collect();
         for call in &mut waiting {
             assert!(futures::poll!(call).is_pending());
         }
-        assert!(sender.turn().await.is_none());
+        assert!(client.turn().await.is_none());
         drop(waiting);
         drop(turn);
-        assert!(sender.turn().await.is_some());
+        assert!(client.turn().await.is_some());
     }
 
     #[test]
     fn the_addresses_of_one_network_count_together() {
-        let senders = Senders::default();
-        let of = |text: &str| senders.of(Some(text.parse().unwrap()), SECOND);
+        let throttle = LoginThrottle::default();
+        let of = |text: &str| throttle.of(Some(text.parse().unwrap()), SECOND);
         assert!(Arc::ptr_eq(&of("2001:db8::1"), &of("2001:db8::ffff:1")));
         assert!(!Arc::ptr_eq(&of("2001:db8::1"), &of("2001:db8:0:1::1")));
         assert!(Arc::ptr_eq(&of("::ffff:10.0.0.1"), &of("10.0.0.1")));
