@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_proto::internal::log_node as pb;
 use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn};
 use holdfast_wal_protocol::{
     Entry,
@@ -11,7 +12,9 @@ use holdfast_wal_protocol::{
     },
 };
 
-use super::{Malformed, absent, bytes_of, entry_from_wire, entry_to_wire, malformed, pb, storage};
+use crate::fields::{
+    Malformed, absent, bytes_of, entry_from_wire, entry_to_wire, malformed, storage,
+};
 
 /// Encodes a reply.
 #[must_use]

@@ -1,14 +1,15 @@
 //! Requests to log-nodes.
 
+use holdfast_proto::internal::log_node as pb;
 use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn};
 use holdfast_wal_protocol::messages::{
     Append, Ask, ClusterId, Detail, Finish, Heartbeat, Inspect, LogHeartbeat, ProcessId, Read,
     Repair, Request, SealRequest, Visibility,
 };
 
-use super::{
+use crate::fields::{
     Malformed, absent, bytes_of, entry_from_wire, entry_to_wire, id_bytes, malformed,
-    open_from_wire, open_to_wire, pb, storage,
+    open_from_wire, open_to_wire, storage,
 };
 
 /// Encodes a request.

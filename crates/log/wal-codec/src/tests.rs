@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_types::{ChannelId, LogSegment};
-use holdfast_wal_protocol::messages::*;
+use holdfast_proto::internal::log_node as pb;
+use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn};
+use holdfast_wal_protocol::{
+    Copies, CopyHolder, Entry, LegacyFields, SegmentOpen, StorageId, Zone, messages::*,
+};
 use prost::Message;
 
 use super::*;
