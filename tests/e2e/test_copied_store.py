@@ -159,7 +159,7 @@ def test_a_copied_bucket_opens_where_it_is(history, start_server, tmp_path):
         s3.stop()
 
 
-def test_metadata_of_another_history_are_made_again_whatever_their_revision(start_server, tmp_path):
+def test_metadata_of_another_history_are_bootstrapped_whatever_their_revision(start_server, tmp_path):
     server = start_server()
     with closing(MilvusClient(server.uri)) as client:
         client.create_user("former", "a-long-password")

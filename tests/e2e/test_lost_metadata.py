@@ -74,7 +74,7 @@ def check_usable(client: MilvusClient, expect: tuple[dict, list]) -> None:
     client.drop_collection("later")
 
 
-def test_a_standalone_server_makes_lost_metadata_again(start_server, tmp_path):
+def test_a_standalone_server_bootstraps_lost_metadata(start_server, tmp_path):
     server = start_server()
     file = server.data_dir / "meta.redb"
     old = tmp_path / "old.redb"

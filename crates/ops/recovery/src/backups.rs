@@ -41,7 +41,7 @@ pub async fn run(
     progress: &Progress,
 ) -> anyhow::Result<BackupReport> {
     can_run(task).map_err(anyhow::Error::msg)?;
-    // No data directory is in the way.
+    // There is no data directory that the place could overlap with.
     let locations = Locations::new(store, Path::new(""));
 
     Ok(match task {

@@ -58,7 +58,7 @@ fn compare(known: u32, wanted: u32) -> anyhow::Result<()> {
 /// Checks the number of channels of a standalone server.
 ///
 /// # Errors
-/// Existing shards are on further channels.
+/// Existing shards use more channels.
 pub fn check_enough_channels(catalog: &Catalog, channels: u32) -> anyhow::Result<()> {
     let used = channels_used(catalog);
     ensure!(

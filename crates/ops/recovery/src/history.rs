@@ -1,7 +1,7 @@
 //! Compares etcd with the object store before the roles of a process change anything.
 //!
-//! What log-nodes and the bucket record of etcd's last change is up to a second, or a minute, behind.
-//! The mirror and the manifests are not behind at all, so they also expose a snapshot that was taken
+//! The record of etcd's last change lags by up to a second on log-nodes, and a minute in the bucket.
+//! The mirror and the manifests never lag, so they also reveal a snapshot that was taken
 //! a moment before everything stopped.
 
 use std::{sync::Arc, time::Duration};
@@ -24,15 +24,15 @@ use crate::{MetadataProblem, last_change::report_rollback};
 /// Time between two inconclusive comparisons.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
-/// Whether etcd has what the object store knows.
+/// Whether etcd is as new as the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It has.
+    /// It is.
     Current,
-    /// It lacks this.
+    /// It lacks the change that is described.
     Outdated(String),
-    /// It lacks this, unless it was deleted by a process that could not mirror that. The history
-    /// that would tell was compacted.
+    /// It lacks that change, unless a process deleted the key and failed to mirror the deletion. The
+    /// history that would tell has been compacted.
     Doubtful(String),
 }
 
@@ -78,8 +78,7 @@ async fn status(etcd: &EtcdStore, put: &LastPut) -> anyhow::Result<ChangeStatus>
     }
 }
 
-/// Returns once etcd is known to have what the object store knows. Never returns if it went back in
-/// time.
+/// Waits until etcd is known to be as new as the object store. Never returns if it went back in time.
 pub(super) async fn wait_until_current(
     etcd: &EtcdStore,
     store: &Arc<Store>,
@@ -96,7 +95,7 @@ pub(super) async fn wait_until_current(
             Ok(Verdict::Outdated(what)) => {
                 report_rollback(etcd, &outdated_message("the object store", &what)).await;
             }
-            // etcd is not marked: if it is the true one, a process that runs mirrors the deletion.
+            // etcd is not marked: if it is the right one, a running process will mirror the deletion.
             Ok(Verdict::Doubtful(what)) if !has_doubted => {
                 let text = outdated_message("the object store", &what);
                 tracing::error!(

@@ -118,7 +118,7 @@ pub(super) struct LastChange {
     pub(super) unix_ms: u64,
 }
 
-/// The owner of a record, with the era of the metadata: one of an earlier era means nothing any more.
+/// The owner of a record, with the era of the metadata: records of earlier eras are ignored.
 pub(super) fn owner(of: impl std::fmt::Display, era: u64) -> String {
     match era {
         0 => of.to_string(),
@@ -127,7 +127,7 @@ pub(super) fn owner(of: impl std::fmt::Display, era: u64) -> String {
 }
 
 impl LastChange {
-    /// A change that is the last one known now.
+    /// Records a change with the current time.
     pub(super) fn now(mark: KnownChange) -> Self {
         let unix_ms = SystemClock::new().unix_ms();
         Self { mark, unix_ms }

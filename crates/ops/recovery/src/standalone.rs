@@ -53,7 +53,7 @@ pub async fn open(
     }
     let mirror = Mirror::new(Arc::clone(store));
     let problem = match mirror.compare_history(&meta).await? {
-        // As left by an earlier release.
+        // An earlier release wrote no mirror.
         History::NotMirrored => None,
         History::Lacks(mirrored) => {
             // `holdfast bootstrap` makes a second server over the same objects.
@@ -67,7 +67,7 @@ pub async fn open(
                 mirrored.revision, mirrored.era
             ))
         }
-        // One process writes both, in order. So these metadata went on elsewhere, with other objects.
+        // One process writes both, in order. So these metadata were last used with other objects.
         History::Unknown(put) if put.has_other_changes => {
             Some("the metadata have another history than the objects".to_owned())
         }
@@ -109,7 +109,7 @@ fn note_cluster(data: &DataDir, cluster: ClusterId) {
     if std::fs::read_to_string(&path).is_ok_and(|known| known.trim() == id) {
         return;
     }
-    // As with a full disk. It is only needed if the metadata are lost.
+    // The disk may be full. The id is only needed if the metadata are lost.
     if let Err(error) = std::fs::write(&path, id) {
         tracing::warn!(%error, path = %path.display(), "the id of the cluster can't be written down: the next start tries again");
     }
@@ -136,7 +136,7 @@ pub async fn mirror(
 ) -> anyhow::Result<()> {
     meta.attach(Mirror::new(store)).await?;
     match meta.copy_all().await {
-        // As with a full disk. Rows can be read, and definitions wait until the copy has succeeded.
+        // The disk may be full. Rows can be read, and definitions wait until the copy has succeeded.
         Err(MirrorError::Storage(error)) => warn_of_failed_copy(&error.into()),
         copied => copied?,
     }
@@ -215,7 +215,7 @@ pub(crate) async fn write(
     Ok(Summary::new(recovered, outcome))
 }
 
-/// Writes what is kept about the channels, according to their logs. Returns what is left of those.
+/// Writes the metadata of the channels from their logs. Returns what is left of each log.
 async fn write_channels(
     config: &Config,
     data: &DataDir,
@@ -279,7 +279,7 @@ async fn open_log(
         false => archived.min(remains.last),
     };
     recovered.continue_archive(&archive, shared).await?;
-    // A log that nobody has opened is not the one that was written.
+    // A log that was never opened is a new, empty one: the original is lost.
     let is_there = remains.epoch > Epoch(0);
     let left = LogRemains {
         before: remains.before,

@@ -172,7 +172,7 @@ fn close_if_empty(directory: &Path) -> io::Result<()> {
 }
 
 /// If the lock file is closed to other users, closes all files that this process creates too.
-/// Returns the umask before.
+/// Returns the previous umask.
 fn close_new_files(lock: &File) -> io::Result<Mode> {
     let is_closed = lock.metadata()?.permissions().mode() & OTHERS == 0;
     // The umask can be read only by setting it.

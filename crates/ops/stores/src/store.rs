@@ -25,7 +25,7 @@ pub use claim::ClaimState;
 
 mod claim;
 
-/// The folders of a store whose objects are needed for longer than any rule can know.
+/// The folders of a store whose objects no lifecycle rule may expire.
 const FOLDERS: [&str; 9] = [
     "data/",
     "idx/",

@@ -1,7 +1,7 @@
 //! Bootstraps the data directory of a standalone server from a backup.
 //!
-//! Everything is made in a folder beside the new one, which then gets its name. So an interrupted
-//! attempt leaves no directory that looks whole.
+//! It is built under a temporary name and then renamed, so an interrupted attempt leaves no
+//! directory that looks complete.
 
 use std::{
     fs::File,
@@ -24,8 +24,7 @@ use holdfast_types::{
     backup::{BackupName, Logins},
 };
 
-/// A file in a data directory that was made from a backup which does not say whether its server asked
-/// for logins.
+/// Marks a data directory whose backup does not record whether its server required logins.
 const UNKNOWN_LOGINS: &str = "LOGINS-UNKNOWN";
 
 /// The result of [`from_backup`].
@@ -62,7 +61,7 @@ pub async fn from_backup(
     let store = match open_unused_store(config, &data).await {
         Ok(store) => store,
         Err(refused) => {
-            // Nothing is in it yet. If it stays, the next attempt says so.
+            // It is still empty. If it can't be removed, the next attempt reports it.
             drop(std::fs::remove_dir_all(&unfinished));
             return Err(refused.context("store"));
         }
@@ -139,7 +138,7 @@ pub fn warn_of_unknown_logins(config: &Config) {
     }
 }
 
-/// The full path of the new directory, and of the one in which it is made.
+/// The full path of the new directory, and of the temporary one.
 pub(super) fn check_target(data_dir: &Path) -> anyhow::Result<(PathBuf, PathBuf)> {
     let new = std::path::absolute(data_dir)?;
     if let Ok(mut entries) = std::fs::read_dir(&new) {
@@ -226,7 +225,7 @@ async fn fill(
     Ok(rows)
 }
 
-/// Gives the finished directory its name.
+/// Renames the finished directory.
 pub(super) fn publish(unfinished: &Path, new: &Path) -> anyhow::Result<()> {
     let naming = || format!("naming {}", new.display());
     std::fs::rename(unfinished, new).with_context(naming)?;

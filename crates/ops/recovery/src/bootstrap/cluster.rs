@@ -49,10 +49,10 @@ use crate::{
 
 /// Time between two reads of the log-nodes' reports.
 const POLL_EVERY: Duration = Duration::from_millis(200);
-/// Log-nodes that can be missing are waited for this long after the last one has answered.
+/// How long to wait for log-nodes that are not essential, after the last answer.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A log-node that runs has restarted and answered within this time, even if it first has to finish
-/// its requests. Before that, it is not taken for dead.
+/// A running log-node restarts and answers within this time, even if it first has to finish its
+/// requests. Until then it is not presumed dead.
 const RESTART_MAX: Duration = Duration::from_secs(45);
 
 /// The result of [`in_etcd`].
@@ -145,8 +145,8 @@ pub async fn in_etcd(
     })
 }
 
-/// Refuses an etcd that has everything. With `assume_dead`, one is replaced all the same if a
-/// collection waits for objects that are missing.
+/// Refuses to replace an intact etcd, except with `assume_dead` when a collection is waiting for
+/// missing objects.
 async fn refuse_intact(
     etcd: &EtcdStore,
     store: &Arc<Store>,
@@ -190,7 +190,7 @@ async fn begin(etcd: &EtcdStore, recovered: &Recovered) -> anyhow::Result<()> {
     let rest = recovered.keys.iter().cloned();
     let rest = rest.filter(|(key, _)| !separate.contains(&&**key));
     write(etcd, rest).await.context("etcd")?;
-    // Processes that run restart when they see the era.
+    // Running processes restart when they see the new era.
     let (era_key, era) = identity(ERA)?;
     let began = Txn::new().put(era_key, era).delete(OUTDATED);
     etcd.txn(began).await.map(drop).context("etcd")
@@ -269,7 +269,7 @@ fn advice(attendance: &Attendance, answered: usize, assume_dead: bool) -> String
     )
 }
 
-/// Lets all processes go on.
+/// Lets all processes continue.
 async fn finish(etcd: &EtcdStore) -> anyhow::Result<()> {
     let reports = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
     let reports = reports.into_iter().map(|item| item.key);

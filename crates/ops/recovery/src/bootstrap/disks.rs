@@ -32,7 +32,7 @@ const RETIRED: &str = "wal/retired/";
 /// Prefix of the disks with a segment that is not in the object store yet. These keys are only in the
 /// note: each has the disk's id, then the name of its node.
 const NEEDED: &str = "needed/";
-/// Time before the note is tried again.
+/// Pause before a failed write of the note is retried.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// Maximum number of changes that are handled at once.
 const CHANGES_MAX: usize = 1_024;
@@ -64,7 +64,7 @@ async fn note_changes(etcd: &EtcdStore, mirror: &Mirror) -> anyhow::Result<()> {
     let mut noted = None;
     loop {
         let keys = note(&listed);
-        // Registrations change all the time. Only which disk each names matters.
+        // Registrations change all the time. Only their disk ids matter.
         let disks = keys.iter().map(|(key, value)| {
             let node = NodeRegistration::decode(key, value);
             (key.clone(), node.ok().map(|node| node.storage))

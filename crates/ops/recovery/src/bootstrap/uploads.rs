@@ -1,7 +1,7 @@
 //! Reads the uploaded segments of a log whose end is lost.
 //!
 //! They may be all that is left, and come from a copy of the bucket that was made while they were
-//! written and deleted. So each is verified, and its records say up to when the log goes.
+//! written and deleted. So each is verified, and its records show how far the log reaches.
 
 use holdfast_log_store::{LogStore, LogStoreError};
 use holdfast_storage::mirror::bootstrap::Recovered;

@@ -386,7 +386,7 @@ async fn a_collector_that_restarts_waits_again() {
 }
 
 #[tokio::test]
-async fn metadata_that_were_made_again_elsewhere_delete_nothing() {
+async fn metadata_that_were_bootstrapped_elsewhere_delete_nothing() {
     let world = World::new();
     world.commit(vec![world.upload(1).await], 0).await;
     world.upload(2).await; // never committed
