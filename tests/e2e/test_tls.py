@@ -258,3 +258,11 @@ def test_a_cluster_is_switched_to_mutual_tls_while_clients_write(cluster):
     assert {node["node"] for node in nodes} == {node.name for node in cluster.nodes}
     # Processes and log-nodes have answered.
     assert all(node["version"] and not node.get("problem") for node in nodes), nodes
+    token = own / "token"
+    token.write_text(f"root:{PASSWORD}")
+    proxy = ("--server", f"localhost:{first.grpc_port}", "--ca-file", str(own / "ca.pem"), "--token-file", str(token))
+    shown = run_holdfast("ctl", "--json", "status", *proxy, timeout=90)
+    assert shown.returncode == 0, shown.stderr
+    through_proxy = json.loads(shown.stdout)["nodes"]
+    assert len(through_proxy) == len(nodes)
+    assert all(node["version"] and not node.get("problem") for node in through_proxy), through_proxy
