@@ -6,7 +6,7 @@
 //! | `shown`     | reports as text and JSON                                      |
 
 pub(crate) mod remote;
-mod shown;
+pub(crate) mod shown;
 
 use std::time::Duration;
 

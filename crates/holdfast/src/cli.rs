@@ -64,6 +64,13 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: RestoreCommand,
     },
+    /// List, show and cancel imports, backups, restores and compactions.
+    Jobs {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: Option<crate::jobs::JobsCommand>,
+    },
     /// Make a server from a backup, or from the object store that is left of it.
     Bootstrap(BootstrapFlags),
     /// Inspect the object store.

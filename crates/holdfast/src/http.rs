@@ -35,6 +35,11 @@ const LATENCY_BUCKETS: [f64; 16] = [
     10.0, 60.0,
 ];
 
+/// Upper bounds of the buckets for jobs, which take from a moment to a day.
+const JOB_BUCKETS: [f64; 9] = [
+    0.1, 1.0, 10.0, 60.0, 300.0, 1_800.0, 3_600.0, 14_400.0, 86_400.0,
+];
+
 /// Time between two runs of the metrics' upkeep.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
@@ -81,6 +86,10 @@ impl Endpoints {
     pub(crate) fn install(roles: &str, auth: &Options) -> anyhow::Result<Self> {
         let metrics = PrometheusBuilder::new()
             .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &LATENCY_BUCKETS)?
+            .set_buckets_for_metric(
+                Matcher::Full("holdfast_jobs_duration_seconds".to_owned()),
+                &JOB_BUCKETS,
+            )?
             .install_recorder()?;
         process_metrics::describe();
         Ok(Self {

@@ -7,6 +7,7 @@
 //! | [`cli`]             | the command line                                                  |
 //! | [`ctl`]             | commands for operators of a cluster                               |
 //! | [`backups`]         | backups and restores                                              |
+//! | [`jobs`]            | lists, shows and cancels jobs                                     |
 //! | [`bootstrap`]       | a server from a backup or from its object store                   |
 //! | [`store_check`]     | what a bucket supports                                            |
 //! | [`certs`]           | certificates for trying out TLS                                   |
@@ -32,6 +33,7 @@ mod certs;
 mod cli;
 mod ctl;
 mod http;
+mod jobs;
 mod login;
 mod process_metrics;
 mod public_routes;
@@ -109,6 +111,9 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         } => answer(store_check::run(&flags)),
         cli::Command::Backup { server, command } => answer(backups::backup(&server, command)),
         cli::Command::Restore { server, command } => answer(backups::restore(&server, command)),
+        cli::Command::Jobs { server, command } => {
+            print(&runtime(None)?.block_on(jobs::run(&server, command.unwrap_or_default()))?)
+        }
         cli::Command::Bootstrap(flags) => answer(bootstrap::run(&flags)),
         cli::Command::Health { http_address } => print(&holdfast_admin::http::check(http_address)?),
         cli::Command::Certs {

@@ -68,6 +68,7 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes
     let service = proxy.clone().into_server();
     let grpc = Routes::new(service.clone())
         .add_service(proxy.clone().into_backups_server())
+        .add_service(proxy.clone().into_jobs_server())
         .add_service(admin.clone().into_cluster_server())
         .add_service(health_service)
         .add_service(reflection().build_v1().context("reflection")?)

@@ -225,13 +225,14 @@ impl Process<'_> {
             release: VERSION.to_owned(),
         };
         let options = config.coordinator.clone();
+        let mut only_coordinator = None;
         let coordinator: Arc<dyn Coordinator> = match cluster {
             Some(cluster) => cluster.route_to_coordinator(&services),
             None => {
                 let service = CoordinatorService::open(options.clone(), components.clone()).await?;
                 // Starts loading the loaded collections before the first request arrives.
                 service.reconcile().await;
-                drop(shutdown.spawn(Arc::clone(&service).run(shutdown.clone())));
+                only_coordinator = Some(Arc::clone(&service));
                 service
             }
         };
@@ -262,27 +263,31 @@ impl Process<'_> {
             },
         );
         // The process with the active coordinator carries out imports.
+        if let Some(service) = only_coordinator {
+            drop(shutdown.spawn(service.run_with(vec![Arc::new(proxy.clone())], shutdown.clone())));
+        }
         match cluster {
-            None => drop(shutdown.spawn(proxy.clone().run_imports(shutdown.clone()))),
             Some(cluster) if coordinates => {
                 let (metadata, proxy) = (cluster.metadata.clone(), proxy.clone());
                 cluster.campaign(
                     &services,
                     elected,
                     Box::new(move |term| {
-                        drop(term.spawn(proxy.clone().run_imports(term.clone())));
+                        let importer = Arc::new(proxy.clone());
                         metadata.maintain(&components.store, components.clock.clone(), &term);
                         let opening = CoordinatorService::open(options.clone(), components.clone());
                         Box::pin(async move {
                             let service = opening.await?;
                             // It answers calls while it finishes what its predecessor left undone.
-                            drop(term.spawn(Arc::clone(&service).run(term.clone())));
+                            let running =
+                                Arc::clone(&service).run_with(vec![importer], term.clone());
+                            drop(term.spawn(running));
                             Ok(service as Arc<dyn Coordinator>)
                         })
                     }),
                 );
             }
-            Some(_) => {}
+            Some(_) | None => {}
         }
         let admin = AdminService {
             proxy,

@@ -83,7 +83,7 @@ pub(super) async fn run(
         }
         pause = (pause * 2).min(ASK_MAX);
         job = match ask(&mut client, id, is_cancelled).await {
-            // Another coordinator has taken over, and goes on where the last one stopped.
+            // A coordinator of an earlier release takes its tasks with it.
             Err(lost) if is_unknown(&lost) && !is_cancelled && can_repeat(&task) => {
                 line.clear();
                 line.write("another coordinator has taken over, and goes on with the task\n");
@@ -211,9 +211,9 @@ async fn ask(client: &mut Client, id: u64, cancel: bool) -> Result<BackupJob, St
     };
     let answer = tokio::time::timeout(SILENCE_MAX, asking).await;
     let answer = answer.unwrap_or_else(|_| {
-        Err(Status::unavailable(
-            "it does not answer any more: look whether the task was done, and start it again if not",
-        ))
+        Err(Status::unavailable(format!(
+            "it does not answer any more: the job goes on when it is back, and `holdfast jobs show {id}` has the outcome"
+        )))
     });
     answer.map(|job| backup::job_from_wire(job.into_inner()))
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::ctl::table::Table;
 
 /// One line about a task that is running.
-pub(super) fn progress(progress: &BackupProgress) -> String {
+pub(crate) fn progress(progress: &BackupProgress) -> String {
     let BackupProgress {
         phase,
         bytes,
@@ -40,7 +40,7 @@ pub(super) fn progress(progress: &BackupProgress) -> String {
 }
 
 /// The report of a task, for people.
-pub(super) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress) -> String {
+pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress) -> String {
     let mut text = match task {
         BackupTask::Create(_) => report
             .backups
@@ -205,7 +205,7 @@ fn contents(backup: &BackupSummary) -> String {
 }
 
 /// The report of a task, for programs.
-pub(super) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
+pub(crate) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
     let backups = report.backups.iter().map(|backup| {
         let collections = backup.collections.iter().map(|c| {
             json!({

@@ -22,7 +22,8 @@
 //! | `outages`     | calls that wait for each other fail together               |
 //! | [`protected`] | old timestamps at which iterators still read               |
 //! | [`restored`]  | collections that come from a backup, and their undoing     |
-//! | [`imports`]   | bulk imports, and how far they are                         |
+//! | [`jobs`]      | long work that a client has asked for, and how far it is   |
+//! | [`imports`]   | the files and rows of a job that imports                   |
 
 mod aliases;
 mod buckets;
@@ -32,6 +33,7 @@ mod follow;
 mod groups;
 pub(crate) mod ids;
 pub mod imports;
+pub mod jobs;
 mod level;
 mod outages;
 pub mod protected;

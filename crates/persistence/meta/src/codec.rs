@@ -6,9 +6,10 @@
 
 mod collection;
 mod groups;
-mod import;
+mod job;
 mod schema;
 
+pub(crate) use job::{report_from_bytes, report_to_bytes};
 pub use schema::{
     field_from_bytes, field_to_bytes, function_from_bytes, function_to_bytes, schema_from_bytes,
     schema_to_bytes,

@@ -17,7 +17,9 @@
 //! | `protected/<collection>/<timestamp>` | when a read at that timestamp was last seen        |
 //! | `restoring/<collection>`             | its data is being restored, and clients do not see it |
 //! | `replaced/<collection>`              | the collection that had its name before a restore  |
-//! | `import/<id>`                        | a bulk import, and how far it is                   |
+//! | `import/<id>`                        | the job of a bulk import                           |
+//! | `coordinator/job/<id>`               | any other job                                      |
+//! | `coordinator/report/<id>/…`          | a part of the report of a completed job            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
 //! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
 //! | `coordinator/active`                 | the active coordinator, while it is alive          |
@@ -65,8 +67,12 @@ pub const CLUSTER_ID: &str = "wal/cluster";
 /// Key that marks an etcd that went back in time. Its value is the message that all processes report.
 /// An etcd that is up to date has no such key.
 pub const OUTDATED: &str = "cluster/outdated";
-/// Prefix of all bulk imports.
+/// Prefix of the jobs that are bulk imports. Format level 1 has them here, and takes every key here
+/// for an import.
 pub const IMPORTS: &str = "import/";
+/// Prefix of all other jobs. No release mirrors what is below `coordinator/`, so no job comes back
+/// with the definitions.
+pub const JOBS: &str = "coordinator/job/";
 /// Prefix of the entries of all members.
 pub const MEMBERS: &str = "member/";
 /// Prefix of the format levels that log-nodes know.
@@ -161,16 +167,22 @@ pub fn restoring_id(key: &str) -> Option<CollectionId> {
     key.strip_prefix(RESTORING)?.parse().ok().map(CollectionId)
 }
 
-/// Key of a bulk import.
+/// Key of a job below [`IMPORTS`] or [`JOBS`].
 #[must_use]
-pub fn import(id: i64) -> String {
-    format!("{IMPORTS}{id:020}")
+pub fn job(prefix: &str, id: i64) -> String {
+    format!("{prefix}{id:020}")
 }
 
-/// The bulk import of a key made by [`import`].
+/// Prefix of the reports of a job.
 #[must_use]
-pub fn import_id(key: &str) -> Option<i64> {
-    key.strip_prefix(IMPORTS)?.parse().ok()
+pub fn job_report(id: i64) -> String {
+    format!("coordinator/report/{id:020}/")
+}
+
+/// Key of a part of the report that one attempt at a job has made.
+#[must_use]
+pub fn job_report_part(id: i64, attempt: u32, part: u32) -> String {
+    format!("{}{attempt}/{part}", job_report(id))
 }
 
 /// Key of the previous state of a collection that was restored in place.

@@ -3,121 +3,106 @@
 //!
 //! | module    | what it knows                                            |
 //! |-----------|----------------------------------------------------------|
-//! | `jobs`    | which tasks were started, and how they ended             |
 //! | `state`   | the state of all collections at one timestamp            |
 //! | `create`  | making, listing, verifying and deleting backups          |
 //! | `own`     | backups in the server's own store                        |
 //! | `restore` | restoring collections, and undoing that                  |
+//! | `resume`  | how a task that was interrupted takes effect once        |
 //! | `trial`   | proving a backup by restoring it on trial                |
 //! | `users`   | users and roles in backups                               |
 //! | `compare` | comparing what nodes answer with the rows in files       |
 
 mod compare;
 mod create;
-mod jobs;
 mod own;
 mod restore;
+mod resume;
 mod state;
 mod trial;
 mod users;
 
-use std::sync::Arc;
-
-use futures::{StreamExt, stream::FuturesUnordered};
-use holdfast_runtime::Shutdown;
+use holdfast_backup::Progress;
+use holdfast_jobs::Claim;
 use holdfast_types::{
-    Code, Failure,
-    backup::{BackupJob, BackupJobRequest, BackupOutcome, BackupReport, BackupTask},
+    Failure,
+    backup::{BackupReport, BackupTask},
 };
 
-pub(crate) use self::jobs::BackupJobs;
-use self::jobs::Job;
 pub use self::users::{restore_users, users_of};
 use crate::CoordinatorService;
 
 impl CoordinatorService {
-    pub(crate) async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
-        self.backup_jobs.start(task)
-    }
-
-    pub(crate) async fn backup_job_state(
+    /// Answers a task that only reads a little, and so is no job. `None` for any other.
+    pub(crate) async fn read_backups(
         &self,
-        request: BackupJobRequest,
-    ) -> Result<BackupJob, Failure> {
-        let job = self.backup_jobs.find(request.id)?;
-        if request.cancel {
-            job.cancel();
+        task: &BackupTask,
+    ) -> Option<Result<BackupReport, Failure>> {
+        if let BackupTask::List { location, name } = task {
+            return Some(self.list_backups(location, name.as_deref()).await);
         }
-        Ok(job.now())
+        None
     }
 
-    /// Runs the tasks that are started, until `shutdown`. Then those that run are abandoned.
-    pub(crate) async fn run_backup_jobs(&self, shutdown: &Shutdown) {
-        if let Err(failure) = self.give_up_unfinished_restores().await {
-            tracing::warn!(error = %failure, "the data of an unfinished restore could not be removed yet; the next restore tries again");
-        }
-        if let Err(failure) = self.drop_trials().await {
-            tracing::warn!(error = %failure, "the collections of an interrupted trial could not be dropped yet; the next trial drops them");
-        }
-        let mut running = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                () = shutdown.triggered() => return,
-                job = self.backup_jobs.next() => running.push(self.run_backup_job(job)),
-                Some(()) = running.next(), if !running.is_empty() => {}
-            }
-        }
-    }
-
-    async fn run_backup_job(&self, job: Arc<Job>) {
-        let outcome = tokio::select! {
-            outcome = self.carry_out(&job) => outcome,
-            () = job.cancelled() => Err(Failure::new(Code::Conflict, after_cancel(&job.task))),
-        };
-        if outcome.is_err()
-            && let BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) | BackupTask::Undo { .. } =
-                &job.task
-            && let Err(error) = self.remove_remains().await
-        {
-            tracing::warn!(%error, "the data of a failed restore could not be removed yet; the next restore tries again");
-        }
-        let (id, took) = (job.id, job.progress.now().elapsed);
-        match &outcome {
-            Ok(_) => tracing::info!(job = id, ?took, "a task about backups is done"),
-            Err(failure) => {
-                tracing::warn!(job = id, error = %failure, ?took, "a task about backups failed");
-            }
-        }
-        job.end(match outcome {
-            Ok(report) => BackupOutcome::Done(report),
-            Err(Failure { code, message }) => BackupOutcome::Failed {
-                code: code.name().to_owned(),
-                message,
-            },
-        });
-    }
-
-    async fn carry_out(&self, job: &Job) -> Result<BackupReport, Failure> {
-        let progress = &job.progress;
-        match &job.task {
-            BackupTask::Create(new) => self.create_backup(new, progress).await,
+    /// Does the work of a task, or what an earlier attempt has left of it: see `resume`.
+    pub(crate) async fn carry_out(
+        &self,
+        task: &BackupTask,
+        progress: &Progress,
+        claim: &Claim,
+    ) -> Result<BackupReport, Failure> {
+        match task {
+            BackupTask::Create(new) => self.create_backup(new, progress, claim).await,
             BackupTask::List { location, name } => {
                 self.list_backups(location, name.as_deref()).await
             }
             BackupTask::Verify(backup) => self.verify_backup(backup, progress).await,
             BackupTask::VerifyByRestore(backup) => self.verify_by_restore(backup, progress).await,
-            BackupTask::Delete(backup) => self.delete_backup(backup, progress).await,
-            BackupTask::Restore(restore) => self.restore_backup(restore, progress).await,
+            BackupTask::Delete(backup) => self.delete_backup(backup, progress, claim).await,
+            BackupTask::Restore(restore) => self.restore_backup(restore, progress, claim).await,
             BackupTask::Undo {
                 database,
                 collection,
-            } => self.undo_restore(database, collection).await,
+            } => self.undo_once(database, collection, claim).await,
+        }
+    }
+
+    /// Removes what a task has left that failed or was cancelled.
+    pub(crate) async fn clean_up_after(&self, task: &BackupTask) {
+        if let BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) | BackupTask::Undo { .. } =
+            task
+        {
+            self.remove_remains().await;
         }
     }
 }
 
+/// The speed to which a task is limited.
+pub(crate) fn bytes_per_second(task: &BackupTask) -> Option<u64> {
+    match task {
+        BackupTask::Create(new) => new.bytes_per_second,
+        BackupTask::Restore(restore) => restore.bytes_per_second,
+        BackupTask::List { .. }
+        | BackupTask::Verify(_)
+        | BackupTask::VerifyByRestore(_)
+        | BackupTask::Delete(_)
+        | BackupTask::Undo { .. } => None,
+    }
+}
+
+/// Refuses a place with credentials in its URL, before it is stored. No such place could be opened.
+pub(crate) fn check_no_secret(place: &str) -> Result<(), Failure> {
+    let after_scheme = place.split_once("://").map_or("", |(_, rest)| rest);
+    let host = after_scheme.split('/').next().unwrap_or_default();
+    match host.contains([':', '@']) || after_scheme.contains('?') {
+        false => Ok(()),
+        true => Err(Failure::invalid(
+            "a place for backups has no keys, port or query in its URL: write s3://bucket/prefix, and put the rest into the server's settings",
+        )),
+    }
+}
+
 /// Tells a user what a cancelled task has left.
-fn after_cancel(task: &BackupTask) -> &'static str {
+pub(crate) fn after_cancel(task: &BackupTask) -> &'static str {
     match task {
         BackupTask::Create(_) => {
             "cancelled; what was copied stays, so that the next attempt need not copy it again"

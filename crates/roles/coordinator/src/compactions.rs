@@ -1,5 +1,5 @@
-//! The state of all compactions, whether a client requested them or not. It is kept in memory:
-//! after a restart, the loop plans again what is still worthwhile.
+//! The queue of merges, by the compactions that they belong to. It is kept in memory: after a restart,
+//! the loop plans again what is still worthwhile, and so does the job of a client's compaction.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -160,6 +160,16 @@ impl Compactions {
         self.queue.push_back(merge);
     }
 
+    /// Takes the merges of a compaction out of the queue. One that is running goes on.
+    pub(crate) fn cancel(&mut self, id: i64) {
+        let queue = std::mem::take(&mut self.queue).into_iter();
+        let (its, others): (VecDeque<_>, _) = queue.partition(|merge| merge.plan.0 == id);
+        self.queue = others;
+        for merge in &its {
+            self.set_state(merge, MergeState::Failed("cancelled".to_owned()), None);
+        }
+    }
+
     fn set_state(&mut self, merge: &QueuedMerge, state: MergeState, target: Option<SegmentId>) {
         let (id, at) = merge.plan;
         // A compaction that is not done is never forgotten.
@@ -194,10 +204,8 @@ impl Compactions {
         found.map(|(id, _)| *id)
     }
 
-    /// The progress of a compaction. An unknown one counts as done without any merge, so that a
-    /// client does not wait for it forever. Either nothing was planned for it, or it finished long
-    /// ago, or it belongs to an earlier process. In the last case its unfinished merges are planned
-    /// again.
+    /// The progress of a compaction. An unknown one has no merges: nothing was planned for it, or it
+    /// finished long ago, or it belongs to an earlier process.
     pub(crate) fn progress(&self, id: i64) -> CompactionProgress {
         progress(self.by_id.get(&id).into_iter())
     }

@@ -26,11 +26,12 @@
 //! | `dead_rows`    | which dead rows merges may drop                                   |
 //! | `compactions`  | the state of compactions                                          |
 //! | `merges`       | the loop that schedules merges                                    |
-//! | `metrics`      | metrics of jobs                                                   |
+//! | `metrics`      | metrics of index builds, merges                                   |
 //! | `failures`     | what failed, and when to try it again                             |
 //! | `reconcile`    | finishes what a crash or a failed call left undone                |
 //! | `worklist`     | which collections a loop looks at                                 |
 //! | `gc`           | the loop that deletes unreachable objects                         |
+//! | `jobs`         | tasks about backups and requested compactions, as durable jobs    |
 //! | `backups`      | making backups, and restoring from them                           |
 //!
 //! **Invariant:** only the catalog says what exists; manifests follow it.
@@ -49,6 +50,7 @@ mod index_builds;
 mod index_jobs;
 mod index_params;
 mod indexes;
+mod jobs;
 mod load;
 mod merge_plans;
 mod merges;

@@ -2,9 +2,10 @@
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use holdfast_meta::CollectionMeta;
+use holdfast_jobs::Claim;
+use holdfast_meta::{CollectionMeta, Compaction, Work};
 use holdfast_node_api::{
-    coordinator::{CollectionName, CompactionProgress, NOTHING_TO_MERGE},
+    coordinator::{CollectionName, CompactionProgress, MergeState, NOTHING_TO_MERGE},
     worker::{Compacted, CompactionJob, JobOutcome},
 };
 use holdfast_runtime::Shutdown;
@@ -23,6 +24,8 @@ use crate::{
 
 /// Maximum attempts of a merge that a client waits for.
 const ATTEMPTS_MAX: u32 = 5;
+/// How often the job of a compaction looks at its merges.
+const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
 impl CoordinatorService {
     /// Has a worker merge segments, one group at a time, until `shutdown`.
@@ -257,27 +260,96 @@ impl CoordinatorService {
         is_final
     }
 
+    /// Plans a client's compaction, and adds a job with its id.
     pub(crate) async fn compact(&self, name: &CollectionName, force: bool) -> Result<i64, Failure> {
         let meta = self.resolve(name)?;
-        let dead_rows = self.dead_rows().await?;
-        let manifests = self.manifests_of(&meta).await?;
-        let mode = if force { Mode::Forced } else { Mode::Requested };
-        let merges = self.worthwhile_merges(&meta, &manifests, mode, &dead_rows);
-        if !merges.is_empty()
-            && let Some(id) = self
-                .add_compaction(&meta, Requester::Client, merges)
-                .await?
-        {
-            self.merge_work.wake();
-            return Ok(id);
-        }
-        // A merge of this collection may be running already. Then the client waits for that one.
-        let running = self.compactions.lock().unfinished(meta.id);
-        Ok(running.unwrap_or(NOTHING_TO_MERGE))
+        let Some(id) = self.plan_compaction(&meta, force).await? else {
+            // A merge of this collection may be running already. Then the client waits for that one.
+            let running = self.compactions.lock().unfinished(meta.id);
+            return Ok(running.unwrap_or(NOTHING_TO_MERGE));
+        };
+        let work = Work::Compaction(Compaction {
+            database: name.database.clone(),
+            collection_name: meta.name.clone(),
+            collection: meta.id,
+            is_forced: force,
+        });
+        let job = holdfast_meta::Job::new(id, work, self.parts.clock.unix_ms());
+        self.parts.catalog.add_job(&job).await?;
+        Ok(id)
     }
 
+    /// Queues the merges that a client wants. Returns the id of their compaction, if there are any.
+    async fn plan_compaction(
+        &self,
+        meta: &CollectionMeta,
+        force: bool,
+    ) -> Result<Option<i64>, Failure> {
+        let dead_rows = self.dead_rows().await?;
+        let manifests = self.manifests_of(meta).await?;
+        let mode = if force { Mode::Forced } else { Mode::Requested };
+        let merges = self.worthwhile_merges(meta, &manifests, mode, &dead_rows);
+        if merges.is_empty() {
+            return Ok(None);
+        }
+        let id = self.add_compaction(meta, Requester::Client, merges).await?;
+        self.merge_work.wake();
+        Ok(id)
+    }
+
+    /// Waits for the merges of a client's compaction. If an earlier coordinator planned them, what is
+    /// left is planned again.
+    pub(crate) async fn run_compaction(
+        &self,
+        work: &Compaction,
+        claim: &Claim,
+    ) -> Result<(), Failure> {
+        let mut id = plan_of(claim.job());
+        while self.compactions.lock().progress(id).plans.is_empty() {
+            let snapshot = self.parts.catalog.snapshot();
+            let meta = snapshot.require_collection(work.collection)?;
+            if let Some(planned) = self.plan_compaction(meta, work.is_forced).await? {
+                id = planned;
+                claim.add_to_checkpoint(&[id.unsigned_abs()]).await?;
+            } else if self.compactions.lock().unfinished(meta.id).is_none() {
+                return Ok(());
+            } else {
+                // The loop has taken its segments first.
+                tokio::time::sleep(LOOK_PERIOD).await;
+            }
+        }
+        let mut saved = 0;
+        loop {
+            let progress = self.compactions.lock().progress(id);
+            if progress.executing == 0 {
+                let mut plans = progress.plans.into_iter();
+                return plans.try_for_each(|plan| match plan.state {
+                    Some(MergeState::Failed(why)) => Err(Failure::internal(why)),
+                    Some(MergeState::Waiting(_) | MergeState::Running(_) | MergeState::Done(_))
+                    | None => Ok(()),
+                });
+            }
+            let (done, all) = (progress.completed, progress.plans.len() as u64);
+            if done > saved && claim.save(|job| job.set_percent(done, all)).await.is_ok() {
+                saved = done;
+            }
+            tokio::time::sleep(LOOK_PERIOD).await;
+        }
+    }
+
+    /// The progress of a compaction, also of one that an earlier coordinator accepted. An unknown one
+    /// counts as done without any merge, so that a client does not wait for it forever.
     pub(crate) async fn compaction_progress(&self, id: i64) -> Result<CompactionProgress, Failure> {
-        Ok(self.compactions.lock().progress(id))
+        let mut progress = self.compactions.lock().progress(id);
+        if progress.plans.is_empty()
+            && id > 0
+            && let Some(job) = self.parts.catalog.job(id).await?
+            && let Work::Compaction(_) = job.work
+        {
+            progress = self.compactions.lock().progress(plan_of(&job));
+            progress.executing = progress.executing.max((!job.has_ended()).into());
+        }
+        Ok(progress)
     }
 
     pub(crate) async fn compactions(
@@ -287,4 +359,9 @@ impl CoordinatorService {
         let collection = self.resolve(name)?.id;
         Ok(self.compactions.lock().progress_of(collection))
     }
+}
+
+/// The compaction that has the merges of a job: its own, or the one that was planned for it last.
+pub(crate) fn plan_of(job: &holdfast_meta::Job) -> i64 {
+    job.checkpoint.last().map_or(job.id, |id| id.cast_signed())
 }

@@ -1,21 +1,21 @@
 //! The coordinator's components and its loops.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use holdfast_access::Access;
 use holdfast_backup::{OpenLocation, OwnBackups};
 use holdfast_index::GraphBuilder;
+use holdfast_jobs::Executor;
 use holdfast_meta::{Catalog, CollectionMeta};
 use holdfast_node_api::{QueryNode, StreamNode, Worker, coordinator::CollectionName};
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
 use holdfast_storage::{Manifest, Manifests, Store, gc::Pins};
-use holdfast_types::{ChannelId, CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp};
+use holdfast_types::{
+    ChannelId, CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp, backup::BackupJob,
+};
 use parking_lot::Mutex;
 
-use crate::{
-    backups::BackupJobs, compactions::Compactions, failures::Failures, options::Options,
-    worklist::Worklist,
-};
+use crate::{compactions::Compactions, failures::Failures, options::Options, worklist::Worklist};
 
 /// How long the reading of a manifest waits for an object store that is down.
 const MANIFEST_WAIT: Duration = Duration::from_secs(1);
@@ -72,7 +72,10 @@ pub struct CoordinatorService {
     pub(crate) compactions: Mutex<Compactions>,
     /// Objects that are needed although no manifest lists them.
     pub(crate) pins: Pins,
-    pub(crate) backup_jobs: BackupJobs,
+    /// The last answers to reads about backups, the newest first.
+    pub(crate) backup_reads: Mutex<VecDeque<BackupJob>>,
+    /// Held while a task about backups is started, so that the same one is not started twice.
+    pub(crate) start_lock: tokio::sync::Mutex<()>,
     /// The backups in the server's own store.
     pub(crate) own_backups: OwnBackups,
     /// Held during a restore, so that whatever is unfinished then was interrupted.
@@ -109,7 +112,8 @@ impl CoordinatorService {
             index_failures: Mutex::new(Failures::new(min, max)),
             merge_failures: Mutex::new(Failures::new(min, max)),
             compactions: Mutex::default(),
-            backup_jobs: BackupJobs::new(parts.clock.unix_ms()),
+            backup_reads: Mutex::default(),
+            start_lock: tokio::sync::Mutex::default(),
             own_backups: OwnBackups::new(Arc::clone(&parts.store), pins.clone()),
             pins,
             restore_lock: tokio::sync::Mutex::default(),
@@ -121,18 +125,34 @@ impl CoordinatorService {
     }
 
     /// Schedules index builds and merges, finishes undone work, deletes unreachable objects, and
-    /// carries out tasks about backups, until `shutdown`.
+    /// runs jobs other than imports, until `shutdown`.
     ///
-    /// A running job is then abandoned. It has either committed, or left only objects that no
-    /// manifest names.
+    /// A running build or merge is then abandoned. It has either committed, or left only objects that
+    /// no manifest names. Jobs go on under the next coordinator.
     pub async fn run(self: Arc<Self>, shutdown: Shutdown) {
+        self.run_with(Vec::new(), shutdown).await;
+    }
+
+    /// Like [`Self::run`], and also runs the jobs whose work these executors do.
+    pub async fn run_with(
+        self: Arc<Self>,
+        mut executors: Vec<Arc<dyn Executor>>,
+        shutdown: Shutdown,
+    ) {
+        executors.push(Arc::clone(&self) as Arc<dyn Executor>);
+        let (catalog, clock) = (
+            Arc::clone(&self.parts.catalog),
+            Arc::clone(&self.parts.clock),
+        );
+        let stop = shutdown.token();
         tokio::join!(
             self.build_indexes(&shutdown),
             self.merge_segments(&shutdown),
             self.run_reconciliation(&shutdown),
             self.delete_unreachable_objects(&shutdown),
             self.follow_manifests(&shutdown),
-            self.run_backup_jobs(&shutdown),
+            stop.run_until_cancelled(self.remove_remains()),
+            holdfast_jobs::run(catalog, clock, executors, &shutdown),
         );
     }
 

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Maximum size of a request. It is decoded before its sender is known, and tasks are small.
-const REQUEST_BYTES_MAX: usize = 1 << 20;
+pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 type Answer = Result<Response<pb::Job>, Status>;
 
@@ -98,7 +98,7 @@ fn names_of_task(task: &pb::Task) -> Names {
     }
 }
 
-fn names_of_job(job: &pb::JobId) -> Names {
+pub(crate) fn names_of_job(job: &pb::JobId) -> Names {
     Names {
         subject: format!("job {}", job.id),
         ..Names::default()

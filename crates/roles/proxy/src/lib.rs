@@ -24,6 +24,7 @@
 //! | [`imports`] | bulk imports                                                                   |
 //! | [`info`]    | flush, compaction, statistics, segments, components of the server              |
 //! | [`backups`] | calls of operators about backups                                               |
+//! | [`jobs`]    | calls of operators about jobs                                                  |
 //! | [`model_waits`] | limits the memory of calls that wait for a model server                    |
 //! | [`metrics`] | metrics                                                                        |
 
@@ -37,6 +38,7 @@ mod fakes;
 mod grpc;
 mod imports;
 mod info;
+mod jobs;
 mod metered;
 mod metrics;
 mod model_waits;

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_backup::testing::Folders;
 use holdfast_coordinator::CoordinatorService;
-use holdfast_meta::{DEFAULT_DATABASE, NewCollection};
+use holdfast_meta::{DEFAULT_DATABASE, JobState, NewCollection, Work};
 use holdfast_node_api::{Coordinator, StreamNode, coordinator::CollectionName};
 use holdfast_runtime::{Clock, Shutdown, SystemClock};
 use holdfast_testkit::{Change, Model, Rig, Settings, until};
@@ -159,6 +159,34 @@ impl World {
             BackupOutcome::Done(report) => report,
             BackupOutcome::Failed { code, message } => panic!("{code}: {message}"),
         }
+    }
+
+    /// Has the next coordinator find the last task as if the one before had crashed just before it
+    /// saved the outcome. Returns the first report and the second.
+    async fn repeat_last_task(&mut self) -> [BackupReport; 2] {
+        self.stop_coordinator().await;
+        let catalog = Arc::clone(&self.rig.catalog);
+        let job = catalog.jobs().await.unwrap().pop().unwrap();
+        let first = catalog.backup_job(&job).await.unwrap().unwrap();
+        let unsaved = catalog.update_job(&job, |job| {
+            (job.state, job.ended_ms) = (JobState::Running, None);
+        });
+        assert!(matches!(
+            unsaved.await.unwrap().unwrap().work,
+            Work::Backup(..)
+        ));
+        self.start_coordinator().await;
+        let mut second = None;
+        until("the task ends again", async || {
+            let job = catalog.job(job.id).await.unwrap().unwrap();
+            second = catalog.backup_job(&job).await.unwrap().unwrap().outcome;
+            second.is_some()
+        })
+        .await;
+        [first.outcome, second].map(|outcome| match outcome.unwrap() {
+            BackupOutcome::Done(report) => report,
+            BackupOutcome::Failed { message, .. } => panic!("{message}"),
+        })
     }
 
     /// A name in the server's own store, or in a folder.
@@ -372,6 +400,40 @@ fn random_histories_with_backups_of_shards_and_partitions_are_exact() {
             ..Settings::default()
         },
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_task_whose_outcome_was_not_saved_takes_effect_once() {
+    let mut world = World::new(Settings::default()).await;
+    world.put(&[1, 2]).await;
+    for own in [true, false] {
+        world.back_up(&[], own).await;
+        let [first, second] = world.repeat_last_task().await;
+        assert_eq!(first.backups, second.backups);
+    }
+    let backup = world.backups[1].0.clone();
+    let mut restored = Vec::new();
+    for _ in 0..2 {
+        let id = world.restore(&backup, "things").await;
+        let [first, second] = world.repeat_last_task().await;
+        assert_eq!(
+            (first.restored, world.id_of("things")),
+            (second.restored, id)
+        );
+        restored.push(id);
+    }
+    let undo = BackupTask::Undo {
+        database: DEFAULT_DATABASE.to_owned(),
+        collection: "things".to_owned(),
+    };
+    world.run(undo).await;
+    let [first, second] = world.repeat_last_task().await;
+    assert_eq!(first.restored, second.restored);
+    assert_eq!(world.id_of("things"), restored[0]);
+    world.run(BackupTask::Delete(backup)).await;
+    world.repeat_last_task().await;
+    world.stop_coordinator().await;
+    world.rig.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

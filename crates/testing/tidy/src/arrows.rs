@@ -186,6 +186,11 @@ pub const ARROWS: &[(&str, &[&str])] = &[
     ),
     // The clients of model servers, which rank texts and turn them into vectors.
     ("holdfast-models", &["holdfast-types", "holdfast-runtime"]),
+    // Runs jobs. A separate crate, because both the coordinator and the proxy do their work.
+    (
+        "holdfast-jobs",
+        &["holdfast-types", "holdfast-runtime", "holdfast-meta"],
+    ),
     // The members of the cluster. What a process does with the list is decided elsewhere.
     (
         "holdfast-members",
@@ -313,6 +318,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
             "holdfast-storage",
             "holdfast-backup",
             "holdfast-access",
+            "holdfast-jobs",
             "holdfast-scan",
             "holdfast-node-api",
         ],
@@ -331,6 +337,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
             "holdfast-proto",
             "holdfast-meta",
             "holdfast-access",
+            "holdfast-jobs",
             "holdfast-node-api",
             "holdfast-models",
             "holdfast-row-files",

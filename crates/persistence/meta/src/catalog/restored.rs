@@ -239,6 +239,20 @@ impl Catalog {
         }))
     }
 
+    /// The collection whose name a restored one has taken, if it still exists.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn replaced_by(
+        &self,
+        id: CollectionId,
+    ) -> Result<Option<Arc<CollectionMeta>>, Failure> {
+        match self.read::<Replaced>(&keys::replaced(id)).await? {
+            Some((record, _)) => self.latest(record.collection).await,
+            None => Ok(None),
+        }
+    }
+
     /// Exchanges a collection that was restored in place with its previous state, which gets its
     /// name and aliases back, and those that were created since. The restored one is kept as
     /// `restored_name`.

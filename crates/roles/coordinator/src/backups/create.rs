@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use holdfast_backup::{Backup, Lifecycle, Location, Progress};
+use holdfast_jobs::Claim;
 use holdfast_types::{
-    Failure,
+    Code, Failure,
     backup::{BackupName, BackupReport, NewBackup},
 };
 
@@ -19,11 +20,22 @@ impl CoordinatorService {
         &self,
         new: &NewBackup,
         progress: &Progress,
+        claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         let BackupName { location, name } = &new.backup;
-        let (backup, note) = match location.as_str() {
-            OWN_STORE => (self.create_own_backup(new, progress).await?, None),
-            _ => self.create_copied_backup(new, progress).await?,
+        let made = match location.as_str() {
+            OWN_STORE => {
+                let made = self.create_own_backup(new, progress, claim).await;
+                made.map(|backup| (backup, None))
+            }
+            _ => self.create_copied_backup(new, progress, claim).await,
+        };
+        let (backup, note) = match made {
+            Err(failure) if claim.is_resumed() => {
+                let made = self.made_before(&new.backup, claim).await;
+                (made.ok_or(failure)?, None)
+            }
+            made => made?,
         };
         let summary = backup.summary();
         tracing::info!(
@@ -42,6 +54,7 @@ impl CoordinatorService {
         &self,
         new: &NewBackup,
         progress: &Progress,
+        claim: &Claim,
     ) -> Result<(Backup, Option<String>), Failure> {
         let BackupName { location, name } = &new.backup;
         let (locations, place) = (Arc::clone(&self.parts.locations), location.clone());
@@ -55,6 +68,7 @@ impl CoordinatorService {
         }
         progress.enter("reading the state");
         let PinnedState { state, pins } = self.state_now(new).await?;
+        claim.add_to_checkpoint(&[state.ts.0]).await?;
         let store = &self.parts.store;
         let made = location.complete(&begun, &state, store, progress).await;
         drop(pins);
@@ -91,9 +105,18 @@ impl CoordinatorService {
         &self,
         BackupName { location, name }: &BackupName,
         progress: &Progress,
+        claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         let location = self.open_location(location).await?;
-        let deleted = location.delete(name, progress).await?;
+        let deleted = match location.delete(name, progress).await {
+            Err(gone) if gone.code == Code::InvalidArgument && claim.is_resumed() => {
+                return Ok(BackupReport {
+                    notes: vec![format!("after an interruption: {gone}")],
+                    ..BackupReport::default()
+                });
+            }
+            deleted => deleted?,
+        };
         tracing::info!(
             backup = name,
             location = location.name(),

@@ -1,6 +1,7 @@
 //! Backups in the server's own store.
 
 use holdfast_backup::{Backup, Progress};
+use holdfast_jobs::Claim;
 use holdfast_types::{Failure, backup::NewBackup};
 
 use super::state::PinnedState;
@@ -12,8 +13,9 @@ impl CoordinatorService {
         &self,
         new: &NewBackup,
         progress: &Progress,
+        claim: &Claim,
     ) -> Result<Backup, Failure> {
-        let made = self.try_own_backup(new, progress).await;
+        let made = self.try_own_backup(new, progress, claim).await;
         if made.is_err()
             && let Err(error) = self.own_backups.withdraw_others().await
         {
@@ -26,10 +28,12 @@ impl CoordinatorService {
         &self,
         new: &NewBackup,
         progress: &Progress,
+        claim: &Claim,
     ) -> Result<Backup, Failure> {
         let making = self.own_backups.begin(&new.backup.name).await?;
         progress.enter("reading the state");
         let PinnedState { state, pins } = self.state_now(new).await?;
+        claim.add_to_checkpoint(&[state.ts.0]).await?;
         let made = self.own_backups.complete(making, &state, pins, progress);
         made.await
     }

@@ -7,6 +7,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use holdfast_backup::{BackedUpCollection, Backup, Import, ImportTarget, Location, Progress};
+use holdfast_jobs::Claim;
 use holdfast_meta::{
     AliasChanges, CollectionMeta, DatabaseMeta, LoadSpec, NameOf,
     RestoredCollection as Unpublished, check_name,
@@ -18,7 +19,7 @@ use holdfast_types::{
     limits::MAX_NAME_LENGTH,
 };
 
-use super::{restore_users, users_of};
+use super::{restore_users, resume::note_copies, users_of};
 use crate::CoordinatorService;
 
 /// How long a restore waits until query-nodes answer for the collection. After that they go on.
@@ -37,13 +38,19 @@ impl CoordinatorService {
         &self,
         restore: &Restore,
         progress: &Progress,
+        claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         // Whatever is unfinished while this is held belongs to nobody.
         let _one_at_a_time = self.restore_lock.lock().await;
         self.give_up_unfinished().await?;
         let location = self.open_location(&restore.backup.location).await?;
         let backup = location.read(&restore.backup.name).await?;
+        let mut report = BackupReport {
+            source_logins: Some(backup.logins),
+            ..BackupReport::default()
+        };
         let selected = select(&backup, restore)?;
+        let selected = self.skip_published(selected, &mut report, claim).await?;
         // Before hours of copying, and not only after it.
         for Selected { to, .. } in &selected {
             check_name(NameOf::Database, &to.database)?;
@@ -64,10 +71,6 @@ impl CoordinatorService {
         let _pin = self.pins.objects(objects);
         let points = self.points_after(backup.ts).await?;
         let mut ready: Vec<(Selected<'_>, CollectionMeta)> = Vec::with_capacity(selected.len());
-        let mut report = BackupReport {
-            source_logins: Some(backup.logins),
-            ..BackupReport::default()
-        };
         for selected in selected {
             let imported = self.import(&location, &backup, &selected, &points, progress);
             let (meta, note) = imported.await?;
@@ -75,6 +78,7 @@ impl CoordinatorService {
             ready.push((selected, meta));
         }
         progress.enter("publishing");
+        note_copies(&ready, claim).await?;
         let access = &self.parts.access;
         if restore.scope.is_none() && backup.logins == Logins::On {
             access.note_logins().await?;
@@ -112,23 +116,32 @@ impl CoordinatorService {
         }
     }
 
+    /// Undoes the restore of a collection, which is then called `kept`.
     pub(super) async fn undo_restore(
         &self,
         database: &str,
         collection: &str,
+        kept: &str,
     ) -> Result<BackupReport, Failure> {
-        let now = self.hlc.next();
-        let kept = name_of_state(collection, "undone", now);
-        let catalog = &self.parts.catalog;
+        let (catalog, now) = (&self.parts.catalog, self.hlc.next());
         let undone = catalog
-            .undo_restore(database, collection, &kept, now)
+            .undo_restore(database, collection, kept, now)
             .await?;
         let name = CollectionName {
             database: database.to_owned(),
             collection: collection.to_owned(),
         };
-        let mut notes = about_aliases(&name, &undone.aliases);
-        // This must not fail any more: a second attempt would undo the restore before this one.
+        let notes = about_aliases(&name, &undone.aliases);
+        Ok(self.report_undone(name, kept.to_owned(), notes).await)
+    }
+
+    /// This must not fail: an operator who tried again would undo the restore before this one.
+    pub(super) async fn report_undone(
+        &self,
+        name: CollectionName,
+        kept: String,
+        mut notes: Vec<String>,
+    ) -> BackupReport {
         let rows = match self.statistics(&name, None).await {
             Ok(counted) => counted.rows,
             Err(failure) => {
@@ -136,29 +149,25 @@ impl CoordinatorService {
                 0
             }
         };
-        Ok(BackupReport {
+        BackupReport {
             restored: vec![RestoredCollection {
-                database: database.to_owned(),
-                name: undone.meta.name.clone(),
+                database: name.database,
+                name: name.collection,
                 rows,
-                previous: Some(undone.restored.name.clone()),
+                previous: Some(kept),
             }],
             notes,
             ..BackupReport::default()
-        })
+        }
     }
 
-    /// Removes what a restore has left that failed, on trial or not.
-    pub(super) async fn remove_remains(&self) -> Result<(), Failure> {
+    /// Removes what restores have left that failed or were interrupted, on trial or not.
+    pub(crate) async fn remove_remains(&self) {
         let _one_at_a_time = self.restore_lock.lock().await;
-        self.drop_trials().await?;
-        self.give_up_unfinished().await
-    }
-
-    /// Removes the data of restores that a crash or a failure interrupted.
-    pub(super) async fn give_up_unfinished_restores(&self) -> Result<(), Failure> {
-        let _one_at_a_time = self.restore_lock.lock().await;
-        self.give_up_unfinished().await
+        let unfinished = self.give_up_unfinished().await;
+        if let Err(error) = unfinished.and(self.drop_trials().await) {
+            tracing::warn!(%error, "the data of an unfinished restore could not be removed yet; the next restore tries again");
+        }
     }
 
     pub(super) async fn give_up_unfinished(&self) -> Result<(), Failure> {
@@ -342,7 +351,7 @@ impl CoordinatorService {
 }
 
 /// The name under which a state of a collection is kept.
-fn name_of_state(collection: &str, what: &str, now: Timestamp) -> String {
+pub(super) fn name_of_state(collection: &str, what: &str, now: Timestamp) -> String {
     let time = now.to_utc();
     let digits: String = time.chars().filter(char::is_ascii_digit).collect();
     let suffix = match now.0 - Timestamp::from_unix_ms(now.unix_ms()).0 {

@@ -14,7 +14,10 @@ use holdfast_types::{
     backup::{BackupName, BackupReport},
 };
 
-use super::{restore::Selected, users_of};
+use super::{
+    restore::{Selected, name_of_state},
+    users_of,
+};
 use crate::{CoordinatorService, properties::TTL};
 
 /// The database of all trials.
@@ -156,7 +159,8 @@ impl CoordinatorService {
                 compared => break compared?,
             }
         };
-        self.undo_restore(DATABASE, name).await?;
+        let kept = name_of_state(name, "undone", self.hlc.next());
+        self.undo_restore(DATABASE, name, &kept).await?;
         Ok(match found {
             Ok(rows) if rows == collection.rows => None,
             Ok(rows) => Some(format!(

@@ -172,6 +172,32 @@ async fn a_forced_compaction_runs_and_its_result_is_indexed() {
 }
 
 #[tokio::test]
+async fn the_next_coordinator_goes_on_with_a_compaction_unless_it_is_cancelled() {
+    for (cancels, state, segments) in [(false, "completed", 1), (true, "cancelled", 2)] {
+        let mut w = World::with(long_periods()).await;
+        let partition = w.collection().await.partitions[0].id;
+        w.store_segments(partition, &[1, 2], |_| {}).await;
+        let id = w.service.compact(&on("c"), true).await.unwrap();
+        if cancels {
+            let job = w.catalog.job(id).await.unwrap().unwrap();
+            w.catalog.cancel_job(&job).await.unwrap();
+        }
+        w.restart().await;
+        let progress = async || w.service.compaction_progress(id).await.unwrap();
+        assert_eq!(progress().await.executing, 1);
+        let running = w.run();
+        eventually("it has ended", async || progress().await.executing == 0).await;
+        assert_eq!(progress().await.completed, u64::from(!cancels));
+        assert_eq!(
+            w.catalog.job(id).await.unwrap().unwrap().state_name(),
+            state
+        );
+        assert_eq!(w.segments().await.len(), segments);
+        running.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn small_segments_are_merged_without_being_asked() {
     let w = World::with(long_periods()).await;
     let partition = w.collection().await.partitions[0].id;

@@ -1,6 +1,6 @@
 //! The calls that start imports and tell how far they are.
 
-use holdfast_meta::{FormatLevel, Import, ImportFile, ImportState, KEY_BLOCK_ROWS};
+use holdfast_meta::{FormatLevel, Import, ImportFile, Job, JobState, KEY_BLOCK_ROWS, Work};
 use holdfast_proto::{
     kv::pair,
     milvus::{common, milvus},
@@ -9,7 +9,7 @@ use holdfast_proto::{
 use holdfast_row_files::{Form, NAME_BYTES_MAX};
 use holdfast_types::{Code, Failure, Timestamp};
 
-use super::{open, options::Options};
+use super::{import_of, open, options::Options};
 use crate::{
     Proxy, read::plan::unsupported, resolve, session::Caller, write::row_router::RowRouter,
 };
@@ -45,9 +45,9 @@ pub(crate) async fn start(
     check_level(proxy.snapshot().format_level(), &request.files, &options)?;
     let database = caller.database(&request.db_name);
     open(proxy, database, &request.files[0]).await?;
-    let (imports, _) = proxy.catalog.imports().await?;
-    let unfinished = imports.iter().filter(|found| !found.import.has_ended());
-    if unfinished.count() >= limits.unfinished_max {
+    let mut jobs = proxy.catalog.jobs().await?;
+    jobs.retain(|job| !job.has_ended() && import_of(&job.work).is_some());
+    if jobs.len() >= limits.unfinished_max {
         return Err(Failure::new(
             Code::QuotaExceeded,
             format!(
@@ -62,27 +62,24 @@ pub(crate) async fn start(
         ..ImportFile::default()
     };
     let import = Import {
-        id: proxy.catalog.allocate_ids(1).await?,
         database: database.to_owned(),
         collection_name: meta.name.clone(),
         partition: request.partition_name,
         collection: meta.id,
         files: request.files.into_iter().map(file).collect(),
-        state: ImportState::Pending,
-        percent: 0,
+        is_checked: false,
         rows: 0,
         keys: Vec::new(),
-        created_ms,
-        ended_ms: None,
         deadline_ms: options.timeout_ms.map(|ms| created_ms.saturating_add(ms)),
         separator: options.csv.separator,
         null_key: options.csv.null_key,
-        starts: 0,
     };
-    proxy.catalog.add_import(&import).await?;
+    let id = proxy.catalog.allocate_ids(1).await?;
+    let job = Job::new(id, Work::Import(import), created_ms);
+    proxy.catalog.add_job(&job).await?;
     Ok(milvus::ImportResponse {
         status: Some(status::ok()),
-        tasks: vec![import.id],
+        tasks: vec![id],
     })
 }
 
@@ -110,15 +107,16 @@ pub(crate) async fn state(
     caller: &Caller,
     request: milvus::GetImportStateRequest,
 ) -> Result<milvus::GetImportStateResponse, Failure> {
-    let found = proxy.catalog.import(request.task).await?;
-    let found = found.filter(|found| is_visible(caller, &found.import));
+    let job = proxy.catalog.job(request.task).await?;
+    let found = job.as_ref().and_then(with_import);
+    let found = found.filter(|(_, import)| is_visible(caller, import));
     let found = found.ok_or_else(|| {
         Failure::invalid(format!(
             "there is no import {}, or it ended long ago",
             request.task
         ))
     })?;
-    Ok(answer(&found.import))
+    Ok(answer(found))
 }
 
 /// Lists the imports of a database or a collection, the latest first.
@@ -132,9 +130,9 @@ pub(crate) async fn list(
         name => Some(resolve::collection(proxy, caller, &request.db_name, name)?.id),
     };
     let database = caller.database(&request.db_name);
-    let (imports, _) = proxy.catalog.imports().await?;
-    let imports = imports.iter().rev().map(|found| &found.import);
-    let imports = imports.filter(|import| match collection {
+    let jobs = proxy.catalog.jobs().await?;
+    let imports = jobs.iter().rev().filter_map(with_import);
+    let imports = imports.filter(|(_, import)| match collection {
         Some(collection) => import.collection == collection,
         None => import.database == database && is_visible(caller, import),
     });
@@ -159,12 +157,16 @@ fn is_visible(caller: &Caller, import: &Import) -> bool {
     caller.sees_database(database) && principal.sees_collection(database, collection_name)
 }
 
-fn answer(import: &Import) -> milvus::GetImportStateResponse {
-    let (state, reason) = match &import.state {
-        ImportState::Pending => (common::ImportState::ImportPending, ""),
-        ImportState::Checking | ImportState::Writing => (common::ImportState::ImportStarted, ""),
-        ImportState::Completed => (common::ImportState::ImportCompleted, ""),
-        ImportState::Failed(reason) => (common::ImportState::ImportFailed, reason.as_str()),
+fn with_import(job: &Job) -> Option<(&Job, &Import)> {
+    Some((job, import_of(&job.work)?))
+}
+
+fn answer((job, import): (&Job, &Import)) -> milvus::GetImportStateResponse {
+    let (state, reason) = match &job.state {
+        JobState::Pending => (common::ImportState::ImportPending, ""),
+        JobState::Running => (common::ImportState::ImportStarted, ""),
+        JobState::Completed => (common::ImportState::ImportCompleted, ""),
+        JobState::Failed { reason, .. } => (common::ImportState::ImportFailed, reason.as_str()),
     };
     let names: Vec<&str> = import.files.iter().map(|file| &*file.name).collect();
     let bytes: u64 = import.files.iter().map(|file| file.bytes).sum();
@@ -173,14 +175,13 @@ fn answer(import: &Import) -> milvus::GetImportStateResponse {
         ("files", names.join(",")),
         ("collection", import.collection_name.clone()),
         ("partition", import.partition.clone()),
-        ("progress_percent", import.percent.to_string()),
+        ("progress_percent", job.percent.to_string()),
         ("failed_reason", reason.to_owned()),
         ("total_rows", import.rows_total().to_string()),
         ("file_size", bytes.to_string()),
         (
             "complete_time",
-            import
-                .ended_ms
+            job.ended_ms
                 .map_or(String::new(), |ms| Timestamp::from_unix_ms(ms).to_utc()),
         ),
     ];
@@ -190,10 +191,10 @@ fn answer(import: &Import) -> milvus::GetImportStateResponse {
         row_count: signed(import.rows),
         id_list: key_ranges(import),
         infos: infos.map(|(key, value)| pair(key, value)).into(),
-        id: import.id,
+        id: job.id,
         collection_id: import.collection.0,
         segment_ids: Vec::new(),
-        create_ts: signed(import.created_ms / 1_000),
+        create_ts: signed(job.created_ms / 1_000),
     }
 }
 
@@ -240,22 +241,17 @@ mod tests {
             ..ImportFile::default()
         };
         let mut import = Import {
-            id: 1,
             database: "default".to_owned(),
             collection_name: "books".to_owned(),
             partition: String::new(),
             collection: CollectionId(7),
             files: vec![file(10, false), file(5, false), file(4, true)],
-            state: ImportState::Completed,
-            percent: 100,
+            is_checked: true,
             rows: 19,
             keys: vec![1_000, 900_000_000],
-            created_ms: 1,
-            ended_ms: Some(2),
             deadline_ms: None,
             separator: b',',
             null_key: String::new(),
-            starts: 0,
         };
         assert_eq!(key_ranges(&import), [1_000, 1_015]);
         import.files.push(file(KEY_BLOCK_ROWS, false));

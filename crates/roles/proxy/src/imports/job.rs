@@ -3,7 +3,8 @@
 
 use std::{ops::Range, sync::Arc};
 
-use holdfast_meta::{Import, ImportFile, ImportState, KEY_BLOCK_ROWS, StoredImport};
+use holdfast_jobs::Claim;
+use holdfast_meta::{Import, ImportFile, Job, KEY_BLOCK_ROWS, Work};
 use holdfast_row_files::{CsvOptions, Memory, Piece, Source, groups, name_of, read};
 use holdfast_types::{CollectionSchema, Failure, FunctionKind};
 use tokio::{sync::mpsc, task::JoinHandle};
@@ -22,57 +23,67 @@ const SAVE_PERIOD_MS: u64 = 1_000;
 const FILES_PER_PERIOD: u64 = 32;
 
 /// An import that is being carried out.
-pub(super) struct Job<'j> {
+pub(super) struct Importing<'j> {
     proxy: &'j Proxy,
-    stored: &'j mut StoredImport,
-    paid: Arc<Paid>,
+    claim: &'j Claim,
+    import: Import,
+    percent: u32,
+    paid: &'j Arc<Paid>,
     saved_ms: u64,
 }
 
-impl<'j> Job<'j> {
-    pub(super) fn new(proxy: &'j Proxy, stored: &'j mut StoredImport, paid: Arc<Paid>) -> Self {
-        Self {
+impl<'j> Importing<'j> {
+    pub(super) fn new(
+        proxy: &'j Proxy,
+        claim: &'j Claim,
+        job: Job,
+        paid: &'j Arc<Paid>,
+    ) -> Result<Self, Failure> {
+        let Work::Import(import) = job.work else {
+            return Err(Failure::internal(format!("job {} is no import", job.id)));
+        };
+        Ok(Self {
             proxy,
-            stored,
+            claim,
+            import,
+            percent: job.percent,
             paid,
             saved_ms: 0,
-        }
+        })
     }
 
     /// Goes on with the import until it is completed.
     pub(super) async fn run(mut self) -> Result<(), Failure> {
-        let names = self.stored.import.files.iter().map(|file| &*file.name);
+        let outcome = self.check_and_write().await;
+        // Also after a failure, whose reason says how many rows stay.
+        outcome.and(self.save_now().await)
+    }
+
+    async fn check_and_write(&mut self) -> Result<(), Failure> {
+        let names = self.import.files.iter().map(|file| &*file.name);
         let groups = groups(&names.collect::<Vec<_>>());
-        if self.stored.import.state == ImportState::Pending {
-            self.stored.import.state = ImportState::Checking;
-            self.save_now().await?;
-        }
-        if self.stored.import.state == ImportState::Checking {
+        if !self.import.is_checked {
             for group in &groups {
                 self.check(group.clone()).await?;
             }
             self.take_keys().await?;
-            self.stored.import.state = ImportState::Writing;
+            self.import.is_checked = true;
             self.save_now().await?;
         }
         let mut begin = 0;
         for group in groups {
-            let end = begin + self.stored.import.files[group.start].rows;
-            if self.stored.import.rows < end {
+            let end = begin + self.import.files[group.start].rows;
+            if self.import.rows < end {
                 self.write(group, begin).await?;
             }
             begin = end;
         }
-        let import = &mut self.stored.import;
-        import.state = ImportState::Completed;
-        import.percent = 100;
-        import.ended_ms = Some(self.proxy.clock.unix_ms());
-        self.save_now().await
+        Ok(())
     }
 
     /// Reads a group of files and checks its rows, unless that was done.
     async fn check(&mut self, group: Range<usize>) -> Result<(), Failure> {
-        let import = &self.stored.import;
+        let import = &self.import;
         if !import.files[group.start].version.is_empty() {
             return Ok(());
         }
@@ -83,33 +94,33 @@ impl<'j> Job<'j> {
         while let Some(piece) = pieces.next().await {
             self.check_deadline()?;
             let rows = Rows {
+                job: self.claim.job().id,
                 file: &name,
                 first: piece.first,
                 piece,
             };
-            has_keys |= rows.check(self.proxy, &self.stored.import).await?;
+            has_keys |= rows.check(self.proxy, &self.import).await?;
         }
         let rows = pieces.end().await?;
-        let import = &mut self.stored.import;
+        let import = &mut self.import;
         for (file, source) in import.files[group.clone()].iter_mut().zip(&sources) {
             source.version().clone_into(&mut file.version);
             file.bytes = source.bytes();
         }
         let first = &mut import.files[group.start];
         (first.rows, first.has_keys) = (rows, has_keys);
-        import.starts = 0;
-        import.percent = share(CHECK_PERCENT, group.end as u64, import.files.len() as u64);
+        self.percent = share(CHECK_PERCENT, group.end as u64, import.files.len() as u64);
         self.save().await
     }
 
     /// Takes a key for each row, if the server generates them. They are saved before any row is
     /// written, so that a row has the same key if it is written again.
     async fn take_keys(&mut self) -> Result<(), Failure> {
-        let meta = collection(self.proxy, &self.stored.import)?;
+        let meta = collection(self.proxy, &self.import)?;
         if !meta.schema.primary().auto_id {
             return Ok(());
         }
-        let mut rows = self.stored.import.rows_total();
+        let mut rows = self.import.rows_total();
         let mut keys = Vec::new();
         while rows > 0 {
             let block = rows.min(KEY_BLOCK_ROWS);
@@ -117,14 +128,14 @@ impl<'j> Job<'j> {
             keys.push(self.proxy.catalog.allocate_ids(count).await?);
             rows -= block;
         }
-        self.stored.import.keys = keys;
+        self.import.keys = keys;
         Ok(())
     }
 
     /// Writes the rows of a group of files that are not stored yet. `begin` is the number of its first
     /// row.
     async fn write(&mut self, group: Range<usize>, begin: u64) -> Result<(), Failure> {
-        let import = &self.stored.import;
+        let import = &self.import;
         let files = &import.files[group];
         let sources = self.open(files).await?;
         let mut both = files.iter().zip(&sources);
@@ -142,17 +153,16 @@ impl<'j> Job<'j> {
             self.check_deadline()?;
             let (first, count) = (begin + piece.first, u64::from(piece.rows));
             let rows = Rows {
+                job: self.claim.job().id,
                 file: &name,
                 first,
                 piece,
             };
-            rows.write(self.proxy, &self.stored.import, &self.paid)
-                .await?;
-            let import = &mut self.stored.import;
+            rows.write(self.proxy, &self.import, self.paid).await?;
+            let import = &mut self.import;
             import.rows = first + count;
-            import.starts = 0;
             let written = share(100 - CHECK_PERCENT, import.rows, import.rows_total());
-            import.percent = (share(CHECK_PERCENT, 1, 1) + written).min(99);
+            self.percent = (share(CHECK_PERCENT, 1, 1) + written).min(99);
             match asks_model {
                 // A piece that is written again would be paid for again.
                 true => self.save_now().await?,
@@ -166,14 +176,14 @@ impl<'j> Job<'j> {
         let mut sources = Vec::with_capacity(files.len());
         for file in files {
             self.check_deadline()?;
-            sources.push(open(self.proxy, &self.stored.import.database, &file.name).await?);
+            sources.push(open(self.proxy, &self.import.database, &file.name).await?);
         }
         Ok(sources)
     }
 
     fn check_deadline(&self) -> Result<(), Failure> {
         let now = self.proxy.clock.unix_ms();
-        match self.stored.import.deadline_ms {
+        match self.import.deadline_ms {
             Some(deadline) if now > deadline => Err(Failure::invalid(
                 "options.timeout: the import took longer, and was ended",
             )),
@@ -184,7 +194,7 @@ impl<'j> Job<'j> {
     /// Saves how far the import is, but not each time.
     async fn save(&mut self) -> Result<(), Failure> {
         let now = self.proxy.clock.unix_ms();
-        let periods = 1 + self.stored.import.files.len() as u64 / FILES_PER_PERIOD;
+        let periods = 1 + self.import.files.len() as u64 / FILES_PER_PERIOD;
         if now.saturating_sub(self.saved_ms) < periods * SAVE_PERIOD_MS {
             return Ok(());
         }
@@ -193,7 +203,13 @@ impl<'j> Job<'j> {
 
     async fn save_now(&mut self) -> Result<(), Failure> {
         self.saved_ms = self.proxy.clock.unix_ms();
-        self.proxy.catalog.save_import(self.stored).await
+        let saved = self.claim.save(|job| {
+            let work = Work::Import(self.import.clone());
+            if job.work != work {
+                (job.work, job.percent, job.starts) = (work, self.percent, 0);
+            }
+        });
+        saved.await.map(drop)
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_jobs::{is_temporary, logged};
 use holdfast_meta::{CollectionMeta, Import, KEY_BLOCK_ROWS, collection_not_found};
 use holdfast_row_files::Piece;
-use holdfast_types::{Code, Failure};
+use holdfast_types::Failure;
 
 use crate::{
     Proxy,
@@ -23,29 +24,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The number of a request is the first row and, in these lower bits, how many follow.
 const COUNT_BITS: u32 = 16;
 
-/// Whether something that failed in this way can succeed later.
-pub(super) fn is_temporary(code: Code) -> bool {
-    matches!(
-        code,
-        Code::RateLimited
-            | Code::QuotaExceeded
-            | Code::NotOwner
-            | Code::Unavailable
-            | Code::DeadlineExceeded
-            | Code::OutcomeUnknown
-            | Code::Conflict
-    )
-}
-
-/// What the log may say of a failure. The reason why a file is refused quotes its rows, and so may the
-/// complaint of a model server. Those are for whoever may ask for the state of the import.
-pub(super) fn logged(failure: &Failure) -> &str {
-    match is_temporary(failure.code) || [Code::Internal, Code::Corrupt].contains(&failure.code) {
-        true => failure.message.split('"').next().unwrap_or_default(),
-        false => failure.code.name(),
-    }
-}
-
 /// The collection of an import as it is now.
 pub(super) fn collection(proxy: &Proxy, import: &Import) -> Result<Arc<CollectionMeta>, Failure> {
     let snapshot = proxy.snapshot();
@@ -57,6 +35,7 @@ pub(super) fn collection(proxy: &Proxy, import: &Import) -> Result<Arc<Collectio
 
 /// The rows of a piece, and the number of the first one among those of all files.
 pub(super) struct Rows<'r> {
+    pub(super) job: i64,
     pub(super) file: &'r str,
     pub(super) piece: Piece,
     pub(super) first: u64,
@@ -86,7 +65,7 @@ impl Rows<'_> {
                 done => return done,
             };
             tracing::debug!(
-                import = import.id,
+                job = self.job,
                 error = logged(&refused),
                 ?pause,
                 "an import waits"
@@ -106,7 +85,7 @@ impl Rows<'_> {
         let ready = self.prepare(proxy, &meta, import, Some(paid)).await?;
         let Ready { parts, _memory, .. } = ready;
         let number = (self.first << COUNT_BITS) | u64::from(self.piece.rows);
-        let request = (import.id.unsigned_abs(), number);
+        let request = (self.job.unsigned_abs(), number);
         send_as(proxy, &meta, parts, None, || request).await?;
         Ok(())
     }

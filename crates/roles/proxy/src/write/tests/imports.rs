@@ -1,7 +1,9 @@
 //! Bulk imports: what reaches the node, and what does when a part of it is repeated.
 
+use std::sync::Arc;
+
 use futures::StreamExt;
-use holdfast_meta::{Import, ImportState, StoredImport};
+use holdfast_meta::{Job, JobState, Work};
 use holdfast_proto::milvus::milvus;
 use holdfast_row_files::{Files, Options, Place};
 use holdfast_runtime::Shutdown;
@@ -11,7 +13,7 @@ use super::{
     node::{NextWrite, Setup, World, world},
     wire::*,
 };
-use crate::imports::calls;
+use crate::imports::{calls, import_of};
 
 /// More than two pieces.
 const ROWS: u64 = 40_000;
@@ -59,22 +61,22 @@ async fn start(world: &World, file: &str) -> Result<i64, Failure> {
 }
 
 /// Carries out imports until this one has ended.
-async fn run(world: &World, id: i64) -> StoredImport {
-    let catalog = &world.proxy.catalog;
-    let (_, revision) = catalog.imports().await.unwrap();
-    let mut changes = catalog.import_changes(revision).await.unwrap();
+async fn run(world: &World, id: i64) -> Job {
+    let proxy = &world.proxy;
+    let (_, mut saved) = proxy.catalog.follow_jobs().await.unwrap();
     let shutdown = Shutdown::new();
-    let running = tokio::spawn(world.proxy.clone().run_imports(shutdown.clone()));
-    let ended = loop {
-        changes.next().await.unwrap().unwrap();
-        let found = catalog.import(id).await.unwrap().unwrap();
-        if found.import.has_ended() {
-            break found;
+    let (catalog, clock) = (Arc::clone(&proxy.catalog), Arc::clone(&proxy.clock));
+    let running = holdfast_jobs::run(catalog, clock, vec![Arc::new(proxy.clone())], &shutdown);
+    let ended = async {
+        loop {
+            let mut jobs = saved.next().await.unwrap().unwrap().into_iter();
+            if let Some(job) = jobs.find(|job| job.id == id && job.has_ended()) {
+                shutdown.trigger();
+                return job;
+            }
         }
     };
-    shutdown.trigger();
-    running.await.unwrap();
-    ended
+    tokio::join!(running, ended).1
 }
 
 /// For each write, its number and its keys.
@@ -92,25 +94,25 @@ async fn rows_that_are_written_again_have_the_same_keys_and_numbers() {
     let lines = (0..ROWS).map(|n| format!("{{\"n\": {n}}}\n"));
     let (world, _dir) = importing(lines).await;
     let id = start(&world, "a.jsonl").await.unwrap();
-    let mut done = run(&world, id).await;
-    assert_eq!(done.import.state, ImportState::Completed);
-    assert_eq!((done.import.rows, done.import.percent), (ROWS, 100));
+    let done = run(&world, id).await;
+    let import = import_of(&done.work).unwrap();
+    assert_eq!(done.state, JobState::Completed);
+    assert_eq!((import.rows, done.percent), (ROWS, 100));
     let first = writes(&world);
     let keys: Vec<Pk> = first.iter().flat_map(|(_, keys)| keys.clone()).collect();
-    let begin = done.import.keys[0];
+    let begin = import.keys[0];
     let expected = (begin..begin + 40_000).map(Pk::Int);
     assert!(keys.into_iter().eq(expected), "consecutive keys in order");
     assert!(first.len() > 2);
 
     // The process ended after it had saved only the first piece.
-    done.import = Import {
-        state: ImportState::Writing,
-        rows: first[0].1.len() as u64,
-        ended_ms: None,
-        ..done.import
-    };
-    let catalog = &world.proxy.catalog;
-    catalog.save_import(&mut done).await.unwrap();
+    let interrupted = world.proxy.catalog.update_job(&done, |job| {
+        (job.state, job.ended_ms) = (JobState::Running, None);
+        if let Work::Import(import) = &mut job.work {
+            import.rows = first[0].1.len() as u64;
+        }
+    });
+    interrupted.await.unwrap();
     run(&world, id).await;
     assert!(writes(&world)[first.len()..] == first[1..]);
 }
@@ -120,7 +122,7 @@ async fn a_wrong_row_is_found_before_any_is_written() {
     let wrong = ["{\"n\": 1}\n".repeat(20_000), "{\"n\": null}\n".to_owned()];
     let (world, _dir) = importing(wrong.into_iter()).await;
     let id = start(&world, "a.jsonl").await.unwrap();
-    let ImportState::Failed(reason) = run(&world, id).await.import.state else {
+    let JobState::Failed { reason, .. } = run(&world, id).await.state else {
         panic!("it has not failed")
     };
     assert!(
@@ -137,8 +139,8 @@ async fn an_import_ends_even_if_the_reason_quotes_a_large_key() {
     let line = format!("{{\"{}\": 1}}\n", "x".repeat(2 << 20));
     let (world, _dir) = importing(std::iter::once(line)).await;
     let id = start(&world, "a.jsonl").await.unwrap();
-    let ended = run(&world, id).await.import;
-    assert!(matches!(ended.state, ImportState::Failed(reason) if reason.len() < 1 << 20));
+    let ended = run(&world, id).await;
+    assert!(matches!(ended.state, JobState::Failed { reason, .. } if reason.len() < 1 << 20));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +148,7 @@ async fn keys_that_rows_bring_are_not_listed_as_generated() {
     for (line, expect) in [("{\"n\": 1}\n", 2), ("{\"id\": 42, \"n\": 1}\n", 0)] {
         let (world, _dir) = importing(std::iter::once(line.to_owned())).await;
         let task = start(&world, "a.jsonl").await.unwrap();
-        assert_eq!(run(&world, task).await.import.state, ImportState::Completed);
+        assert_eq!(run(&world, task).await.state, JobState::Completed);
         let request = milvus::GetImportStateRequest { task };
         let state = calls::state(&world.proxy, &caller(), request).await;
         assert_eq!(state.unwrap().id_list.len(), expect, "{line}");
@@ -159,13 +161,13 @@ async fn an_import_during_which_processes_ended_again_and_again_fails() {
         let (world, _dir) = importing(std::iter::once("{\"n\": 1}\n".to_owned())).await;
         let id = start(&world, "a.jsonl").await.unwrap();
         let catalog = &world.proxy.catalog;
-        let mut stored = catalog.import(id).await.unwrap().unwrap();
-        stored.import.starts = starts;
-        catalog.save_import(&mut stored).await.unwrap();
-        let ended = run(&world, id).await.import;
+        let job = catalog.job(id).await.unwrap().unwrap();
+        let counted = catalog.update_job(&job, |job| job.starts = starts);
+        counted.await.unwrap();
+        let ended = run(&world, id).await;
         match ended.state {
-            ImportState::Failed(reason) => assert!(fails && reason.contains("ended 3 times")),
-            state => assert!(!fails && state == ImportState::Completed, "{state:?}"),
+            JobState::Failed { reason, .. } => assert!(fails && reason.contains("ended 3 times")),
+            state => assert!(!fails && state == JobState::Completed, "{state:?}"),
         }
         assert_eq!(world.requests().is_empty(), fails);
     }
@@ -177,7 +179,7 @@ async fn a_text_that_no_model_takes_is_found_before_a_model_is_asked() {
     let notes = notes(auto(field("id", DataType::Int64)), text("text"));
     let (world, _dir) = importing_into(notes, lines.into_iter()).await;
     let id = start(&world, "a.jsonl").await.unwrap();
-    let ImportState::Failed(reason) = run(&world, id).await.import.state else {
+    let JobState::Failed { reason, .. } = run(&world, id).await.state else {
         panic!("it has not failed")
     };
     assert!(reason.contains("row 1 has none"), "{reason}");
@@ -190,7 +192,7 @@ async fn an_import_waits_while_writes_are_refused() {
     let full = Failure::new(Code::QuotaExceeded, "full");
     world.script([NextWrite::Refuse(full)]);
     let id = start(&world, "a.jsonl").await.unwrap();
-    assert_eq!(run(&world, id).await.import.state, ImportState::Completed);
+    assert_eq!(run(&world, id).await.state, JobState::Completed);
     let writes = writes(&world);
     assert_eq!(writes.len(), 2);
     assert!(writes[0] == writes[1]);

@@ -1,0 +1,260 @@
+//! One job in one process: who may save it, how it is retried, and how it ends.
+
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+
+use futures::FutureExt;
+use holdfast_meta::{Catalog, Job, JobState};
+use holdfast_runtime::{Clock, Shutdown};
+use holdfast_types::{Code, Failure, backup::BackupJob};
+
+use crate::Executor;
+
+/// A job that fails for the moment goes on after pauses that grow up to this one.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Maximum consecutive transient failures without progress.
+const FAILURES_MAX: u32 = 20;
+/// Maximum consecutive processes that end while they run a job that makes no lasting progress.
+const STARTS_MAX: u32 = 3;
+/// How long the end of a process waits for the metadata store.
+const STOP_MAX: Duration = Duration::from_secs(2);
+/// Maximum length of the reason of a failure, in bytes. It may quote a file.
+const REASON_BYTES_MAX: usize = 4 << 10;
+
+/// The right to run a job, until another process claims it.
+pub struct Claim {
+    catalog: Arc<Catalog>,
+    clock: Arc<dyn Clock>,
+    job: Job,
+    /// Whether [`Job::starts`] includes this process.
+    is_counted: bool,
+}
+
+impl Claim {
+    pub(crate) fn new(catalog: Arc<Catalog>, clock: Arc<dyn Clock>, job: &Job) -> Self {
+        Self {
+            catalog,
+            clock,
+            job: job.clone(),
+            is_counted: false,
+        }
+    }
+
+    /// The job as it was when it was claimed.
+    #[must_use]
+    pub fn job(&self) -> &Job {
+        &self.job
+    }
+
+    /// Whether an earlier attempt may have done some of the work, or all of it.
+    #[must_use]
+    pub fn is_resumed(&self) -> bool {
+        self.job.attempt > 1
+    }
+
+    /// Changes the record, and returns it.
+    ///
+    /// # Errors
+    /// `Conflict` if another process has claimed the job; any error of the store.
+    pub async fn save(&self, change: impl Fn(&mut Job)) -> Result<Job, Failure> {
+        let now_ms = self.clock.unix_ms();
+        let saved = self.catalog.update_job(&self.job, |job| {
+            if job.attempt == self.job.attempt && !job.has_ended() {
+                job.saved_ms = now_ms;
+                change(job);
+            }
+        });
+        let lost = || Failure::new(Code::Conflict, "another process runs this job");
+        let saved = saved.await?.filter(|job| job.attempt == self.job.attempt);
+        saved.ok_or_else(lost)
+    }
+
+    /// What this attempt and earlier ones have added to the checkpoint.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn checkpoint(&self) -> Result<Vec<u64>, Failure> {
+        let job = self.catalog.job(self.job.id).await?;
+        Ok(job.map(|job| job.checkpoint).unwrap_or_default())
+    }
+
+    /// Saves what later attempts need to recognise the next step's result.
+    ///
+    /// # Errors
+    /// As [`Self::save`]. The step must not be taken then.
+    pub async fn add_to_checkpoint(&self, values: &[u64]) -> Result<(), Failure> {
+        let add = |job: &mut Job| job.checkpoint.extend(values);
+        self.save(add).await.map(drop)
+    }
+
+    /// Calls `work` with the record as it is then, and again after each transient failure.
+    ///
+    /// # Errors
+    /// A failure that is not transient, or the last of too many without progress.
+    pub async fn retry<T, F>(&self, work: impl Fn(Job) -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let (mut job, mut failures) = (self.job.clone(), 0);
+        loop {
+            let failure = match work(job.clone()).await {
+                Err(failure) if is_temporary(failure.code) && failures < FAILURES_MAX => failure,
+                ended => return ended,
+            };
+            let error = logged(&failure);
+            tracing::warn!(job = job.id, error, "a job can't go on; trying again");
+            tokio::time::sleep(PAUSE_MAX.min(PAUSE_MIN * (1 << failures))).await;
+            let now = self.save_patiently(|_| {}).await?;
+            // Only progress that lasts resets `starts`.
+            failures = match now.starts == 0 && now.work != job.work {
+                true => 0,
+                false => failures + 1,
+            };
+            job = now;
+        }
+    }
+
+    /// Like [`Self::save`], but waits for a store that is down.
+    async fn save_patiently(&self, change: impl Fn(&mut Job)) -> Result<Job, Failure> {
+        patiently(|| self.save(&change)).await
+    }
+
+    /// Runs the job until it has ended, or until `shutdown`. Returns its number.
+    pub(crate) async fn run(
+        mut self,
+        executor: Arc<dyn Executor>,
+        cancel: Shutdown,
+        shutdown: Shutdown,
+    ) -> i64 {
+        let id = self.job.id;
+        let until_ended = async {
+            while let Err(error) = self.attempt(&*executor, &cancel).await {
+                tracing::warn!(job = id, %error, "a job can't be saved; trying again");
+                tokio::time::sleep(PAUSE_MIN).await;
+            }
+        };
+        let is_stopped = tokio::select! {
+            () = until_ended => false,
+            () = shutdown.triggered() => true,
+        };
+        if is_stopped && self.is_counted {
+            let uncount = self.save(|job| job.starts = job.starts.saturating_sub(1));
+            if !matches!(tokio::time::timeout(STOP_MAX, uncount).await, Ok(Ok(_))) {
+                tracing::debug!(job = id, "a job counts as interrupted by a crash");
+            }
+        }
+        id
+    }
+
+    /// Claims the job, runs it and ends it.
+    async fn attempt(&mut self, executor: &dyn Executor, cancel: &Shutdown) -> Result<(), Failure> {
+        let claimed = self.catalog.update_job(&self.job, |job| {
+            if !job.has_ended() {
+                job.state = JobState::Running;
+                job.attempt = job.attempt.saturating_add(1);
+                job.starts = job.starts.saturating_add((!self.is_counted).into());
+            }
+        });
+        let Some(job) = claimed.await?.filter(|job| !job.has_ended()) else {
+            return Ok(());
+        };
+        (self.job, self.is_counted) = (job, true);
+        let cancelled = Err(Failure::new(Code::Conflict, "cancelled"));
+        let outcome = if self.job.is_cancelled {
+            cancelled
+        } else if self.job.starts > STARTS_MAX {
+            Err(Failure::invalid(format!(
+                "the server ended {STARTS_MAX} times while it ran this job. Its log may say why; if the job is not the reason, start it again"
+            )))
+        } else {
+            tokio::select! {
+                biased;
+                done = AssertUnwindSafe(executor.execute(self)).catch_unwind() => {
+                    done.unwrap_or_else(|_| Err(Failure::internal("a job panicked")))
+                }
+                () = cancel.triggered() => cancelled,
+            }
+        };
+        self.end(executor, outcome).await
+    }
+
+    async fn end(
+        &self,
+        executor: &dyn Executor,
+        outcome: Result<Option<BackupJob>, Failure>,
+    ) -> Result<(), Failure> {
+        let mut report_parts = 0;
+        if let Ok(Some(report)) = &outcome {
+            report_parts = patiently(|| self.catalog.save_report(&self.job, report)).await?;
+        }
+        let state = match outcome {
+            Ok(_) => JobState::Completed,
+            Err(mut failure) => {
+                // Whoever has lost the job must not clean up after its successor.
+                let job = self.save_patiently(|_| {}).await?;
+                let message = &mut failure.message;
+                message.truncate(message.floor_char_boundary(REASON_BYTES_MAX));
+                JobState::Failed {
+                    reason: executor.give_up(&job, &failure).await,
+                    code: failure.code.name().to_owned(),
+                }
+            }
+        };
+        let now_ms = self.clock.unix_ms();
+        let ended = self.save_patiently(|job| {
+            (job.state, job.ended_ms) = (state.clone(), Some(now_ms));
+            if state == JobState::Completed {
+                (job.percent, job.report_parts) = (100, report_parts);
+            }
+        });
+        let job = ended.await?;
+        let (kind, state) = (job.work.kind(), job.state_name());
+        let took = Duration::from_millis(now_ms.saturating_sub(job.created_ms));
+        metrics::counter!("holdfast_jobs_ended_total", "kind" => kind, "state" => state)
+            .increment(1);
+        metrics::histogram!("holdfast_jobs_duration_seconds", "kind" => kind).record(took);
+        tracing::info!(job = job.id, kind, state, ?took, "a job has ended");
+        Ok(())
+    }
+}
+
+/// Repeats a request while the metadata store is down.
+async fn patiently<T, F>(request: impl Fn() -> F) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    loop {
+        match request().await {
+            Err(error) if is_temporary(error.code) && error.code != Code::Conflict => {
+                tracing::warn!(%error, "a job waits for the metadata store");
+            }
+            answer => return answer,
+        }
+        tokio::time::sleep(PAUSE_MIN).await;
+    }
+}
+
+/// Whether something that failed in this way can succeed later.
+#[must_use]
+pub fn is_temporary(code: Code) -> bool {
+    matches!(
+        code,
+        Code::RateLimited
+            | Code::QuotaExceeded
+            | Code::NotOwner
+            | Code::Unavailable
+            | Code::DeadlineExceeded
+            | Code::OutcomeUnknown
+            | Code::Conflict
+    )
+}
+
+/// What the log may say of a failure. The reason why a file is refused quotes its rows, and so may the
+/// complaint of a model server. Those are for whoever may ask for the state of the job.
+#[must_use]
+pub fn logged(failure: &Failure) -> &str {
+    match is_temporary(failure.code) || [Code::Internal, Code::Corrupt].contains(&failure.code) {
+        true => failure.message.split('"').next().unwrap_or_default(),
+        false => failure.code.name(),
+    }
+}

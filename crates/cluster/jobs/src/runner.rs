@@ -1,0 +1,190 @@
+//! Decides which jobs run, and forgets those that ended long ago.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use futures::StreamExt;
+use holdfast_meta::{Catalog, Job, Work};
+use holdfast_runtime::{Clock, Shutdown};
+use holdfast_types::{Code, Failure, backup::BackupJob};
+use tokio::task::JoinSet;
+
+use crate::claim::{Claim, PAUSE_MIN};
+
+/// Jobs of one kind that run at the same time. The others wait.
+const RUNNING_MAX: usize = 4;
+/// Jobs of one kind that are listed after their end.
+const ENDED_MAX: usize = 1_000;
+/// How often to look for jobs that can be forgotten.
+const LOOK_PERIOD: Duration = Duration::from_secs(60);
+
+/// Does the work of some kinds of job.
+#[async_trait]
+pub trait Executor: Send + Sync {
+    /// Whether it does this work.
+    fn executes(&self, work: &Work) -> bool;
+
+    /// Whether the work needs a model server. While that is down, others of its kind go on.
+    fn needs_model(&self, _: &Work) -> bool {
+        false
+    }
+
+    /// How long a job is listed after its end.
+    fn keep(&self) -> Duration {
+        Duration::from_secs(24 * 3_600)
+    }
+
+    /// Does the work, or what earlier attempts have left of it. Returns its report, if it has one.
+    ///
+    /// # Errors
+    /// The job fails with any.
+    ///
+    /// # Cancel safety
+    /// It is dropped when the job is cancelled or the process ends.
+    async fn execute(&self, claim: &Claim) -> Result<Option<BackupJob>, Failure>;
+
+    /// Cleans up after a job that has failed or is cancelled. Returns the reason for its record.
+    async fn give_up(&self, job: &Job, failure: &Failure) -> String;
+}
+
+/// Runs jobs until `shutdown`. Those that run then go on in the next process that calls this.
+pub async fn run(
+    catalog: Arc<Catalog>,
+    clock: Arc<dyn Clock>,
+    executors: Vec<Arc<dyn Executor>>,
+    shutdown: &Shutdown,
+) {
+    let mut runner = Runner {
+        catalog,
+        clock,
+        executors,
+        shutdown: shutdown.clone(),
+        tasks: JoinSet::new(),
+        running: HashMap::new(),
+        counts: HashMap::new(),
+    };
+    while !shutdown.is_triggered() {
+        tokio::select! {
+            () = shutdown.triggered() => {}
+            followed = runner.follow() => if let Err(error) = followed {
+                tracing::warn!(%error, "the list of jobs can't be read; trying again");
+                shutdown.triggered_within(PAUSE_MIN).await;
+            }
+        }
+    }
+    while runner.tasks.join_next().await.is_some() {}
+    runner.count(&BTreeMap::new());
+}
+
+/// Something that only so many jobs may have or be at the same time.
+type Limit = (&'static str, usize);
+
+struct Runner {
+    catalog: Arc<Catalog>,
+    clock: Arc<dyn Clock>,
+    executors: Vec<Arc<dyn Executor>>,
+    shutdown: Shutdown,
+    /// Each returns the number of its job.
+    tasks: JoinSet<i64>,
+    /// What cancels each job that runs, and the limits that it counts against.
+    running: HashMap<i64, (Shutdown, Vec<Limit>)>,
+    /// Unfinished jobs by kind and state. Entries stay, so that their gauges return to 0.
+    counts: HashMap<(&'static str, &'static str), u32>,
+}
+
+impl Runner {
+    /// Forgets old jobs, and then starts and cancels jobs for a [`LOOK_PERIOD`].
+    async fn follow(&mut self) -> Result<(), Failure> {
+        let (all, mut saved) = self.catalog.follow_jobs().await?;
+        let (ended, unfinished): (Vec<_>, Vec<_>) = all.into_iter().partition(Job::has_ended);
+        self.forget_old(&ended).await?;
+        let mut jobs: BTreeMap<_, _> = unfinished.into_iter().map(|job| (job.id, job)).collect();
+        let mut look_again = std::pin::pin!(tokio::time::sleep(LOOK_PERIOD));
+        loop {
+            jobs.retain(|_, job| !job.has_ended());
+            jobs.values().for_each(|job| self.schedule(job));
+            self.count(&jobs);
+            tokio::select! {
+                () = &mut look_again => return Ok(()),
+                Some(done) = self.tasks.join_next() => {
+                    let id = done.map_err(|e| Failure::internal(format!("a job stopped: {e}")))?;
+                    self.running.remove(&id);
+                    jobs.remove(&id);
+                }
+                changed = saved.next() => {
+                    let ended = || Err(Failure::new(Code::Unavailable, "the watch has ended"));
+                    jobs.extend(changed.unwrap_or_else(ended)?.into_iter().map(|job| (job.id, job)));
+                }
+            }
+        }
+    }
+
+    fn executor(&self, job: &Job) -> Option<Arc<dyn Executor>> {
+        let mut all = self.executors.iter();
+        all.find(|executor| executor.executes(&job.work)).cloned()
+    }
+
+    /// Starts a job if the limits allow it, or passes its cancellation on.
+    fn schedule(&mut self, job: &Job) {
+        if let Some((cancel, _)) = self.running.get(&job.id) {
+            if job.is_cancelled {
+                cancel.trigger();
+            }
+            return;
+        }
+        let Some(executor) = self.executor(job) else {
+            return;
+        };
+        let mut limits = vec![(job.work.kind(), RUNNING_MAX)];
+        limits.extend(
+            executor
+                .needs_model(&job.work)
+                .then_some(("model", RUNNING_MAX - 1)),
+        );
+        // If processes have ended again and again, the job that ends them is found by itself.
+        limits.extend((job.starts > 1).then_some(("suspect", 1)));
+        let is_reached = |limit: &Limit| {
+            let running = self.running.values();
+            running.filter(|(_, its)| its.contains(limit)).count() >= limit.1
+        };
+        if job.is_cancelled || !limits.iter().any(is_reached) {
+            let claim = Claim::new(Arc::clone(&self.catalog), Arc::clone(&self.clock), job);
+            let cancel = Shutdown::new();
+            self.running.insert(job.id, (cancel.clone(), limits));
+            self.tasks
+                .spawn(claim.run(executor, cancel, self.shutdown.clone()));
+        }
+    }
+
+    async fn forget_old(&self, ended: &[Job]) -> Result<(), Failure> {
+        let mut kept: HashMap<&str, usize> = HashMap::new();
+        for job in ended.iter().rev() {
+            let is_old = self.executor(job).is_some_and(|executor| {
+                let keep = executor.keep();
+                job.ended_ms < Some(self.clock.unix_ms_ago(keep)) && self.clock.is_proven(keep)
+            });
+            let kept = kept.entry(job.work.kind()).or_default();
+            match is_old || *kept == ENDED_MAX {
+                true => self.catalog.forget_job(job).await?,
+                false => *kept += 1,
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, unfinished: &BTreeMap<i64, Job>) {
+        self.counts.values_mut().for_each(|count| *count = 0);
+        for job in unfinished.values() {
+            let labels = (job.work.kind(), job.state_name());
+            *self.counts.entry(labels).or_default() += 1;
+        }
+        for (&(kind, state), &count) in &self.counts {
+            metrics::gauge!("holdfast_jobs_unfinished", "kind" => kind, "state" => state)
+                .set(count);
+        }
+    }
+}

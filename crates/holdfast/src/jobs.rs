@@ -1,0 +1,154 @@
+//! `holdfast jobs`: lists, shows and cancels the jobs of a server.
+
+use std::{fmt::Write, time::Duration};
+
+use anyhow::{bail, ensure};
+use clap::Subcommand;
+use holdfast_proto::{
+    admin::{JobId, JobInfo, ListJobs, jobs_client::JobsClient},
+    backup,
+};
+use holdfast_runtime::escape::one_line;
+use holdfast_types::{Timestamp, backup::BackupOutcome};
+use serde_json::{Value, json};
+use tonic::Status;
+
+use crate::{
+    backups::{remote, shown},
+    cli::RemoteFlags,
+    ctl::table::Table,
+};
+
+/// Time between two looks at a job that is to stop.
+const ASK_PERIOD: Duration = Duration::from_millis(100);
+/// How long `cancel` waits for that.
+const STOP_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default, Subcommand)]
+pub(crate) enum JobsCommand {
+    /// List the jobs that wait, run or have ended lately. This is the default.
+    #[default]
+    List,
+    /// Show how far a job is, why it has failed, or its report.
+    Show {
+        /// Number of the job.
+        id: u64,
+    },
+    /// Stop a job, and show what it has left.
+    Cancel {
+        /// Number of the job.
+        id: u64,
+    },
+}
+
+/// Runs `holdfast jobs`. Returns its output.
+pub(crate) async fn run(flags: &RemoteFlags, command: JobsCommand) -> anyhow::Result<String> {
+    let client = JobsClient::new(remote::open(flags).await?);
+    let mut client = client.max_decoding_message_size(usize::MAX);
+    let refused = |status: Status| remote::explain(flags, &status);
+    let job = match command {
+        JobsCommand::List => {
+            let jobs = client
+                .list(ListJobs {})
+                .await
+                .map_err(refused)?
+                .into_inner()
+                .jobs;
+            return Ok(match flags.json {
+                true => format!(
+                    "{:#}\n",
+                    json!({"jobs": jobs.iter().map(to_json).collect::<Vec<_>>()})
+                ),
+                false => table(&jobs),
+            });
+        }
+        JobsCommand::Show { id } => client
+            .get(JobId { id })
+            .await
+            .map_err(refused)?
+            .into_inner(),
+        JobsCommand::Cancel { id } => {
+            let stopping = async {
+                let mut job = client.cancel(JobId { id }).await?.into_inner();
+                while job.ended_ms.is_none() {
+                    tokio::time::sleep(ASK_PERIOD).await;
+                    job = client.get(JobId { id }).await?.into_inner();
+                }
+                Ok::<_, Status>(job)
+            };
+            let Ok(job) = tokio::time::timeout(STOP_MAX, stopping).await else {
+                bail!(
+                    "job {id} has not stopped yet: it does once a coordinator has cleaned up after it, as `holdfast jobs show {id}` will say"
+                );
+            };
+            let job = job.map_err(refused)?;
+            let state = &job.state;
+            ensure!(
+                state == "cancelled",
+                "job {id} was not cancelled: it has {state} already"
+            );
+            job
+        }
+    };
+    show(job, flags.json)
+}
+
+fn table(jobs: &[JobInfo]) -> String {
+    let mut table = Table::new(&["ID", "KIND", "STATE", "DONE", "CREATED", "ENDED", "ABOUT"]);
+    for job in jobs {
+        table.row([
+            job.id.to_string(),
+            job.kind.clone(),
+            job.state.clone(),
+            format!("{}%", job.percent),
+            utc(job.created_ms),
+            job.ended_ms.map(utc).unwrap_or_default(),
+            job.subject.clone(),
+        ]);
+    }
+    let mut text = String::new();
+    table.print(&mut text, "no jobs");
+    text
+}
+
+/// One job, with the report that `holdfast backup` or `holdfast restore` prints for it.
+fn show(mut job: JobInfo, as_json: bool) -> anyhow::Result<String> {
+    let (mut text, mut json) = (table(std::slice::from_ref(&job)), to_json(&job));
+    let mut detail = one_line(&job.detail).into_owned();
+    if let (Some(task), Some(state)) = (job.task.take(), job.backup.take()) {
+        let state = backup::job_from_wire(state);
+        match state.outcome {
+            Some(BackupOutcome::Done(report)) => {
+                text += &shown::text(&backup::task_from_wire(task)?, &report, &state.progress);
+                json["report"] = serde_json::from_str(&shown::json(&report, &state.progress))?;
+            }
+            None if state.progress.bytes > 0 => detail = shown::progress(&state.progress),
+            None | Some(BackupOutcome::Failed { .. }) => {}
+        }
+    }
+    if !detail.is_empty() {
+        writeln!(text, "{detail}")?;
+    }
+    if job.attempts > 1 {
+        writeln!(text, "interruptions: {}", job.attempts - 1)?;
+    }
+    Ok(if as_json { format!("{json:#}\n") } else { text })
+}
+
+fn to_json(job: &JobInfo) -> Value {
+    json!({
+        "id": job.id,
+        "kind": job.kind,
+        "about": job.subject,
+        "state": job.state,
+        "percent": job.percent,
+        "detail": job.detail,
+        "created": utc(job.created_ms),
+        "ended": job.ended_ms.map(utc),
+        "attempts": job.attempts,
+    })
+}
+
+fn utc(unix_ms: u64) -> String {
+    Timestamp::from_unix_ms(unix_ms).to_utc()
+}

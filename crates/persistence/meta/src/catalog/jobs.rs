@@ -1,0 +1,344 @@
+//! Jobs: long work that a client has asked for, and how far it is.
+//!
+//! Whoever accepts the request adds the record, and the process with the active coordinator does the
+//! work. Jobs are no definitions: neither snapshots nor the mirror nor backups have them.
+
+use futures::{StreamExt, stream::BoxStream};
+use holdfast_types::{
+    CollectionId, Failure,
+    backup::{BackupJob, BackupName, BackupOutcome, BackupProgress, BackupTask},
+};
+
+use super::{ATTEMPTS_MAX, Catalog, changed_too_often, imports::Import, put};
+use crate::{Txn, TxnOutcome, codec, envelope, keys, store::MAX_VALUE_BYTES};
+
+/// The record of a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Job {
+    /// The number by which clients know it.
+    pub id: i64,
+    /// What it does.
+    pub work: Work,
+    /// Whether it waits, runs or has ended.
+    pub state: JobState,
+    /// How much of the work is done.
+    pub percent: u32,
+    /// When it was asked for, in Unix milliseconds.
+    pub created_ms: u64,
+    /// When the process that runs it last saved it.
+    pub saved_ms: u64,
+    /// When it ended.
+    pub ended_ms: Option<u64>,
+    /// How often a process has claimed it. Only the last one may save it.
+    pub attempt: u32,
+    /// How many processes have run it since it last made progress that lasts. One that is stopped in
+    /// order doesn't count.
+    pub starts: u32,
+    /// Whether it is to stop. If it has failed, that is why.
+    pub is_cancelled: bool,
+    /// What a later attempt needs to recognise the work of earlier ones.
+    pub checkpoint: Vec<u64>,
+    /// How many values its report takes.
+    pub report_parts: u32,
+}
+
+/// What a job does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Work {
+    /// Imports the rows of files.
+    Import(Import),
+    /// Makes, verifies, deletes or restores a backup.
+    Backup(BackupTask, BackupProgress),
+    /// Merges segments.
+    Compaction(Compaction),
+}
+
+/// The work of a job that merges segments.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compaction {
+    /// The database, as the client named it.
+    pub database: String,
+    /// The collection, as the client named it.
+    pub collection_name: String,
+    /// The collection.
+    pub collection: CollectionId,
+    /// Whether all segments are merged, and not only those where that is worthwhile.
+    pub is_forced: bool,
+}
+
+/// Whether a job waits, runs or has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobState {
+    /// No process has claimed it yet.
+    Pending,
+    /// A process has.
+    Running,
+    /// All work is done.
+    Completed,
+    /// It has ended early.
+    Failed {
+        /// The name of a [`holdfast_types::Code`].
+        code: String,
+        /// The reason, and what stays.
+        reason: String,
+    },
+}
+
+impl Job {
+    /// A job that waits.
+    #[must_use]
+    pub fn new(id: i64, work: Work, now_ms: u64) -> Self {
+        Self {
+            id,
+            work,
+            state: JobState::Pending,
+            percent: 0,
+            created_ms: now_ms,
+            saved_ms: now_ms,
+            ended_ms: None,
+            attempt: 0,
+            starts: 0,
+            is_cancelled: false,
+            checkpoint: Vec::new(),
+            report_parts: 0,
+        }
+    }
+
+    /// Whether nothing more will be done.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        !matches!(self.state, JobState::Pending | JobState::Running)
+    }
+
+    /// Its state as operators and metrics name it.
+    #[must_use]
+    pub fn state_name(&self) -> &'static str {
+        match self.state {
+            JobState::Pending => "pending",
+            JobState::Running => "running",
+            JobState::Completed => "completed",
+            JobState::Failed { .. } if self.is_cancelled => "cancelled",
+            JobState::Failed { .. } => "failed",
+        }
+    }
+
+    /// Sets how much of the work is done. Only its end makes that 100 percent.
+    pub fn set_percent(&mut self, done: u64, all: u64) {
+        let percent = u128::from(done) * 100 / u128::from(all.max(1));
+        self.percent = u32::try_from(percent).map_or(99, |percent| percent.min(99));
+    }
+
+    fn key(&self) -> String {
+        match self.work {
+            Work::Import(_) => keys::job(keys::IMPORTS, self.id),
+            Work::Backup(..) | Work::Compaction(_) => keys::job(keys::JOBS, self.id),
+        }
+    }
+}
+
+impl Work {
+    /// Its kind as operators and metrics name it.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        self.describe().0
+    }
+
+    /// Its kind, and the collection or the backup that it is about.
+    #[must_use]
+    pub fn describe(&self) -> (&'static str, String) {
+        let path = |BackupName { location, name }: &BackupName| match location.as_str() {
+            "" => name.clone(),
+            location => format!("{}/{name}", location.trim_end_matches('/')),
+        };
+        match self {
+            Self::Import(it) => ("import", format!("{}.{}", it.database, it.collection_name)),
+            Self::Compaction(it) => (
+                "compaction",
+                format!("{}.{}", it.database, it.collection_name),
+            ),
+            Self::Backup(task, _) => match task {
+                BackupTask::Create(new) => ("backup", path(&new.backup)),
+                BackupTask::List { location, .. } => ("list", location.clone()),
+                BackupTask::Verify(backup) => ("verify", path(backup)),
+                BackupTask::VerifyByRestore(backup) => ("trial", path(backup)),
+                BackupTask::Delete(backup) => ("delete", path(backup)),
+                BackupTask::Restore(restore) => ("restore", path(&restore.backup)),
+                BackupTask::Undo {
+                    database,
+                    collection,
+                } => ("undo", format!("{database}.{collection}")),
+            },
+        }
+    }
+}
+
+impl Catalog {
+    /// Stores a new job, unless one has its number.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if it is too large; any error of the store.
+    pub async fn add_job(&self, job: &Job) -> Result<(), Failure> {
+        let key = job.key();
+        let txn = put(Txn::new().expect_unchanged(&key, None), &key, job)?;
+        Ok(self.store.txn(txn).await.map(drop)?)
+    }
+
+    /// The job of this number.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn job(&self, id: i64) -> Result<Option<Job>, Failure> {
+        for prefix in [keys::IMPORTS, keys::JOBS] {
+            if let Some((job, _)) = self.read(&keys::job(prefix, id)).await? {
+                return Ok(Some(job));
+            }
+        }
+        Ok(None)
+    }
+
+    /// All jobs, in order of their numbers.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn jobs(&self) -> Result<Vec<Job>, Failure> {
+        Ok(self.list_jobs().await?.0)
+    }
+
+    /// All jobs, and then each one whenever it is saved.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn follow_jobs(
+        &self,
+    ) -> Result<(Vec<Job>, BoxStream<'static, Result<Vec<Job>, Failure>>), Failure> {
+        let (jobs, [imports, others]) = self.list_jobs().await?;
+        let imports = self.store.watch(keys::IMPORTS, imports).await?;
+        let others = self.store.watch(keys::JOBS, others).await?;
+        let saved = futures::stream::select(imports, others).map(|changes| {
+            let events = changes?.events.into_iter();
+            let saved = events.filter_map(|event| readable(&event.key, &event.value?));
+            Ok(saved.collect())
+        });
+        Ok((jobs, saved.boxed()))
+    }
+
+    /// Changes a job as the store has it now, and returns the result; `None` if it is forgotten.
+    ///
+    /// # Errors
+    /// Any error of the store. It may have been changed then.
+    pub async fn update_job(
+        &self,
+        job: &Job,
+        change: impl Fn(&mut Job),
+    ) -> Result<Option<Job>, Failure> {
+        let key = job.key();
+        for _ in 0..ATTEMPTS_MAX {
+            let Some((before, version)) = self.read::<Job>(&key).await? else {
+                return Ok(None);
+            };
+            let mut job = before.clone();
+            change(&mut job);
+            let txn = put(
+                Txn::new().expect_unchanged(&key, Some(&version)),
+                &key,
+                &job,
+            )?;
+            if job == before || self.store.txn(txn).await? != TxnOutcome::Failed {
+                return Ok(Some(job));
+            }
+        }
+        Err(changed_too_often("a job"))
+    }
+
+    /// Asks a job to stop, unless it has ended. Returns as [`Self::update_job`].
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn cancel_job(&self, job: &Job) -> Result<Option<Job>, Failure> {
+        let cancel = |job: &mut Job| job.is_cancelled |= !job.has_ended();
+        self.update_job(job, cancel).await
+    }
+
+    /// Removes a job that has ended, and its report.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn forget_job(&self, job: &Job) -> Result<(), Failure> {
+        let parts = self.store.range(&keys::job_report(job.id)).await?.items;
+        let keys = parts.into_iter().map(|part| part.key).chain([job.key()]);
+        for txn in keys.fold(Txn::new(), Txn::delete).into_batches() {
+            self.store.txn(txn).await.map(drop)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the report of this attempt at a job, which may be larger than a value. Returns what
+    /// [`Job::report_parts`] is to be.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn save_report(&self, job: &Job, report: &BackupJob) -> Result<u32, Failure> {
+        let (bytes, mut parts) = (codec::report_to_bytes(report.clone()), 0);
+        for part in bytes.chunks(MAX_VALUE_BYTES / 2) {
+            let key = keys::job_report_part(job.id, job.attempt, parts);
+            let txn = Txn::new().put(&key, envelope::seal(&key, part));
+            self.store.txn(txn).await.map(drop)?;
+            parts += 1;
+        }
+        Ok(parts)
+    }
+
+    /// The progress and the outcome of a job about backups; `None` for other work.
+    ///
+    /// # Errors
+    /// `Corrupt` if its report is damaged; any error of the store.
+    pub async fn backup_job(&self, job: &Job) -> Result<Option<BackupJob>, Failure> {
+        let Work::Backup(_, progress) = &job.work else {
+            return Ok(None);
+        };
+        let outcome = match job.state.clone() {
+            JobState::Pending | JobState::Running => None,
+            JobState::Failed { code, reason } => Some(BackupOutcome::Failed {
+                code,
+                message: reason,
+            }),
+            JobState::Completed => return self.report(job).await.map(Some),
+        };
+        Ok(Some(BackupJob {
+            id: job.id.unsigned_abs(),
+            progress: progress.clone(),
+            outcome,
+        }))
+    }
+
+    async fn report(&self, job: &Job) -> Result<BackupJob, Failure> {
+        let mut bytes = Vec::new();
+        for part in 0..job.report_parts {
+            let key = keys::job_report_part(job.id, job.attempt, part);
+            let gone = || Failure::invalid(format!("job {} ended long ago", job.id));
+            let found = self.store.get(&key).await?.ok_or_else(gone)?;
+            bytes.extend_from_slice(&envelope::open(&key, &found.value)?);
+        }
+        Ok(codec::report_from_bytes(&job.key(), &bytes)?)
+    }
+
+    /// Also returns the revisions at which imports and the others were read.
+    async fn list_jobs(&self) -> Result<(Vec<Job>, [u64; 2]), Failure> {
+        let imports = self.store.range(keys::IMPORTS).await?;
+        let others = self.store.range(keys::JOBS).await?;
+        let all = imports.items.iter().chain(&others.items);
+        let mut jobs: Vec<Job> = all.filter_map(|it| readable(&it.key, &it.value)).collect();
+        jobs.sort_by_key(|job| job.id);
+        Ok((jobs, [imports.revision, others.revision]))
+    }
+}
+
+/// A job that can't be understood is left out, so that the others go on.
+fn readable(key: &str, value: &bytes::Bytes) -> Option<Job> {
+    codec::decode(key, value)
+        .inspect_err(|error| tracing::warn!(key, %error, "a job can't be read, and is left out"))
+        .ok()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,136 @@
+//! How a task that was interrupted takes effect once.
+//!
+//! Before the step that can't be repeated, a task adds to its job's checkpoint what identifies the
+//! result. A later attempt looks whether that result exists.
+//!
+//! | task    | checkpoint                                                                   |
+//! |---------|------------------------------------------------------------------------------|
+//! | create  | the timestamp of each attempt's backup                                       |
+//! | restore | for each copied collection, its id in the backup and its new id              |
+//! | undo    | the restored collection, and the timestamp in the name under which it is kept |
+
+use std::time::Duration;
+
+use holdfast_backup::Backup;
+use holdfast_jobs::Claim;
+use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_node_api::coordinator::CollectionName;
+use holdfast_types::{
+    CollectionId, Failure, Timestamp,
+    backup::{BackupName, BackupReport, BackupTask, RestoredCollection},
+};
+
+use super::restore::{Selected, name_of_state};
+use crate::CoordinatorService;
+
+/// Maximum time for which a task that replaces or deletes something may lie interrupted, as long as
+/// the release before can be started.
+const INTERRUPTED_MAX: Duration = Duration::from_secs(3_600);
+
+impl CoordinatorService {
+    /// Refuses to go on with what a rollback has left behind. The release before knows nothing of the
+    /// job, and clients may have written for weeks to what it would replace.
+    pub(crate) fn check_not_stale(&self, task: &BackupTask, claim: &Claim) -> Result<(), Failure> {
+        let is_harmless = matches!(
+            task,
+            BackupTask::Create(_) | BackupTask::Verify(_) | BackupTask::VerifyByRestore(_)
+        );
+        let is_stale = claim.is_resumed()
+            && claim.job().saved_ms < self.parts.clock.unix_ms_ago(INTERRUPTED_MAX)
+            && self.parts.catalog.snapshot().format_level() == FormatLevel::V1;
+        match is_stale && !is_harmless {
+            false => Ok(()),
+            true => Err(Failure::invalid(
+                "it was interrupted more than an hour ago, and an earlier release may have served clients since: look how far it got, and start it again if it is still wanted",
+            )),
+        }
+    }
+
+    /// The backup, if an attempt of this job has completed it.
+    pub(super) async fn made_before(&self, name: &BackupName, claim: &Claim) -> Option<Backup> {
+        let location = self.open_location(&name.location).await.ok()?;
+        let backup = location.read(&name.name).await.ok()?;
+        let ours = claim.checkpoint().await.ok()?;
+        ours.contains(&backup.ts.0).then_some(backup)
+    }
+
+    /// Moves the collections that an earlier attempt has published from a restore to its report. Call
+    /// it after `give_up_unfinished`, which keeps that attempt from publishing more.
+    pub(super) async fn skip_published<'b>(
+        &self,
+        all: Vec<Selected<'b>>,
+        report: &mut BackupReport,
+        claim: &Claim,
+    ) -> Result<Vec<Selected<'b>>, Failure> {
+        let (catalog, checkpoint) = (&self.parts.catalog, claim.checkpoint().await?);
+        let mut left = Vec::new();
+        'all: for selected in all {
+            let source = selected.collection.meta.id.0.unsigned_abs();
+            let copies = checkpoint.chunks_exact(2).filter(|pair| pair[0] == source);
+            let copies: Vec<_> = copies
+                .map(|pair| CollectionId(pair[1].cast_signed()))
+                .collect();
+            for id in copies {
+                if catalog.latest(id).await?.is_some() {
+                    let previous = catalog.replaced_by(id).await?;
+                    report.restored.push(RestoredCollection {
+                        database: selected.to.database,
+                        name: selected.to.collection,
+                        rows: selected.collection.rows,
+                        previous: previous.map(|previous| previous.name.clone()),
+                    });
+                    continue 'all;
+                }
+            }
+            left.push(selected);
+        }
+        if !report.restored.is_empty() {
+            report.notes.push(format!(
+                "{} collections were restored before an interruption; what that did to their aliases is not in this report",
+                report.restored.len()
+            ));
+        }
+        Ok(left)
+    }
+
+    /// Undoes the restore of a collection, unless an earlier attempt has.
+    pub(super) async fn undo_once(
+        &self,
+        database: &str,
+        collection: &str,
+        claim: &Claim,
+    ) -> Result<BackupReport, Failure> {
+        let name = CollectionName {
+            database: database.to_owned(),
+            collection: collection.to_owned(),
+        };
+        let (restored, ts) = match claim.checkpoint().await?[..] {
+            [id, ts, ..] => (CollectionId(id.cast_signed()), Timestamp(ts)),
+            _ => (self.resolve(&name)?.id, self.hlc.next()),
+        };
+        let noted = [restored.0.unsigned_abs(), ts.0];
+        claim.add_to_checkpoint(&noted).await?;
+        // Only one attempt can give a collection this name.
+        let kept = name_of_state(collection, "undone", ts);
+        let failure = match self.undo_restore(database, collection, &kept).await {
+            Ok(report) => return Ok(report),
+            Err(failure) => failure,
+        };
+        match self.parts.catalog.latest(restored).await? {
+            Some(meta) if meta.name == kept => Ok(self.report_undone(name, kept, Vec::new()).await),
+            _ => Err(failure),
+        }
+    }
+}
+
+/// Notes the collections that a restore is about to publish.
+pub(super) async fn note_copies(
+    ready: &[(Selected<'_>, CollectionMeta)],
+    claim: &Claim,
+) -> Result<(), Failure> {
+    let pairs = ready
+        .iter()
+        .map(|(from, to)| [from.collection.meta.id, to.id]);
+    let ids: Vec<u64> = pairs.flatten().map(|id| id.0.unsigned_abs()).collect();
+    claim.add_to_checkpoint(&ids).await
+}
