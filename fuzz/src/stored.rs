@@ -101,6 +101,11 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
 pub fn manifest(input: &[u8]) {
     let payload = &MANIFEST[ENVELOPE_BYTES..];
     let bytes = match input.first() {
+        // Version 2 may name the files of other collections.
+        Some(mode) if mode & 6 == 6 => {
+            let edited = edits::file(payload, input, |_| {});
+            holdfast_storage::envelope::seal(*b"HFMN", 2, &edited).to_vec()
+        }
         Some(mode) if mode & 2 != 0 => {
             checksums::envelope(*b"HFMN", &edits::file(payload, input, |_| {}))
         }

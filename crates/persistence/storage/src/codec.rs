@@ -1,6 +1,8 @@
 //! Encodes manifests and pointers: protobuf in an [`envelope`]. The format is described in
 //! `docs/formats/manifest.md` and `proto/persisted/manifest.proto`.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use holdfast_proto::persisted::manifest as wire;
 use holdfast_types::{
@@ -18,6 +20,8 @@ const MANIFEST_MAGIC: [u8; 4] = *b"HFMN";
 const POINTER_MAGIC: [u8; 4] = *b"HFMP";
 const DROPPED_MAGIC: [u8; 4] = *b"HFDR";
 const FORMAT_VERSION: u32 = 1;
+/// The version of a manifest that names files of ancestors. It differs in nothing else.
+const SHARING_VERSION: u32 = 2;
 
 /// Which manifest of a shard is the newest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +35,11 @@ pub(crate) struct Pointer {
 #[must_use]
 pub fn encode_manifest(manifest: &Manifest) -> Bytes {
     let message = manifest_to_wire(manifest).encode_to_vec();
-    envelope::seal(MANIFEST_MAGIC, FORMAT_VERSION, &message)
+    let version = match manifest.ancestors().is_empty() {
+        true => FORMAT_VERSION,
+        false => SHARING_VERSION,
+    };
+    envelope::seal(MANIFEST_MAGIC, version, &message)
 }
 
 /// Decodes and checks a manifest.
@@ -39,10 +47,17 @@ pub fn encode_manifest(manifest: &Manifest) -> Bytes {
 /// # Errors
 /// A message that says what is wrong.
 pub fn decode_manifest(bytes: &Bytes) -> Result<Manifest, String> {
-    let payload = envelope::open(MANIFEST_MAGIC, FORMAT_VERSION, bytes)?;
+    let version = match envelope::claimed_version(bytes) {
+        Some(FORMAT_VERSION) => FORMAT_VERSION,
+        _ => SHARING_VERSION,
+    };
+    let payload = envelope::open(MANIFEST_MAGIC, version, bytes)?;
     let message = wire::Manifest::decode(payload).map_err(|e| e.to_string())?;
     let manifest = manifest_from_wire(message)?;
     manifest.check()?;
+    if version == FORMAT_VERSION {
+        manifest.check_ancestors(&BTreeSet::new())?;
+    }
     Ok(manifest)
 }
 

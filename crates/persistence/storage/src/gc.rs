@@ -4,6 +4,9 @@
 //! unreachable. The first pass condemns it, the second deletes it. An object younger than the grace
 //! time is never condemned: it may belong to a commit that has not finished.
 //!
+//! A branch names files of its ancestors, and so keeps them, also when those are dropped. While it is
+//! unknown what a shard of a branch names, all files of its ancestors stay.
+//!
 //! [`plan`] decides, without I/O. [`Collector`] lists the objects, calls it and deletes. Condemned
 //! objects are remembered in memory only: after a restart, they wait a full grace time again.
 
@@ -73,6 +76,7 @@ pub fn plan(
     grace: Duration,
 ) -> Plan {
     let suspect = suspect_shards(objects, evidence);
+    let spared = spared_ancestors(objects, evidence, &suspect);
     let mut plan = Plan::default();
     let mut left: HashSet<CollectionId> = HashSet::new();
     let mut proofs = Vec::new();
@@ -91,7 +95,10 @@ pub fn plan(
         if !dropped && !alive {
             plan.unproven += 1;
         }
-        let needed = evidence.reachable.contains(path);
+        let may_be_shared = matches!(name,
+            ObjectName::SegmentFile { shard, .. } | ObjectName::Index { shard, .. }
+                if spared.contains(&shard));
+        let needed = may_be_shared || evidence.reachable.contains(path);
         if (dropped || alive) && !suspected && !needed && *age > grace {
             plan.condemn_or_delete(path, condemned, now, grace);
         }
@@ -142,6 +149,28 @@ fn suspect_shards(objects: &[AgedObject], evidence: &Evidence) -> HashSet<ShardI
         }
     }
     suspect
+}
+
+/// Finds the shards whose files a branch may need without evidence for it: its manifest can't be read,
+/// is not committed yet, or its pointer is lost or went back.
+fn spared_ancestors(
+    objects: &[AgedObject],
+    evidence: &Evidence,
+    suspect: &HashSet<ShardId>,
+) -> HashSet<ShardId> {
+    let mut spared = HashSet::new();
+    for seen in objects {
+        if let ObjectName::Ancestor { shard, ancestor } = seen.path.name()
+            && !evidence.dropped.contains(&shard.collection)
+            && (!evidence.shards.contains_key(&shard) || suspect.contains(&shard))
+        {
+            spared.insert(ShardId {
+                collection: ancestor,
+                ..shard
+            });
+        }
+    }
+    spared
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! What makes up one version of a shard.
 
+use std::collections::BTreeSet;
+
 use holdfast_types::{
-    Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk, SegmentId, ShardId,
-    Timestamp,
+    CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk,
+    SegmentId, ShardId, Timestamp,
 };
 
 use crate::{ObjectInfo, ObjectPath};
@@ -136,6 +138,15 @@ impl Manifest {
     /// The paths of [`Self::objects`].
     pub fn paths(&self) -> impl Iterator<Item = &ObjectPath> {
         self.objects().map(|o| &o.path)
+    }
+
+    /// The other collections whose files it names. Only a branch has some, until merges have replaced
+    /// the segments that it began with.
+    #[must_use]
+    pub fn ancestors(&self) -> BTreeSet<CollectionId> {
+        let objects = self.segments.iter().flat_map(SegmentEntry::objects);
+        let owners = objects.map(|object| object.path.name().collection());
+        owners.filter(|id| *id != self.shard.collection).collect()
     }
 
     /// The earliest timestamp that a read of this version can have. For an earlier one, rows may be

@@ -20,6 +20,7 @@ use crate::{
     paths,
 };
 
+mod branch;
 mod error;
 pub mod found;
 mod moves;
@@ -286,6 +287,21 @@ impl Manifests {
         condition: Option<&Compare>,
     ) -> Result<Arc<Manifest>, CommitError> {
         let manifest = successor(shard, read.as_ref(), before, next)?;
+        // Only the first manifest of a branch brings ancestors, and each has a note by then.
+        let ancestors = before.map(Manifest::ancestors).unwrap_or_default();
+        let checked = manifest.check_ancestors(&ancestors);
+        checked.map_err(|problem| CommitError::Refused { shard, problem })?;
+        self.write(manifest, read, condition).await
+    }
+
+    /// Writes a manifest, and moves the pointer from where it was read.
+    async fn write(
+        &self,
+        manifest: Manifest,
+        read: Option<StoredPointer>,
+        condition: Option<&Compare>,
+    ) -> Result<Arc<Manifest>, CommitError> {
+        let shard = manifest.shard;
         if read.is_none() && self.is_dropped(shard.collection).await? {
             return Err(CommitError::Dropped { shard });
         }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! data/<collection>/<shard>/<segment>.<epoch>.<attempt>/<file>      columns.arrow, vector-<field>.arrow, keys, deletes
+//! data/<collection>/<shard>/ancestor.<collection>                   note that the shard shares files
 //! idx/<collection>/<shard>/<segment>.<index>.<build>                one index of one segment
 //! del/<collection>/<shard>/<first lsn>-<last lsn>.<epoch>.<attempt> a delete log
 //! man/<collection>/<shard>/<version>.<epoch>.<nonce>                a manifest
@@ -73,6 +74,14 @@ pub enum ObjectName {
         /// shard's manifest.
         nonce: u64,
     },
+    /// An empty note that a shard of a branch may name files of the same shard of another collection.
+    /// Garbage collection goes by it when the manifest can't tell.
+    Ancestor {
+        /// The shard of the branch.
+        shard: ShardId,
+        /// The collection that the files are named after.
+        ancestor: CollectionId,
+    },
     /// Proof that a collection was dropped. Without it, none of the collection's objects is
     /// deleted.
     Dropped {
@@ -92,6 +101,7 @@ impl ObjectName {
             Self::SegmentFile { shard, .. }
             | Self::Index { shard, .. }
             | Self::DeleteLog { shard, .. }
+            | Self::Ancestor { shard, .. }
             | Self::Manifest { shard, .. } => shard.collection,
             Self::Dropped { collection } => collection,
         }
@@ -104,6 +114,7 @@ impl ObjectName {
             Self::SegmentFile { shard, .. }
             | Self::Index { shard, .. }
             | Self::DeleteLog { shard, .. }
+            | Self::Ancestor { shard, .. }
             | Self::Manifest { shard, .. } => Some(shard),
             Self::Dropped { .. } => None,
         }
@@ -125,6 +136,10 @@ impl ObjectName {
                     role: file.parse().ok()?,
                 }
             }
+            ["data", collection, shard, file] => Self::Ancestor {
+                shard: shard_id(collection, shard)?,
+                ancestor: CollectionId(file.strip_prefix("ancestor.")?.parse().ok()?),
+            },
             ["idx", collection, shard, file] => {
                 let [segment, index, build] = dotted(file)?;
                 Self::Index {
@@ -197,6 +212,7 @@ impl fmt::Display for ObjectName {
                 epoch,
                 nonce,
             } => write!(f, "man/{shard}/{:020}.{epoch}.{nonce:016x}", version.0),
+            Self::Ancestor { shard, ancestor } => write!(f, "data/{shard}/ancestor.{ancestor}"),
             Self::Dropped { collection } => write!(f, "man/{collection}/dropped"),
         }
     }
@@ -326,6 +342,11 @@ pub(crate) fn manifest(
     .into()
 }
 
+/// The name of the note that a shard shares files with an ancestor.
+pub(crate) fn ancestor(shard: ShardId, ancestor: CollectionId) -> ObjectPath {
+    ObjectName::Ancestor { shard, ancestor }.into()
+}
+
 /// The name of the proof that a collection was dropped.
 pub(crate) fn dropped(collection: CollectionId) -> ObjectPath {
     ObjectName::Dropped { collection }.into()
@@ -391,6 +412,10 @@ mod tests {
                 version: ManifestVersion(v),
                 epoch: Epoch(e),
                 nonce,
+            }),
+            (shards(), any::<i64>()).prop_map(|(shard, c)| ObjectName::Ancestor {
+                shard,
+                ancestor: CollectionId(c)
             }),
             any::<i64>().prop_map(|c| ObjectName::Dropped {
                 collection: CollectionId(c)

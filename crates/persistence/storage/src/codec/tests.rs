@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    manifest::sample::{SHARD, manifest, object, segment},
+    manifest::sample::{SHARD, branch, manifest, object, segment},
     paths,
 };
 
@@ -47,6 +47,38 @@ fn the_bytes_are_those_of_version_1() {
     assert_eq!(hex(&encode_pointer(&pointer())), hex(golden));
     let read = decode_pointer(SHARD, &Bytes::from_static(golden));
     assert_eq!(read, Ok(pointer()));
+}
+
+#[test]
+fn a_manifest_that_shares_files_has_the_bytes_of_version_2() {
+    let golden = include_bytes!("golden/manifest-2.bin");
+    let shared = branch(&manifest(), 9);
+    assert_eq!(hex(&encode_manifest(&shared)), hex(golden));
+    assert_eq!(golden[4], 2);
+    assert_eq!(decode_manifest(&Bytes::from_static(golden)), Ok(shared));
+}
+
+#[test]
+fn only_segments_of_the_same_shard_are_shared() {
+    let check = |change: fn(&mut Manifest), problem: &str| {
+        let mut shared = branch(&manifest(), 9);
+        change(&mut shared);
+        let found = decode_manifest(&encode_manifest(&shared)).unwrap_err();
+        assert!(found.contains(problem), "{found}");
+    };
+    check(|m| m.shard.index = 2, "does not belong to collection 9");
+    check(
+        |m| m.delete_logs = manifest().delete_logs,
+        "does not belong to collection 9",
+    );
+    check(
+        |m| m.segments[1].files[0].role = FileRole::Deletes,
+        "is not its file Deletes",
+    );
+    check(
+        |m| m.segments[0].indexes[0].object = m.segments[0].files[0].object.clone(),
+        "is not its index",
+    );
 }
 
 /// Early releases did not write `complete_from`. Their merges may have dropped any row that the

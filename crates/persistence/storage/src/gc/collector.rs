@@ -9,7 +9,7 @@ use super::{AgedObject, Condemned, Evidence, Pins, Plan, plan};
 use crate::{
     Manifests, ObjectInfo, ObjectPath, StorageError,
     manifests::LoadError,
-    paths::{FOLDERS, ObjectName},
+    paths::{self, FOLDERS, ObjectName},
 };
 
 /// How long objects and manifest versions are kept.
@@ -97,6 +97,7 @@ impl Collector {
     /// Cancel safe: a later pass deletes the rest.
     pub async fn run_once(&mut self, now: Now) -> Result<Report, LoadError> {
         let grace = self.policy.grace;
+        self.pins.begin_pass();
         // In this order: a commit between the two is either in the evidence, or its objects are
         // young.
         let objects = self.list(now).await?;
@@ -182,7 +183,7 @@ impl Collector {
                 // Without evidence, nothing of this shard is deleted. The other shards need not
                 // wait.
                 Err(error) if error.code() == Code::Corrupt => {
-                    tracing::error!(%shard, error = %error.to_failure(), "a manifest can't be read; nothing of its shard is collected");
+                    tracing::error!(%shard, error = %error.to_failure(), "a manifest can't be read; nothing of its shard is collected, nor files that it may share");
                     damaged += 1;
                 }
                 reached => reached?,
@@ -192,7 +193,7 @@ impl Collector {
         for collection in revived {
             self.manifests.delete_pointers(collection).await?;
         }
-        evidence.reachable.extend(self.pins.all());
+        evidence.reachable.extend(self.pins.during_pass());
         Ok((evidence, damaged))
     }
 
@@ -209,6 +210,8 @@ impl Collector {
         let mut manifest = manifest;
         for kept in 0.. {
             reachable.extend(manifest.paths().cloned());
+            let ancestors = manifest.ancestors().into_iter();
+            reachable.extend(ancestors.map(|id| paths::ancestor(shard, id)));
             let Some(previous) = &manifest.previous else {
                 break;
             };

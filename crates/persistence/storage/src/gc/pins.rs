@@ -1,6 +1,9 @@
 //! Objects that this process still needs, whatever the manifests say.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use parking_lot::Mutex;
 
@@ -8,7 +11,14 @@ use crate::{Manifest, ObjectPath};
 
 /// The pinned objects. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Pins(Arc<Mutex<HashMap<ObjectPath, usize>>>);
+pub struct Pins(Arc<Mutex<Pinned>>);
+
+#[derive(Debug, Default)]
+struct Pinned {
+    counts: HashMap<ObjectPath, usize>,
+    /// What has lost its last pin since the collector began its last pass.
+    released: HashSet<ObjectPath>,
+}
 
 /// Keeps objects from being collected until it is dropped.
 #[derive(Debug)]
@@ -29,7 +39,7 @@ impl Pins {
     pub fn objects(&self, paths: Vec<ObjectPath>) -> Pin {
         let mut pinned = self.0.lock();
         for path in &paths {
-            *pinned.entry(path.clone()).or_default() += 1;
+            *pinned.counts.entry(path.clone()).or_default() += 1;
         }
         Pin {
             pins: self.clone(),
@@ -40,7 +50,19 @@ impl Pins {
     /// All pinned objects.
     #[must_use]
     pub fn all(&self) -> Vec<ObjectPath> {
-        self.0.lock().keys().cloned().collect()
+        self.0.lock().counts.keys().cloned().collect()
+    }
+
+    /// Notes that the collector begins a pass.
+    pub(super) fn begin_pass(&self) {
+        self.0.lock().released = HashSet::new();
+    }
+
+    /// The objects that were pinned at any moment of the pass. A pin is dropped once a manifest names
+    /// its objects, and the pass may have read the pointers before that.
+    pub(super) fn during_pass(&self) -> Vec<ObjectPath> {
+        let Pinned { counts, released } = &*self.0.lock();
+        counts.keys().chain(released).cloned().collect()
     }
 }
 
@@ -48,10 +70,11 @@ impl Drop for Pin {
     fn drop(&mut self) {
         let mut pinned = self.pins.0.lock();
         for path in &self.paths {
-            if let Some(count) = pinned.get_mut(path) {
+            if let Some(count) = pinned.counts.get_mut(path) {
                 *count -= 1;
                 if *count == 0 {
-                    pinned.remove(path);
+                    pinned.counts.remove(path);
+                    pinned.released.insert(path.clone());
                 }
             }
         }

@@ -17,6 +17,8 @@ use crate::{
     testing::{Fault, FaultyStore},
 };
 
+mod branches;
+
 const GRACE: Duration = Duration::from_secs(100);
 
 fn file(id: u32) -> ObjectPath {

@@ -1,13 +1,16 @@
 //! What every manifest must satisfy. Checked before one is written and after one is read.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
+
+use holdfast_types::CollectionId;
 
 use crate::{
     DeleteLogEntry, FileEntry, IndexEntry, Manifest, ObjectPath, SegmentEntry, paths::ObjectName,
 };
 
 impl Manifest {
-    /// Checks that the manifest is consistent and names only objects of its own collection.
+    /// Checks that the manifest is consistent and names only objects of its own collection. Files
+    /// and indexes of segments may also be those of the same shard of an ancestor.
     ///
     /// # Errors
     /// A message that says what is wrong, and where.
@@ -68,14 +71,14 @@ impl Manifest {
             object,
         } in &segment.files
         {
-            self.own(&object.path)?;
+            let is_shared = self.is_shared(&object.path)?;
             if !roles.insert(expected) {
                 return Err(format!("file {expected:?} is named twice"));
             }
             match object.path.name() {
                 ObjectName::SegmentFile {
                     segment: id, role, ..
-                } if id == segment.id && role == *expected => {}
+                } if (is_shared || id == segment.id) && role == *expected => {}
                 _ => return Err(format!("{} is not its file {expected:?}", object.path)),
             }
         }
@@ -88,7 +91,7 @@ impl Manifest {
                 field: _,
                 kind: _,
             } = entry;
-            self.own(&object.path)?;
+            let is_shared = self.is_shared(&object.path)?;
             if !builds.insert((expected, by)) {
                 return Err(format!("build {by} of index {expected} is named twice"));
             }
@@ -98,7 +101,7 @@ impl Manifest {
                     index,
                     build,
                     ..
-                } if id == segment.id && index == *expected && build == *by => {}
+                } if is_shared || (id == segment.id && index == *expected && build == *by) => {}
                 _ => return Err(format!("{} is not its index {expected}", object.path)),
             }
         }
@@ -137,6 +140,25 @@ impl Manifest {
             covered = Some(*last_lsn);
         }
         Ok(())
+    }
+
+    /// Refuses a manifest that has other ancestors than these.
+    pub(crate) fn check_ancestors(&self, allowed: &BTreeSet<CollectionId>) -> Result<(), String> {
+        let mut others = self.paths();
+        others.try_for_each(|path| match allowed.contains(&path.name().collection()) {
+            true => Ok(()),
+            false => self.own(path),
+        })
+    }
+
+    /// Whether an object is an ancestor's. Its name then has the ids that it was written under.
+    fn is_shared(&self, path: &ObjectPath) -> Result<bool, String> {
+        match path.name().shard() {
+            Some(of) if of.collection != self.shard.collection && of.index == self.shard.index => {
+                Ok(true)
+            }
+            _ => self.own(path).map(|()| false),
+        }
     }
 
     /// Refuses an object of another collection.

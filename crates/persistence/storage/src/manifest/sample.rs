@@ -50,6 +50,28 @@ pub(crate) fn segment(id: i64) -> SegmentEntry {
     }
 }
 
+/// The first manifest of a branch of `parent`: other ids, the same objects.
+pub(crate) fn branch(parent: &Manifest, collection: i64) -> Manifest {
+    let mut segments = parent.segments.clone();
+    for segment in &mut segments {
+        segment.id.0 += 100 * collection;
+        for index in &mut segment.indexes {
+            index.index.0 += 100 * collection;
+        }
+    }
+    Manifest {
+        shard: ShardId {
+            collection: CollectionId(collection),
+            ..parent.shard
+        },
+        version: ManifestVersion(1),
+        segments,
+        delete_logs: Vec::new(),
+        previous: None,
+        ..parent.clone()
+    }
+}
+
 /// A manifest in which every field is set.
 pub(crate) fn manifest() -> Manifest {
     let mut full = segment(42);

@@ -39,7 +39,7 @@ pub(crate) struct FoundManifests {
     pub(crate) shards: BTreeMap<ShardId, FoundShard>,
     /// The collections with a proof that they were dropped.
     pub(crate) dropped: BTreeSet<CollectionId>,
-    /// The shards with files that came from a backup. No log has their rows.
+    /// The shards with files that came from a backup or an ancestor. No log has their rows.
     pub(crate) restored: BTreeSet<ShardId>,
     /// The highest epoch in the name of any object.
     pub(crate) epoch: Epoch,
@@ -230,9 +230,10 @@ impl FoundManifests {
                 (Epoch(0), segment.0.max(i64::try_from(build).unwrap_or(0)))
             }
             ObjectName::DeleteLog { epoch, .. } | ObjectName::Manifest { epoch, .. } => (epoch, 0),
+            ObjectName::Ancestor { ancestor, .. } => (Epoch(0), ancestor.0),
             ObjectName::Dropped { collection } => (Epoch(0), collection.0),
         };
-        if let ObjectName::SegmentFile { shard, .. } = name
+        if let ObjectName::SegmentFile { shard, .. } | ObjectName::Ancestor { shard, .. } = name
             && epoch == Epoch(0)
         {
             self.restored.insert(shard);
