@@ -78,8 +78,11 @@ def test_a_backup_in_the_own_store_keeps_what_it_names(start_server):
         assert fingerprint(client, "stored") == before
         assert fingerprint(client, "stored_alias") == before
         operator.run("backup", "delete", "nightly")
-        wait_until("its objects are deleted", lambda: not (objects / "data" / collection).exists(), timeout=60)
+        # The restored collection shares the files of the backup.
         assert fingerprint(client, "stored") == before
+        client.drop_alias("stored_alias")
+        client.drop_collection("stored")
+        wait_until("its objects are deleted", lambda: not (objects / "data" / collection).exists(), timeout=60)
 
 
 @pytest.fixture

@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{CollectionMeta, DatabaseMeta};
-use holdfast_storage::{Manifest, ObjectInfo, Store, encode_manifest, transfer::Content};
+use holdfast_storage::{
+    Manifest, ObjectInfo, SegmentEntry, Store, encode_manifest, transfer::Content,
+};
 use holdfast_types::{Code, Failure, Timestamp, backup::Logins};
 
 use crate::{
@@ -44,6 +46,15 @@ pub struct ExportedCollection {
     pub meta: Arc<CollectionMeta>,
     /// A manifest for each shard, without delete logs; `None` if the shard has no rows.
     pub manifests: Vec<Option<Manifest>>,
+}
+
+impl ExportedCollection {
+    /// Number of rows that are not deleted.
+    #[must_use]
+    pub fn rows(&self) -> u64 {
+        let segments = self.manifests.iter().flatten().flat_map(|m| &m.segments);
+        segments.map(SegmentEntry::live_rows).sum()
+    }
 }
 
 /// A backup that was begun, and is to be completed.
@@ -254,7 +265,7 @@ async fn describe(
     let mut described = BackedUpCollection {
         meta: (*collection.meta).clone(),
         manifests: Vec::with_capacity(collection.manifests.len()),
-        rows: 0,
+        rows: collection.rows(),
         bytes: 0,
         objects: 0,
     };
@@ -267,11 +278,6 @@ async fn describe(
         let bytes = encode_manifest(manifest);
         let content = Content::of(bytes.clone()).await?;
         described.manifests.push(Some(content));
-        described.rows += manifest
-            .segments
-            .iter()
-            .map(|segment| segment.rows - segment.deleted_rows)
-            .sum::<u64>();
         described.bytes += content.size + manifest.objects().map(|o| o.size).sum::<u64>();
         described.objects += 1 + manifest.objects().count() as u64;
         encoded.push((content, bytes));

@@ -1,8 +1,8 @@
-//! Copies a collection from a backup to a store, as a new collection that clients do not see yet.
+//! Makes a new collection, which clients do not see yet, from a backup or from an exported state.
 //!
-//! Segments and indexes keep their bytes and get new ids, so nothing is built again. Nothing of the
-//! new collection is visible before the catalog publishes it, and every object is verified before
-//! that.
+//! Segments and indexes keep their bytes and get new ids, so nothing is built again. Files that are in
+//! the store already stay where they are, and the collection is a **branch**. Others are copied and
+//! verified. Nothing of the new collection is visible before the catalog publishes it.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -20,7 +20,10 @@ use holdfast_types::{
     Timestamp,
 };
 
-use crate::{BackedUpCollection, Backup, Location, Progress, create::COPIES, location::REQUESTS};
+use crate::{
+    BackedUpCollection, BackedUpState, Backup, ExportedCollection, Location, Progress,
+    create::COPIES, location::REQUESTS,
+};
 
 /// Where collections are imported to.
 #[derive(Clone)]
@@ -40,6 +43,24 @@ pub struct Import {
     pub shards: Vec<(ChannelId, Lsn)>,
     /// The present time.
     pub now: Timestamp,
+}
+
+/// A collection at one timestamp, of which a new one is made.
+#[derive(Clone, Copy)]
+struct Source<'s> {
+    meta: &'s CollectionMeta,
+    manifests: &'s [Option<Manifest>],
+    ts: Timestamp,
+    /// All generated keys are below this, if it is known.
+    next_id: Option<i64>,
+    files: Files<'s>,
+}
+
+/// How the new collection gets its files.
+#[derive(Clone, Copy)]
+enum Files<'s> {
+    Shared,
+    Copied(&'s Location, &'s Progress),
 }
 
 /// New ids for what a collection consists of.
@@ -110,7 +131,8 @@ impl Location {
         sizes.try_collect().await.map_err(Failure::from)
     }
 
-    /// Imports a collection. Returns its definition, to be published.
+    /// Imports a collection. Returns its definition, to be published. From the server's own store it
+    /// becomes a branch, if the format level allows that.
     ///
     /// # Errors
     /// `Corrupt` if the backup is damaged; or a store is unreachable. Then what was copied is
@@ -127,94 +149,38 @@ impl Location {
         let restoring = format!("the restore of collection {}", meta.name);
         let snapshot = target.catalog.snapshot();
         snapshot.require_level(FormatLevel::needed_by(meta), &restoring)?;
-        // A generated key that the collection has already would replace its row.
-        let floor = match meta.schema.fields.iter().any(|field| field.auto_id) {
-            true => band_above_keys(meta.id, backup.next_id),
-            false => 0,
+        let within = |f: Failure| f.within(format_args!("restoring collection {}", meta.name));
+        let manifests = self.manifests(collection).await.into_iter();
+        let manifests: Vec<_> = manifests.collect::<Result<_, _>>().map_err(within)?;
+        let level = snapshot.format_level();
+        let source = Source {
+            meta,
+            manifests: &manifests,
+            ts: backup.ts,
+            next_id: backup.next_id,
+            files: match self.kept_in.is_some() && level >= FormatLevel::V2 {
+                true => Files::Shared,
+                false => Files::Copied(self, progress),
+            },
         };
-        let id = target.catalog.begin_restore(floor).await?;
-        let imported = self.import_as(id, backup, collection, target, import, progress);
-        let failure = match imported.await {
-            Ok(meta) => return Ok(meta),
-            Err(failure) => failure,
-        };
-        if let Err(error) = target.give_up(id).await {
-            tracing::warn!(collection = %id, %error, "the data of a failed restore could not be removed yet; the next restore, or the next coordinator, tries again");
-        }
-        let name = &meta.name;
-        Err(failure.within(format_args!("restoring collection {name}")))
+        target.import(source, import).await.map_err(within)
     }
 
-    async fn import_as(
+    async fn import_objects(
         &self,
-        id: CollectionId,
-        backup: &Backup,
-        collection: &BackedUpCollection,
-        target: &ImportTarget,
-        import: &Import,
+        copies: Vec<Copy>,
+        store: &Store,
         progress: &Progress,
-    ) -> Result<CollectionMeta, Failure> {
-        let meta = &collection.meta;
-        if import.shards.len() != meta.shards.len() {
-            let (got, wanted) = (import.shards.len(), meta.shards.len());
-            return Err(Failure::internal(format!(
-                "{got} channels for {wanted} shards"
-            )));
-        }
-        let ids = NewIds::allocate(&target.catalog, id, meta).await?;
-        let shards = self.manifests(collection).await.into_iter();
-        for ((index, manifest), (_, lsn)) in (0_u32..).zip(shards).zip(&import.shards) {
-            let Some(manifest) = manifest? else {
-                continue;
-            };
-            let shard = ShardId {
-                collection: id,
-                index,
-            };
-            let segments = self.copy_segments((shard, *lsn), &manifest, target, &ids, progress);
-            let next = NextManifest {
-                covers_lsn: *lsn,
-                covers_ts: backup.ts,
-                segments: segments.await?,
-                complete_from: backup.ts,
-                ..NextManifest::empty(import.now)
-            };
-            target.manifests.commit(shard, None, next).await?;
-        }
-        Ok(ids.renamed(meta, import))
-    }
-
-    async fn copy_segments(
-        &self,
-        (shard, covered): (ShardId, Lsn),
-        manifest: &Manifest,
-        target: &ImportTarget,
-        ids: &NewIds,
-        progress: &Progress,
-    ) -> Result<Vec<SegmentEntry>, Failure> {
-        let count = u32::try_from(manifest.segments.len())
-            .map_err(|_| Failure::invalid("the backup has too many segments"))?;
-        let first = target.catalog.allocate_ids(count).await?;
-        let mut segments = Vec::with_capacity(manifest.segments.len());
-        let mut copies = Vec::new();
-        for (segment, id) in manifest.segments.iter().zip(first..) {
-            let moved = ids.segment(shard, segment, SegmentId(id), &mut copies);
-            segments.extend(moved.map(|moved| SegmentEntry {
-                deletes_lsn: covered,
-                ..moved
-            }));
-        }
+    ) -> Result<(), Failure> {
         let bytes = copies.iter().map(|copy| copy.from.size).sum();
         progress.expect(copies.len() as u64, bytes);
         progress.enter("copying");
-        let store = target.manifests.store();
         let copies = copies.into_iter();
         let copies: Vec<_> = copies
             .map(|copy| self.import_object(copy, store, progress))
             .collect();
         let copies = stream::iter(copies).buffer_unordered(COPIES);
-        copies.try_collect::<()>().await?;
-        Ok(segments)
+        copies.try_collect().await
     }
 
     async fn import_object(
@@ -236,6 +202,114 @@ impl Location {
 }
 
 impl ImportTarget {
+    /// Makes a branch of a collection of `state`, whose objects must be kept until this returns.
+    /// Returns its definition, to be published.
+    ///
+    /// # Errors
+    /// The format level does not allow branches; or a store is unreachable.
+    pub async fn branch(
+        &self,
+        state: &BackedUpState,
+        collection: &ExportedCollection,
+        import: &Import,
+    ) -> Result<CollectionMeta, Failure> {
+        let snapshot = self.catalog.snapshot();
+        snapshot.require_level(FormatLevel::V2, "a branch")?;
+        let source = Source {
+            meta: &collection.meta,
+            manifests: &collection.manifests,
+            ts: state.ts,
+            next_id: Some(state.next_id),
+            files: Files::Shared,
+        };
+        self.import(source, import).await
+    }
+
+    async fn import(&self, source: Source<'_>, import: &Import) -> Result<CollectionMeta, Failure> {
+        let meta = source.meta;
+        // A generated key that the collection has already would replace its row.
+        let floor = match meta.schema.fields.iter().any(|field| field.auto_id) {
+            true => band_above_keys(meta.id, source.next_id),
+            false => 0,
+        };
+        let id = self.catalog.begin_restore(floor).await?;
+        let imported = self.import_as(id, source, import).await;
+        if imported.is_err()
+            && let Err(error) = self.give_up(id).await
+        {
+            tracing::warn!(collection = %id, %error, "the data of a failed restore could not be removed yet; the next restore, or the next coordinator, tries again");
+        }
+        imported
+    }
+
+    async fn import_as(
+        &self,
+        id: CollectionId,
+        source: Source<'_>,
+        import: &Import,
+    ) -> Result<CollectionMeta, Failure> {
+        let meta = source.meta;
+        if import.shards.len() != meta.shards.len() {
+            let (got, wanted) = (import.shards.len(), meta.shards.len());
+            return Err(Failure::internal(format!(
+                "{got} channels for {wanted} shards"
+            )));
+        }
+        let ids = NewIds::allocate(&self.catalog, id, meta).await?;
+        let mut shards = Vec::new();
+        for (manifest, (_, lsn)) in source.manifests.iter().zip(&import.shards) {
+            let Some(manifest) = manifest else {
+                continue;
+            };
+            let empty = NextManifest {
+                covers_lsn: *lsn,
+                covers_ts: source.ts,
+                complete_from: source.ts,
+                ..NextManifest::empty(import.now)
+            };
+            shards.push(self.import_shard(manifest, empty, source.files, &ids));
+        }
+        let at_once = match source.files {
+            Files::Shared => REQUESTS,
+            Files::Copied(..) => 1,
+        };
+        let shards = stream::iter(shards).buffer_unordered(at_once);
+        shards.try_collect::<()>().await?;
+        Ok(ids.renamed(meta, import))
+    }
+
+    /// Commits `first` with the segments of `manifest`.
+    async fn import_shard(
+        &self,
+        manifest: &Manifest,
+        mut first: NextManifest,
+        files: Files<'_>,
+        ids: &NewIds,
+    ) -> Result<(), Failure> {
+        let shard = ShardId {
+            collection: ids.collection,
+            ..manifest.shard
+        };
+        let count = u32::try_from(manifest.segments.len())
+            .map_err(|_| Failure::invalid("the collection has too many segments"))?;
+        let first_id = self.catalog.allocate_ids(count).await?;
+        for (segment, id) in manifest.segments.iter().zip(first_id..) {
+            let renumbered = ids.segment(segment, SegmentId(id), first.covers_lsn);
+            first.segments.extend(renumbered);
+        }
+        match files {
+            Files::Shared => self.manifests.commit_branch(shard, first).await?,
+            Files::Copied(location, progress) => {
+                let segments = first.segments.iter_mut();
+                let copies = segments.flat_map(|s| rename_files(shard, s)).collect();
+                let store = self.manifests.store();
+                location.import_objects(copies, store, progress).await?;
+                self.manifests.commit(shard, None, first).await?
+            }
+        };
+        Ok(())
+    }
+
     /// Removes the data of a collection, unless it was published. It never will be then. Returns
     /// whether the data was removed.
     ///
@@ -283,51 +357,21 @@ impl NewIds {
         })
     }
 
-    /// The entry of a segment under its new ids, and what has to be copied for it. `None` if its
-    /// partition was dropped.
-    fn segment(
-        &self,
-        shard: ShardId,
-        old: &SegmentEntry,
-        id: SegmentId,
-        copies: &mut Vec<Copy>,
-    ) -> Option<SegmentEntry> {
-        let partition = *self.partitions.get(&old.partition)?;
-        let mut moved = |from: &ObjectInfo, path| {
-            let to = ObjectInfo {
-                path,
-                size: from.size,
-                blake3: from.blake3,
-            };
-            copies.push(Copy {
-                from: from.clone(),
-                to: to.clone(),
-            });
-            to
-        };
-        let files = old
-            .files
-            .iter()
-            .map(|FileEntry { role, object }| FileEntry {
-                role: *role,
-                object: moved(object, paths::segment_file(shard, id, Epoch(0), 0, *role)),
-            });
-        let files = files.collect();
+    /// The entry of a segment under its new ids, with the same objects, in a log that is at `covered`.
+    /// `None` if its partition was dropped.
+    fn segment(&self, old: &SegmentEntry, id: SegmentId, covered: Lsn) -> Option<SegmentEntry> {
         let indexes = old.indexes.iter().filter_map(|old| {
-            let index = *self.indexes.get(&old.index)?;
-            let path = paths::index_file(shard, id, index, self.build);
             Some(IndexEntry {
-                index,
+                index: *self.indexes.get(&old.index)?,
                 build: self.build,
-                object: moved(&old.object, path),
                 ..old.clone()
             })
         });
         Some(SegmentEntry {
             id,
-            partition,
+            partition: *self.partitions.get(&old.partition)?,
             indexes: indexes.collect(),
-            files,
+            deletes_lsn: covered,
             ..old.clone()
         })
     }
@@ -361,9 +405,29 @@ impl NewIds {
             load,
             created: import.now,
             updated: import.now,
+            redefined: import.now,
             state: CollectionState::Active,
             truncated: Timestamp::ZERO,
             ..old.clone()
         }
     }
+}
+
+/// Names the objects of a segment after its ids, and returns what has to be copied for that.
+fn rename_files(shard: ShardId, segment: &mut SegmentEntry) -> Vec<Copy> {
+    let (id, mut copies) = (segment.id, Vec::new());
+    let mut rename = |object: &mut ObjectInfo, path| {
+        let from = object.clone();
+        object.path = path;
+        let to = object.clone();
+        copies.push(Copy { from, to });
+    };
+    for FileEntry { role, object } in &mut segment.files {
+        rename(object, paths::segment_file(shard, id, Epoch(0), 0, *role));
+    }
+    for entry in &mut segment.indexes {
+        let path = paths::index_file(shard, id, entry.index, entry.build);
+        rename(&mut entry.object, path);
+    }
+    copies
 }

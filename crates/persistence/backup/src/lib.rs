@@ -16,7 +16,7 @@
 //! | [`verify`]     | reads a whole backup and finds damage                               |
 //! | `reports`      | what `list`, `show` and `verify` say, with or without a server      |
 //! | [`delete`]     | deletes a backup, and the objects that no other one needs           |
-//! | [`import`]     | copies a collection from a backup to a store, as a new collection   |
+//! | [`import`]     | a new collection from a backup or a state: a copy, or a branch      |
 //! | [`own`]        | backups in the server's own store, and what they keep from deletion |
 //! | `testing`      | folders as places of backups (feature `testing`)                    |
 //!

@@ -71,6 +71,15 @@ impl OwnBackups {
         self.location.clone().created().await
     }
 
+    /// The place, if it was ever used.
+    ///
+    /// # Errors
+    /// As [`Self::place`].
+    pub async fn used_place(&self) -> Result<Option<Location>, Failure> {
+        let is_used = self.location.is_for_backups().await?;
+        Ok(is_used.then(|| self.location.clone()))
+    }
+
     /// Announces a backup.
     ///
     /// # Errors

@@ -22,11 +22,13 @@
 //! | `outages`     | calls that wait for each other fail together               |
 //! | [`protected`] | old timestamps at which iterators still read               |
 //! | [`restored`]  | collections that come from a backup, and their undoing     |
+//! | `collection_snapshots` | Milvus's snapshots of collections, and their pins |
 //! | [`jobs`]      | long work that a client has asked for, and how far it is   |
 //! | [`imports`]   | the files and rows of a job that imports                   |
 
 mod aliases;
 mod buckets;
+pub(crate) mod collection_snapshots;
 mod collections;
 mod databases;
 mod follow;

@@ -8,6 +8,7 @@ mod collection;
 mod groups;
 mod job;
 mod schema;
+mod snapshot;
 
 pub(crate) use job::{report_from_bytes, report_to_bytes};
 pub use schema::{

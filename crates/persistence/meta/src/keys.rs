@@ -17,6 +17,7 @@
 //! | `protected/<collection>/<timestamp>` | when a read at that timestamp was last seen        |
 //! | `restoring/<collection>`             | its data is being restored, and clients do not see it |
 //! | `replaced/<collection>`              | the collection that had its name before a restore  |
+//! | `snapshot/<collection>/<name>`       | a snapshot of a collection, with its pins          |
 //! | `import/<id>`                        | the job of a bulk import                           |
 //! | `coordinator/job/<id>`               | any other job                                      |
 //! | `coordinator/report/<id>/…`          | a part of the report of a completed job            |
@@ -77,6 +78,8 @@ pub const JOBS: &str = "coordinator/job/";
 pub const MEMBERS: &str = "member/";
 /// Prefix of the format levels that log-nodes know.
 pub const LOG_NODE_LEVELS: &str = "wal/level/";
+/// Prefix of the snapshots of all collections.
+pub const SNAPSHOTS: &str = "snapshot/";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
 
@@ -117,6 +120,12 @@ pub fn names(database: DatabaseId) -> String {
 #[must_use]
 pub fn name(database: DatabaseId, name: &str) -> String {
     format!("names/{:020}/{name}", database.0)
+}
+
+/// Key of a snapshot of a collection.
+#[must_use]
+pub fn snapshot(collection: CollectionId, name: &str) -> String {
+    format!("{SNAPSHOTS}{:020}/{name}", collection.0)
 }
 
 /// Prefix of all channels.

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_types::{
-    Bm25Params, ChannelId, CollectionId, CollectionSchema, DataType, DatabaseId, FieldId, IndexId,
-    Metric, MinHashParams, PartitionId, PinnedSegments, Pk, ShardId, Timestamp,
+    Bm25Params, ChannelId, CollectionId, CollectionSchema, DataType, DatabaseId, Failure, FieldId,
+    IndexId, Metric, MinHashParams, PartitionId, PinnedSegments, Pk, ShardId, Timestamp,
 };
 
 use crate::groups::DEFAULT_RESOURCE_GROUP;
@@ -73,6 +73,9 @@ pub struct CollectionMeta {
     /// Timestamp of the last change of the schema or the properties. Clients compare it for
     /// equality.
     pub updated: Timestamp,
+    /// Timestamp of the last change of the schema or the properties, or of the last drop of a
+    /// partition. Unlike `updated`, it stays when the collection gets another name.
+    pub redefined: Timestamp,
     /// Id of the next field that is added. Ids of dropped fields are never reused.
     pub next_field_id: FieldId,
     /// Whether it is in use or is being dropped.
@@ -117,6 +120,29 @@ impl CollectionMeta {
     #[must_use]
     pub fn segment_index(&self, id: IndexId) -> Option<SegmentIndex<'_>> {
         self.segment_indexes().find(|index| index.id() == id)
+    }
+
+    /// Refuses a moment at which this definition did not hold, or whose rows a truncate has removed.
+    ///
+    /// # Errors
+    /// `InvalidArgument`, with what has happened since.
+    pub fn check_moment(&self, at: Timestamp) -> Result<(), Failure> {
+        let (what, when) = if self.created > at {
+            ("it was created or restored", self.created)
+        } else if self.redefined > at {
+            let what = "its schema or properties were changed, or a partition was dropped,";
+            (what, self.redefined)
+        } else if self.truncated > at {
+            ("it was truncated", self.truncated)
+        } else {
+            return Ok(());
+        };
+        Err(Failure::invalid(format!(
+            "collection {} can't be read as it was at {}, because {what} at {}: choose a later time, or restore a backup",
+            self.name,
+            at.to_utc(),
+            when.to_utc()
+        )))
     }
 
     /// The shards, in order.

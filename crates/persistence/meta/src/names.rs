@@ -21,6 +21,8 @@ pub enum NameOf {
     Index,
     /// A resource group.
     ResourceGroup,
+    /// A snapshot of a collection.
+    Snapshot,
 }
 
 impl fmt::Display for NameOf {
@@ -33,6 +35,7 @@ impl fmt::Display for NameOf {
             Self::Field => "field name",
             Self::Index => "index name",
             Self::ResourceGroup => "resource group name",
+            Self::Snapshot => "snapshot name",
         })
     }
 }

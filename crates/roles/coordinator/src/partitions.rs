@@ -79,6 +79,7 @@ impl CoordinatorService {
                 }
                 let mut new = old.clone();
                 new.partitions.retain(|p| p.id != id);
+                new.redefined = old.redefined.max(self.hlc.next());
                 if let Some(load) = &mut new.load {
                     load.make_whole(&new.partitions);
                 }

@@ -39,6 +39,7 @@ fn sample() -> Backup {
         load: None,
         created: Timestamp(5),
         updated: Timestamp(6),
+        redefined: Timestamp(6),
         next_field_id: FieldId(101),
         state: CollectionState::Active,
         truncated: Timestamp::ZERO,

@@ -118,6 +118,7 @@ impl Catalog {
             load: None,
             created: now,
             updated: now,
+            redefined: now,
             next_field_id: last_field
                 .map_or(FIRST_USER_FIELD, |last| FieldId(last.saturating_add(1)))
                 .max(FIRST_USER_FIELD),
@@ -143,7 +144,7 @@ impl Catalog {
     /// nothing is written.
     ///
     /// With `timestamp`, the `updated` timestamp rises to it, or to just after its old value if
-    /// that is later. Clients then read the schema again.
+    /// that is later, and `redefined` with it. Clients then read the schema again.
     ///
     /// # Errors
     /// `CollectionNotFound`, also while it is being dropped; any error of `f` or of the store.
@@ -175,6 +176,9 @@ impl Catalog {
             }
             check_growth(Some(&old), &new)?;
             new.updated = raised(old.updated, timestamp);
+            if timestamp.is_some() {
+                new.redefined = new.redefined.max(new.updated);
+            }
             let txn = Txn::new().expect_unchanged(&key, Some(&version));
             if self.commit(put(txn, &key, &new)?).await? {
                 return Ok(Arc::new(new));

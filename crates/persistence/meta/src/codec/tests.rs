@@ -128,6 +128,7 @@ pub(crate) fn full_collection() -> CollectionMeta {
         }),
         created: Timestamp(1 << 60),
         updated: Timestamp(u64::MAX),
+        redefined: Timestamp(u64::MAX),
         next_field_id: FieldId(105),
         state: CollectionState::Dropping,
         truncated: Timestamp(9),

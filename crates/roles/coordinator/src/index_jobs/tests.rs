@@ -51,6 +51,7 @@ fn meta(indexes: Vec<IndexMeta>) -> CollectionMeta {
         load: None,
         created: Timestamp::ZERO,
         updated: Timestamp::ZERO,
+        redefined: Timestamp::ZERO,
         next_field_id: FieldId(200),
         state: holdfast_meta::CollectionState::Active,
         truncated: Timestamp::ZERO,

@@ -1,0 +1,255 @@
+//! Snapshots of collections, as Milvus has them: their names, and the pins that keep them.
+//!
+//! The rows of a snapshot are a backup in the server's own store. The coordinator makes it before the
+//! snapshot is stored here, and deletes it after the snapshot is gone.
+
+use holdfast_types::{CollectionId, Failure, Timestamp};
+
+use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
+use crate::{Txn, TxnOutcome, codec, keys};
+
+/// Maximum number of pins of one snapshot.
+const PINS_MAX: usize = 100;
+
+/// A named state of a collection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CollectionSnapshot {
+    /// Never changes and is never reused.
+    pub id: i64,
+    /// The collection.
+    pub collection: CollectionId,
+    /// Unique in its collection.
+    pub name: String,
+    /// As the client gave it.
+    pub description: String,
+    /// Everything written up to this timestamp is in it, and nothing else.
+    pub ts: Timestamp,
+    /// Names of the partitions that it has.
+    pub partitions: Vec<String>,
+    /// Its pins, of which some may have expired.
+    pub pins: Vec<SnapshotPin>,
+}
+
+/// Keeps a snapshot from being dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotPin {
+    /// Unique in the cluster.
+    pub id: i64,
+    /// When it ends, in Unix milliseconds.
+    pub expires_ms: u64,
+}
+
+impl CollectionSnapshot {
+    /// The pins that have not expired.
+    pub fn pins_at(&self, now_ms: u64) -> impl Iterator<Item = SnapshotPin> {
+        let pins = self.pins.iter().copied();
+        pins.filter(move |pin| pin.expires_ms > now_ms)
+    }
+}
+
+/// The failure for a snapshot that does not exist.
+#[must_use]
+pub fn snapshot_not_found(name: &str) -> Failure {
+    Failure::invalid(format!("snapshot not found[snapshot={name}]"))
+}
+
+/// The failure for a name that another snapshot of the collection has.
+#[must_use]
+pub fn snapshot_exists(name: &str) -> Failure {
+    Failure::invalid(format!(
+        "snapshot name {name} already exists in this collection: choose another name, or drop it first"
+    ))
+}
+
+impl Catalog {
+    /// The snapshot of this name.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn collection_snapshot(
+        &self,
+        collection: CollectionId,
+        name: &str,
+    ) -> Result<Option<CollectionSnapshot>, Failure> {
+        let found = self.read(&keys::snapshot(collection, name)).await?;
+        Ok(found.map(|(snapshot, _)| snapshot))
+    }
+
+    /// The snapshots of one collection or of all, in order of collections and names.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn collection_snapshots(
+        &self,
+        of: Option<CollectionId>,
+    ) -> Result<Vec<CollectionSnapshot>, Failure> {
+        let prefix = of.map_or_else(|| keys::SNAPSHOTS.to_owned(), |id| keys::snapshot(id, ""));
+        let found = self.store.range(&prefix).await?.items.into_iter();
+        let found = found.map(|stored| Ok(codec::decode(&stored.key, &stored.value)?));
+        found.collect()
+    }
+
+    /// Stores a snapshot, in place of an earlier attempt with the same id.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if its name is taken; any error of the store.
+    pub async fn add_snapshot(&self, new: &CollectionSnapshot) -> Result<(), Failure> {
+        let added = self.change_snapshot(new.collection, &new.name, |found| match found {
+            Some(other) if other.id != new.id => Err(snapshot_exists(&new.name)),
+            _ => Ok(Some(new.clone())),
+        });
+        added.await
+    }
+
+    /// Drops a snapshot, if it exists.
+    ///
+    /// # Errors
+    /// `InvalidArgument` while it is pinned; any error of the store.
+    pub async fn drop_snapshot(
+        &self,
+        collection: CollectionId,
+        name: &str,
+        now_ms: u64,
+    ) -> Result<(), Failure> {
+        let dropped = self.change_snapshot(collection, name, |found| {
+            match found.and_then(|found| found.pins_at(now_ms).next()) {
+                None => Ok(None),
+                Some(pin) => Err(Failure::invalid(format!(
+                    "snapshot {name} is pinned until {}: unpin {} first",
+                    Timestamp::from_unix_ms(pin.expires_ms).to_utc(),
+                    pin.id
+                ))),
+            }
+        });
+        dropped.await
+    }
+
+    /// Adds a pin to a snapshot.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if there is no such snapshot, or it has too many pins; any error of the store.
+    pub async fn pin_snapshot(
+        &self,
+        collection: CollectionId,
+        name: &str,
+        pin: SnapshotPin,
+        now_ms: u64,
+    ) -> Result<(), Failure> {
+        let pinned = self.change_snapshot(collection, name, |found| {
+            let found = found.ok_or_else(|| snapshot_not_found(name))?;
+            let pins: Vec<_> = found.pins_at(now_ms).chain([pin]).collect();
+            if pins.len() > PINS_MAX {
+                return Err(Failure::invalid(format!(
+                    "snapshot {name} has {PINS_MAX} pins: unpin some first"
+                )));
+            }
+            Ok(Some(CollectionSnapshot {
+                pins,
+                ..found.clone()
+            }))
+        });
+        pinned.await
+    }
+
+    /// Removes a pin, if it exists.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn unpin_snapshot(&self, id: i64) -> Result<(), Failure> {
+        let mut all = self.collection_snapshots(None).await?.into_iter();
+        let Some(pinned) = all.find(|found| found.pins.iter().any(|pin| pin.id == id)) else {
+            return Ok(());
+        };
+        let unpinned = self.change_snapshot(pinned.collection, &pinned.name, |found| {
+            Ok(found.cloned().map(|mut found| {
+                found.pins.retain(|pin| pin.id != id);
+                found
+            }))
+        });
+        unpinned.await
+    }
+
+    /// Replaces a snapshot, or its absence, by the result of `f`.
+    async fn change_snapshot(
+        &self,
+        collection: CollectionId,
+        name: &str,
+        f: impl Fn(Option<&CollectionSnapshot>) -> Result<Option<CollectionSnapshot>, Failure> + Send,
+    ) -> Result<(), Failure> {
+        let key = keys::snapshot(collection, name);
+        for _ in 0..ATTEMPTS_MAX {
+            let (old, version) = self.read::<CollectionSnapshot>(&key).await?.unzip();
+            let txn = Txn::new().expect_unchanged(&key, version.as_ref());
+            let txn = match f(old.as_ref())? {
+                new if new == old => return Ok(()),
+                Some(new) => put(txn, &key, &new)?,
+                None => txn.delete(&key),
+            };
+            if let TxnOutcome::Done { .. } = self.store.txn(txn).await? {
+                return Ok(());
+            }
+        }
+        Err(changed_too_often(&format!("snapshot {name}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use prost::Message;
+
+    use super::*;
+    use crate::{MemoryStore, codec::Stored};
+
+    const C: CollectionId = CollectionId(7);
+
+    fn snapshot(id: i64) -> CollectionSnapshot {
+        CollectionSnapshot {
+            id,
+            collection: C,
+            name: "s".to_owned(),
+            description: "d".to_owned(),
+            ts: Timestamp(5),
+            partitions: vec!["p".to_owned()],
+            pins: vec![SnapshotPin {
+                id: 2,
+                expires_ms: 100,
+            }],
+        }
+    }
+
+    #[test]
+    fn the_stored_bytes_stay_the_same() {
+        let golden = b"\x08\x01\x10\x07\x1a\x01s\x22\x01d\x29\x05\0\0\0\0\0\0\0\x32\x01p\x3a\x04\x08\x02\x10\x64";
+        assert_eq!(snapshot(1).to_wire().encode_to_vec(), golden);
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_is_dropped_once_its_pins_are_removed_or_expired() {
+        let store = Arc::new(MemoryStore::new());
+        let catalog = Catalog::open(store, Timestamp(1)).await.unwrap();
+        for _ in 0..2 {
+            catalog.add_snapshot(&snapshot(1)).await.unwrap();
+        }
+        assert_eq!(
+            catalog.add_snapshot(&snapshot(9)).await,
+            Err(snapshot_exists("s"))
+        );
+        let pin = SnapshotPin {
+            id: 3,
+            expires_ms: 200,
+        };
+        catalog.pin_snapshot(C, "s", pin, 50).await.unwrap();
+        let refused = catalog.drop_snapshot(C, "s", 150).await.unwrap_err();
+        assert!(refused.message.ends_with("unpin 3 first"), "{refused}");
+        catalog.unpin_snapshot(3).await.unwrap();
+        assert!(catalog.drop_snapshot(C, "s", 99).await.is_err());
+        assert_eq!(
+            catalog.collection_snapshots(Some(C)).await,
+            Ok(vec![snapshot(1)])
+        );
+        catalog.drop_snapshot(C, "s", 100).await.unwrap();
+        assert_eq!(catalog.collection_snapshots(None).await, Ok(Vec::new()));
+    }
+}
