@@ -2,9 +2,11 @@
 
 import hashlib
 import json
+import time
+from datetime import UTC, datetime
 
 from pymilvus import MilvusClient
-from server import run_holdfast
+from server import run_holdfast, wait_until
 from stored_data import ROWS
 
 
@@ -30,6 +32,18 @@ class Operator:
         """Restores a collection or a database from a backup, and returns the report."""
         source = ("--from", str(self.folder / name), "--json")
         return json.loads(self.run("restore", *what.split(), *source, *words))
+
+
+def moment() -> str:
+    """A time after all that was done before the call, and before all that is done after it."""
+
+    def next_millisecond() -> int:
+        now = time.time_ns() // 10**6
+        wait_until("the clock moves on", lambda: time.time_ns() // 10**6 > now + 5, interval=0.002)
+        return now
+
+    next_millisecond()
+    return datetime.fromtimestamp(next_millisecond() / 1000, UTC).isoformat(timespec="milliseconds")
 
 
 def fingerprint(client: MilvusClient, name: str) -> str:

@@ -13,6 +13,7 @@ import urllib.request
 
 import grpc
 import pytest
+from backups import moment
 from cluster import run_cluster
 from conftest import simple_rows
 from expect import PARAMETER, refused
@@ -117,6 +118,29 @@ def test_a_reader_reads_and_does_nothing_else(root, books, new_user):
     with denied():
         reader.grant_role(user, "admin")
     assert root.describe_user(user) == {"user_name": user, "roles": (role,), "description": ""}
+
+
+def test_the_past_is_read_with_the_privileges_of_today(root, books, new_user):
+    reader, _, role = new_user(("CollectionReadOnly", books))
+    past = f"{books}@{moment()}"
+    assert len(reader.query(past, filter="id >= 0")) == 3
+    root.revoke_privilege_v2(role, "CollectionReadOnly", books, db_name="default")
+    with denied("PrivilegeQuery"):
+        reader.query(past, filter="id >= 0")
+
+
+def test_a_snapshot_is_restored_only_under_a_name_that_the_user_may_have(root, books, new_user):
+    owner, *_ = new_user(("CollectionAdmin", books))
+    owner.create_snapshot("s", books)
+    with denied("PrivilegeRestoreSnapshot"):
+        owner.restore_snapshot("s", books, "of_somebody_else")
+    with denied("PrivilegePinSnapshotData"):
+        owner.pin_snapshot_data("s", books)
+    job = root.restore_snapshot("s", books, "of_somebody_else")
+    with refused(PARAMETER, "not found"):
+        owner.get_restore_snapshot_state(job)
+    wait_until("it is restored", lambda: root.get_restore_snapshot_state(job).progress == 100)
+    root.drop_collection("of_somebody_else")
 
 
 def test_lists_show_what_the_user_may_see(root, books, new_user):

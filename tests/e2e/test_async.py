@@ -287,3 +287,20 @@ async def test_users_roles_and_privilege_groups(aclient, new_name):
         await client.drop_role(role, force_drop=True)
         await client.drop_privilege_group(group)
         await client.drop_user(user)
+
+
+async def test_snapshots(aclient, simple):
+    again = f"{simple}_again"
+    await aclient.create_snapshot("s", simple)
+    assert await aclient.list_snapshots(simple) == ["s"]
+    assert (await aclient.describe_snapshot("s", simple)).name == "s"
+    await aclient.unpin_snapshot_data(await aclient.pin_snapshot_data("s", simple, ttl_seconds=60))
+    job = await aclient.restore_snapshot("s", simple, again)
+
+    async def is_restored():
+        return (await aclient.get_restore_snapshot_state(job)).state == "RestoreSnapshotCompleted"
+
+    await wait_until_async("it is restored", is_restored)
+    assert [it.job_id for it in await aclient.list_restore_snapshot_jobs(again)] == [job]
+    await aclient.drop_snapshot("s", simple)
+    await aclient.drop_collection(again)

@@ -45,23 +45,14 @@ CLUSTER = {"cluster_id": "a", "connection_param": {"uri": "http://x", "token": "
 NOT_BUILT_CALLS = {
     "add_collection_struct_field": lambda c, n: c.add_collection_struct_field(n, "s", structure(c), 4),
     "add_file_resource": lambda c, n: c.add_file_resource("dictionary", "words.txt"),
-    "create_snapshot": lambda c, n: c.create_snapshot("s", n),
-    "describe_snapshot": lambda c, n: c.describe_snapshot("s", n),
-    "drop_snapshot": lambda c, n: c.drop_snapshot("s", n),
     "dump_messages": lambda c, n: everything(c.dump_messages("p", {"id": "1", "wal_name": "RocksMQ"})),
     "get_refresh_external_collection_progress": lambda c, n: c.get_refresh_external_collection_progress(1),
     "get_replicate_configuration": lambda c, n: c.get_replicate_configuration(),
     "get_replicate_info": lambda c, n: c.get_replicate_info("a", "p"),
-    "get_restore_snapshot_state": lambda c, n: c.get_restore_snapshot_state(1),
     "list_file_resources": lambda c, n: c.list_file_resources(),
     "list_refresh_external_collection_jobs": lambda c, n: c.list_refresh_external_collection_jobs(n),
-    "list_restore_snapshot_jobs": lambda c, n: c.list_restore_snapshot_jobs(),
-    "list_snapshots": lambda c, n: c.list_snapshots(n),
-    "pin_snapshot_data": lambda c, n: c.pin_snapshot_data("s", n),
     "refresh_external_collection": lambda c, n: c.refresh_external_collection(n),
     "remove_file_resource": lambda c, n: c.remove_file_resource("dictionary"),
-    "restore_snapshot": lambda c, n: c.restore_snapshot("s", n, f"{n}_again"),
-    "unpin_snapshot_data": lambda c, n: c.unpin_snapshot_data(1),
     "update_replicate_configuration": lambda c, n: c.update_replicate_configuration([CLUSTER]),
 }
 

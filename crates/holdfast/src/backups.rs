@@ -14,11 +14,12 @@ use anyhow::Context;
 use holdfast_backup::Progress;
 use holdfast_recovery::backups as local;
 use holdfast_types::backup::{
-    BackupName, BackupProgress, BackupReport, BackupScope, BackupTask, NewBackup, Restore,
+    BackupName, BackupProgress, BackupReport, BackupScope, BackupTask, Branch, NewBackup, Restore,
+    RestoreAt, RestoreRows,
 };
 
 use crate::cli::{
-    BackupCommand, LocalFlags, RemoteFlags, RestoreCommand, Source, split_collection,
+    BackupCommand, BranchFlags, LocalFlags, RemoteFlags, RestoreCommand, Source, split_collection,
 };
 
 /// Time between two updates of the progress of a task that runs in this process.
@@ -82,14 +83,6 @@ pub(crate) async fn restore(
     flags: &RemoteFlags,
     command: RestoreCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
-    let from = |Source { from, rate }, scope| Restore {
-        backup: from,
-        scope,
-        to_database: None,
-        to_collection: None,
-        with_users: false,
-        bytes_per_second: rate,
-    };
     let task = match command {
         RestoreCommand::Collection {
             collection,
@@ -97,38 +90,103 @@ pub(crate) async fn restore(
             to,
         } => {
             let to = to.as_deref().map(split_collection);
-            BackupTask::Restore(Restore {
-                to_database: to.and_then(|(database, _)| database).map(str::to_owned),
-                to_collection: to.map(|(_, name)| name.to_owned()),
-                ..from(source, Some(collection))
-            })
+            let database = to.and_then(|(database, _)| database).map(str::to_owned);
+            let name = to.map(|(_, name)| name.to_owned());
+            restore_task(source, Some(collection), database, name)?
         }
         RestoreCommand::Database {
             database,
             source,
             to,
-        } => BackupTask::Restore(Restore {
-            to_database: to,
-            ..from(source, Some(database))
-        }),
-        RestoreCommand::Cluster { source, no_users } => BackupTask::Restore(Restore {
-            with_users: !no_users,
-            ..from(source, None)
-        }),
-        RestoreCommand::Undo { collection } => match collection {
-            BackupScope::Collection {
-                database,
-                collection,
-            } => BackupTask::Undo {
-                database,
-                collection,
-            },
-            BackupScope::Database(database) => {
-                anyhow::bail!("{database} is a database: its collections are undone one by one")
+        } => restore_task(source, Some(database), to, None)?,
+        RestoreCommand::Cluster { source, no_users } => {
+            let mut task = restore_task(source, None, None, None)?;
+            // Going back to a moment never brings back the rights of that time.
+            if let BackupTask::Restore(restore) = &mut task {
+                restore.with_users = !no_users;
             }
-        },
+            task
+        }
+        RestoreCommand::Rows {
+            collection,
+            filter,
+            at,
+            dry_run,
+        } => {
+            let (database, collection) = one_collection(collection)?;
+            BackupTask::RestoreRows(RestoreRows {
+                database,
+                collection,
+                filter,
+                at,
+                is_dry_run: dry_run,
+            })
+        }
+        RestoreCommand::Undo { collection } => {
+            let (database, collection) = one_collection(collection)?;
+            BackupTask::Undo {
+                database,
+                collection,
+            }
+        }
     };
     run(flags, None, task).await
+}
+
+/// Runs `holdfast branch`. Returns its output.
+pub(crate) async fn branch(
+    flags: &RemoteFlags,
+    branch: BranchFlags,
+) -> anyhow::Result<(String, anyhow::Result<()>)> {
+    let (database, collection) = one_collection(branch.collection)?;
+    let (to_database, to_collection) = split_collection(&branch.name);
+    let task = BackupTask::Branch(Branch {
+        to_database: to_database.unwrap_or(&database).to_owned(),
+        to_collection: to_collection.to_owned(),
+        database,
+        collection,
+        at: branch.at,
+    });
+    run(flags, None, task).await
+}
+
+/// A restore without users.
+fn restore_task(
+    Source { from, at, rate }: Source,
+    scope: Option<BackupScope>,
+    to_database: Option<String>,
+    to_collection: Option<String>,
+) -> anyhow::Result<BackupTask> {
+    Ok(match (from, at) {
+        (Some(backup), None) => BackupTask::Restore(Restore {
+            backup,
+            scope,
+            to_database,
+            to_collection,
+            with_users: false,
+            bytes_per_second: rate,
+        }),
+        (None, Some(at)) => BackupTask::RestoreAt(RestoreAt {
+            at,
+            scope,
+            to_database,
+            to_collection,
+        }),
+        _ => anyhow::bail!("a restore takes either --from or --at"),
+    })
+}
+
+/// The database and the name of a collection.
+fn one_collection(scope: BackupScope) -> anyhow::Result<(String, String)> {
+    match scope {
+        BackupScope::Collection {
+            database,
+            collection,
+        } => Ok((database, collection)),
+        BackupScope::Database(database) => {
+            anyhow::bail!("{database} is a database: name one of its collections")
+        }
+    }
 }
 
 /// `local` is given for tasks that may do without a server.

@@ -17,8 +17,8 @@ use holdfast_settings::Sources;
 use crate::VERSION;
 
 pub(crate) use backups::{
-    BackupCommand, BootstrapFlags, LocalFlags, RemoteFlags, RestoreCommand, Source, parse_backup,
-    split_collection,
+    BackupCommand, BootstrapFlags, BranchFlags, LocalFlags, RemoteFlags, RestoreCommand, Source,
+    parse_backup, split_collection,
 };
 
 /// A distributed vector database that is compatible with Milvus.
@@ -57,12 +57,19 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: BackupCommand,
     },
-    /// Restore collections of a running server from a backup.
+    /// Restore collections or rows of a running server from a backup, or to a moment.
     Restore {
         #[command(flatten)]
         server: RemoteFlags,
         #[command(subcommand)]
         command: RestoreCommand,
+    },
+    /// Make a writable copy of a collection, which shares its files and outlives it.
+    Branch {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(flatten)]
+        branch: BranchFlags,
     },
     /// List, show and cancel imports, backups, restores and compactions.
     Jobs {

@@ -111,6 +111,7 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         } => answer(store_check::run(&flags)),
         cli::Command::Backup { server, command } => answer(backups::backup(&server, command)),
         cli::Command::Restore { server, command } => answer(backups::restore(&server, command)),
+        cli::Command::Branch { server, branch } => answer(backups::branch(&server, branch)),
         cli::Command::Jobs { server, command } => {
             print(&runtime(None)?.block_on(jobs::run(&server, command.unwrap_or_default()))?)
         }

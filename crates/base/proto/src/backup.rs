@@ -6,8 +6,11 @@
 mod report;
 
 use holdfast_types::{
-    Failure,
-    backup::{BackupName, BackupScope, BackupTask, NewBackup, Restore},
+    CollectionId, Failure, Timestamp,
+    backup::{
+        BackupName, BackupScope, BackupTask, Branch, NewBackup, NewSnapshot, Restore, RestoreAt,
+        RestoreRows, RestoreSnapshot,
+    },
 };
 
 use crate::admin as pb;
@@ -56,6 +59,85 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
         } => Task::Undo(pb::CollectionName {
             database,
             collection,
+        }),
+        BackupTask::Branch(Branch {
+            database,
+            collection,
+            to_database,
+            to_collection,
+            at,
+        }) => Task::Branch(pb::Branch {
+            database,
+            collection,
+            to_database,
+            to_collection,
+            at: at.map(|at| at.0),
+        }),
+        BackupTask::RestoreAt(RestoreAt {
+            at,
+            scope,
+            to_database,
+            to_collection,
+        }) => Task::RestoreAt(pb::RestoreAt {
+            at: at.0,
+            scope: scope.map(scope_to_wire),
+            to_database,
+            to_collection,
+        }),
+        BackupTask::RestoreRows(RestoreRows {
+            database,
+            collection,
+            filter,
+            at,
+            is_dry_run,
+        }) => Task::RestoreRows(pb::RestoreRows {
+            database,
+            collection,
+            filter,
+            at: at.0,
+            is_dry_run,
+        }),
+        BackupTask::CreateSnapshot(NewSnapshot {
+            id,
+            collection,
+            name,
+            description,
+        }) => Task::CreateSnapshot(pb::CreateSnapshot {
+            id,
+            collection: collection.0,
+            name,
+            description,
+        }),
+        BackupTask::RestoreSnapshot(RestoreSnapshot {
+            collection,
+            name,
+            to_database,
+            to_collection,
+        }) => Task::RestoreSnapshot(pb::RestoreSnapshot {
+            collection: collection.0,
+            name,
+            to_database,
+            to_collection,
+        }),
+        BackupTask::RestoreDropped {
+            scope,
+            partition,
+            to_database,
+            to_collection,
+        } => Task::RestoreDropped(pb::RestoreDropped {
+            scope: Some(scope_to_wire(scope)),
+            partition,
+            to_database,
+            to_collection,
+        }),
+        BackupTask::History {
+            database,
+            collection,
+            deletes_since,
+        } => Task::History(pb::GetHistory {
+            database,
+            collection,
+            deletes_since: deletes_since.0,
         }),
     };
     pb::Task { task: Some(task) }
@@ -107,6 +189,85 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
         }) => BackupTask::Undo {
             database,
             collection,
+        },
+        Task::Branch(pb::Branch {
+            database,
+            collection,
+            to_database,
+            to_collection,
+            at,
+        }) => BackupTask::Branch(Branch {
+            database,
+            collection,
+            to_database,
+            to_collection,
+            at: at.map(Timestamp),
+        }),
+        Task::RestoreAt(pb::RestoreAt {
+            at,
+            scope,
+            to_database,
+            to_collection,
+        }) => BackupTask::RestoreAt(RestoreAt {
+            at: Timestamp(at),
+            scope: scope.map(scope_from_wire),
+            to_database,
+            to_collection,
+        }),
+        Task::RestoreRows(pb::RestoreRows {
+            database,
+            collection,
+            filter,
+            at,
+            is_dry_run,
+        }) => BackupTask::RestoreRows(RestoreRows {
+            database,
+            collection,
+            filter,
+            at: Timestamp(at),
+            is_dry_run,
+        }),
+        Task::CreateSnapshot(pb::CreateSnapshot {
+            id,
+            collection,
+            name,
+            description,
+        }) => BackupTask::CreateSnapshot(NewSnapshot {
+            id,
+            collection: CollectionId(collection),
+            name,
+            description,
+        }),
+        Task::RestoreSnapshot(pb::RestoreSnapshot {
+            collection,
+            name,
+            to_database,
+            to_collection,
+        }) => BackupTask::RestoreSnapshot(RestoreSnapshot {
+            collection: CollectionId(collection),
+            name,
+            to_database,
+            to_collection,
+        }),
+        Task::RestoreDropped(pb::RestoreDropped {
+            scope,
+            partition,
+            to_database,
+            to_collection,
+        }) => BackupTask::RestoreDropped {
+            scope: scope_from_wire(scope.ok_or_else(|| Failure::invalid("scope: absent"))?),
+            partition,
+            to_database,
+            to_collection,
+        },
+        Task::History(pb::GetHistory {
+            database,
+            collection,
+            deletes_since,
+        }) => BackupTask::History {
+            database,
+            collection,
+            deletes_since: Timestamp(deletes_since),
         },
     })
 }
@@ -204,6 +365,49 @@ mod tests {
             BackupTask::Undo {
                 database: "shop".to_owned(),
                 collection: "books".to_owned(),
+            },
+            BackupTask::Branch(Branch {
+                database: "a".to_owned(),
+                collection: "b".to_owned(),
+                to_database: "c".to_owned(),
+                to_collection: "d".to_owned(),
+                at: Some(Timestamp(7)),
+            }),
+            BackupTask::RestoreAt(RestoreAt {
+                at: Timestamp(7),
+                scope: Some(collection()),
+                to_database: Some("c".to_owned()),
+                to_collection: None,
+            }),
+            BackupTask::RestoreRows(RestoreRows {
+                database: "a".to_owned(),
+                collection: "b".to_owned(),
+                filter: "id > 3".to_owned(),
+                at: Timestamp(7),
+                is_dry_run: true,
+            }),
+            BackupTask::CreateSnapshot(NewSnapshot {
+                id: 3,
+                collection: CollectionId(4),
+                name: "a".to_owned(),
+                description: "b".to_owned(),
+            }),
+            BackupTask::RestoreSnapshot(RestoreSnapshot {
+                collection: CollectionId(4),
+                name: "a".to_owned(),
+                to_database: "c".to_owned(),
+                to_collection: "d".to_owned(),
+            }),
+            BackupTask::RestoreDropped {
+                scope: collection(),
+                partition: Some("p".to_owned()),
+                to_database: None,
+                to_collection: Some("d".to_owned()),
+            },
+            BackupTask::History {
+                database: "a".to_owned(),
+                collection: "b".to_owned(),
+                deletes_since: Timestamp(7),
             },
         ];
         for task in tasks {

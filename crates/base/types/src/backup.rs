@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::Timestamp;
+use crate::{CollectionId, Timestamp};
 
 /// A backup, by its location and its name there.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +74,75 @@ pub struct Restore {
     pub bytes_per_second: Option<u64>,
 }
 
+/// A writable copy of a collection, which shares its files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Branch {
+    /// The database of the collection.
+    pub database: String,
+    /// Its name or alias.
+    pub collection: String,
+    /// The database of the branch.
+    pub to_database: String,
+    /// The name of the branch, which must be free.
+    pub to_collection: String,
+    /// The moment that it begins with; `None` means the present.
+    pub at: Option<Timestamp>,
+}
+
+/// A restore to a moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreAt {
+    /// The moment.
+    pub at: Timestamp,
+    /// What is restored; `None` means everything.
+    pub scope: Option<BackupScope>,
+    /// The database that gets it, instead of its own.
+    pub to_database: Option<String>,
+    /// The name that the collection gets, instead of its own.
+    pub to_collection: Option<String>,
+}
+
+/// A restore of some rows to a moment, within their collection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreRows {
+    /// The database of the collection.
+    pub database: String,
+    /// Its name or alias.
+    pub collection: String,
+    /// Selects among the rows as they were then.
+    pub filter: String,
+    /// The moment.
+    pub at: Timestamp,
+    /// Whether the rows are only counted.
+    pub is_dry_run: bool,
+}
+
+/// A snapshot to be made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewSnapshot {
+    /// Unique in the cluster, so that a task that is repeated knows its own snapshot.
+    pub id: i64,
+    /// The collection.
+    pub collection: CollectionId,
+    /// Its name, unique in the collection.
+    pub name: String,
+    /// As the client gave it.
+    pub description: String,
+}
+
+/// A restore of a snapshot, as a new collection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreSnapshot {
+    /// The collection that has the snapshot.
+    pub collection: CollectionId,
+    /// The name of the snapshot.
+    pub name: String,
+    /// The database of the new collection.
+    pub to_database: String,
+    /// The name of the new collection, which must be free.
+    pub to_collection: String,
+}
+
 /// A task about backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupTask {
@@ -100,6 +169,36 @@ pub enum BackupTask {
         database: String,
         /// Its name.
         collection: String,
+    },
+    /// Makes a branch.
+    Branch(Branch),
+    /// Restores collections to a moment.
+    RestoreAt(RestoreAt),
+    /// Restores rows to a moment.
+    RestoreRows(RestoreRows),
+    /// Makes a snapshot.
+    CreateSnapshot(NewSnapshot),
+    /// Restores a snapshot.
+    RestoreSnapshot(RestoreSnapshot),
+    /// Restores what was dropped, as it was just before.
+    RestoreDropped {
+        /// The database or the collection.
+        scope: BackupScope,
+        /// Only this partition of the collection was dropped.
+        partition: Option<String>,
+        /// The database that gets it, instead of its own.
+        to_database: Option<String>,
+        /// The name that the collection gets, instead of its own.
+        to_collection: Option<String>,
+    },
+    /// Says to which moments a collection can be restored, and what happened when.
+    History {
+        /// Its database.
+        database: String,
+        /// Its name.
+        collection: String,
+        /// Large deletes are looked for from here on.
+        deletes_since: Timestamp,
     },
 }
 
@@ -169,6 +268,41 @@ pub struct BackupReport {
     pub notes: Vec<String>,
     /// Of a restore: whether the server of the backup asked for logins.
     pub source_logins: Option<Logins>,
+    /// Of a restore of rows: what it changed, or would change.
+    pub rows: Option<RestoredRows>,
+    /// The history that was asked for.
+    pub history: Option<History>,
+}
+
+/// The rows that matched a filter at a moment, by what has happened to them since.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RestoredRows {
+    /// They were deleted, and come back.
+    pub deleted: u64,
+    /// They have other values, and get the old ones back.
+    pub changed: u64,
+    /// They are as they were, and are not written.
+    pub unchanged: u64,
+}
+
+/// The moments to which a collection can be restored, and what happened between them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct History {
+    /// The earliest moment.
+    pub from: Timestamp,
+    /// The latest moment.
+    pub to: Timestamp,
+    /// What happened, the earliest first.
+    pub events: Vec<HistoryEvent>,
+}
+
+/// Something that happened to a collection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryEvent {
+    /// When it happened.
+    pub ts: Timestamp,
+    /// What happened, for people.
+    pub what: String,
 }
 
 /// Whether the server of a backup asked for logins.

@@ -6,6 +6,8 @@ use std::{
 };
 
 const LOGICAL_BITS: u32 = 18;
+/// Length of a time in RFC 3339 with nanoseconds and an offset.
+const RFC_3339_LENGTH_MAX: usize = 35;
 
 /// `physical unix milliseconds << 18 | logical counter`, the form that Milvus clients expect.
 ///
@@ -39,10 +41,64 @@ impl Timestamp {
         humantime::format_rfc3339_millis(time).to_string()
     }
 
+    /// The last timestamp of a millisecond, so that a read at it sees all that was written in it.
+    #[must_use]
+    pub fn end_of_unix_ms(ms: u64) -> Self {
+        Self(Self::from_unix_ms(ms).0 | ((1 << LOGICAL_BITS) - 1))
+    }
+
+    /// The end of the millisecond that a text in RFC 3339 names, with any offset from UTC.
+    #[must_use]
+    pub fn from_rfc3339(text: &str) -> Option<Self> {
+        if text.len() > RFC_3339_LENGTH_MAX || !text.is_ascii() {
+            return None;
+        }
+        let text = text.to_ascii_uppercase().replacen(' ', "T", 1);
+        let (local, offset_ms) = match text.strip_suffix('Z') {
+            Some(local) => (local, 0),
+            None => {
+                let (local, offset) = text.split_at(text.len().checked_sub("+00:00".len())?);
+                (local, offset_ms(offset)?)
+            }
+        };
+        if local.contains(['+', 'Z']) {
+            return None;
+        }
+        let time = humantime::parse_rfc3339(&format!("{local}Z")).ok()?;
+        let ms = u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
+        ms.checked_add_signed(-offset_ms).map(Self::end_of_unix_ms)
+    }
+
+    /// A time as people give it: as for [`Self::from_rfc3339`], or like `10 minutes ago`.
+    #[must_use]
+    pub fn parse(text: &str, now_ms: u64) -> Option<Self> {
+        let Some(age) = text.trim().strip_suffix("ago") else {
+            return Self::from_rfc3339(text.trim());
+        };
+        let age = humantime::parse_duration(age.trim()).ok()?;
+        let ms = now_ms.checked_sub(u64::try_from(age.as_millis()).ok()?)?;
+        Some(Self::end_of_unix_ms(ms))
+    }
+
     /// The next later timestamp.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
+    }
+}
+
+/// How far `+02:00` or the like is ahead of UTC.
+fn offset_ms(text: &str) -> Option<i64> {
+    let [sign, h1, h2, b':', m1, m2] = *text.as_bytes() else {
+        return None;
+    };
+    let digit = |byte: u8| char::from(byte).to_digit(10).map(i64::from);
+    let (hours, minutes) = (digit(h1)? * 10 + digit(h2)?, digit(m1)? * 10 + digit(m2)?);
+    let ms = (hours < 24 && minutes < 60).then_some((hours * 60 + minutes) * 60_000)?;
+    match sign {
+        b'+' => Some(ms),
+        b'-' => Some(-ms),
+        _ => None,
     }
 }
 
@@ -77,6 +133,38 @@ mod tests {
             (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
         ] {
             assert_eq!(Timestamp::from_unix_ms(ms).to_utc(), expect);
+        }
+    }
+
+    #[test]
+    fn a_time_is_read_as_the_end_of_its_millisecond() {
+        const NOW_MS: u64 = 1_798_761_600_123;
+        for (text, ms) in [
+            ("2027-01-01T00:00:00.123Z", NOW_MS),
+            ("2027-01-01 00:00:00.123999z", NOW_MS),
+            ("2027-01-01T05:30:00.123+05:30", NOW_MS),
+            ("2026-12-31T16:00:00-08:00", NOW_MS - 123),
+            ("10 minutes ago", NOW_MS - 600_000),
+            ("1h 5s ago", NOW_MS - 3_605_000),
+        ] {
+            let read = Timestamp::parse(text, NOW_MS).unwrap();
+            assert_eq!(read.next(), Timestamp::from_unix_ms(ms + 1), "{text}");
+        }
+        for text in [
+            "",
+            "ago",
+            "yesterday",
+            "10 minutes",
+            "100 years ago",
+            "2027-01-01",
+            "2027-01-01T00:00:00",
+            "2027-02-30T00:00:00Z",
+            "2027-01-01T00:00:00+24:00",
+            "2027-01-01T00:00:00+00:00Z",
+            "2027-01-01T00:00:0\u{e9}00:00",
+            "1970-01-01T00:00:00+01:00",
+        ] {
+            assert_eq!(Timestamp::parse(text, NOW_MS), None, "{text}");
         }
     }
 

@@ -112,8 +112,16 @@ fn can_repeat(task: &BackupTask) -> bool {
         | BackupTask::List { .. }
         | BackupTask::Verify(_)
         | BackupTask::VerifyByRestore(_)
+        | BackupTask::RestoreRows(_)
+        | BackupTask::CreateSnapshot(_)
+        | BackupTask::History { .. }
         | BackupTask::Delete(_) => true,
-        BackupTask::Restore(_) | BackupTask::Undo { .. } => false,
+        BackupTask::Restore(_)
+        | BackupTask::Branch(_)
+        | BackupTask::RestoreAt(_)
+        | BackupTask::RestoreSnapshot(_)
+        | BackupTask::RestoreDropped { .. }
+        | BackupTask::Undo { .. } => false,
     }
 }
 

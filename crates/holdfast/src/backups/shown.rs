@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_types::backup::{
-    BackupProgress, BackupReport, BackupSummary, BackupTask, Logins, RestoredCollection,
+    BackupProgress, BackupReport, BackupSummary, BackupTask, Logins, RestoreRows,
+    RestoredCollection, RestoredRows,
 };
 use serde_json::json;
 
@@ -82,7 +83,36 @@ pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupPr
             backup.name,
             size(progress.bytes_done)
         ),
-        BackupTask::Restore(_) => report.restored.iter().map(restored).collect(),
+        BackupTask::Restore(_)
+        | BackupTask::RestoreSnapshot(_)
+        | BackupTask::RestoreDropped { .. } => report.restored.iter().map(restored).collect(),
+        BackupTask::RestoreAt(restore) => {
+            let at = restore.at.to_utc();
+            match report.restored.iter().map(restored).collect::<String>() {
+                none if none.is_empty() => {
+                    format!("there were no such collections at {at}: nothing was restored\n")
+                }
+                collections => format!("as of {at}:\n{collections}"),
+            }
+        }
+        BackupTask::Branch(branch) => {
+            let at = branch.at.map(|at| format!(" as of {}", at.to_utc()));
+            let of = format!(
+                "{}.{}{}",
+                branch.database,
+                branch.collection,
+                at.unwrap_or_default()
+            );
+            let line = |c: &RestoredCollection| {
+                format!(
+                    "{}.{} is a branch of {of}, with {} rows\n",
+                    c.database, c.name, c.rows
+                )
+            };
+            report.restored.iter().map(line).collect()
+        }
+        BackupTask::RestoreRows(restore) => restored_rows(restore, report.rows.unwrap_or_default()),
+        BackupTask::CreateSnapshot(_) | BackupTask::History { .. } => String::new(),
         BackupTask::Undo { .. } => report
             .restored
             .iter()
@@ -131,6 +161,25 @@ fn restored(collection: &RestoredCollection) -> String {
         );
     }
     text
+}
+
+fn restored_rows(restore: &RestoreRows, rows: RestoredRows) -> String {
+    let RestoredRows {
+        deleted,
+        changed,
+        unchanged,
+    } = rows;
+    let (back, old) = match restore.is_dry_run {
+        true => ("would come back", "would get their old values"),
+        false => ("are back", "have their old values again"),
+    };
+    format!(
+        "{} rows of {}.{} matched at {}\n  {deleted} were deleted since, and {back}\n  {changed} were changed since, and {old}\n  {unchanged} are as they were\n",
+        deleted + changed + unchanged,
+        restore.database,
+        restore.collection,
+        restore.at.to_utc()
+    )
 }
 
 fn described(backup: &BackupSummary) -> String {
@@ -226,9 +275,11 @@ pub(crate) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
     let restored = report.restored.iter().map(|c| {
         json!({ "database": c.database, "name": c.name, "rows": c.rows, "previous": c.previous })
     });
+    let rows = report.rows.map(|rows| json!({ "deleted": rows.deleted, "changed": rows.changed, "unchanged": rows.unchanged }));
     let answer = json!({
         "backups": backups.collect::<Vec<_>>(),
         "restored": restored.collect::<Vec<_>>(),
+        "rows": rows,
         "damage": report.damage,
         "notes": report.notes,
         "bytes": progress.bytes,

@@ -4,7 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use holdfast_meta::DEFAULT_DATABASE;
-use holdfast_types::backup::{BackupName, BackupScope};
+use holdfast_runtime::{Clock, SystemClock};
+use holdfast_types::{
+    Timestamp,
+    backup::{BackupName, BackupScope},
+};
 
 /// Selects the server that carries a command out.
 #[derive(Debug, Args)]
@@ -132,7 +136,7 @@ pub(crate) enum RestoreCommand {
     /// Restore one collection. If its name is taken, the present collection is kept under another
     /// name, and `restore undo` exchanges the two.
     Collection {
-        /// The collection in the backup.
+        /// The collection.
         #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
         collection: BackupScope,
         #[command(flatten)]
@@ -141,9 +145,9 @@ pub(crate) enum RestoreCommand {
         #[arg(long = "as", value_name = "[DATABASE.]NAME")]
         to: Option<String>,
     },
-    /// Restore all collections of a database. Those that were created since the backup stay.
+    /// Restore all collections of a database. Those that were created since then stay.
     Database {
-        /// The database in the backup.
+        /// The database.
         #[arg(value_parser = parse_database)]
         database: BackupScope,
         #[command(flatten)]
@@ -152,14 +156,30 @@ pub(crate) enum RestoreCommand {
         #[arg(long = "as", value_name = "NAME")]
         to: Option<String>,
     },
-    /// Restore all collections of all databases, and the users, roles, privilege groups and API keys
-    /// that the server lacks. Whatever was created since the backup stays.
+    /// Restore all collections of all databases; from a backup also the users, roles, privilege
+    /// groups and API keys that the server lacks. Whatever was created since then stays.
     Cluster {
         #[command(flatten)]
         source: Source,
         /// Restore no users, roles, privilege groups or API keys.
         #[arg(long)]
         no_users: bool,
+    },
+    /// Bring back the rows that matched a filter at a moment, with the values that they had. All other
+    /// rows stay as they are.
+    Rows {
+        /// The collection.
+        #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
+        collection: BackupScope,
+        /// Selects among the rows as they were then, such as 'id >= 3400'.
+        #[arg(long, value_name = "EXPRESSION")]
+        filter: String,
+        /// The moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
+        at: Timestamp,
+        /// Only say how many rows would change.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Bring back the collection that was replaced by a restore. The restored one is kept under
     /// another name.
@@ -170,16 +190,33 @@ pub(crate) enum RestoreCommand {
     },
 }
 
-/// The backup to restore from.
+/// The backup to restore from, or the moment to go back to.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Source {
     /// The backup: its place as for `backup create --to`, a slash, and its name. Only its name if it is
     /// in the server's own store.
-    #[arg(long, value_name = "[PLACE/]NAME", value_parser = parse_backup)]
-    pub(crate) from: BackupName,
+    #[arg(long, value_name = "[PLACE/]NAME", value_parser = parse_backup, required_unless_present = "at")]
+    pub(crate) from: Option<BackupName>,
+    /// Instead of a backup, a moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["from", "rate"])]
+    pub(crate) at: Option<Timestamp>,
     /// Maximum speed of copying in bytes per second, such as 50MB.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) rate: Option<u64>,
+}
+
+/// What `holdfast branch` takes.
+#[derive(Debug, Args)]
+pub(crate) struct BranchFlags {
+    /// The collection.
+    #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
+    pub(crate) collection: BackupScope,
+    /// Name of the branch. Without a database, it is in that of the collection.
+    #[arg(value_name = "[DATABASE.]NAME")]
+    pub(crate) name: String,
+    /// Begin with the rows of this moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub(crate) at: Option<Timestamp>,
 }
 
 /// What `holdfast bootstrap` takes.
@@ -268,6 +305,13 @@ pub(crate) fn parse_backup(text: &str) -> Result<BackupName, &'static str> {
         location: location.to_owned(),
         name: name.to_owned(),
     })
+}
+
+/// A moment. How long ago it was counts by the clock of this machine.
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    Timestamp::parse(text, SystemClock::new().unix_ms()).ok_or(
+        "it takes a time such as 2027-01-05T10:31:07.250Z or 2027-01-05T11:31:07+01:00, or one like '10 minutes ago'",
+    )
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {

@@ -24,10 +24,7 @@ pub fn can_run(task: &BackupTask) -> Result<(), &'static str> {
         BackupTask::VerifyByRestore(_) => Err(
             "--restore needs a server: leave it out, or prove the backup with `holdfast bootstrap --from PLACE/NAME --data-dir DIR`",
         ),
-        BackupTask::Create(_)
-        | BackupTask::Delete(_)
-        | BackupTask::Restore(_)
-        | BackupTask::Undo { .. } => Err("only a server does this"),
+        _ => Err("only a server does this"),
     }
 }
 

@@ -8,15 +8,23 @@
 //! | `own`     | backups in the server's own store                        |
 //! | `restore` | restoring collections, and undoing that                  |
 //! | `resume`  | how a task that was interrupted takes effect once        |
+//! | `branch`  | writable copies that share files                         |
+//! | `past`    | the state at a moment of the past, and restoring to it   |
+//! | `rows`    | restoring some rows to a moment                          |
+//! | `snapshots` | Milvus's snapshots, as backups in the own store        |
 //! | `trial`   | proving a backup by restoring it on trial                |
 //! | `users`   | users and roles in backups                               |
 //! | `compare` | comparing what nodes answer with the rows in files       |
 
+mod branch;
 mod compare;
 mod create;
 mod own;
+mod past;
 mod restore;
 mod resume;
+mod rows;
+mod snapshots;
 mod state;
 mod trial;
 mod users;
@@ -24,7 +32,7 @@ mod users;
 use holdfast_backup::Progress;
 use holdfast_jobs::Claim;
 use holdfast_types::{
-    Failure,
+    Code, Failure,
     backup::{BackupReport, BackupTask},
 };
 
@@ -63,15 +71,43 @@ impl CoordinatorService {
                 database,
                 collection,
             } => self.undo_once(database, collection, claim).await,
+            BackupTask::Branch(branch) => Box::pin(self.make_branch(branch, progress, claim)).await,
+            BackupTask::RestoreAt(restore) => {
+                Box::pin(self.restore_at(restore, progress, claim)).await
+            }
+            BackupTask::RestoreRows(restore) => {
+                Box::pin(self.restore_rows(restore, progress)).await
+            }
+            BackupTask::CreateSnapshot(new) => {
+                Box::pin(self.create_snapshot(new, progress, claim)).await
+            }
+            BackupTask::RestoreSnapshot(restore) => {
+                Box::pin(self.restore_snapshot(restore, progress, claim)).await
+            }
+            BackupTask::RestoreDropped { .. } | BackupTask::History { .. } => Err(Failure::new(
+                Code::Unsupported,
+                "this version of Holdfast keeps no history of collections: restore a backup",
+            )),
         }
     }
 
     /// Removes what a task has left that failed or was cancelled.
     pub(crate) async fn clean_up_after(&self, task: &BackupTask) {
-        if let BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) | BackupTask::Undo { .. } =
-            task
-        {
-            self.remove_remains().await;
+        match task {
+            BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) | BackupTask::Undo { .. } => {
+                self.remove_remains().await
+            }
+            BackupTask::Branch(_)
+            | BackupTask::RestoreAt(_)
+            | BackupTask::RestoreSnapshot(_)
+            | BackupTask::RestoreDropped { .. } => self.remove_remains_of_branch().await,
+            BackupTask::Create(_)
+            | BackupTask::List { .. }
+            | BackupTask::Verify(_)
+            | BackupTask::Delete(_)
+            | BackupTask::RestoreRows(_)
+            | BackupTask::CreateSnapshot(_)
+            | BackupTask::History { .. } => {}
         }
     }
 }
@@ -81,11 +117,7 @@ pub(crate) fn bytes_per_second(task: &BackupTask) -> Option<u64> {
     match task {
         BackupTask::Create(new) => new.bytes_per_second,
         BackupTask::Restore(restore) => restore.bytes_per_second,
-        BackupTask::List { .. }
-        | BackupTask::Verify(_)
-        | BackupTask::VerifyByRestore(_)
-        | BackupTask::Delete(_)
-        | BackupTask::Undo { .. } => None,
+        _ => None,
     }
 }
 
@@ -107,7 +139,8 @@ pub(crate) fn after_cancel(task: &BackupTask) -> &'static str {
         BackupTask::Create(_) => {
             "cancelled; what was copied stays, so that the next attempt need not copy it again"
         }
-        BackupTask::Restore(_) => {
+        BackupTask::RestoreRows(_) => "cancelled; rows that were restored already stay",
+        BackupTask::Restore(_) | BackupTask::RestoreAt(_) | BackupTask::RestoreDropped { .. } => {
             "cancelled; collections that had got their names already stay, and everything else that was copied is removed"
         }
         BackupTask::Delete(_) => {
@@ -116,6 +149,10 @@ pub(crate) fn after_cancel(task: &BackupTask) -> &'static str {
         BackupTask::List { .. }
         | BackupTask::Verify(_)
         | BackupTask::VerifyByRestore(_)
+        | BackupTask::Branch(_)
+        | BackupTask::CreateSnapshot(_)
+        | BackupTask::RestoreSnapshot(_)
+        | BackupTask::History { .. }
         | BackupTask::Undo { .. } => "cancelled",
     }
 }

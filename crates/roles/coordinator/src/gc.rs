@@ -19,6 +19,9 @@ impl CoordinatorService {
         let manifests = Arc::clone(&self.parts.manifests);
         let mut collector = Collector::new(manifests, self.pins.clone(), policy);
         while !shutdown.triggered_within(self.options.gc_period).await {
+            if let Err(failure) = self.remove_dropped_snapshots().await {
+                tracing::warn!(error = %failure, "dropped snapshots could not be removed; it is tried again");
+            }
             // Without knowing what backups need, nothing may be deleted.
             if let Err(failure) = self.own_backups.keep().await {
                 tracing::error!(error = %failure, "it is unknown what the backups in the server's own store need, so no unreachable objects are deleted; delete the backup if it is damaged");

@@ -123,11 +123,16 @@ pub(crate) fn expired_before(
     properties: &BTreeMap<String, String>,
     clock: &dyn Clock,
 ) -> Option<Timestamp> {
-    let seconds: u64 = properties.get(TTL)?.parse().ok().filter(|&s| s > 0)?;
-    let ttl = Duration::from_secs(seconds);
+    let ttl = ttl(properties)?;
     clock
         .is_proven(ttl)
         .then(|| Timestamp::from_unix_ms(clock.unix_ms_ago(ttl)))
+}
+
+/// The time to live of rows, if they have one.
+pub(crate) fn ttl(properties: &BTreeMap<String, String>) -> Option<Duration> {
+    let seconds: u64 = properties.get(TTL)?.parse().ok().filter(|&s| s > 0)?;
+    Some(Duration::from_secs(seconds))
 }
 
 /// Parses a consistency level, given by name or number. Returns its wire number.

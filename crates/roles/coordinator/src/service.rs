@@ -80,6 +80,10 @@ pub struct CoordinatorService {
     pub(crate) own_backups: OwnBackups,
     /// Held during a restore, so that whatever is unfinished then was interrupted.
     pub(crate) restore_lock: tokio::sync::Mutex<()>,
+    /// Shared while a branch is unfinished. So it need not wait for a restore that copies for hours.
+    pub(crate) branch_lock: tokio::sync::RwLock<()>,
+    /// Shared while a snapshot is being made, which has a backup before it has a name.
+    pub(crate) snapshot_lock: tokio::sync::RwLock<()>,
 }
 
 impl CoordinatorService {
@@ -117,6 +121,8 @@ impl CoordinatorService {
             own_backups: OwnBackups::new(Arc::clone(&parts.store), pins.clone()),
             pins,
             restore_lock: tokio::sync::Mutex::default(),
+            branch_lock: tokio::sync::RwLock::default(),
+            snapshot_lock: tokio::sync::RwLock::default(),
             parts,
             options,
         });

@@ -191,6 +191,12 @@ pub(crate) fn require_query(
     }
 }
 
+/// Whether the caller may restore a snapshot under this name.
+pub(crate) fn may_restore(proxy: &Proxy, caller: &Caller, database: &str, name: &str) -> bool {
+    let target = target::Target::collection(database, name);
+    target.allows(proxy, caller, Privilege::RestoreSnapshot)
+}
+
 /// Lets a call in that is not built, and so needs no privilege.
 pub(crate) async fn admit_any(
     proxy: &Proxy,

@@ -69,24 +69,13 @@ fn names_of_task(task: &pb::Task) -> Names {
             about(format!("verify {}", backup.name))
         }
         BackupTask::Delete(backup) => about(format!("delete {}", backup.name)),
-        BackupTask::Restore(restore) => {
-            let (database, collection) = match restore.scope {
-                None => (None, None),
-                Some(BackupScope::Database(database)) => (Some(database), None),
-                Some(BackupScope::Collection {
-                    database,
-                    collection,
-                }) => (Some(database), Some(collection)),
-            };
-            Names {
-                database: restore.to_database.or(database).unwrap_or_default(),
-                collection: restore.to_collection.or(collection).unwrap_or_default(),
-                subject: match restore.with_users {
-                    true => format!("restore {} with users", restore.backup.name),
-                    false => format!("restore {}", restore.backup.name),
-                },
-            }
-        }
+        BackupTask::Restore(restore) => Names {
+            subject: match restore.with_users {
+                true => format!("restore {} with users", restore.backup.name),
+                false => format!("restore {}", restore.backup.name),
+            },
+            ..destination(restore.scope, restore.to_database, restore.to_collection)
+        },
         BackupTask::Undo {
             database,
             collection,
@@ -95,6 +84,68 @@ fn names_of_task(task: &pb::Task) -> Names {
             collection,
             subject: "undo".to_owned(),
         },
+        BackupTask::Branch(branch) => Names {
+            subject: format!("branch of {}.{}", branch.database, branch.collection),
+            database: branch.to_database,
+            collection: branch.to_collection,
+        },
+        BackupTask::RestoreAt(restore) => Names {
+            subject: format!("restore to {}", restore.at.to_utc()),
+            ..destination(restore.scope, restore.to_database, restore.to_collection)
+        },
+        BackupTask::RestoreRows(restore) => Names {
+            subject: match restore.is_dry_run {
+                true => format!("count rows to restore to {}", restore.at.to_utc()),
+                false => format!("restore rows to {}", restore.at.to_utc()),
+            },
+            database: restore.database,
+            collection: restore.collection,
+        },
+        BackupTask::CreateSnapshot(new) => about(format!("create snapshot {}", new.name)),
+        BackupTask::RestoreSnapshot(restore) => Names {
+            subject: format!("restore snapshot {}", restore.name),
+            database: restore.to_database,
+            collection: restore.to_collection,
+        },
+        BackupTask::RestoreDropped {
+            scope,
+            to_database,
+            to_collection,
+            ..
+        } => Names {
+            subject: "restore dropped".to_owned(),
+            ..destination(Some(scope), to_database, to_collection)
+        },
+        BackupTask::History {
+            database,
+            collection,
+            ..
+        } => Names {
+            database,
+            collection,
+            subject: "history".to_owned(),
+        },
+    }
+}
+
+/// The database and the collection that a restore changes.
+fn destination(
+    scope: Option<BackupScope>,
+    to_database: Option<String>,
+    to_collection: Option<String>,
+) -> Names {
+    let (database, collection) = match scope {
+        None => (None, None),
+        Some(BackupScope::Database(database)) => (Some(database), None),
+        Some(BackupScope::Collection {
+            database,
+            collection,
+        }) => (Some(database), Some(collection)),
+    };
+    Names {
+        database: to_database.or(database).unwrap_or_default(),
+        collection: to_collection.or(collection).unwrap_or_default(),
+        subject: String::new(),
     }
 }
 

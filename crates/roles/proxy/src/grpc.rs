@@ -21,7 +21,7 @@ use crate::{
     ddl::groups,
     imports, info, metered, metrics, read,
     reply::{self, Reply},
-    session, write,
+    session, snapshots, write,
 };
 
 /// What a call returns.
@@ -307,6 +307,24 @@ service! {
             -> milvus::ListResourceGroupsResponse = groups::list;
         DescribeResourceGroup describe_resource_group(milvus::DescribeResourceGroupRequest)
             -> milvus::DescribeResourceGroupResponse = groups::describe;
+        CreateSnapshot create_snapshot(milvus::CreateSnapshotRequest)
+            -> common::Status = snapshots::create;
+        DropSnapshot drop_snapshot(milvus::DropSnapshotRequest)
+            -> common::Status = snapshots::drop;
+        ListSnapshots list_snapshots(milvus::ListSnapshotsRequest)
+            -> milvus::ListSnapshotsResponse = snapshots::list;
+        DescribeSnapshot describe_snapshot(milvus::DescribeSnapshotRequest)
+            -> milvus::DescribeSnapshotResponse = snapshots::describe;
+        RestoreSnapshot restore_snapshot(milvus::RestoreSnapshotRequest)
+            -> milvus::RestoreSnapshotResponse = snapshots::restore;
+        GetRestoreSnapshotState get_restore_snapshot_state(milvus::GetRestoreSnapshotStateRequest)
+            -> milvus::GetRestoreSnapshotStateResponse = snapshots::restore_state;
+        ListRestoreSnapshotJobs list_restore_snapshot_jobs(milvus::ListRestoreSnapshotJobsRequest)
+            -> milvus::ListRestoreSnapshotJobsResponse = snapshots::list_restores;
+        PinSnapshotData pin_snapshot_data(milvus::PinSnapshotDataRequest)
+            -> milvus::PinSnapshotDataResponse = snapshots::pin;
+        UnpinSnapshotData unpin_snapshot_data(milvus::UnpinSnapshotDataRequest)
+            -> common::Status = snapshots::unpin;
         CreateCredential create_credential(milvus::CreateCredentialRequest)
             -> common::Status = access::users::create;
         UpdateCredential update_credential(milvus::UpdateCredentialRequest)
@@ -369,22 +387,11 @@ service! {
         CreateRowPolicy create_row_policy(milvus::CreateRowPolicyRequest) -> common::Status;
         DropRowPolicy drop_row_policy(milvus::DropRowPolicyRequest) -> common::Status;
         ListRowPolicies list_row_policies(milvus::ListRowPoliciesRequest) -> milvus::ListRowPoliciesResponse;
-        CreateSnapshot create_snapshot(milvus::CreateSnapshotRequest) -> common::Status;
-        DropSnapshot drop_snapshot(milvus::DropSnapshotRequest) -> common::Status;
-        ListSnapshots list_snapshots(milvus::ListSnapshotsRequest) -> milvus::ListSnapshotsResponse;
-        DescribeSnapshot describe_snapshot(milvus::DescribeSnapshotRequest) -> milvus::DescribeSnapshotResponse;
-        RestoreSnapshot restore_snapshot(milvus::RestoreSnapshotRequest) -> milvus::RestoreSnapshotResponse;
         RestoreExternalSnapshot restore_external_snapshot(milvus::RestoreExternalSnapshotRequest)
             -> milvus::RestoreExternalSnapshotResponse;
         ExportSnapshot export_snapshot(milvus::ExportSnapshotRequest) -> milvus::ExportSnapshotResponse;
         GetExportSnapshotState get_export_snapshot_state(milvus::GetExportSnapshotStateRequest)
             -> milvus::GetExportSnapshotStateResponse;
-        GetRestoreSnapshotState get_restore_snapshot_state(milvus::GetRestoreSnapshotStateRequest)
-            -> milvus::GetRestoreSnapshotStateResponse;
-        ListRestoreSnapshotJobs list_restore_snapshot_jobs(milvus::ListRestoreSnapshotJobsRequest)
-            -> milvus::ListRestoreSnapshotJobsResponse;
-        PinSnapshotData pin_snapshot_data(milvus::PinSnapshotDataRequest) -> milvus::PinSnapshotDataResponse;
-        UnpinSnapshotData unpin_snapshot_data(milvus::UnpinSnapshotDataRequest) -> common::Status;
         BatchUpdateManifest batch_update_manifest(milvus::BatchUpdateManifestRequest) -> common::Status;
         RefreshExternalCollection refresh_external_collection(milvus::RefreshExternalCollectionRequest)
             -> milvus::RefreshExternalCollectionResponse;

@@ -17,12 +17,14 @@
 //! | [`audit`]   | who did what                                                                   |
 //! | [`session`] | the caller, and the calls that open a connection                               |
 //! | [`resolve`] | finds collections, partitions and fields by name; checks that calls share      |
+//! | [`past`]    | names of a collection as it was at a moment                                    |
 //! | [`timestamps`] | the timestamps that this cluster has issued                                 |
 //! | [`ddl`]     | collections, fields, partitions, aliases, databases, indexes, load and release |
 //! | [`write`]   | insert, upsert, delete                                                         |
 //! | [`read`]    | search, hybrid search, query, iterators                                        |
 //! | [`imports`] | bulk imports                                                                   |
 //! | [`info`]    | flush, compaction, statistics, segments, components of the server              |
+//! | [`snapshots`] | snapshots of collections                                                     |
 //! | [`backups`] | calls of operators about backups                                               |
 //! | [`jobs`]    | calls of operators about jobs                                                  |
 //! | [`model_waits`] | limits the memory of calls that wait for a model server                    |
@@ -43,12 +45,14 @@ mod metered;
 mod metrics;
 mod model_waits;
 mod options;
+mod past;
 mod read;
 mod refusal;
 mod reply;
 mod resolve;
 mod service;
 mod session;
+mod snapshots;
 mod timestamps;
 mod write;
 

@@ -11,7 +11,7 @@ use holdfast_types::{
     limits::MAX_NAME_LENGTH,
 };
 
-use crate::{Proxy, session::Caller};
+use crate::{Proxy, past, session::Caller};
 
 /// Name of the partition for rows of requests that name none.
 pub(crate) const DEFAULT_PARTITION: &str = "_default";
@@ -27,6 +27,7 @@ pub(crate) fn target(
 ) -> Result<CollectionName, Failure> {
     let database = caller.database(database);
     check_name(NameOf::Database, database)?;
+    past::refuse(collection)?;
     check_name(NameOf::Collection, collection)?;
     Ok(CollectionName {
         database: database.to_owned(),

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     ops::{Deref, DerefMut},
+    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
@@ -362,6 +363,12 @@ impl Rig {
             collection,
             shutdown,
         });
+    }
+
+    /// The folder of the object store.
+    #[must_use]
+    pub fn objects(&self) -> PathBuf {
+        self.dir.path().join("objects")
     }
 
     /// Makes another collection the one that reads and writes are about.

@@ -3,6 +3,9 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+#[path = "backups/branches.rs"]
+mod branches;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_backup::testing::Folders;

@@ -6,7 +6,7 @@ use holdfast_types::{
     Timestamp,
     backup::{
         BackupJob, BackupOutcome, BackupProgress, BackupReport, BackupSummary, CollectionSummary,
-        Logins, RestoredCollection, UserCounts,
+        History, HistoryEvent, Logins, RestoredCollection, RestoredRows, UserCounts,
     },
 };
 
@@ -88,6 +88,8 @@ fn report_to_wire(report: BackupReport) -> pb::Report {
         damage,
         notes,
         source_logins,
+        rows,
+        history,
     } = report;
     pb::Report {
         backups: backups.into_iter().map(backup_to_wire).collect(),
@@ -95,6 +97,8 @@ fn report_to_wire(report: BackupReport) -> pb::Report {
         damage,
         notes,
         source_logins: logins_to_wire(source_logins),
+        rows: rows.map(rows_to_wire),
+        history: history.map(history_to_wire),
     }
 }
 
@@ -105,6 +109,8 @@ fn report_from_wire(wire: pb::Report) -> BackupReport {
         damage,
         notes,
         source_logins,
+        rows,
+        history,
     } = wire;
     BackupReport {
         backups: backups.into_iter().map(backup_from_wire).collect(),
@@ -112,6 +118,8 @@ fn report_from_wire(wire: pb::Report) -> BackupReport {
         damage,
         notes,
         source_logins: logins_from_wire(source_logins),
+        rows: rows.map(rows_from_wire),
+        history: history.map(history_from_wire),
     }
 }
 
@@ -286,6 +294,56 @@ fn restored_from_wire(wire: pb::RestoredCollection) -> RestoredCollection {
     }
 }
 
+fn rows_to_wire(rows: RestoredRows) -> pb::RestoredRows {
+    let RestoredRows {
+        deleted,
+        changed,
+        unchanged,
+    } = rows;
+    pb::RestoredRows {
+        deleted,
+        changed,
+        unchanged,
+    }
+}
+
+fn rows_from_wire(wire: pb::RestoredRows) -> RestoredRows {
+    let pb::RestoredRows {
+        deleted,
+        changed,
+        unchanged,
+    } = wire;
+    RestoredRows {
+        deleted,
+        changed,
+        unchanged,
+    }
+}
+
+fn history_to_wire(History { from, to, events }: History) -> pb::History {
+    let event = |HistoryEvent { ts, what }| pb::HistoryEvent {
+        timestamp: ts.0,
+        what,
+    };
+    pb::History {
+        from: from.0,
+        to: to.0,
+        events: events.into_iter().map(event).collect(),
+    }
+}
+
+fn history_from_wire(pb::History { from, to, events }: pb::History) -> History {
+    let event = |pb::HistoryEvent { timestamp, what }| HistoryEvent {
+        ts: Timestamp(timestamp),
+        what,
+    };
+    History {
+        from: Timestamp(from),
+        to: Timestamp(to),
+        events: events.into_iter().map(event).collect(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -327,6 +385,19 @@ mod tests {
             damage: texts(&["one"]),
             notes: texts(&["two"]),
             source_logins: Some(Logins::Unknown),
+            rows: Some(RestoredRows {
+                deleted: 1,
+                changed: 2,
+                unchanged: 3,
+            }),
+            history: Some(History {
+                from: Timestamp(1),
+                to: Timestamp(3),
+                events: vec![HistoryEvent {
+                    ts: Timestamp(2),
+                    what: "truncated".to_owned(),
+                }],
+            }),
         };
         let failed = BackupOutcome::Failed {
             code: "corrupt".to_owned(),

@@ -6,7 +6,7 @@
 use futures::{StreamExt, stream::BoxStream};
 use holdfast_types::{
     CollectionId, Failure,
-    backup::{BackupJob, BackupName, BackupOutcome, BackupProgress, BackupTask},
+    backup::{BackupJob, BackupName, BackupOutcome, BackupProgress, BackupScope, BackupTask},
 };
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, imports::Import, put};
@@ -150,6 +150,14 @@ impl Work {
             "" => name.clone(),
             location => format!("{}/{name}", location.trim_end_matches('/')),
         };
+        let scope = |scope: Option<&BackupScope>| match scope {
+            None => "*".to_owned(),
+            Some(BackupScope::Database(database)) => database.clone(),
+            Some(BackupScope::Collection {
+                database,
+                collection,
+            }) => format!("{database}.{collection}"),
+        };
         match self {
             Self::Import(it) => ("import", format!("{}.{}", it.database, it.collection_name)),
             Self::Compaction(it) => (
@@ -167,6 +175,30 @@ impl Work {
                     database,
                     collection,
                 } => ("undo", format!("{database}.{collection}")),
+                BackupTask::Branch(it) => {
+                    ("branch", format!("{}.{}", it.to_database, it.to_collection))
+                }
+                BackupTask::RestoreAt(it) => (
+                    "restore",
+                    format!("{}@{}", scope(it.scope.as_ref()), it.at.to_utc()),
+                ),
+                BackupTask::RestoreRows(it) => (
+                    "restore",
+                    format!(
+                        "rows of {}.{}@{}",
+                        it.database,
+                        it.collection,
+                        it.at.to_utc()
+                    ),
+                ),
+                BackupTask::CreateSnapshot(it) => ("snapshot", it.name.clone()),
+                BackupTask::RestoreSnapshot(it) => ("restore", format!("snapshot {}", it.name)),
+                BackupTask::RestoreDropped { scope: it, .. } => ("restore", scope(Some(it))),
+                BackupTask::History {
+                    database,
+                    collection,
+                    ..
+                } => ("history", format!("{database}.{collection}")),
             },
         }
     }

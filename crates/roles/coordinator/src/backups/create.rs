@@ -9,7 +9,7 @@ use holdfast_types::{
     backup::{BackupName, BackupReport, NewBackup},
 };
 
-use super::state::PinnedState;
+use super::{snapshots::check_not_of_snapshot, state::PinnedState};
 use crate::CoordinatorService;
 
 /// The location that means the server's own store.
@@ -23,6 +23,7 @@ impl CoordinatorService {
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         let BackupName { location, name } = &new.backup;
+        check_not_of_snapshot(&new.backup)?;
         let made = match location.as_str() {
             OWN_STORE => {
                 let made = self.create_own_backup(new, progress, claim).await;
@@ -103,10 +104,12 @@ impl CoordinatorService {
 
     pub(super) async fn delete_backup(
         &self,
-        BackupName { location, name }: &BackupName,
+        backup: &BackupName,
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
+        check_not_of_snapshot(backup)?;
+        let BackupName { location, name } = backup;
         let location = self.open_location(location).await?;
         let deleted = match location.delete(name, progress).await {
             Err(gone) if gone.code == Code::InvalidArgument && claim.is_resumed() => {

@@ -24,6 +24,8 @@ use crate::CoordinatorService;
 
 /// How long a restore waits until query-nodes answer for the collection. After that they go on.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The same for a branch, which nobody is waiting to read. Reads that come earlier wait for the load.
+const BRANCH_LOAD_WAIT_MAX: Duration = Duration::from_millis(300);
 /// Time between two looks at whether they do.
 const LOAD_POLL: Duration = Duration::from_millis(20);
 
@@ -31,6 +33,52 @@ const LOAD_POLL: Duration = Duration::from_millis(20);
 pub(super) struct Selected<'b> {
     pub(super) collection: &'b BackedUpCollection,
     pub(super) to: CollectionName,
+}
+
+/// Where restored collections go, if not back to their own names.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Destination<'d> {
+    pub(super) database: Option<&'d str>,
+    pub(super) collection: Option<&'d str>,
+}
+
+impl<'d> Destination<'d> {
+    /// Refuses one name for several databases or collections.
+    pub(super) fn of(
+        scope: Option<&BackupScope>,
+        database: Option<&'d str>,
+        collection: Option<&'d str>,
+    ) -> Result<Self, Failure> {
+        if collection.is_some() && !matches!(scope, Some(BackupScope::Collection { .. })) {
+            return Err(Failure::invalid("only one collection can get another name"));
+        }
+        if database.is_some() && scope.is_none() {
+            return Err(Failure::invalid(
+                "several databases can't be restored into one: restore them one by one",
+            ));
+        }
+        Ok(Self {
+            database,
+            collection,
+        })
+    }
+
+    /// The new name of a collection.
+    pub(super) fn name_of(self, database: &str, collection: &str) -> CollectionName {
+        CollectionName {
+            database: self.database.unwrap_or(database).to_owned(),
+            collection: self.collection.unwrap_or(collection).to_owned(),
+        }
+    }
+}
+
+/// How a collection gets its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Naming {
+    /// A collection that has the name is kept under another one.
+    Replace,
+    /// The name must be free.
+    New,
 }
 
 impl CoordinatorService {
@@ -69,11 +117,13 @@ impl CoordinatorService {
         let objects = location.check_objects(&backup, &collections).await?;
         // They are needed until the end, even if somebody deletes the backup meanwhile.
         let _pin = self.pins.objects(objects);
+        let pinned = self.parts.clock.monotonic();
         let points = self.points_after(backup.ts).await?;
         let mut ready: Vec<(Selected<'_>, CollectionMeta)> = Vec::with_capacity(selected.len());
         for selected in selected {
             let imported = self.import(&location, &backup, &selected, &points, progress);
             let (meta, note) = imported.await?;
+            self.check_shared_files(&meta, pinned).await?;
             report.notes.extend(note);
             ready.push((selected, meta));
         }
@@ -83,8 +133,12 @@ impl CoordinatorService {
         if restore.scope.is_none() && backup.logins == Logins::On {
             access.note_logins().await?;
         }
-        let notes = self.create_databases(&backup, restore).await?;
-        report.notes.extend(notes);
+        let is_whole = !matches!(restore.scope, Some(BackupScope::Collection { .. }));
+        for database in databases(&backup, restore) {
+            let name = restore.to_database.as_ref().unwrap_or(&database.name);
+            let note = self.restore_database(database, name, is_whole).await?;
+            report.notes.extend(note);
+        }
         for (selected, meta) in ready {
             let published = self.publish(selected, meta, &mut report).await;
             published.map_err(|failure| match report.restored.len() {
@@ -170,7 +224,17 @@ impl CoordinatorService {
         }
     }
 
+    /// Removes what a branch has left that failed. While a restore runs, that is left to the next one.
+    pub(super) async fn remove_remains_of_branch(&self) {
+        if let Ok(_one_at_a_time) = self.restore_lock.try_lock()
+            && let Err(error) = self.give_up_unfinished().await
+        {
+            tracing::warn!(%error, "an unfinished branch could not be removed yet; the next restore tries again");
+        }
+    }
+
     pub(super) async fn give_up_unfinished(&self) -> Result<(), Failure> {
+        let _no_branches = self.branch_lock.write().await;
         self.parts.catalog.finish_renaming().await?;
         let target = self.import_target();
         for id in self.parts.catalog.unfinished_restores().await? {
@@ -181,7 +245,7 @@ impl CoordinatorService {
         Ok(())
     }
 
-    fn import_target(&self) -> ImportTarget {
+    pub(super) fn import_target(&self) -> ImportTarget {
         ImportTarget {
             catalog: self.parts.catalog.clone(),
             manifests: self.parts.manifests.clone(),
@@ -212,19 +276,34 @@ impl CoordinatorService {
         progress: &Progress,
     ) -> Result<(CollectionMeta, Option<String>), Failure> {
         let collection = selected.collection;
-        let count = u32::try_from(collection.meta.shards.len())
+        let import = self.place(&collection.meta, &selected.to, points)?;
+        let target = self.import_target();
+        let imported = location.import(backup, collection, &target, &import, progress);
+        Ok(self.fit_load(imported.await?))
+    }
+
+    /// Chooses the channels of a new collection with the shards of `meta`.
+    pub(super) fn place(
+        &self,
+        meta: &CollectionMeta,
+        to: &CollectionName,
+        points: &HashMap<ChannelId, Lsn>,
+    ) -> Result<Import, Failure> {
+        let count = u32::try_from(meta.shards.len())
             .map_err(|_| Failure::invalid("the collection has too many shards"))?;
         let channels = self.choose_channels(count).into_iter();
-        let import = Import {
-            name: selected.to.collection.clone(),
+        Ok(Import {
+            name: to.collection.clone(),
             shards: channels
                 .map(|id| (id, points.get(&id).copied().unwrap_or_default()))
                 .collect(),
             now: self.hlc.next(),
-        };
-        let target = self.import_target();
-        let imported = location.import(backup, collection, &target, &import, progress);
-        let mut meta = imported.await?;
+        })
+    }
+
+    /// Makes the load of a new collection one that the query-nodes can serve. Returns a note if that
+    /// changes it.
+    pub(super) fn fit_load(&self, mut meta: CollectionMeta) -> (CollectionMeta, Option<String>) {
         let note = match &meta.load {
             Some(load) => match self.check_group_sizes(load) {
                 Ok(()) => None,
@@ -243,59 +322,71 @@ impl CoordinatorService {
             },
             None => None,
         };
-        Ok((meta, note))
+        (meta, note)
     }
 
-    /// Creates the databases that do not exist, with the properties that they had. So does one get
-    /// them that is as new, like the default database of a new server. Returns notes about the others.
-    async fn create_databases(
+    /// Creates the database `name` if it does not exist, with the properties of `database`. If that is
+    /// restored as a whole, so does one get them that is as new, like the default database of a new
+    /// server. Returns a note about any other.
+    pub(super) async fn restore_database(
         &self,
-        backup: &Backup,
-        restore: &Restore,
-    ) -> Result<Vec<String>, Failure> {
+        database: &DatabaseMeta,
+        name: &str,
+        is_whole: bool,
+    ) -> Result<Option<String>, Failure> {
         let catalog = &self.parts.catalog;
-        let is_whole = !matches!(restore.scope, Some(BackupScope::Collection { .. }));
-        let mut notes = Vec::new();
-        for database in databases(backup, restore) {
-            let name = restore.to_database.as_ref().unwrap_or(&database.name);
-            let (snapshot, properties) = (catalog.snapshot(), &database.properties);
-            let Ok(present) = snapshot.database(name) else {
-                let now = self.hlc.next();
-                catalog
-                    .create_database(name, properties.clone(), now)
-                    .await?;
-                continue;
-            };
-            if !is_whole || present.properties == *properties {
-                continue;
-            }
-            if present.properties.is_empty() && snapshot.collections_of(name)?.is_empty() {
-                let altered = catalog.alter_database(name, |_| Ok(properties.clone()));
-                altered.await?;
-            } else {
-                notes.push(format!(
-                    "database {name} keeps its properties, which differ from those in the backup"
-                ));
-            }
+        let (snapshot, properties) = (catalog.snapshot(), &database.properties);
+        let Ok(present) = snapshot.database(name) else {
+            let created = catalog.create_database(name, properties.clone(), self.hlc.next());
+            return created.await.map(|_| None);
+        };
+        if !is_whole || present.properties == *properties {
+            return Ok(None);
         }
-        Ok(notes)
+        if present.properties.is_empty() && snapshot.collections_of(name)?.is_empty() {
+            let altered = catalog.alter_database(name, |_| Ok(properties.clone()));
+            return altered.await.map(|_| None);
+        }
+        Ok(Some(format!(
+            "database {name} keeps its properties, which differ from those in the backup"
+        )))
     }
 
-    /// Gives an imported collection its name, and has it served.
+    /// Gives a collection from a backup its name, and has it served.
     pub(super) async fn publish(
         &self,
         selected: Selected<'_>,
         meta: CollectionMeta,
         report: &mut BackupReport,
     ) -> Result<(), Failure> {
+        let Selected { collection, to } = selected;
+        let published = self.publish_as(&to, Naming::Replace, meta, collection.rows, report);
+        published.await
+    }
+
+    /// Gives an imported collection with so many rows a name, and has it served.
+    pub(super) async fn publish_as(
+        &self,
+        to: &CollectionName,
+        naming: Naming,
+        meta: CollectionMeta,
+        rows: u64,
+        report: &mut BackupReport,
+    ) -> Result<(), Failure> {
         let now = self.hlc.next();
-        let rows = selected.collection.rows;
         let CollectionName {
             database,
             collection,
-        } = selected.to.clone();
+        } = to.clone();
+        let (previous_name, wait) = match naming {
+            Naming::Replace => (
+                Some(name_of_state(&collection, "before", now)),
+                LOAD_WAIT_MAX,
+            ),
+            Naming::New => (None, BRANCH_LOAD_WAIT_MAX),
+        };
         let unpublished = Unpublished {
-            previous_name: Some(name_of_state(&collection, "before", now)),
+            previous_name,
             database: database.clone(),
             meta,
         };
@@ -303,9 +394,7 @@ impl CoordinatorService {
         let published = catalog.publish_restored(&unpublished, now).await?;
         let id = published.meta.id;
         tracing::info!(collection = %id, name = collection, database, rows, "collection restored");
-        report
-            .notes
-            .extend(about_aliases(&selected.to, &published.aliases));
+        report.notes.extend(about_aliases(to, &published.aliases));
         report.restored.push(RestoredCollection {
             database,
             name: collection.clone(),
@@ -313,7 +402,7 @@ impl CoordinatorService {
             previous: published.previous.map(|previous| previous.name.clone()),
         });
         self.announce_segments(id);
-        if published.meta.load.is_some() && !self.serve(&published.meta).await {
+        if published.meta.load.is_some() && !self.serve(&published.meta, wait).await {
             report
                 .notes
                 .push(format!("collection {collection} is still being loaded"));
@@ -322,15 +411,19 @@ impl CoordinatorService {
     }
 
     /// Loads a restored collection on the query-nodes. Returns whether they answer for it.
-    async fn serve(&self, meta: &CollectionMeta) -> bool {
-        match tokio::time::timeout(LOAD_WAIT_MAX, self.load_fully(meta.id)).await {
+    async fn serve(&self, meta: &CollectionMeta, wait: Duration) -> bool {
+        match tokio::time::timeout(wait, self.load_fully(meta.id)).await {
             Ok(Ok(())) => true,
             Ok(Err(failure)) => {
                 tracing::warn!(collection = %meta.id, error = %failure, "a restored collection could not be loaded yet; it is tried again");
                 self.reconcile_work.announce(meta.id);
                 false
             }
-            Err(_) => false,
+            Err(_) => {
+                // It may not have begun.
+                self.reconcile_work.announce(meta.id);
+                false
+            }
         }
     }
 
@@ -414,14 +507,11 @@ fn select<'b>(backup: &'b Backup, restore: &Restore) -> Result<Vec<Selected<'b>>
         to_collection,
         ..
     } = restore;
-    if to_collection.is_some() && !matches!(scope, Some(BackupScope::Collection { .. })) {
-        return Err(Failure::invalid("only one collection can get another name"));
-    }
-    if to_database.is_some() && scope.is_none() {
-        return Err(Failure::invalid(
-            "several databases can't be restored into one: restore them one by one",
-        ));
-    }
+    let destination = Destination::of(
+        scope.as_ref(),
+        to_database.as_deref(),
+        to_collection.as_deref(),
+    )?;
     let mut selected = Vec::new();
     for collection in &backup.collections {
         let (database, name) = (backup.database_of(collection), &collection.meta.name);
@@ -431,10 +521,7 @@ fn select<'b>(backup: &'b Backup, restore: &Restore) -> Result<Vec<Selected<'b>>
         {
             selected.push(Selected {
                 collection,
-                to: CollectionName {
-                    database: to_database.as_deref().unwrap_or(database).to_owned(),
-                    collection: to_collection.as_ref().unwrap_or(name).clone(),
-                },
+                to: destination.name_of(database, name),
             });
         }
     }

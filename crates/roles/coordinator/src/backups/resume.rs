@@ -7,6 +7,7 @@
 //! |---------|------------------------------------------------------------------------------|
 //! | create  | the timestamp of each attempt's backup                                       |
 //! | restore | for each copied collection, its id in the backup and its new id              |
+//! | branch, restore of a moment or a snapshot | the same, and the number of its rows      |
 //! | undo    | the restored collection, and the timestamp in the name under which it is kept |
 
 use std::time::Duration;
@@ -27,7 +28,46 @@ use crate::CoordinatorService;
 /// the release before can be started.
 const INTERRUPTED_MAX: Duration = Duration::from_secs(3_600);
 
+/// What earlier attempts of a task that makes branches have published.
+#[derive(Debug, Default)]
+pub(super) struct Published {
+    /// The collections that they are branches of.
+    pub(super) parents: Vec<CollectionId>,
+    pub(super) report: BackupReport,
+    /// Whether nothing is left to do.
+    pub(super) is_all: bool,
+}
+
 impl CoordinatorService {
+    /// Finds the branches that [`note_branch`] has noted, and gives up those without a name. So no
+    /// earlier attempt publishes any more.
+    pub(super) async fn published_before(&self, claim: &Claim) -> Result<Published, Failure> {
+        let mut published = Published::default();
+        let (catalog, checkpoint) = (&self.parts.catalog, claim.checkpoint().await?);
+        let (noted, _) = checkpoint.as_chunks::<3>();
+        let id = |noted: u64| CollectionId(noted.cast_signed());
+        for &[parent, branch, rows] in noted {
+            self.import_target().give_up(id(branch)).await?;
+            let Some(meta) = catalog.latest(id(branch)).await? else {
+                continue;
+            };
+            catalog.finish_renaming().await?;
+            let previous = catalog.replaced_by(meta.id).await?;
+            let snapshot = catalog.snapshot();
+            let database = snapshot.database_by_id(meta.database);
+            published.parents.push(id(parent));
+            published.report.restored.push(RestoredCollection {
+                database: database.map(|found| found.name.clone()).unwrap_or_default(),
+                name: meta.name.clone(),
+                rows,
+                previous: previous.map(|previous| previous.name.clone()),
+            });
+        }
+        let is_done = |[parent, ..]: &[u64; 3]| published.parents.contains(&id(*parent));
+        published.is_all = !noted.is_empty() && noted.iter().all(is_done);
+        Ok(published)
+    }
+
     /// Refuses to go on with what a rollback has left behind. The release before knows nothing of the
     /// job, and clients may have written for weeks to what it would replace.
     pub(crate) fn check_not_stale(&self, task: &BackupTask, claim: &Claim) -> Result<(), Failure> {
@@ -133,4 +173,9 @@ pub(super) async fn note_copies(
         .map(|(from, to)| [from.collection.meta.id, to.id]);
     let ids: Vec<u64> = pairs.flatten().map(|id| id.0.unsigned_abs()).collect();
     claim.add_to_checkpoint(&ids).await
+}
+
+/// What the checkpoint needs of a branch. All of a task's go there before the first is published.
+pub(super) fn note_branch(parent: CollectionId, branch: CollectionId, rows: u64) -> [u64; 3] {
+    [parent.0.unsigned_abs(), branch.0.unsigned_abs(), rows]
 }

@@ -12,7 +12,7 @@ use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta};
 use holdfast_storage::{Manifest, decode_manifest, gc::Pin};
 use holdfast_types::{
     Code, CollectionId, Failure, Timestamp,
-    backup::{BackupScope, NewBackup},
+    backup::{BackupScope, Logins, NewBackup},
 };
 
 use super::trial::is_trial;
@@ -31,10 +31,23 @@ pub(crate) struct PinnedState {
     pub(crate) pins: Vec<Pin>,
 }
 
+impl PinnedState {
+    /// The collection of a state that was taken of one.
+    pub(super) fn only(&self) -> Result<&ExportedCollection, Failure> {
+        match &*self.state.collections {
+            [only] => Ok(only),
+            all => Err(Failure::internal(format!(
+                "{} collections were exported instead of one",
+                all.len()
+            ))),
+        }
+    }
+}
+
 /// What a backup has to contain.
-struct Selection {
-    databases: Vec<Arc<DatabaseMeta>>,
-    collections: Vec<Arc<CollectionMeta>>,
+pub(super) struct Selection {
+    pub(super) databases: Vec<Arc<DatabaseMeta>>,
+    pub(super) collections: Vec<Arc<CollectionMeta>>,
 }
 
 impl CoordinatorService {
@@ -44,10 +57,21 @@ impl CoordinatorService {
     /// `DatabaseNotFound`, `CollectionNotFound`; `Corrupt` if a collection is damaged; or a node or a
     /// store is unreachable.
     pub(crate) async fn state_now(&self, new: &NewBackup) -> Result<PinnedState, Failure> {
+        let (logins, users) = self.users_now(new.with_users).await?;
+        let mut pinned = self.present_state(&new.scopes).await?;
+        (pinned.state.logins, pinned.state.users) = (logins, users);
+        Ok(pinned)
+    }
+
+    /// The present state of some collections, or of all, without users.
+    pub(super) async fn present_state(
+        &self,
+        scopes: &[BackupScope],
+    ) -> Result<PinnedState, Failure> {
         let mut tries = 0;
         loop {
             tries += 1;
-            let exporting = Box::pin(self.try_state(new));
+            let exporting = Box::pin(self.try_state(scopes));
             match self.parts.store.unless_down(STORE_WAIT, exporting).await {
                 Err(failure)
                     if tries < TRIES_MAX
@@ -55,7 +79,7 @@ impl CoordinatorService {
                             failure.code,
                             Code::Conflict | Code::CollectionNotFound | Code::SnapshotTooOld
                         )
-                        && self.has_all(&new.scopes) =>
+                        && self.has_all(scopes) =>
                 {
                     tracing::info!(error = %failure, "choosing a later timestamp for a backup");
                 }
@@ -68,7 +92,13 @@ impl CoordinatorService {
         select(&self.parts.catalog.snapshot(), scopes).is_ok()
     }
 
-    async fn try_state(&self, new: &NewBackup) -> Result<PinnedState, Failure> {
+    async fn try_state(&self, scopes: &[BackupScope]) -> Result<PinnedState, Failure> {
+        let (snapshot, ts) = self.present().await?;
+        self.export_all(select(&snapshot, scopes)?, ts).await
+    }
+
+    /// A timestamp after every write that was acknowledged, and the definitions at it.
+    pub(super) async fn present(&self) -> Result<(Arc<CatalogSnapshot>, Timestamp), Failure> {
         let streams = &self.parts.streams;
         let channels = self.parts.channels.iter().copied();
         let points: Vec<_> = channels
@@ -77,12 +107,19 @@ impl CoordinatorService {
         for point in try_join_all(points).await? {
             self.hlc.observe(point.ts);
         }
-        let (snapshot, ts) = self.parts.catalog.at_rest(|| self.hlc.next()).await;
+        Ok(self.parts.catalog.at_rest(|| self.hlc.next()).await)
+    }
+
+    /// Has the owners of the shards export collections whose definitions held at `ts`.
+    pub(super) async fn export_all(
+        &self,
+        selection: Selection,
+        ts: Timestamp,
+    ) -> Result<PinnedState, Failure> {
         let Selection {
             databases,
             collections,
-        } = select(&snapshot, &new.scopes)?;
-        let (logins, users) = self.users_now(new.with_users).await?;
+        } = selection;
         let ids: Vec<CollectionId> = collections.iter().map(|meta| meta.id).collect();
         let exports = collections.into_iter().map(|meta| self.export(meta, ts));
         let exports: Vec<_> = exports.collect();
@@ -98,8 +135,8 @@ impl CoordinatorService {
                 release: self.parts.release.clone(),
                 databases,
                 collections,
-                logins,
-                users,
+                logins: Logins::Unknown,
+                users: None,
                 next_id: self.parts.catalog.next_id().await?,
             },
             pins: pins.into_iter().flatten().collect(),
@@ -169,7 +206,10 @@ impl CoordinatorService {
     }
 }
 
-fn select(snapshot: &CatalogSnapshot, scopes: &[BackupScope]) -> Result<Selection, Failure> {
+pub(super) fn select(
+    snapshot: &CatalogSnapshot,
+    scopes: &[BackupScope],
+) -> Result<Selection, Failure> {
     if scopes.is_empty() {
         let databases = snapshot.databases().filter(|database| !is_trial(database));
         let databases: Vec<_> = databases.cloned().collect();

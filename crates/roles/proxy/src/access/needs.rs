@@ -100,6 +100,10 @@ needs! {
         DescribeResourceGroupRequest: DescribeResourceGroup resource_group;
         GetImportStateRequest: - nothing;
         ListImportTasksRequest: ListImport collection_or_database;
+        DescribeSnapshotRequest: DescribeSnapshot collection;
+        ListSnapshotsRequest: ListSnapshots collection_or_database;
+        GetRestoreSnapshotStateRequest: - nothing;
+        ListRestoreSnapshotJobsRequest: RestoreSnapshot collection_or_database;
         ComputePhraseMatchSlopRequest: - nothing;
         RunAnalyzerRequest: - nothing;
     }
@@ -140,6 +144,11 @@ needs! {
         FlushAllRequest: FlushAll database;
         ManualCompactionRequest: Compaction collection_or_id;
         ImportRequest: Import collection;
+        CreateSnapshotRequest: CreateSnapshot collection;
+        DropSnapshotRequest: DropSnapshot collection;
+        RestoreSnapshotRequest: RestoreSnapshot source_and_target;
+        PinSnapshotDataRequest: PinSnapshotData cluster;
+        UnpinSnapshotDataRequest: UnpinSnapshotData cluster;
         CreateResourceGroupRequest: CreateResourceGroup resource_group;
         UpdateResourceGroupsRequest: UpdateResourceGroups cluster;
         DropResourceGroupRequest: DropResourceGroup resource_group;
@@ -172,14 +181,10 @@ needs! {
 // Calls that are not built yet, so that their privileges are decided before they are.
 needs! {
     Read {
-        DescribeSnapshotRequest: DescribeSnapshot collection;
-        ListSnapshotsRequest: ListSnapshots collection_or_database;
         ListFileResourcesRequest: ListFileResources cluster;
     }
     Definition {
         AddCollectionStructFieldRequest: AddCollectionField collection_or_id;
-        CreateSnapshotRequest: CreateSnapshot collection;
-        DropSnapshotRequest: DropSnapshot collection;
         AddFileResourceRequest: AddFileResource cluster;
         RemoveFileResourceRequest: RemoveFileResource cluster;
     }
@@ -212,6 +217,14 @@ fn both_names(request: &milvus::RenameCollectionRequest) -> Target<'_> {
     Target::Each(vec![
         Target::collection(&request.db_name, &request.old_name),
         Target::collection(database, &request.new_name),
+    ])
+}
+
+/// A restore gives the rows of one collection to whoever has grants for the name of another.
+fn source_and_target(request: &milvus::RestoreSnapshotRequest) -> Target<'_> {
+    Target::Each(vec![
+        Target::collection(&request.db_name, &request.collection_name),
+        Target::collection(&request.target_db_name, &request.target_collection_name),
     ])
 }
 

@@ -5,7 +5,7 @@ use holdfast_meta::CatalogSnapshot;
 use holdfast_types::CollectionId;
 use tonic::Status;
 
-use crate::{Proxy, audit::Names, session::Caller};
+use crate::{Proxy, audit::Names, past, session::Caller};
 
 /// What a request is about, as it names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl<'r> Target<'r> {
             Self::Collection { database, name, id } => {
                 let database = caller.database(database);
                 let snapshot = proxy.snapshot();
-                let collection = own_name(&snapshot, database, name, *id);
+                let collection = own_name(&snapshot, database, past::split(name).0, *id);
                 let place = Place::Collection {
                     database,
                     collection,

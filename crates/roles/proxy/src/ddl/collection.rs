@@ -23,7 +23,7 @@ use holdfast_types::{
 
 use super::{analyzer_versions, change::change, channel};
 use crate::{
-    Proxy, resolve,
+    Proxy, past, resolve,
     session::Caller,
     write::{embedding, functions},
 };
@@ -171,8 +171,8 @@ pub(crate) async fn has(
     caller: &Caller,
     request: milvus::HasCollectionRequest,
 ) -> Result<milvus::BoolResponse, Failure> {
-    let value = match resolve::collection(proxy, caller, &request.db_name, &request.collection_name)
-    {
+    let (name, _) = past::split(&request.collection_name);
+    let value = match resolve::collection(proxy, caller, &request.db_name, name) {
         Ok(_) => true,
         Err(failure) if failure.code == Code::CollectionNotFound => false,
         Err(failure) => return Err(failure),
@@ -194,7 +194,11 @@ pub(crate) async fn describe(
         &request.collection_name,
         request.collection_id,
     );
-    let meta = resolve::collection_or_id(proxy, caller, database, name, id).map_err(|failure| {
+    let found = match past::split(name) {
+        (_, None) => resolve::collection_or_id(proxy, caller, database, name, id),
+        (_, Some(_)) => past::collection(proxy, caller, database, name, 0).map(|(meta, _)| meta),
+    };
+    let meta = found.map_err(|failure| {
         if failure.code != Code::CollectionNotFound {
             return failure;
         }

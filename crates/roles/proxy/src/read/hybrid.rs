@@ -12,7 +12,7 @@ use holdfast_segment::Hit;
 use holdfast_types::{CollectionSchema, Failure, Metric, limits::MAX_HYBRID_REQUESTS};
 
 use crate::{
-    Proxy,
+    Proxy, past,
     read::{
         guarantee::{ConsistencyRequest, guarantee},
         memory::ReadMemory,
@@ -37,7 +37,9 @@ pub(crate) async fn hybrid_search(
     caller: &Caller,
     request: milvus::HybridSearchRequest,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
+    let (database, name) = (&request.db_name, &request.collection_name);
+    let (meta, travel_timestamp) =
+        past::collection(proxy, caller, database, name, request.travel_timestamp)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     let output = Output::resolve(&meta, &request.output_fields)?;
     check_namespace(request.namespace.as_deref())?;
@@ -80,7 +82,7 @@ pub(crate) async fn hybrid_search(
         consistency_level: request.consistency_level,
         use_default_consistency: request.use_default_consistency,
         guarantee_timestamp: request.guarantee_timestamp,
-        travel_timestamp: request.travel_timestamp,
+        travel_timestamp,
         is_iterator: false,
     };
     let mut memory = Vec::new();

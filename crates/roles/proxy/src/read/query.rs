@@ -16,7 +16,7 @@ use holdfast_segment::QuerySpec;
 use holdfast_types::{DataType, Failure, FieldId, FieldSchema, limits::MAX_TOP_K};
 
 use crate::{
-    Proxy,
+    Proxy, past,
     read::{
         columns::AnswerColumns,
         filter,
@@ -62,7 +62,9 @@ pub(crate) async fn query(
     caller: &Caller,
     request: milvus::QueryRequest,
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
+    let (database, name) = (&request.db_name, &request.collection_name);
+    let (meta, travel_timestamp) =
+        past::collection(proxy, caller, database, name, request.travel_timestamp)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     check_namespace(request.namespace.as_deref())?;
     let params = Params::new("query_params", &request.query_params)?;
@@ -99,7 +101,7 @@ pub(crate) async fn query(
         consistency_level: request.consistency_level,
         use_default_consistency: request.use_default_consistency,
         guarantee_timestamp: request.guarantee_timestamp,
-        travel_timestamp: request.travel_timestamp,
+        travel_timestamp,
         is_iterator: plan.is_iterator,
     };
     let guarantee = guarantee(proxy, &meta, requested)?;

@@ -20,7 +20,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    Proxy,
+    Proxy, past,
     read::{
         boost::Boosts,
         chain::Chain,
@@ -99,7 +99,9 @@ pub(crate) async fn search(
     caller: &Caller,
     request: milvus::SearchRequest,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
+    let (database, name) = (&request.db_name, &request.collection_name);
+    let (meta, travel_timestamp) =
+        past::collection(proxy, caller, database, name, request.travel_timestamp)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     let output = Output::resolve(&meta, &request.output_fields)?;
     let collection_name = request.collection_name.clone();
@@ -107,7 +109,7 @@ pub(crate) async fn search(
         consistency_level: request.consistency_level,
         use_default_consistency: request.use_default_consistency,
         guarantee_timestamp: request.guarantee_timestamp,
-        travel_timestamp: request.travel_timestamp,
+        travel_timestamp,
         is_iterator: false,
     };
     let mut memory = ReadMemory::new(&proxy.budget);

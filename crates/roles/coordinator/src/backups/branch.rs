@@ -1,0 +1,134 @@
+//! Branches: writable copies of collections, which share files with them.
+//!
+//! A branch is a restore whose source is a state in the server's own store. It costs an export of the
+//! rows that are in memory, and one manifest for each shard.
+
+use std::{collections::HashMap, time::Duration};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_backup::{BackedUpState, ExportedCollection, Progress};
+use holdfast_jobs::Claim;
+use holdfast_meta::{CollectionMeta, FormatLevel, NameOf, check_name};
+use holdfast_node_api::coordinator::CollectionName;
+use holdfast_storage::ObjectPath;
+use holdfast_types::{
+    ChannelId, Code, Failure, Lsn,
+    backup::{BackupReport, BackupScope, Branch},
+};
+
+use super::{restore::Naming, resume::note_branch};
+use crate::CoordinatorService;
+
+/// Objects that are looked for at the same time.
+const LOOKS: usize = 16;
+
+impl CoordinatorService {
+    pub(super) async fn make_branch(
+        &self,
+        branch: &Branch,
+        progress: &Progress,
+        claim: &Claim,
+    ) -> Result<BackupReport, Failure> {
+        let before = self.published_before(claim).await?;
+        if before.is_all {
+            return Ok(before.report);
+        }
+        let snapshot = self.parts.catalog.snapshot();
+        snapshot.require_level(FormatLevel::V2, "a branch")?;
+        let to = CollectionName {
+            database: branch.to_database.clone(),
+            collection: branch.to_collection.clone(),
+        };
+        self.check_free(&to)?;
+        let scopes = [BackupScope::Collection {
+            database: branch.database.clone(),
+            collection: branch.collection.clone(),
+        }];
+        progress.enter("reading the state");
+        let pinned = match branch.at {
+            Some(at) => self.state_at(&scopes, at).await?,
+            None => self.present_state(&scopes).await?,
+        };
+        let since = self.parts.clock.monotonic();
+        let (state, parent) = (&pinned.state, pinned.only()?);
+        progress.enter("publishing");
+        let _not_given_up = self.branch_lock.read().await;
+        let points = self.points_after(state.ts).await?;
+        let mut report = BackupReport::default();
+        let mut meta = self
+            .branch_of(state, parent, &to, &points, &mut report)
+            .await?;
+        self.check_shared_files(&meta, since).await?;
+        // They go on leading to the parent.
+        meta.aliases.clear();
+        let noted = note_branch(parent.meta.id, meta.id, parent.rows());
+        claim.add_to_checkpoint(&noted).await?;
+        let published = self.publish_as(&to, Naming::New, meta, parent.rows(), &mut report);
+        published.await?;
+        Ok(report)
+    }
+
+    /// Refuses a name that a new collection can't get.
+    pub(super) fn check_free(&self, name: &CollectionName) -> Result<(), Failure> {
+        let CollectionName {
+            database,
+            collection,
+        } = name;
+        check_name(NameOf::Database, database)?;
+        check_name(NameOf::Collection, collection)?;
+        let snapshot = self.parts.catalog.snapshot();
+        snapshot.database(database)?;
+        match snapshot.resolve(database, collection) {
+            Err(_) => Ok(()),
+            Ok(_) => Err(Failure::invalid(format!(
+                "collection or alias {collection} already exists in database {database}: choose another name, or drop it first"
+            ))),
+        }
+    }
+
+    /// Makes a branch that clients do not see yet.
+    pub(super) async fn branch_of(
+        &self,
+        state: &BackedUpState,
+        parent: &ExportedCollection,
+        to: &CollectionName,
+        points: &HashMap<ChannelId, Lsn>,
+        report: &mut BackupReport,
+    ) -> Result<CollectionMeta, Failure> {
+        let (target, import) = (self.import_target(), self.place(&parent.meta, to, points)?);
+        let (meta, note) = self.fit_load(target.branch(state, parent, &import).await?);
+        report.notes.extend(note);
+        Ok(meta)
+    }
+
+    /// Refuses a branch that has lost files before its manifests kept them. They were pinned at the
+    /// monotonic time `pinned`. Only a coordinator that has replaced this one does not know the pins,
+    /// and it deletes nothing within the grace time, so a branch that was quick costs no request.
+    pub(super) async fn check_shared_files(
+        &self,
+        meta: &CollectionMeta,
+        pinned: Duration,
+    ) -> Result<(), Failure> {
+        if self.parts.clock.monotonic().saturating_sub(pinned) < self.options.gc_grace / 2 {
+            return Ok(());
+        }
+        let manifests = self.manifests_of(meta).await?;
+        let paths = manifests.iter().flat_map(|manifest| manifest.paths());
+        let shared = paths.filter(|path| path.name().collection() != meta.id);
+        let looks: Vec<_> = shared.map(|path| self.check_exists(path)).collect();
+        stream::iter(looks)
+            .buffer_unordered(LOOKS)
+            .try_collect()
+            .await
+    }
+
+    async fn check_exists(&self, path: &ObjectPath) -> Result<(), Failure> {
+        match self.parts.store.size(path).await? {
+            Some(_) => Ok(()),
+            None => Err(Failure::new(
+                Code::Conflict,
+                format!("object {path} was deleted meanwhile: try again"),
+            )),
+        }
+    }
+}

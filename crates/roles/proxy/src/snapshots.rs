@@ -1,0 +1,352 @@
+//! Milvus's calls about snapshots. The catalog has their names and pins; the coordinator makes and
+//! restores them, as jobs.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_meta::{
+    CollectionSnapshot, Job, JobState, NameOf, SnapshotPin, Work, check_name, snapshot_not_found,
+};
+use holdfast_proto::{
+    milvus::{common, milvus},
+    status,
+};
+use holdfast_types::{
+    Code, CollectionId, Failure,
+    backup::{BackupTask, NewSnapshot, RestoreSnapshot},
+};
+
+use crate::{Proxy, access, resolve, session::Caller};
+
+/// Maximum length of a description.
+const DESCRIPTION_BYTES_MAX: usize = 4 << 10;
+/// The longest time for which a pin lasts, and the time if the client gives none.
+const PIN_SECONDS_MAX: u64 = 30 * 24 * 3_600;
+/// The first and the longest pause between two looks at whether a snapshot is made.
+const POLL_MIN: Duration = Duration::from_millis(5);
+const POLL_MAX: Duration = Duration::from_millis(500);
+
+/// Makes a snapshot, and returns once it exists.
+pub(crate) async fn create(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::CreateSnapshotRequest,
+) -> Result<common::Status, Failure> {
+    let collection = owner(
+        proxy,
+        caller,
+        &request.db_name,
+        &request.collection_name,
+        &request.name,
+    )?;
+    if request.description.len() > DESCRIPTION_BYTES_MAX {
+        return Err(Failure::invalid(format!(
+            "description: it may have {DESCRIPTION_BYTES_MAX} bytes"
+        )));
+    }
+    // No merge harms a snapshot, so it needs no protection.
+    if request.compaction_protection_seconds < 0 {
+        return Err(Failure::invalid(
+            "compaction_protection_seconds: it must not be negative",
+        ));
+    }
+    let task = BackupTask::CreateSnapshot(NewSnapshot {
+        id: proxy.catalog.allocate_ids(1).await?,
+        collection,
+        name: request.name,
+        description: request.description,
+    });
+    let (id, mut pause) = (start(proxy, task).await?, POLL_MIN);
+    loop {
+        tokio::time::sleep(pause).await;
+        pause = POLL_MAX.min(pause * 3 / 2);
+        match proxy.catalog.job(id).await?.map(|job| job.state) {
+            Some(JobState::Pending | JobState::Running) => {}
+            Some(JobState::Completed) => return Ok(status::ok()),
+            Some(JobState::Failed { code, reason }) => {
+                let mut known = [
+                    Code::InvalidArgument,
+                    Code::CollectionNotFound,
+                    Code::Unsupported,
+                    Code::Corrupt,
+                    Code::Internal,
+                ]
+                .into_iter();
+                let code = known.find(|known| known.name() == code);
+                return Err(Failure::new(code.unwrap_or(Code::Unavailable), reason));
+            }
+            None => {
+                return Err(Failure::new(
+                    Code::OutcomeUnknown,
+                    format!("job {id} is lost: look whether the snapshot exists"),
+                ));
+            }
+        }
+    }
+}
+
+/// Drops a snapshot, if it exists.
+pub(crate) async fn drop(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::DropSnapshotRequest,
+) -> Result<common::Status, Failure> {
+    let collection = owner(
+        proxy,
+        caller,
+        &request.db_name,
+        &request.collection_name,
+        &request.name,
+    )?;
+    let now_ms = proxy.clock.unix_ms();
+    proxy
+        .catalog
+        .drop_snapshot(collection, &request.name, now_ms)
+        .await?;
+    Ok(status::ok())
+}
+
+/// The names of the snapshots of a collection, or of all collections of a database.
+pub(crate) async fn list(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::ListSnapshotsRequest,
+) -> Result<milvus::ListSnapshotsResponse, Failure> {
+    let found = match &*request.collection_name {
+        "" => {
+            let database = caller.database(&request.db_name);
+            check_name(NameOf::Database, database)?;
+            let definitions = proxy.snapshot();
+            let id = definitions.database(database)?.id;
+            let mut all = proxy.catalog.collection_snapshots(None).await?;
+            all.retain(|found| {
+                let meta = definitions.collection(found.collection);
+                meta.is_some_and(|meta| meta.database == id && caller.sees(database, meta))
+            });
+            all
+        }
+        name => {
+            let meta = resolve::collection(proxy, caller, &request.db_name, name)?;
+            proxy.catalog.collection_snapshots(Some(meta.id)).await?
+        }
+    };
+    Ok(milvus::ListSnapshotsResponse {
+        status: Some(status::ok()),
+        snapshots: found.into_iter().map(|found| found.name).collect(),
+    })
+}
+
+/// What a client may know of a snapshot.
+pub(crate) async fn describe(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::DescribeSnapshotRequest,
+) -> Result<milvus::DescribeSnapshotResponse, Failure> {
+    let collection = owner(
+        proxy,
+        caller,
+        &request.db_name,
+        &request.collection_name,
+        &request.name,
+    )?;
+    let found = find(proxy, collection, &request.name).await?;
+    let meta = Arc::clone(proxy.snapshot().require_collection(collection)?);
+    Ok(milvus::DescribeSnapshotResponse {
+        status: Some(status::ok()),
+        name: found.name,
+        description: found.description,
+        collection_name: meta.name.clone(),
+        partition_names: found.partitions,
+        create_ts: found.ts.0.cast_signed(),
+        s3_location: String::new(),
+    })
+}
+
+/// Starts to restore a snapshot as a new collection.
+pub(crate) async fn restore(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::RestoreSnapshotRequest,
+) -> Result<milvus::RestoreSnapshotResponse, Failure> {
+    let collection = owner(
+        proxy,
+        caller,
+        &request.db_name,
+        &request.collection_name,
+        &request.name,
+    )?;
+    let to = resolve::target(
+        caller,
+        &request.target_db_name,
+        &request.target_collection_name,
+    )?;
+    if request.rewrite_data {
+        return Err(Failure::new(
+            Code::Unsupported,
+            "rewrite_data: not supported; the new collection shares the files of the snapshot, and compact rewrites them",
+        ));
+    }
+    find(proxy, collection, &request.name).await?;
+    let definitions = proxy.snapshot();
+    definitions.database(&to.database)?;
+    if definitions.resolve(&to.database, &to.collection).is_ok() {
+        return Err(Failure::invalid(format!(
+            "target_collection_name: collection or alias {} already exists in database {}",
+            to.collection, to.database
+        )));
+    }
+    let task = BackupTask::RestoreSnapshot(RestoreSnapshot {
+        collection,
+        name: request.name,
+        to_database: to.database,
+        to_collection: to.collection,
+    });
+    Ok(milvus::RestoreSnapshotResponse {
+        status: Some(status::ok()),
+        job_id: start(proxy, task).await?,
+    })
+}
+
+/// How far the restore of a snapshot is. One that the caller could not have started is not found.
+pub(crate) async fn restore_state(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::GetRestoreSnapshotStateRequest,
+) -> Result<milvus::GetRestoreSnapshotStateResponse, Failure> {
+    let id = request.job_id;
+    let info = proxy
+        .catalog
+        .job(id)
+        .await?
+        .and_then(|job| info(proxy, job));
+    let info =
+        info.filter(|it| access::may_restore(proxy, caller, &it.db_name, &it.collection_name));
+    let info =
+        info.ok_or_else(|| Failure::invalid(format!("job_id: restore job {id} not found")))?;
+    Ok(milvus::GetRestoreSnapshotStateResponse {
+        status: Some(status::ok()),
+        info: Some(info),
+    })
+}
+
+/// The restores of snapshots into a database, or under one name in it.
+pub(crate) async fn list_restores(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::ListRestoreSnapshotJobsRequest,
+) -> Result<milvus::ListRestoreSnapshotJobsResponse, Failure> {
+    let (database, name) = (caller.database(&request.db_name), &request.collection_name);
+    check_name(NameOf::Database, database)?;
+    let jobs = proxy.catalog.jobs().await?.into_iter();
+    let jobs = jobs.filter_map(|job| info(proxy, job));
+    let jobs = jobs
+        .filter(|it| it.db_name == database && (name.is_empty() || it.collection_name == *name));
+    Ok(milvus::ListRestoreSnapshotJobsResponse {
+        status: Some(status::ok()),
+        jobs: jobs.collect(),
+    })
+}
+
+/// Keeps a snapshot from being dropped, for a while.
+pub(crate) async fn pin(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::PinSnapshotDataRequest,
+) -> Result<milvus::PinSnapshotDataResponse, Failure> {
+    let collection = owner(
+        proxy,
+        caller,
+        &request.db_name,
+        &request.collection_name,
+        &request.name,
+    )?;
+    let seconds = match u64::try_from(request.ttl_seconds) {
+        Ok(0) => PIN_SECONDS_MAX,
+        Ok(seconds @ 1..=PIN_SECONDS_MAX) => seconds,
+        _ => {
+            return Err(Failure::invalid(format!(
+                "ttl_seconds: {} is not in 0..={PIN_SECONDS_MAX}",
+                request.ttl_seconds
+            )));
+        }
+    };
+    let now_ms = proxy.clock.unix_ms();
+    let pin = SnapshotPin {
+        id: proxy.catalog.allocate_ids(1).await?,
+        expires_ms: now_ms + seconds * 1_000,
+    };
+    proxy
+        .catalog
+        .pin_snapshot(collection, &request.name, pin, now_ms)
+        .await?;
+    Ok(milvus::PinSnapshotDataResponse {
+        status: Some(status::ok()),
+        pin_id: pin.id,
+    })
+}
+
+/// Removes a pin, if it exists.
+pub(crate) async fn unpin(
+    proxy: &Proxy,
+    _caller: &Caller,
+    request: milvus::UnpinSnapshotDataRequest,
+) -> Result<common::Status, Failure> {
+    proxy.catalog.unpin_snapshot(request.pin_id).await?;
+    Ok(status::ok())
+}
+
+/// The collection of a request about a snapshot, whose name is checked.
+fn owner(
+    proxy: &Proxy,
+    caller: &Caller,
+    database: &str,
+    collection: &str,
+    snapshot: &str,
+) -> Result<CollectionId, Failure> {
+    check_name(NameOf::Snapshot, snapshot)?;
+    Ok(resolve::collection(proxy, caller, database, collection)?.id)
+}
+
+async fn find(
+    proxy: &Proxy,
+    collection: CollectionId,
+    name: &str,
+) -> Result<CollectionSnapshot, Failure> {
+    let found = proxy.catalog.collection_snapshot(collection, name).await?;
+    found.ok_or_else(|| snapshot_not_found(name))
+}
+
+/// Has the coordinator start a job, and returns its number.
+async fn start(proxy: &Proxy, task: BackupTask) -> Result<i64, Failure> {
+    let job = proxy.coordinator.start_backup_task(task).await?;
+    Ok(job.id.cast_signed())
+}
+
+/// Describes a job, if it restores a snapshot.
+fn info(proxy: &Proxy, job: Job) -> Option<milvus::RestoreSnapshotInfo> {
+    use milvus::RestoreSnapshotState as State;
+    let Work::Backup(BackupTask::RestoreSnapshot(restore), _) = job.work else {
+        return None;
+    };
+    let (state, reason) = match job.state {
+        JobState::Pending => (State::RestoreSnapshotPending, String::new()),
+        JobState::Running => (State::RestoreSnapshotExecuting, String::new()),
+        JobState::Completed => (State::RestoreSnapshotCompleted, String::new()),
+        JobState::Failed { code, .. } if code == Code::Internal.name() => (
+            State::RestoreSnapshotFailed,
+            "internal error: see the server's log".to_owned(),
+        ),
+        JobState::Failed { reason, .. } => (State::RestoreSnapshotFailed, reason),
+    };
+    let end_ms = job.ended_ms.unwrap_or_else(|| proxy.clock.unix_ms());
+    Some(milvus::RestoreSnapshotInfo {
+        job_id: job.id,
+        snapshot_name: restore.name,
+        db_name: restore.to_database,
+        collection_name: restore.to_collection,
+        state: state.into(),
+        progress: job.percent.cast_signed(),
+        reason,
+        start_time: job.created_ms,
+        time_cost: end_ms.saturating_sub(job.created_ms),
+    })
+}
