@@ -13,8 +13,9 @@ use holdfast_node_api::{
     worker::CompactionJob,
     write::WriteRequest,
 };
+use holdfast_segment::{Method, SearchWork};
 use holdfast_types::{
-    DataType, FieldId, FieldSchema, FunctionId, FunctionKind, FunctionSchema, PkList,
+    DataType, FieldId, FieldSchema, FunctionId, FunctionKind, FunctionSchema, PkList, SegmentId,
 };
 use proptest::prelude::*;
 use prost::Message;
@@ -229,4 +230,25 @@ fn hits_whose_columns_disagree_are_refused() {
     };
     let error = HitLists::from_wire(wire).unwrap_err();
     assert_eq!(error.path, "keys");
+}
+
+#[test]
+fn the_work_of_a_search_is_added_to_the_explanation_of_its_caller() {
+    let work = SearchWork {
+        segment: SegmentId(3),
+        is_growing: true,
+        method: Method::ALL[0],
+        rows: 9,
+        passed: 5,
+        distances: 5,
+        time: std::time::Duration::from_micros(7),
+    };
+    let (at_node, at_caller) = (Explanation::default(), Explanation::default());
+    at_node.add(work);
+    let wire = HitLists::new().into_answer(Some(&at_node)).unwrap();
+    HitLists::from_answer(wire, Some(&at_caller)).unwrap();
+    assert_eq!(
+        format!("{:?}", at_caller.segments()),
+        format!("{:?}", [work])
+    );
 }

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 
 use holdfast_node_api::{
     Coordinator, Worker,
+    calls::{Call, Idempotency, coordinator},
     coordinator::{
         AddFunction, AlterParams, ChangeGroupsRequest, CreateCollection, CreateIndexRequest,
         FunctionChange, GroupChange, LoadRequest, Pair, RelocateRequest, ResourceGroup,
@@ -13,6 +14,7 @@ use holdfast_node_api::{
     stream_node::Shards,
     worker::{CompactionJob, IndexJob},
 };
+use holdfast_runtime::{ManualClock, SteadyClock};
 use holdfast_types::{
     ChannelId, CollectionId, FieldId, FunctionId, FunctionKind, FunctionSchema, IndexId,
     ManifestVersion, PartitionId, PkList, SegmentId, ShardId,
@@ -303,4 +305,25 @@ async fn remote_searches_share_one_connection() {
         assert_eq!(debug(&hits.unwrap()), debug(&samples::hits()));
     }
     assert_eq!(process.wire.traffic().connections, 1);
+}
+
+#[tokio::test]
+async fn the_clock_of_another_process_is_read() {
+    let clock = SteadyClock::new(Arc::new(ManualClock::new(5_000)));
+    let services = Services {
+        clock: Some(Arc::new(clock)),
+        ..Services::default()
+    };
+    let process = Process::start(services, separate_catalog().await);
+    let remote = RemoteNodes::new(CLUSTER, "proxy-0", separate_catalog().await);
+    let reading = in_time(remote.clock(&process.address())).await.unwrap();
+    assert_eq!(reading.unix_ms, 5_000);
+}
+
+#[test]
+fn a_call_has_the_idempotency_that_it_declares() {
+    use Idempotency::{Idempotent, NoSideEffects, NotIdempotent};
+    assert_eq!(coordinator::LoadState::IDEMPOTENCY, NoSideEffects);
+    assert_eq!(coordinator::DropCollection::IDEMPOTENCY, Idempotent);
+    assert_eq!(coordinator::RenameCollection::IDEMPOTENCY, NotIdempotent);
 }
