@@ -12,7 +12,7 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use holdfast_admin::requirements::log_node_problems;
-use holdfast_members::{Member, MemberRole, Registration, occupant::take_name};
+use holdfast_members::{Member, Registration, occupant::take_name};
 use holdfast_meta::MetaStore;
 use holdfast_node_rpc as rpc;
 use holdfast_quorum_wal::write_quorum::watch_quorum;
@@ -42,37 +42,6 @@ use crate::{
 use membership::Node;
 
 type Server = JoinHandle<Result<(), tonic::transport::Error>>;
-
-/// The sockets that this process listens on.
-struct Listeners {
-    http: TcpListener,
-    log_node: Option<TcpListener>,
-    rpc: Option<TcpListener>,
-    public: Option<TcpListener>,
-}
-
-impl Listeners {
-    async fn bind(config: &Config) -> anyhow::Result<Self> {
-        let roles = config.member_roles();
-        let mut listeners = Self {
-            http: bind(config.http_address, "http_address").await?,
-            log_node: None,
-            rpc: None,
-            public: None,
-        };
-        if config.has(ConfiguredRole::LogNode) {
-            let bound = bind(config.log_node_address, "log_node_address").await?;
-            listeners.log_node = Some(bound);
-        }
-        if !roles.is_empty() {
-            listeners.rpc = Some(bind(config.rpc_address, "rpc_address").await?);
-        }
-        if roles.contains(&MemberRole::Proxy) {
-            listeners.public = Some(bind(config.grpc_address, "grpc_address").await?);
-        }
-        Ok(listeners)
-    }
-}
 
 /// The address under which others reach a listener: the configured one, or the one that it listens
 /// on.
@@ -111,20 +80,25 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
     let transport = Transport::open(&config)?;
     let audit = Audit::open(&config.audit, &config.node)?;
     let data = DataDir::open(&config.data_dir)?;
-    let listeners = Listeners::bind(&config).await?;
-    let http_address = listeners.http.local_addr()?;
+    let http = bind(config.http_address, "http_address").await?;
+    let listen = async |is_needed, address, key| match is_needed {
+        true => bind(address, key).await.map(Some),
+        false => Ok(None),
+    };
+    let has_logs = config.has(ConfiguredRole::LogNode);
+    let log_node = listen(has_logs, config.log_node_address, "log_node_address").await?;
+    let is_member = !config.member_roles().is_empty();
+    let rpc = listen(is_member, config.rpc_address, "rpc_address").await?;
+    let has_clients = config.has(ConfiguredRole::Proxy);
+    let public = listen(has_clients, config.grpc_address, "grpc_address").await?;
+    let http_address = http.local_addr()?;
     let mut names = format!(
         "roles={} node={} zone={}",
         config.role_names(),
         config.node,
         config.zone
     );
-    let listening = [
-        ("log_node", &listeners.log_node),
-        ("rpc", &listeners.rpc),
-        ("grpc", &listeners.public),
-    ];
-    for (what, listener) in listening {
+    for (what, listener) in [("log_node", &log_node), ("rpc", &rpc), ("grpc", &public)] {
         if let Some(listener) = listener {
             names += &format!(" {what}={}", listener.local_addr()?);
         }
@@ -134,12 +108,6 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
     process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
     let mut stop = std::pin::pin!(stop_signal()?);
-    let Listeners {
-        http,
-        log_node,
-        rpc,
-        public,
-    } = listeners;
     transport.keep_current(&shutdown);
     let http = Listener::new(http, transport.http.clone());
     let serving_http = shutdown.spawn(endpoints.clone().serve(http, shutdown.clone()));
@@ -164,13 +132,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
         let cluster = metadata.cluster;
         let serves = public.as_ref().map(TcpListener::local_addr).transpose()?;
         let clock = timekeeping::open(&data.clock());
-        let gate = login::open(
-            Arc::clone(&meta),
-            &config.auth,
-            serves.is_some(),
-            clock.clone(),
-        )
-        .await?;
+        let gate = login::open(Arc::clone(&meta), &config.auth, has_clients, clock.clone()).await?;
         endpoints.set_gate(&gate, &audit.log());
         // Before this process does anything that other processes notice.
         let replaces = match &rpc {
@@ -261,6 +223,12 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
             endpoints.set(Readiness::Ready);
             report_ready(&names);
             tracing::info!(names, "ready");
+            let registering = async {
+                match (&serving.node, &serving.registration) {
+                    (Some(node), Some(entry)) => node.keep_registration_current(entry).await,
+                    _ => pending().await,
+                }
+            };
             tokio::select! {
                 signal = &mut stop => {
                     tracing::info!(signal, "stopping");
@@ -275,7 +243,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
                 ended = until_end(&mut serving.rpc) => ended.context("rpc"),
                 ended = until_end(&mut serving.logs) => ended.context("log-node"),
                 ended = serving_http => ended.context("http").and_then(|r| r.context("http")),
-                never = keep_registration_current(&serving.node, &serving.registration) => never,
+                never = registering => never,
                 went_back = watch_etcd(&etcd, problem) => Err(went_back.into()),
             }
         }
@@ -318,17 +286,6 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
     audit.close().await;
     tracing::info!(decided, drained, "stopped");
     ended
-}
-
-/// Keeps the registration of this process up to date. Never returns.
-async fn keep_registration_current<T>(
-    node: &Option<Node>,
-    registration: &Option<Registration>,
-) -> T {
-    match (node, registration) {
-        (Some(node), Some(registration)) => node.keep_registration_current(registration).await,
-        _ => pending().await,
-    }
 }
 
 async fn until_end<E>(server: &mut Option<JoinHandle<Result<(), E>>>) -> anyhow::Result<()>

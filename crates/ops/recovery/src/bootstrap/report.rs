@@ -1,5 +1,5 @@
-//! What a log-node's disk has, as keys of the metadata store: that is how `holdfast bootstrap` and
-//! log-nodes find each other, wherever they run.
+//! The contents of a log-node's disk, as keys in etcd. Log-nodes report to `holdfast bootstrap` this
+//! way, so that it need not know their addresses.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -149,24 +149,16 @@ fn decode(key: &str, mut value: Bytes) -> anyhow::Result<SegmentImage> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_wal_protocol::{Copies, CopyHolder, Zone, meta::NodeState};
+    use holdfast_wal_protocol::{
+        Copies,
+        testing::{copies, nodes},
+    };
 
     use super::*;
 
     #[test]
     fn a_report_is_read_once_it_is_complete() {
-        let storage = StorageId([7; 16]);
-        let zone = Zone("a".into());
-        let node = NodeRegistration {
-            node: "log-1".into(),
-            address: "127.0.0.1:1".into(),
-            zone: zone.clone(),
-            storage,
-            generation: 3,
-            state: NodeState::ReadWrite,
-            free_bytes: 1,
-            total_bytes: 2,
-        };
+        let node = nodes(&["a"]).remove(0);
         let held = SegmentImage {
             epoch: Epoch(4),
             first: Lsn(10),
@@ -175,13 +167,9 @@ mod tests {
             committed: Lsn(19),
             end: None,
             copies: Copies {
-                holders: vec![CopyHolder {
-                    node: "log-1".into(),
-                    storage,
-                    zone,
-                }],
                 quorum: 1,
                 zones: 1,
+                ..copies([&node])
             },
         };
         let ended = SegmentImage {
