@@ -18,7 +18,7 @@ use crate::VERSION;
 
 pub(crate) use backups::{
     BackupCommand, BootstrapFlags, BranchFlags, LocalFlags, RemoteFlags, RestoreCommand, Source,
-    parse_backup, split_collection,
+    parse_backup, parse_time, split_collection,
 };
 
 /// A distributed vector database that is compatible with Milvus.
@@ -70,6 +70,13 @@ pub(crate) enum Command {
         server: RemoteFlags,
         #[command(flatten)]
         branch: BranchFlags,
+    },
+    /// Write a collection as it is at one moment to a Parquet or JSON Lines file.
+    Export {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(flatten)]
+        export: crate::export::ExportFlags,
     },
     /// List, show and cancel imports, backups, restores and compactions.
     Jobs {

@@ -7,6 +7,7 @@
 //! | [`cli`]             | the command line                                                  |
 //! | [`ctl`]             | commands for operators of a cluster                               |
 //! | [`backups`]         | backups and restores                                              |
+//! | [`export`]          | writes a collection to a file                                     |
 //! | [`jobs`]            | lists, shows and cancels jobs                                     |
 //! | [`bootstrap`]       | a server from a backup or from its object store                   |
 //! | [`store_check`]     | what a bucket supports                                            |
@@ -32,6 +33,7 @@ mod bootstrap;
 mod certs;
 mod cli;
 mod ctl;
+mod export;
 mod http;
 mod jobs;
 mod login;
@@ -112,6 +114,9 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Backup { server, command } => answer(backups::backup(&server, command)),
         cli::Command::Restore { server, command } => answer(backups::restore(&server, command)),
         cli::Command::Branch { server, branch } => answer(backups::branch(&server, branch)),
+        cli::Command::Export { server, export } => {
+            print(&runtime(None)?.block_on(export::run(&server, export))?)
+        }
         cli::Command::Jobs { server, command } => {
             print(&runtime(None)?.block_on(jobs::run(&server, command.unwrap_or_default()))?)
         }

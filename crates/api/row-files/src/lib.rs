@@ -1,4 +1,4 @@
-//! Reads rows from files, for bulk imports.
+//! Reads rows from files, for bulk imports, and writes them, for exports.
 //!
 //! Files are read in pieces of about a megabyte, whatever their size. The columns of a piece are those
 //! of an insert, so the checks of inserts apply to them.
@@ -19,6 +19,7 @@
 //! | [`table`]   | columns that have types                                           |
 //! | [`parquet`] | Parquet files                                                     |
 //! | [`numpy`]   | NumPy files                                                       |
+//! | [`mod@write`] | writes Parquet and JSON Lines                                   |
 //!
 //! Everything here blocks, so call it on a thread that may wait.
 
@@ -38,6 +39,7 @@ mod table;
 #[cfg(test)]
 mod testing;
 mod text;
+mod write;
 
 pub use csv::CsvOptions;
 pub use files::Files;
@@ -46,3 +48,4 @@ pub use options::Options;
 pub use pieces::{Form, Piece, groups, name_of, read};
 pub use place::{NAME_BYTES_MAX, Place};
 pub use source::Source;
+pub use write::{Format, Writer};

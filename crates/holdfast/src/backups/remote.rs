@@ -228,21 +228,24 @@ async fn ask(client: &mut Client, id: u64, cancel: bool) -> Result<BackupJob, St
 
 /// A line on standard error that is written again and again, if that is a terminal.
 #[derive(Default)]
-pub(super) struct ProgressLine {
+pub(crate) struct ProgressLine {
     width: usize,
 }
 
 impl ProgressLine {
     pub(super) fn show(&mut self, progress: &BackupProgress) {
+        self.show_text(&shown::progress(progress));
+    }
+
+    pub(crate) fn show_text(&mut self, text: &str) {
         if std::io::stderr().is_terminal() {
-            let text = shown::progress(progress);
             let width = text.chars().count();
             self.write(&format!("\r{text:<0$}", self.width));
             self.width = width;
         }
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         if self.width > 0 {
             self.write(&format!("\r{:<0$}\r", self.width));
         }

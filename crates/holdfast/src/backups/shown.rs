@@ -40,6 +40,16 @@ pub(crate) fn progress(progress: &BackupProgress) -> String {
     text
 }
 
+/// How far an export is.
+pub(crate) fn rows_progress(rows: u64, rows_done: u64, elapsed: Duration) -> String {
+    let mut text = format!("exporting: {rows_done} of {rows} rows");
+    if rows_done > 0 && elapsed.as_secs() > 0 {
+        let left = rows.saturating_sub(rows_done) as f64 / rows_done as f64;
+        text += &format!(", {} left", short(left * elapsed.as_secs_f64()));
+    }
+    text
+}
+
 /// The report of a task, for people.
 pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress) -> String {
     let mut text = match task {

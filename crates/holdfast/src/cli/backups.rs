@@ -23,7 +23,8 @@ pub(crate) struct RemoteFlags {
         default_value = "127.0.0.1:19530"
     )]
     pub(crate) server: String,
-    /// File with `user:password` or an API key of an administrator, if the server asks for a login.
+    /// File with `user:password` or an API key, if the server asks for a login. Every command but
+    /// `export` needs that of an administrator.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// CAs of the server's certificate, in PEM, if it demands TLS.
@@ -308,7 +309,7 @@ pub(crate) fn parse_backup(text: &str) -> Result<BackupName, &'static str> {
 }
 
 /// A moment. How long ago it was counts by the clock of this machine.
-fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+pub(crate) fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     Timestamp::parse(text, SystemClock::new().unix_ms()).ok_or(
         "it takes a time such as 2027-01-05T10:31:07.250Z or 2027-01-05T11:31:07+01:00, or one like '10 minutes ago'",
     )

@@ -8,12 +8,14 @@
 //! | `service`        | [`AdminService`]: the same for administrators, over gRPC       |
 //! | [`nodes`]        | drains nodes and moves channels                                |
 //! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
+//! | [`export`]       | writes a collection to a file                                  |
 //! | [`report`]       | what one process reports about its own work                    |
 //! | [`requirements`] | whether one process can do its work                            |
 //! | `process_status` | collects the reports of all processes                          |
 //! | [`http`]         | a client for the HTTP endpoints of a process                   |
 
 mod client;
+pub mod export;
 pub mod http;
 pub mod nodes;
 mod process_status;

@@ -1,0 +1,142 @@
+//! Writes the answers of queries to a file that an import reads as the same rows.
+//!
+//! | module    | what it knows                                  |
+//! |-----------|------------------------------------------------|
+//! | `columns` | the type that a field has in a file            |
+//! | `lines`   | rows as JSON, one on each line                 |
+
+mod columns;
+mod lines;
+
+use std::{
+    fs::File,
+    io::{self, BufWriter, Write},
+    sync::Arc,
+};
+
+use ::parquet::{
+    arrow::ArrowWriter,
+    basic::{Compression, ZstdLevel},
+    errors::ParquetError,
+    file::properties::{EnabledStatistics, WriterProperties},
+};
+use arrow_array::{ArrayRef, RecordBatch, new_empty_array};
+use arrow_schema::{Field, Schema, SchemaRef};
+use holdfast_proto::milvus::schema::FieldData;
+use holdfast_types::{FieldSchema, columns::arrow_type};
+
+/// A row group of Parquet is in memory until it has this many bytes.
+const ROW_GROUP_BYTES: usize = 64 << 20;
+
+/// A form of file that can be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Parquet, compressed with Zstandard.
+    Parquet,
+    /// A JSON object on each line.
+    JsonLines,
+}
+
+impl Format {
+    /// The format of files whose names have this extension.
+    #[must_use]
+    pub fn of_extension(extension: &str) -> Option<Self> {
+        match &*extension.to_ascii_lowercase() {
+            "parquet" => Some(Self::Parquet),
+            "jsonl" | "ndjson" => Some(Self::JsonLines),
+            _ => None,
+        }
+    }
+
+    /// The usual extension, without a dot.
+    #[must_use]
+    pub fn extension(self) -> &'static str {
+        match self {
+            Self::Parquet => "parquet",
+            Self::JsonLines => "jsonl",
+        }
+    }
+}
+
+/// A file that rows are added to. It is complete after [`Self::finish`].
+pub struct Writer {
+    fields: Vec<FieldSchema>,
+    sink: Sink,
+}
+
+enum Sink {
+    Parquet(Box<ArrowWriter<File>>, SchemaRef),
+    JsonLines(BufWriter<File>),
+}
+
+impl Writer {
+    /// Begins a file with a column for each of these fields.
+    ///
+    /// # Errors
+    /// Those of the file.
+    pub fn new(file: File, format: Format, fields: Vec<FieldSchema>) -> io::Result<Self> {
+        let sink = match format {
+            Format::JsonLines => Sink::JsonLines(BufWriter::new(file)),
+            Format::Parquet => {
+                let schema = parquet_schema(&fields)?;
+                // What describes single pages would stay in memory until the end of the file.
+                let properties = WriterProperties::builder()
+                    .set_compression(Compression::ZSTD(ZstdLevel::default()))
+                    .set_max_row_group_bytes(Some(ROW_GROUP_BYTES))
+                    .set_statistics_enabled(EnabledStatistics::Chunk)
+                    .set_offset_index_disabled(true);
+                let writer =
+                    ArrowWriter::try_new(file, Arc::clone(&schema), Some(properties.build()));
+                Sink::Parquet(Box::new(writer.map_err(cause)?), schema)
+            }
+        };
+        Ok(Self { fields, sink })
+    }
+
+    /// Adds the rows of an answer.
+    ///
+    /// # Errors
+    /// Those of the file, or the answer lacks a field or has other values than the field can have.
+    pub fn write(&mut self, mut answer: Vec<FieldData>, rows: usize) -> io::Result<()> {
+        let columns = self.fields.iter();
+        let columns = columns.map(|field| columns::take(&mut answer, field, rows));
+        let columns: Vec<ArrayRef> = columns.collect::<io::Result<_>>()?;
+        match &mut self.sink {
+            Sink::JsonLines(out) => lines::write(out, &self.fields, &columns, rows),
+            Sink::Parquet(writer, schema) => {
+                let batch = RecordBatch::try_new(Arc::clone(schema), columns);
+                let batch = batch.map_err(io::Error::other)?;
+                writer.write(&batch).map_err(cause)
+            }
+        }
+    }
+
+    /// Writes what is still in memory. The caller syncs the file.
+    ///
+    /// # Errors
+    /// Those of the file.
+    pub fn finish(self) -> io::Result<()> {
+        match self.sink {
+            Sink::JsonLines(mut out) => out.flush(),
+            Sink::Parquet(writer, _) => writer.close().map(drop).map_err(cause),
+        }
+    }
+}
+
+fn parquet_schema(fields: &[FieldSchema]) -> io::Result<SchemaRef> {
+    let fields = fields.iter().map(|field| {
+        let empty = columns::plain(new_empty_array(&arrow_type(field)), field)?;
+        let data_type = empty.data_type().clone();
+        Ok(Field::new(&field.name, data_type, field.nullable))
+    });
+    let fields: Vec<Field> = fields.collect::<io::Result<_>>()?;
+    Ok(Arc::new(Schema::new(fields)))
+}
+
+/// The error of the file, if that is the cause.
+fn cause(error: ParquetError) -> io::Error {
+    match error {
+        ParquetError::External(inner) => inner.downcast().map_or_else(io::Error::other, |io| *io),
+        other => other.into(),
+    }
+}

@@ -1,0 +1,126 @@
+//! Rows as JSON objects, one on each line.
+
+use std::io::{self, Write};
+
+use arrow_array::{
+    Array, ArrayRef,
+    cast::AsArray,
+    types::{Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type},
+};
+use holdfast_types::{DataType, FieldSchema, VectorType};
+use serde::Serialize;
+
+/// Writes rows. Each field has a column as [`super::columns::plain`] makes it.
+pub(super) fn write(
+    file: &mut impl Write,
+    fields: &[FieldSchema],
+    columns: &[ArrayRef],
+    rows: usize,
+) -> io::Result<()> {
+    let mut line = Vec::new();
+    for row in 0..rows {
+        line.clear();
+        let members = fields.iter().zip(columns);
+        separated(&mut line, *b"{}", members, |out, (field, column)| {
+            json(out, &field.name)?;
+            out.push(b':');
+            match field.is_primary && field.data_type.is_text() {
+                true => text_key(out, column.as_string::<i32>().value(row)),
+                false => value(out, &field.data_type, column, row),
+            }
+        })?;
+        line.push(b'\n');
+        file.write_all(&line)?;
+    }
+    Ok(())
+}
+
+/// Writes items between brackets, with commas between them.
+pub(super) fn separated<T>(
+    out: &mut Vec<u8>,
+    [open, close]: [u8; 2],
+    items: impl IntoIterator<Item = T>,
+    mut write: impl FnMut(&mut Vec<u8>, T) -> io::Result<()>,
+) -> io::Result<()> {
+    out.push(open);
+    for (at, item) in items.into_iter().enumerate() {
+        if at > 0 {
+            out.push(b',');
+        }
+        write(out, item)?;
+    }
+    out.push(close);
+    Ok(())
+}
+
+/// Writes the shortest text of a number. Readers round twice, to 64 bits and then to 32, so the few
+/// numbers that this would change get all their digits.
+pub(super) fn float(out: &mut Vec<u8>, number: f32) -> io::Result<()> {
+    let begin = out.len();
+    json(out, number)?;
+    if serde_json::from_slice::<f32>(&out[begin..])? == number {
+        return Ok(());
+    }
+    out.truncate(begin);
+    json(out, f64::from(number))
+}
+
+fn value(
+    out: &mut Vec<u8>,
+    data_type: &DataType,
+    column: &dyn Array,
+    row: usize,
+) -> io::Result<()> {
+    if column.is_null(row) {
+        return out.write_all(b"null");
+    }
+    let text = || column.as_string::<i32>().value(row);
+    let list = |out: &mut Vec<u8>, element: &DataType| {
+        let items = column.as_list::<i32>().value(row);
+        separated(out, *b"[]", 0..items.len(), |out, at| {
+            value(out, element, &items, at)
+        })
+    };
+    match data_type {
+        DataType::Bool => json(out, column.as_boolean().value(row)),
+        DataType::Int8 => json(out, column.as_primitive::<Int8Type>().value(row)),
+        DataType::Int16 => json(out, column.as_primitive::<Int16Type>().value(row)),
+        DataType::Int32 => json(out, column.as_primitive::<Int32Type>().value(row)),
+        DataType::Int64 => json(out, column.as_primitive::<Int64Type>().value(row)),
+        DataType::Float => float(out, column.as_primitive::<Float32Type>().value(row)),
+        DataType::Double => json(out, column.as_primitive::<Float64Type>().value(row)),
+        DataType::VarChar => json(out, text()),
+        DataType::Json => document(out, text()),
+        DataType::Array(element) => list(out, element),
+        DataType::Vector(VectorType::Float | VectorType::Float16 | VectorType::BFloat16) => {
+            list(out, &DataType::Float)
+        }
+        DataType::Vector(VectorType::Int8) => list(out, &DataType::Int8),
+        DataType::Vector(VectorType::Binary) => json(out, column.as_fixed_size_binary().value(row)),
+        DataType::Vector(VectorType::Sparse) => out.write_all(text().as_bytes()),
+    }
+}
+
+/// Writes the value of a JSON field. An import takes a string for JSON that was written as text, and
+/// `null` for no value, so these two are written as text.
+fn document(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
+    let text = text.trim();
+    if text.starts_with('"') || text == "null" {
+        return json(out, text);
+    }
+    // JSON has line breaks only between its tokens.
+    out.extend(text.bytes().filter(|byte| !matches!(byte, b'\n' | b'\r')));
+    Ok(())
+}
+
+/// Writes a primary key. An import refuses one like `1.2E+15`, which a spreadsheet may have rounded,
+/// unless its sign is escaped.
+fn text_key(out: &mut Vec<u8>, key: &str) -> io::Result<()> {
+    let text = serde_json::to_string(key)?;
+    let text = text.replace("E+", "E\\u002b").replace("e+", "e\\u002b");
+    out.write_all(text.as_bytes())
+}
+
+fn json(out: &mut Vec<u8>, value: impl Serialize) -> io::Result<()> {
+    Ok(serde_json::to_writer(out, &value)?)
+}

@@ -1,0 +1,99 @@
+//! `holdfast export`: writes a collection to a file.
+
+use std::{path::PathBuf, time::Instant};
+
+use anyhow::{anyhow, bail, ensure};
+use clap::Args;
+use holdfast_admin::export::{self, Export, Exported, Format, Progress};
+use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_types::Timestamp;
+use tonic::{Code, Status};
+
+use crate::{
+    backups::{remote, shown},
+    cli::{RemoteFlags, parse_time, split_collection},
+};
+
+#[derive(Debug, Args)]
+pub(crate) struct ExportFlags {
+    /// The collection, which must be loaded.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// A file on this machine, or a folder in which the file gets the name of the collection.
+    #[arg(long, value_name = "FILE|FOLDER")]
+    to: PathBuf,
+    /// Without this, the name of the file decides, and a folder gets Parquet.
+    #[arg(long, value_parser = ["parquet", "jsonl"])]
+    format: Option<String>,
+    /// The moment, such as 2027-01-05T10:31:07.250Z or '10 minutes ago'. Without this, now.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<Timestamp>,
+    /// Export only the rows that match, such as 'year > 1990'.
+    #[arg(long)]
+    filter: Option<String>,
+    /// Export only this partition. Can be given several times.
+    #[arg(long, value_name = "NAME")]
+    partition: Vec<String>,
+    /// Replace the file if it exists.
+    #[arg(long)]
+    overwrite: bool,
+}
+
+/// Runs `holdfast export`. Returns its output.
+pub(crate) async fn run(server: &RemoteFlags, flags: ExportFlags) -> anyhow::Result<String> {
+    ensure!(!flags.collection.contains('@'), "give a moment with --at");
+    let (database, collection) = split_collection(&flags.collection);
+    let export = Export {
+        database: database.unwrap_or(DEFAULT_DATABASE).to_owned(),
+        collection: collection.to_owned(),
+        at: flags.at,
+        filter: flags.filter.unwrap_or_default(),
+        partitions: flags.partition,
+        to: flags.to,
+        format: flags.format.as_deref().and_then(Format::of_extension),
+        overwrite: flags.overwrite,
+    };
+    let (connection, began) = (remote::open(server).await?, Instant::now());
+    let mut line = remote::ProgressLine::default();
+    let show = |Progress { rows, rows_done }| {
+        line.show_text(&shown::rows_progress(rows, rows_done, began.elapsed()));
+    };
+    let done = tokio::select! {
+        biased;
+        _ = tokio::signal::ctrl_c() => Err(anyhow!("the export is cancelled")),
+        done = export::run(connection, &export, show) => done,
+    };
+    line.clear();
+    match done.map_err(anyhow::Error::downcast::<Status>) {
+        Ok(done) => Ok(report(&done, server.json)),
+        Err(Ok(no)) if matches!(no.code(), Code::Unauthenticated | Code::PermissionDenied) => {
+            let advice = "give --token-file the login of a user who may read the collection";
+            bail!("{}: {advice}", no.message())
+        }
+        Err(Ok(refused)) => Err(remote::explain(server, &refused)),
+        Err(Err(other)) => Err(other),
+    }
+}
+
+fn report(done: &Exported, as_json: bool) -> String {
+    let (file, at, rows) = (done.file.display().to_string(), done.at.to_utc(), done.rows);
+    if as_json {
+        let report = serde_json::json!({
+            "file": file, "at": at, "rows": rows, "bytes": done.bytes,
+            "expired": done.expired, "left_out": done.left_out,
+        });
+        return format!("{report:#}\n");
+    }
+    let size = bytesize::ByteSize(done.bytes);
+    let mut text = format!("{file} has {rows} rows as of {at}, in {size}\n");
+    if done.expired > 0 {
+        text += &format!("{} more expired before they were read\n", done.expired);
+    }
+    for field in &done.left_out {
+        text += &format!("{field} is left out: its function fills it again in an import\n");
+    }
+    if done.has_generated_keys {
+        text += "a collection with auto_id imports these keys if it has allow_insert_auto_id\n";
+    }
+    text
+}

@@ -1,0 +1,110 @@
+//! Writes a collection as it is at one moment to a file, as an ordinary client of the public API.
+//!
+//! | module   | responsibility                                       |
+//! |----------|------------------------------------------------------|
+//! | `pages`  | reads the rows in order of their keys, page by page  |
+//! | `target` | the file, which gets its name when it is complete    |
+
+mod pages;
+mod target;
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+pub use holdfast_row_files::Format;
+use holdfast_row_files::Writer;
+use holdfast_types::Timestamp;
+use tonic::{
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::Channel,
+};
+
+use pages::Pages;
+use target::Target;
+
+/// What to export, and where to.
+#[derive(Clone, Debug)]
+pub struct Export {
+    /// The database of the collection.
+    pub database: String,
+    /// Name or alias of the collection.
+    pub collection: String,
+    /// The moment; now if absent.
+    pub at: Option<Timestamp>,
+    /// Only the rows that match; all if it is empty.
+    pub filter: String,
+    /// Only the rows of these partitions; all if there are none.
+    pub partitions: Vec<String>,
+    /// A file, or a folder in which the file gets the name of the collection.
+    pub to: PathBuf,
+    /// If absent, the name of the file decides. A folder gets Parquet.
+    pub format: Option<Format>,
+    /// Whether a file of that name is replaced.
+    pub overwrite: bool,
+}
+
+/// How far an export is.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    /// Rows at the moment of the export.
+    pub rows: u64,
+    /// Those that are written.
+    pub rows_done: u64,
+}
+
+/// A complete export.
+#[derive(Clone, Debug)]
+pub struct Exported {
+    /// The file.
+    pub file: PathBuf,
+    /// Its size.
+    pub bytes: u64,
+    /// The moment that it shows.
+    pub at: Timestamp,
+    /// Rows in the file.
+    pub rows: u64,
+    /// Rows whose time to live ended before they were read.
+    pub expired: u64,
+    /// Fields that are left out, because functions fill them and an import refuses their values.
+    pub left_out: Vec<String>,
+    /// Whether the server has generated the primary keys.
+    pub has_generated_keys: bool,
+}
+
+/// Runs an export. It blocks its thread while it writes. No file stays if it fails or is dropped.
+///
+/// # Errors
+/// The file exists or can't be written, the server refuses a read, or rows went away meanwhile. A call
+/// that fails as a whole has its [`tonic::Status`] as the cause.
+pub async fn run<I: Interceptor>(
+    server: InterceptedService<Channel, I>,
+    export: &Export,
+    mut show: impl FnMut(Progress),
+) -> anyhow::Result<Exported> {
+    let (target, file) = Target::create(export)?;
+    let failed = |error| target.explain(&error);
+    let mut pages = Pages::open(server, export).await?;
+    let mut writer = Writer::new(file, target.format, pages.fields.clone()).map_err(failed)?;
+    let (rows, mut rows_done) = (pages.rows, 0);
+    show(Progress { rows, rows_done });
+    while let Some(page) = pages.next().await? {
+        writer.write(page.columns, page.rows).map_err(failed)?;
+        rows_done += page.rows as u64;
+        show(Progress { rows, rows_done });
+    }
+    ensure!(
+        rows_done == rows || (pages.has_ttl && rows_done < rows),
+        "the collection had {rows} rows, and {rows_done} were read: its partitions or its time to live changed meanwhile, so export it again"
+    );
+    writer.finish().map_err(failed)?;
+    let bytes = target.publish().map_err(failed)?;
+    Ok(Exported {
+        file: target.path.clone(),
+        bytes,
+        at: pages.at,
+        rows: rows_done,
+        expired: rows - rows_done,
+        has_generated_keys: pages.fields.iter().any(|field| field.auto_id),
+        left_out: pages.left_out,
+    })
+}

@@ -1,0 +1,253 @@
+//! Reads a collection at one timestamp in order of its keys, as the query iterators of clients do.
+
+use std::{error::Error, time::Duration};
+
+use anyhow::{Context, anyhow, bail};
+use holdfast_proto::{
+    kv,
+    milvus::{
+        common::{ConsistencyLevel, Status},
+        milvus::{
+            DescribeCollectionRequest, QueryRequest, QueryResults, ShowPartitionsRequest,
+            milvus_service_client::MilvusServiceClient,
+        },
+        schema::{
+            FieldData, TemplateValue, field_data::Field, scalar_field::Data, template_value::Val,
+        },
+    },
+    schema::field_to_domain,
+};
+use holdfast_types::{FieldId, FieldSchema, Timestamp, limits::MAX_TOP_K};
+use prost::Message;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::Channel,
+};
+
+use super::Export;
+
+/// The size that pages should have. The number of their rows follows from the page before.
+const PAGE_BYTES: u64 = 8 << 20;
+/// A larger page is not read, but asked for again with fewer rows.
+const PAGE_BYTES_MAX: usize = 64 << 20;
+/// How long a server may be silent, or unable to answer for a page.
+const PATIENCE: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Numbers of errors in the public API.
+const COLLECTION_NOT_LOADED: i32 = 101;
+const PARTITION_NOT_LOADED: i32 = 201;
+
+/// Some consecutive rows.
+pub(super) struct Page {
+    pub(super) columns: Vec<FieldData>,
+    pub(super) rows: usize,
+}
+
+/// The rows of an export.
+pub(super) struct Pages<I> {
+    /// The fields that are read.
+    pub(super) fields: Vec<FieldSchema>,
+    /// Those that functions fill.
+    pub(super) left_out: Vec<String>,
+    pub(super) at: Timestamp,
+    /// Number of rows at that time.
+    pub(super) rows: u64,
+    pub(super) has_ttl: bool,
+    client: MilvusServiceClient<InterceptedService<Channel, I>>,
+    /// What all pages ask for.
+    request: QueryRequest,
+    key: String,
+    /// The last key that was read.
+    after: Option<Val>,
+    /// Rows of the next page.
+    limit: u64,
+}
+
+impl<I: Interceptor> Pages<I> {
+    /// Chooses the timestamp, and counts the rows.
+    pub(super) async fn open(
+        server: InterceptedService<Channel, I>,
+        export: &Export,
+    ) -> anyhow::Result<Self> {
+        let mut client = MilvusServiceClient::new(server).max_decoding_message_size(PAGE_BYTES_MAX);
+        let mut request = QueryRequest {
+            db_name: export.database.clone(),
+            collection_name: export.collection.clone(),
+            expr: export.filter.trim().to_owned(),
+            partition_names: export.partitions.clone(),
+            query_params: vec![kv::pair("iterator", "true")],
+            consistency_level: ConsistencyLevel::Strong.into(),
+            ..QueryRequest::default()
+        };
+        // First, so that the fields and partitions below include all that existed at the timestamp.
+        let mut count = request.clone();
+        count.output_fields = vec!["count(*)".to_owned()];
+        if let Some(at) = export.at {
+            count.collection_name = format!("{}@{}", export.collection, at.to_utc());
+        }
+        let counted = answer(client.query(count)).await?;
+        check(counted.status.as_ref())?;
+        let Some((1, Some(Val::Int64Val(rows)))) = counted.fields_data.first().and_then(last_of)
+        else {
+            bail!("the server has not counted the rows");
+        };
+        request.guarantee_timestamp = counted.session_ts;
+
+        let described = answer(client.describe_collection(DescribeCollectionRequest {
+            db_name: export.database.clone(),
+            collection_name: export.collection.clone(),
+            ..DescribeCollectionRequest::default()
+        }));
+        let described = described.await?;
+        check(described.status.as_ref())?;
+        let id = kv::pair("collection_id", described.collection_id.to_string());
+        request.query_params.push(id);
+        let schema = described.schema.unwrap_or_default();
+        let (mut fields, mut left_out) = (Vec::new(), Vec::new());
+        for field in &schema.fields {
+            match field.is_function_output {
+                true => left_out.push(field.name.clone()),
+                false => fields.push(field_to_domain(field, FieldId(field.field_id))?),
+            }
+        }
+        if schema.enable_dynamic_field {
+            fields.push(FieldSchema::dynamic(FieldId(0)));
+        }
+        request.output_fields = fields.iter().map(|field| field.name.clone()).collect();
+
+        // A query that names no partitions leaves out those that are not loaded.
+        if export.partitions.is_empty() && !fields.iter().any(|field| field.is_partition_key) {
+            let shown = answer(client.show_partitions(ShowPartitionsRequest {
+                db_name: export.database.clone(),
+                collection_name: export.collection.clone(),
+                ..ShowPartitionsRequest::default()
+            }));
+            let shown = shown.await?;
+            check(shown.status.as_ref())?;
+            request.partition_names = shown.partition_names;
+        }
+        let key = fields.iter().find(|field| field.is_primary);
+        let key = key.context("the collection has no primary key")?;
+        let row_bytes_max: u64 = fields.iter().map(FieldSchema::value_bytes_max).sum();
+        let ttl = kv::get(&described.properties, "collection.ttl.seconds");
+        Ok(Self {
+            key: key.name.clone(),
+            fields,
+            left_out,
+            at: Timestamp(counted.session_ts),
+            rows: rows.unsigned_abs(),
+            has_ttl: ttl.is_some_and(|seconds| seconds.trim().parse::<u64>().is_ok_and(|s| s > 0)),
+            client,
+            request,
+            after: None,
+            limit: (PAGE_BYTES / row_bytes_max.max(1)).clamp(1, MAX_TOP_K),
+        })
+    }
+
+    /// The next rows, or `None` after the last.
+    pub(super) async fn next(&mut self) -> anyhow::Result<Option<Page>> {
+        let page = loop {
+            match self.ask().await? {
+                Ok(page) => break page,
+                // Rows may be much larger than those before, and several limits can refuse them.
+                Err(_) if self.limit > 1 => self.limit = self.limit.div_ceil(8),
+                Err(refused) => return Err(refused),
+            }
+        };
+        let bytes = page.encoded_len().max(1) as u64;
+        let mut columns = page.fields_data.iter();
+        let keys = columns.find(|data| data.field_name == self.key);
+        let (rows, last) = keys.and_then(last_of).context("an answer has no keys")?;
+        if rows == 0 {
+            return Ok(None);
+        }
+        self.after = last;
+        self.limit = (PAGE_BYTES * rows as u64 / bytes).clamp(1, MAX_TOP_K.min(4 * self.limit));
+        let columns = page.fields_data;
+        Ok(Some(Page { columns, rows }))
+    }
+
+    /// The next page, or why it is refused. Asks again while the server is busy or being replaced, and
+    /// fails if that lasts.
+    async fn ask(&mut self) -> anyhow::Result<anyhow::Result<QueryResults>> {
+        let mut request = self.request.clone();
+        let limit = kv::pair("limit", self.limit.to_string());
+        request.query_params.push(limit);
+        if self.after.is_some() {
+            request.expr = match &*request.expr {
+                "" => format!("{} > {{after}}", self.key),
+                filter => format!("{} > {{after}} and ({filter})", self.key),
+            };
+            let val = self.after.clone();
+            let values = &mut request.expr_template_values;
+            values.insert("after".to_owned(), TemplateValue { val });
+        }
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let answer = timeout(PATIENCE, self.client.query(request.clone())).await;
+            let why = match answer.map_err(|_| silent())?.map(|page| page.into_inner()) {
+                Ok(page) => match &page.status {
+                    Some(status) if status.retriable => status.reason.clone(),
+                    status => return Ok(check(status.as_ref()).map(|()| page)),
+                },
+                // With a source, the connection broke, and the next request opens another one.
+                Err(lost) if lost.code() == tonic::Code::Unavailable || lost.source().is_some() => {
+                    lost.message().to_owned()
+                }
+                Err(refused) => return Ok(Err(refused.into())),
+            };
+            if Instant::now() >= deadline {
+                bail!("the server has given no rows for {PATIENCE:?}: {why}");
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+async fn answer<T>(
+    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+) -> anyhow::Result<T> {
+    let answer = timeout(PATIENCE, call).await.map_err(|_| silent())?;
+    Ok(answer?.into_inner())
+}
+
+fn silent() -> anyhow::Error {
+    anyhow!("the server has not answered for {PATIENCE:?}")
+}
+
+/// The refusal in an answer, and what to do about it.
+fn check(status: Option<&Status>) -> anyhow::Result<()> {
+    let Some(Status { code, reason, .. }) = status.filter(|status| status.code != 0) else {
+        return Ok(());
+    };
+    let reason = reason.trim_end_matches(": invalid parameter");
+    match *code {
+        COLLECTION_NOT_LOADED => bail!("{reason}: an export reads by queries, so load it first"),
+        PARTITION_NOT_LOADED => bail!("{reason}: load it, or name the others with --partition"),
+        // It has no number of its own.
+        _ if reason.contains("snapshot too old") => {
+            bail!("the moment of the export has expired, so choose a later one: {reason}")
+        }
+        _ => bail!("{reason}"),
+    }
+}
+
+/// The length and the last value of a column of keys or counts. `None` for another type.
+fn last_of(column: &FieldData) -> Option<(usize, Option<Val>)> {
+    let Some(Field::Scalars(scalars)) = &column.field else {
+        return None;
+    };
+    match scalars.data.as_ref()? {
+        Data::LongData(keys) => {
+            let last = keys.data.last().copied();
+            Some((keys.data.len(), last.map(Val::Int64Val)))
+        }
+        Data::StringData(keys) => {
+            let last = keys.data.last().cloned();
+            Some((keys.data.len(), last.map(Val::StringVal)))
+        }
+        _ => None,
+    }
+}
