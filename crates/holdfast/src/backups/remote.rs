@@ -247,7 +247,7 @@ impl ProgressLine {
 
     pub(crate) fn clear(&mut self) {
         if self.width > 0 {
-            self.write(&format!("\r{:<0$}\r", self.width));
+            self.write(&format!("\r{}\r", " ".repeat(self.width)));
         }
     }
 
