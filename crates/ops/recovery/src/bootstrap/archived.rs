@@ -1,10 +1,12 @@
 //! Makes the log of a cluster's channel from its archive: as one segment that is uploaded already.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context;
 use futures::TryStreamExt;
 use holdfast_log_store::{Attempt, LogStore};
 use holdfast_stream_node::Replay;
-use holdfast_types::{ChannelId, Epoch};
+use holdfast_types::{ChannelId, Epoch, LogSegment};
 use holdfast_wal_protocol::{
     Entry, StorageId,
     bootstrap::{Continuation, Remains, UploadedSegment},
@@ -60,4 +62,51 @@ pub(super) async fn make_log(
     }
     next.covered = replay.end;
     Ok(remains.view(next))
+}
+
+/// Removes the segments of [`make_log`] that no other follows, as an interrupted bootstrap leaves
+/// them. Their empty records would pass for proof that no write was lost there.
+pub(super) fn forget_earlier_attempts(uploaded: &mut BTreeMap<LogSegment, UploadedSegment>) {
+    let folder = format!("/{ATTEMPT}/");
+    while let Some(last) = uploaded.last_entry()
+        && last.get().manifest.key.contains(&folder)
+    {
+        last.remove();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_log_store::Folder;
+    use holdfast_types::Lsn;
+    use holdfast_wal_protocol::{messages::ClusterId, meta::ManifestRef};
+
+    use super::*;
+
+    #[test]
+    fn only_segments_of_a_bootstrap_that_end_the_log_are_forgotten() {
+        let of_disk = Attempt {
+            storage: StorageId([7; 16]),
+            ..ATTEMPT
+        };
+        let attempts = (1..).zip([ATTEMPT, of_disk, ATTEMPT, ATTEMPT]);
+        let segments = attempts.map(|(number, attempt)| {
+            let segment = LogSegment(number);
+            let folder = Folder::new(ClusterId([0; 16]), ChannelId(0), segment, attempt);
+            let uploaded = UploadedSegment {
+                epoch: Epoch(1),
+                first: Lsn(number),
+                last: Lsn(number),
+                manifest: ManifestRef {
+                    key: folder.manifest().into(),
+                    bytes: 1,
+                    checksum: 2,
+                },
+            };
+            (segment, uploaded)
+        });
+        let mut uploaded = segments.collect();
+        forget_earlier_attempts(&mut uploaded);
+        assert!(uploaded.into_keys().eq([1, 2].map(LogSegment)));
+    }
 }

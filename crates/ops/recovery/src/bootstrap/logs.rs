@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_log_store::LogStore;
 use holdfast_storage::mirror::bootstrap::{LogRemains, Recovered};
 use holdfast_stream_node::{LogContents, LostChannel, Replay};
-use holdfast_types::{ChannelId, Epoch, LogSegment, Timestamp};
+use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn, Timestamp};
 use holdfast_wal_protocol::{
     Copies, CopyHolder, StorageId,
     bootstrap::{Continuation, Remains, UploadedSegment, before_first, keys},
@@ -87,6 +87,11 @@ impl Logs<'_> {
         };
         let held = remains.images.iter().flat_map(|log| log.segments.values());
         let on_disks = held.map(|held| held.certain).max();
+        let archive = recovered.archive(id).await?;
+        let archived = archive.list().await?.last();
+        if on_disks.is_none() && !self.disks_suffice && archived > Lsn(0) {
+            archived::forget_earlier_attempts(&mut remains.uploaded);
+        }
         let mut contents: BTreeMap<LogSegment, LogContents> = BTreeMap::new();
         if let Some(objects) = self.objects.filter(|_| !self.disks_suffice) {
             for (number, segment) in &remains.uploaded {
@@ -117,8 +122,6 @@ impl Logs<'_> {
         let stored = remains.uploaded.values().map(|segment| segment.last).max();
         let last = on_disks.max(stored);
         let read = self.disks.iter().filter_map(|disk| disk.last_ts.get(&id));
-        let archive = recovered.archive(id).await?;
-        let archived = archive.list().await?.last();
         let mut left = LogRemains {
             before: before_first(&view),
             last: last.unwrap_or_default(),
