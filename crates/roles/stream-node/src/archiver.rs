@@ -15,10 +15,6 @@ mod backlog;
 mod cleanup;
 mod replay;
 mod restore;
-#[cfg(test)]
-mod testing;
-#[cfg(test)]
-mod tests;
 
 use std::{sync::Arc, time::Duration};
 
@@ -246,3 +242,8 @@ impl Archiver {
         Ok(records)
     }
 }
+
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
