@@ -10,7 +10,7 @@ use holdfast_types::Timestamp;
 use tonic::{Code, Status};
 
 use crate::{
-    backups::{remote, shown},
+    backups::{remote, shown::rows_progress},
     cli::{RemoteFlags, parse_time, split_collection},
 };
 
@@ -55,9 +55,7 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ExportFlags) -> anyhow::Res
     };
     let (connection, began) = (remote::open(server).await?, Instant::now());
     let mut line = remote::ProgressLine::default();
-    let show = |Progress { rows, rows_done }| {
-        line.show_text(&shown::rows_progress(rows, rows_done, began.elapsed()));
-    };
+    let show = |p: Progress| line.show_text(&rows_progress(p.rows, p.rows_done, began.elapsed()));
     let done = tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => Err(anyhow!("the export is cancelled")),
@@ -91,9 +89,6 @@ fn report(done: &Exported, as_json: bool) -> String {
     }
     for field in &done.left_out {
         text += &format!("{field} is left out: its function fills it again in an import\n");
-    }
-    if done.has_generated_keys {
-        text += "a collection with auto_id imports these keys if it has allow_insert_auto_id\n";
     }
     text
 }

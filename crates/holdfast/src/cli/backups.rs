@@ -23,8 +23,7 @@ pub(crate) struct RemoteFlags {
         default_value = "127.0.0.1:19530"
     )]
     pub(crate) server: String,
-    /// File with `user:password` or an API key, if the server asks for a login. Every command but
-    /// `export` needs that of an administrator.
+    /// File with `user:password` or an API key, of an administrator except for `export`.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// CAs of the server's certificate, in PEM, if it demands TLS.

@@ -67,8 +67,6 @@ pub struct Exported {
     pub expired: u64,
     /// Fields that are left out, because functions fill them and an import refuses their values.
     pub left_out: Vec<String>,
-    /// Whether the server has generated the primary keys.
-    pub has_generated_keys: bool,
 }
 
 /// Runs an export. It blocks its thread while it writes. No file stays if it fails or is dropped.
@@ -104,7 +102,6 @@ pub async fn run<I: Interceptor>(
         at: pages.at,
         rows: rows_done,
         expired: rows - rows_done,
-        has_generated_keys: pages.fields.iter().any(|field| field.auto_id),
         left_out: pages.left_out,
     })
 }
