@@ -56,9 +56,17 @@ class Etcd(Companion):
             found = json.load(answer).get("kvs", [])
         return base64.b64decode(found[0]["value"]) if found else b""
 
-    def put(self, key: str, value: str) -> None:
+    def keys(self) -> list[dict]:
+        """All keys with their values and revisions, except those that expire."""
+        asked = {"key": "AA==", "range_end": "AA=="}
+        request = urllib.request.Request(self.endpoint + "/v3/kv/range", json.dumps(asked).encode())
+        with urllib.request.urlopen(request, timeout=5) as answer:
+            return [found for found in json.load(answer).get("kvs", []) if "lease" not in found]
+
+    def put(self, key: str, value: str | bytes) -> None:
         """Puts a key, which has no prefix."""
-        asked = {"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value.encode()).decode()}
+        value = value.encode() if isinstance(value, str) else value
+        asked = {"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value).decode()}
         request = urllib.request.Request(self.endpoint + "/v3/kv/put", json.dumps(asked).encode())
         urllib.request.urlopen(request, timeout=5).close()
 
@@ -92,7 +100,7 @@ class Node(Server):
     def command(self) -> list[str]:
         """The command line."""
         command = [
-            str(find_binary()),
+            str(self.binary or find_binary()),
             "server",
             *("--roles", self.roles),
             *("--node", self.name),

@@ -112,6 +112,8 @@ class Server:
         self.args = list(args)
         self.env = dict(env or {})
         self.wrapper = list(wrapper)
+        #: Another binary than the one under test.
+        self.binary: Path | None = None
         self.grpc_port = free_port()
         self.http_port = free_port()
         self.process: subprocess.Popen | None = None
@@ -138,7 +140,7 @@ class Server:
         """The command line."""
         return [
             *self.wrapper,
-            str(find_binary()),
+            str(self.binary or find_binary()),
             "standalone",
             "--data-dir",
             str(self.data_dir),

@@ -167,6 +167,9 @@ def test_stored_fields_answer_as_their_release_did_and_can_be_moved_over(start_s
         client.insert(name, first_analyzers.rows(200))
         assert sorted(hit["id"] for hit in client.search(name, ["ln"], anns_field="terms")[0]) == [5, 105, 205]
 
+        operator = Operator(server, tmp_path / "backups")
+        operator.run("upgrade", "finish")
+
         # A further field.
         options = {"max_length": 200, "nullable": True, "enable_analyzer": True, "enable_match": True}
         client.add_collection_field(name, "moved", DataType.VARCHAR, **options)
@@ -184,7 +187,6 @@ def test_stored_fields_answer_as_their_release_did_and_can_be_moved_over(start_s
         check_version(client, "copy", "icu", 2)
 
         # A backup has the version of each field.
-        operator = Operator(server, tmp_path / "backups")
         operator.create("both")
         client.drop_collection(name)
         operator.restore(f"collection {name}", "both")

@@ -50,6 +50,13 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: CtlCommand,
     },
+    /// Show whether an upgrade can still be rolled back, or finish it.
+    Upgrade {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: UpgradeCommand,
+    },
     /// Make, check and delete backups. `list`, `show` and `verify` also work without a server.
     Backup {
         #[command(flatten)]
@@ -126,6 +133,16 @@ pub(crate) enum Command {
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
+}
+
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub(crate) enum UpgradeCommand {
+    /// Show the format level of the store, the level that each process knows, and what waits for a
+    /// higher one.
+    Status,
+    /// Raise the store to the newest format level. After that, the release before does not start any
+    /// more. Refused while a process of that release is a member.
+    Finish,
 }
 
 #[derive(Debug, Subcommand)]

@@ -47,6 +47,7 @@ mod supervision;
 mod timekeeping;
 mod transport;
 mod unread_body;
+mod upgrade;
 
 use std::{
     os::unix::process::CommandExt,
@@ -119,6 +120,9 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         }
         cli::Command::Jobs { server, command } => {
             print(&runtime(None)?.block_on(jobs::run(&server, command.unwrap_or_default()))?)
+        }
+        cli::Command::Upgrade { server, command } => {
+            print(&runtime(None)?.block_on(upgrade::run(&server, command))?)
         }
         cli::Command::Bootstrap(flags) => answer(bootstrap::run(&flags)),
         cli::Command::Health { http_address } => print(&holdfast_admin::http::check(http_address)?),

@@ -17,7 +17,7 @@ use holdfast_meta::MetaStore;
 use holdfast_node_rpc as rpc;
 use holdfast_quorum_wal::write_quorum::watch_quorum;
 use holdfast_recovery::{
-    cluster::{EtcdWentBack, Metadata, connect, watch_etcd},
+    cluster::{EtcdWentBack, Metadata, connect, until_unknown_level, watch_etcd},
     last_change,
 };
 use holdfast_runtime::Shutdown;
@@ -211,6 +211,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
         opened = opening => opened.map(|()| None),
         signal = &mut stop => Ok(Some(signal)),
         went_back = watch_etcd(&etcd, problem) => Err(went_back.into()),
+        unknown = until_unknown_level(&etcd) => Err(unknown),
     };
     let mut delay = Duration::ZERO;
     let ended = match opened {
@@ -245,6 +246,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
                 ended = serving_http => ended.context("http").and_then(|r| r.context("http")),
                 never = registering => never,
                 went_back = watch_etcd(&etcd, problem) => Err(went_back.into()),
+                unknown = until_unknown_level(&etcd) => Err(unknown),
             }
         }
     };

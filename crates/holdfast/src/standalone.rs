@@ -111,14 +111,16 @@ async fn open(
     audit: AuditLog,
     shutdown: &Shutdown,
 ) -> anyhow::Result<Roles> {
+    // First, because they may refuse the directory, which must then stay as it is.
+    metadata::refuse_unknown_level(data).await?;
+    let store = config.store.connect(&data.objects(), data.cache()).await;
+    let store = Arc::new(store.context("store")?);
+    let mirrored = metadata::open(config, data, &store).await?;
+
     let clock = timekeeping::open(&data.clock());
     timekeeping::keep(Arc::clone(&clock), data.clock(), None, shutdown).await;
     let watched = Arc::clone(&clock);
     endpoints.set_warnings(move || timekeeping::skew_warning(&*watched).into_iter().collect());
-
-    let store = config.store.connect(&data.objects(), data.cache()).await;
-    let store = Arc::new(store.context("store")?);
-    let mirrored = metadata::open(config, data, &store).await?;
     let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
     let gate = login::open(Arc::clone(&meta), &config.auth, true, clock.clone()).await?;
     warn_of_unknown_logins(config);

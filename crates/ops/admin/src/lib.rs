@@ -9,6 +9,7 @@
 //! | [`nodes`]        | drains nodes and moves channels                                |
 //! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
 //! | [`export`]       | writes a collection to a file                                  |
+//! | [`upgrade`]      | shows the format level, and raises it                          |
 //! | [`report`]       | what one process reports about its own work                    |
 //! | [`requirements`] | whether one process can do its work                            |
 //! | `process_status` | collects the reports of all processes                          |
@@ -25,6 +26,7 @@ mod service;
 pub mod status;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod upgrade;
 pub mod wal;
 
 pub use client::ClusterClient;

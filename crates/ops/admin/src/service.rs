@@ -16,7 +16,7 @@ use tonic::{Request, Response};
 use crate::{report::Reporter, status::Status};
 
 /// Maximum size of a request. It is decoded before its sender is known.
-const REQUEST_BYTES_MAX: usize = 1 << 10;
+pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 10;
 
 /// The parts of a running process that calls of administrators need.
 #[derive(Clone)]

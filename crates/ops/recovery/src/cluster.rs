@@ -4,7 +4,8 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use anyhow::Context;
-use holdfast_meta::{MetaError, MetaStore};
+use futures::StreamExt;
+use holdfast_meta::{FormatLevel, MetaError, MetaStore, keys::FORMAT_LEVEL};
 use holdfast_meta_etcd::{
     EtcdStore,
     history::{is_outdated, outdated_message},
@@ -54,14 +55,17 @@ impl Metadata {
     /// Waits until no bootstrap is running.
     ///
     /// # Errors
-    /// etcd or the journal can't be read.
+    /// etcd or the journal can't be read, or the format level is unknown.
     pub async fn open(
         etcd: Arc<EtcdStore>,
         config: &Config,
         data: &DataDir,
         problem: &MetadataProblem,
     ) -> anyhow::Result<Self> {
+        FormatLevel::of(&*etcd).await.context("etcd")?;
         wait_for_metadata(&*etcd, config, data, problem).await?;
+        // A bootstrap brings the level of the object store.
+        FormatLevel::of(&*etcd).await.context("etcd")?;
         let mirrored = MirroredStore::in_cluster(Arc::clone(&etcd) as Arc<dyn MetaStore>);
         let cluster = cluster_id(&mirrored).await.context("etcd")?;
         Ok(Self {
@@ -185,6 +189,27 @@ pub async fn connect(
         last_error = error;
         if older {
             tokio::time::sleep(RETRY_EVERY).await;
+        }
+    }
+}
+
+/// Returns when a later release has raised the format level. This process was no member then, as
+/// while it starts or is cut off.
+pub async fn until_unknown_level(etcd: &EtcdStore) -> anyhow::Error {
+    let until_change = async || {
+        let listed = etcd.range(FORMAT_LEVEL).await?;
+        FormatLevel::decode(listed.items.first().map(|item| &item.value))?;
+        let mut changes = etcd.watch(FORMAT_LEVEL, listed.revision).await?;
+        changes.next().await.transpose()
+    };
+    loop {
+        match until_change().await {
+            Ok(Some(_)) => {}
+            Err(unknown @ MetaError::UnknownLevel(_)) => {
+                return anyhow::Error::new(unknown).context("etcd");
+            }
+            // Whoever needs etcd reports what is wrong with it.
+            Ok(None) | Err(_) => tokio::time::sleep(RETRY_EVERY).await,
         }
     }
 }

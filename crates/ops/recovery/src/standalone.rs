@@ -25,6 +25,17 @@ use holdfast_wal_protocol::messages::ClusterId;
 
 use crate::bootstrap::Summary;
 
+/// Refuses a data directory of a later release, without changing it.
+///
+/// # Errors
+/// [`MetaError::UnknownLevel`]. What else is wrong with the metadata is for [`open`] to say.
+pub async fn refuse_unknown_level(data: &DataDir) -> Result<(), MetaError> {
+    match RedbStore::peek_format_level(&data.meta()).await {
+        Err(unknown @ MetaError::UnknownLevel(_)) => Err(unknown),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
 /// Opens the metadata, after bootstrapping them if that is necessary.
 ///
 /// # Errors

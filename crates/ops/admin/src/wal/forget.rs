@@ -40,6 +40,7 @@ pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<()> {
         let txn = Txn::new()
             .expect_unchanged(&key, Some(&found))
             .delete(&key)
+            .delete(holdfast_meta::keys::log_node_level(name))
             .put(
                 &retired,
                 NodeRegistration { state, ..node }.encode(&retired),

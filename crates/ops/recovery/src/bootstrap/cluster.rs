@@ -15,8 +15,9 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use holdfast_meta::{
-    MetaStore, Txn,
-    keys::{BOOTSTRAP, CLUSTER_ID, ERA, OUTDATED},
+    FormatLevel, MetaError, MetaStore, Txn,
+    format_level::cluster_id_in,
+    keys::{BOOTSTRAP, CLUSTER_ID, ERA, FORMAT_LEVEL, OUTDATED},
     store::MAX_TXN_OPERATIONS,
 };
 use holdfast_meta_etcd::EtcdStore;
@@ -95,8 +96,13 @@ pub async fn in_etcd(
             "{from} has no copy of the definitions, which only later releases write: if it is a copy of a bucket, copy catalog/ too; otherwise restore a backup into a new cluster"
         );
     };
+    FormatLevel::decode(mirrored.keys.get(FORMAT_LEVEL)).with_context(|| from.to_owned())?;
     let etcd = EtcdStore::connect_to_replace(config.etcd.clone()).await;
     let etcd = etcd.context("etcd")?;
+    // Other values that can't be read are a reason to bootstrap.
+    if let Err(unknown @ MetaError::UnknownLevel(_)) = FormatLevel::of(&etcd).await {
+        return Err(unknown).context("etcd");
+    }
     refuse_intact(&etcd, &store, &mirrored, assume_dead).await?;
     say("reading the objects");
     let recovered = mirror.bootstrap().await?;
@@ -154,7 +160,8 @@ async fn refuse_intact(
     assume_dead: bool,
 ) -> anyhow::Result<()> {
     let id = etcd.get(CLUSTER_ID).await.context("etcd")?;
-    let is_ours = id.map(|id| id.value) == mirrored.keys.get(CLUSTER_ID).cloned();
+    let mirrored_id = mirrored.keys.get(CLUSTER_ID);
+    let is_ours = id.map(|id| cluster_id_in(&id.value)) == mirrored_id.map(|id| cluster_id_in(id));
     let is_marked = etcd.get(OUTDATED).await?.is_some() || etcd.get(BOOTSTRAP).await?.is_some();
     ensure!(
         !is_ours

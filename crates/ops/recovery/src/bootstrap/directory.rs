@@ -5,6 +5,7 @@ use std::{path::Path, sync::Arc};
 
 use anyhow::{Context, ensure};
 use futures::TryStreamExt;
+use holdfast_meta::{FormatLevel, keys::FORMAT_LEVEL};
 use holdfast_settings::Config;
 use holdfast_storage::{Mirror, Store};
 use holdfast_stores::{DataDir, StoreConfig, StoreKind};
@@ -36,11 +37,24 @@ pub async fn from_store(
              starts again, and say so with --assume-dead"
         );
     }
+    refuse_unknown_level(from).await?;
     let filled = fill(from, config, &unfinished, has_own_objects).await;
     let summary =
         filled.with_context(|| format!("{} is unfinished: delete it", unfinished.display()))?;
     publish(&unfinished, &new)?;
     Ok(summary)
+}
+
+/// Refuses the objects of a later release, before any is copied.
+async fn refuse_unknown_level(from: &StoreConfig) -> anyhow::Result<()> {
+    let cache = tempfile::tempdir().context("cannot create a temporary folder")?;
+    let store = from.connect(&from.path, cache.path().into()).await;
+    let mirror = Mirror::new(Arc::new(store.context("--from")?));
+    // A server that still runs may delete an object meanwhile. The copy is checked again.
+    if let Ok(Some(mirrored)) = mirror.read().await {
+        FormatLevel::decode(mirrored.keys.get(FORMAT_LEVEL)).context("--from")?;
+    }
+    Ok(())
 }
 
 async fn fill(

@@ -2,7 +2,7 @@
 
 use holdfast_meta::FormatLevel;
 use holdfast_text::{Version, version};
-use holdfast_types::{Failure, FieldSchema};
+use holdfast_types::{CollectionSchema, Failure, FieldSchema};
 
 use crate::Proxy;
 
@@ -15,6 +15,20 @@ pub(super) async fn assign(proxy: &Proxy, mut field: FieldSchema) -> Result<Fiel
     }
     // This may load dictionaries.
     proxy.pool.run(move || at_level_1(field)).await?
+}
+
+/// A new schema as it is stored at level 1.
+pub(super) async fn all_at_level_1(
+    proxy: &Proxy,
+    mut schema: CollectionSchema,
+) -> Result<CollectionSchema, Failure> {
+    let assigning = move || {
+        for field in schema.fields.iter_mut().filter(|f| f.enables_analyzer()) {
+            *field = at_level_1(field.clone())?;
+        }
+        Ok(schema)
+    };
+    proxy.pool.run(assigning).await?
 }
 
 fn at_level_1(mut field: FieldSchema) -> Result<FieldSchema, Failure> {

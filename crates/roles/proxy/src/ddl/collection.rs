@@ -60,16 +60,21 @@ pub(crate) async fn create(
         .snapshot()
         .resolve(&name.database, &name.collection)
         .map(|meta| Arc::clone(&meta.schema));
-    match existing {
-        Ok(stored) if has_fields_of(&stored, &sent) => {
-            let mut schema = sent;
-            for (field, stored) in schema.fields.iter_mut().zip(&stored.fields) {
-                field.type_params.clone_from(&stored.type_params);
-            }
-            create_with(proxy, name, schema, &request).await
+    let Ok(stored) = existing else {
+        return Err(refused);
+    };
+    if !has_fields_of(&stored, &sent) {
+        // At format level 1, a definition is stored without the version that it names.
+        let first = analyzer_versions::all_at_level_1(proxy, sent.clone()).await;
+        if !first.is_ok_and(|first| has_fields_of(&stored, &first)) {
+            return Err(refused);
         }
-        _ => Err(refused),
     }
+    let mut schema = sent;
+    for (field, stored) in schema.fields.iter_mut().zip(&stored.fields) {
+        field.type_params.clone_from(&stored.type_params);
+    }
+    create_with(proxy, name, schema, &request).await
 }
 
 /// Whether a schema has analyzers, and was made of the fields that a client sends.

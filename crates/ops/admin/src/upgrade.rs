@@ -1,0 +1,196 @@
+//! The format level of a store and of its processes, and the end of an upgrade.
+
+use holdfast_meta::{
+    Catalog, Expect, FormatLevel, MetaStore, Txn,
+    format_level::processes::{LogNodeRun, member_levels},
+    keys,
+};
+use holdfast_proto::admin::{
+    ProcessLevel, UpgradeRequest, UpgradeStatus,
+    upgrade_server::{Upgrade, UpgradeServer},
+};
+use holdfast_types::{Code, Failure};
+use holdfast_wal_protocol::meta::{NODE_PREFIX, NodeRegistration};
+use tonic::{Request, Response, Status};
+
+use crate::{AdminService, service::REQUEST_BYTES_MAX};
+
+/// How often [`finish`] starts over because processes have joined or changed their entries.
+const ATTEMPTS_MAX: usize = 64;
+
+/// The level of the store, those that its processes know, and what waits for a higher one.
+///
+/// # Errors
+/// The metadata store is unreachable, or an entry of a process is damaged.
+pub async fn status(store: &dyn MetaStore) -> Result<UpgradeStatus, Failure> {
+    let level = FormatLevel::of(store).await?;
+    let waiting = match level < FormatLevel::NEWEST {
+        true => FormatLevel::NEWEST.features(),
+        false => &[],
+    };
+    Ok(UpgradeStatus {
+        level: level.number(),
+        newest_level: FormatLevel::NEWEST.number(),
+        processes: read_processes(store).await?.0,
+        waiting: waiting.iter().map(|&feature| feature.to_owned()).collect(),
+    })
+}
+
+/// Raises the store of `catalog` to the newest level, unless it has that.
+///
+/// # Errors
+/// `InvalidArgument` with the names of the processes that know only a lower level, and those of
+/// [`status`].
+pub async fn finish(store: &dyn MetaStore, catalog: &Catalog) -> Result<UpgradeStatus, Failure> {
+    for _ in 0..ATTEMPTS_MAX {
+        let (processes, unchanged) = read_processes(store).await?;
+        if FormatLevel::of(store).await? < FormatLevel::NEWEST {
+            refuse_older(&processes)?;
+        }
+        if catalog.raise_format_level(unchanged).await? {
+            return status(store).await;
+        }
+    }
+    let text = "processes keep joining the cluster: try again when they have started";
+    Err(Failure::new(Code::Conflict, text))
+}
+
+/// All members and log-nodes in order of names, and the conditions that none has joined since.
+async fn read_processes(store: &dyn MetaStore) -> Result<(Vec<ProcessLevel>, Txn), Failure> {
+    let (members, listed) = member_levels(store).await?;
+    // One listing has each registration with its note.
+    let logs = store.range("wal/").await?;
+    let mut processes = Vec::new();
+    for item in &logs.items {
+        if item.key.starts_with(NODE_PREFIX) {
+            let node = NodeRegistration::decode(&item.key, &item.value);
+            let node = node.map_err(|bad| Failure::new(Code::Corrupt, bad.to_string()))?;
+            let run = LogNodeRun {
+                node: &node.node,
+                storage: node.storage.0,
+                generation: node.generation,
+            };
+            processes.push(ProcessLevel {
+                node: node.node.to_string(),
+                level: run.level(&logs.items),
+                is_log_node: true,
+            });
+        }
+    }
+    for (node, level) in members {
+        match processes.iter_mut().find(|known| known.node == node) {
+            Some(known) => known.level = known.level.min(level),
+            None => processes.push(ProcessLevel {
+                node,
+                level,
+                is_log_node: false,
+            }),
+        }
+    }
+    processes.sort_by(|a, b| a.node.cmp(&b.node));
+    let unchanged = Txn::new()
+        .expect(keys::MEMBERS, Expect::NoPutAfter(listed))
+        .expect(NODE_PREFIX, Expect::NoPutAfter(logs.revision));
+    Ok((processes, unchanged))
+}
+
+fn refuse_older(processes: &[ProcessLevel]) -> Result<(), Failure> {
+    let newest = FormatLevel::NEWEST;
+    let older = || processes.iter().filter(|p| p.level < newest.number());
+    let names: Vec<&str> = older().map(|process| &*process.node).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let stopped = match older().any(|process| process.is_log_node) {
+        true => ". A stopped log-node counts until `holdfast ctl wal forget` has removed it",
+        false => "",
+    };
+    Err(Failure::invalid(format!(
+        "the upgrade can't be finished while processes do not know format level {newest}: start {} \
+         with this release first{stopped}",
+        names.join(", ")
+    )))
+}
+
+impl AdminService {
+    /// The gRPC service `holdfast.admin.Upgrade`.
+    pub fn into_upgrade_server(self) -> UpgradeServer<Self> {
+        UpgradeServer::new(self).max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+}
+
+type Answer = Result<Response<UpgradeStatus>, Status>;
+
+#[tonic::async_trait]
+impl Upgrade for AdminService {
+    async fn status(&self, request: Request<UpgradeRequest>) -> Answer {
+        let (call, answer) = ("GetUpgradeStatus", |_| status(&*self.meta));
+        self.proxy.answer_admin(call, request, answer).await
+    }
+
+    async fn finish(&self, request: Request<UpgradeRequest>) -> Answer {
+        let answer = |_| finish(&*self.meta, &self.reporter.catalog);
+        let call = "FinishUpgrade";
+        self.proxy.answer_admin(call, request, answer).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use holdfast_meta::{TxnOutcome, envelope, testing::store_of_level_1};
+    use holdfast_types::Timestamp;
+    use holdfast_wal_protocol::{meta::node_key, testing::nodes};
+
+    use super::*;
+
+    /// What a member of level 1 writes when it joins: field 1 is its name.
+    fn old_member() -> Txn {
+        Txn::new().put("member/p", envelope::seal("member/p", b"\x0a\x01p"))
+    }
+
+    /// What a log-node of level 1 writes when it starts.
+    fn old_log_node(node: &NodeRegistration) -> Txn {
+        let key = node_key(&node.node);
+        Txn::new().put(&key, node.encode(&key))
+    }
+
+    fn new_log_node(node: &NodeRegistration) -> Txn {
+        let run = LogNodeRun {
+            node: &node.node,
+            storage: node.storage.0,
+            generation: node.generation,
+        };
+        let (key, note) = run.note();
+        old_log_node(node).put(key, note)
+    }
+
+    #[tokio::test]
+    async fn an_upgrade_is_finished_only_when_no_older_process_has_joined() {
+        let store: Arc<dyn MetaStore> = Arc::new(store_of_level_1().await);
+        let catalog = Catalog::open(Arc::clone(&store), Timestamp(1)).await;
+        let catalog = catalog.unwrap();
+        let write = async |txn| assert_ne!(store.txn(txn).await.unwrap(), TxnOutcome::Failed);
+        let mut log_node = nodes(&["a"]).remove(0);
+        write(new_log_node(&log_node)).await;
+        log_node.generation += 1;
+        // Each joins just after the levels were read.
+        for joining in [old_member(), old_log_node(&log_node)] {
+            let (_, unchanged) = read_processes(&*store).await.unwrap();
+            write(joining).await;
+            assert!(!catalog.raise_format_level(unchanged).await.unwrap());
+        }
+        let refused = finish(&*store, &catalog).await.unwrap_err().message;
+        let names = format!("start {}, p with this release", log_node.node);
+        assert!(refused.contains(&names), "{refused}");
+        let before = status(&*store).await.unwrap();
+        assert!(before.level == 1 && !before.waiting.is_empty());
+
+        log_node.generation += 1;
+        write(new_log_node(&log_node).delete("member/p")).await;
+        let after = finish(&*store, &catalog).await.unwrap();
+        assert_eq!((after.level, after.processes[0].level), (2, 2));
+        assert!(after.waiting.is_empty());
+    }
+}

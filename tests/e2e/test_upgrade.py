@@ -1,0 +1,170 @@
+"""The format level: data of the release before stay at level 1 until `holdfast upgrade finish`.
+
+That this release can then be rolled back is what `upgrade_drill.py` shows, which needs the old binary.
+"""
+
+import hashlib
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from backups import Operator
+from cluster import ALL_ROLES, Cluster, share_folder
+from importing import Importer
+from pymilvus import DataType, MilvusClient, MilvusException
+from server import StartFailed, run_holdfast, wait_until
+from test_released_data import unpack
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(240)]
+
+FINISH = "run `holdfast upgrade finish`"
+LEVEL = "catalog/format-level"
+
+
+def status(server, *words: str) -> dict:
+    done = run_holdfast("upgrade", "status", "--json", "--server", server.grpc_address, *words)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+def finish(server, *words: str):
+    return run_holdfast("upgrade", "finish", "--server", server.grpc_address, *words)
+
+
+def create(client: MilvusClient, name: str, **analyzer) -> None:
+    """Creates a collection with a text field."""
+    schema = client.create_schema()
+    schema.add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("v", DataType.FLOAT_VECTOR, dim=2)
+    options = {"max_length": 99, "nullable": True, "enable_analyzer": True, "analyzer_params": analyzer}
+    schema.add_field("text", DataType.VARCHAR, **options)
+    client.create_collection(name, schema=schema)
+
+
+def check_version(client: MilvusClient, name: str, version: int, field: str = "text") -> None:
+    client.run_analyzer("", {"version": version}, collection_name=name, field_name=field)
+
+
+def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_server, tmp_path):
+    fresh = start_server(name="fresh")
+    assert status(fresh) == {"level": 2, "newest_level": 2, "processes": [], "waiting": []}
+    with closing(MilvusClient(fresh.uri)) as client:
+        create(client, "newer")
+    Operator(fresh, tmp_path / "backups").create("newer")
+
+    imports = tmp_path / "imports"
+    imports.mkdir()
+    for name in ("rows.csv", "rows.tsv"):
+        (imports / name).write_text('id,v\n1,"[1, 2]"\n')
+    data = unpack("standalone-383e80d7", tmp_path / "data")
+    server = start_server(data_dir=data, env={"HOLDFAST_IMPORT__LOCATION": str(imports)})
+    importer, operator = Importer(server, imports), Operator(server, tmp_path / "backups")
+    with closing(importer.client) as client:
+        create(client, "first")
+        create(client, "named", version=1, type="english")
+        client.add_collection_field(
+            "first", "added", DataType.VARCHAR, max_length=9, nullable=True, enable_analyzer=True
+        )
+        for name, field in [("first", "text"), ("first", "added"), ("named", "text")]:
+            check_version(client, name, 1, field)
+        with pytest.raises(MilvusException, match=f"version 2 of the analyzer of field text needs .*{FINISH}"):
+            create(client, "second", version=2)
+        assert importer.run("first", "rows.csv") == ""
+        assert FINISH in importer.run("first", "rows.tsv")
+        assert FINISH in importer.run("first", "rows.csv", nullkey="NULL")
+        with pytest.raises(RuntimeError, match=FINISH):
+            operator.restore("collection newer", "newer")
+        assert not client.has_collection("newer")
+    assert b"analyzer_version" not in (data / "meta.redb").read_bytes()
+
+    def lose_metadata() -> dict:
+        server.kill9()
+        (data / "meta.redb").unlink()
+        return status(server.start())
+
+    before = lose_metadata()
+    assert before["level"] == 1 and any("nullkey" in feature for feature in before["waiting"])
+    for _ in range(2):
+        assert "format level 2" in finish(server).stdout
+    assert lose_metadata() == status(fresh)
+    with closing(MilvusClient(server.uri)) as client:
+        # As a program does at each start.
+        create(client, "named", version=1, type="english")
+        create(client, "second")
+        operator.restore("collection newer", "newer")
+        for name, version in [("first", 1), ("second", 2), ("newer", 2)]:
+            check_version(client, name, version)
+    assert importer.run("first", "rows.tsv", nullkey="NULL") == ""
+
+
+def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, tmp_path):
+    audit, token = tmp_path / "audit.log", tmp_path / "token"
+    auth = {"HOLDFAST_AUTH__ENABLED": "true", "HOLDFAST_AUTH__ROOT_PASSWORD": "a-long-password"}
+    server = start_server(env=auth | {"HOLDFAST_AUDIT__FILE": str(audit)})
+    with closing(MilvusClient(server.uri, token="root:a-long-password")) as client:
+        client.create_user("guest", "another-password")
+    assert "--token-file" in finish(server).stderr
+    token.write_text("guest:another-password")
+    assert "does not have the role admin" in finish(server, "--token-file", str(token)).stderr
+    token.write_text("root:a-long-password")
+    assert json.loads(finish(server, "--token-file", str(token), "--json").stdout)["level"] == 2
+    server.stop()
+    events = [json.loads(line) for line in audit.read_text().splitlines()]
+    results = {event["user"]: event["result"] for event in events if event["call"] == "FinishUpgrade"}
+    assert (results["guest"], results["root"]) == ("permission_denied", "ok")
+
+
+def sealed(key: str, payload: bytes) -> bytes:
+    """A value of the metadata store: version, CRC32C, payload."""
+    crc = 0xFFFFFFFF
+    for byte in key.encode() + b"\x01" + payload:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
+    return b"\x01" + (crc ^ 0xFFFFFFFF).to_bytes(4, "little") + payload
+
+
+def contents(cluster: Cluster) -> dict:
+    """A hash of each file of the processes and of the object store."""
+    folders = [cluster.s3.path, *(node.data_dir for node in cluster.nodes)]
+    files = [file for folder in folders for file in folder.rglob("*") if file.is_file()]
+    return {file: hashlib.sha1(file.read_bytes()).digest() for file in files}
+
+
+@pytest.mark.slow
+def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unknown_level(tmp_path):
+    cluster = Cluster(unpack("cluster-383e80d7", tmp_path), ALL_ROLES)
+    share_folder(cluster)
+    first, second, last = cluster.nodes
+    try:
+        etcd = cluster.etcd.start()
+        with ThreadPoolExecutor(2) as pool:
+            list(pool.map(lambda node: node.start(90), [first, second]))
+        # Its last start was that of the old release.
+        wait_until("n3 is no member", lambda: not etcd.value("member/n3"))
+        levels = {process["node"]: process["level"] for process in status(first)["processes"]}
+        assert levels == {"n1": 2, "n2": 2, "n3": 1}
+        refused = finish(first)
+        assert refused.returncode == 1 and "n3" in refused.stderr and "n2" not in refused.stderr, refused
+        assert (len(etcd.value("wal/cluster")), etcd.value(LEVEL)) == (16, b"")
+
+        last.start(90)
+        assert finish(second).returncode == 0
+        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 2)
+        assert not any("went back in time" in node.tail(1000) for node in cluster.nodes)
+
+        etcd.put(f"/holdfast/default/{LEVEL}", sealed(LEVEL, b"\x03\0\0\0"))
+        wait_until("all have ended", lambda: not any(node.running() for node in cluster.nodes), 90)
+        assert all("format level 3" in node.tail(1) and node.stop() == 1 for node in cluster.nodes)
+        before = contents(cluster), etcd.keys()
+        for roles in ("all", "log-node"):
+            first.roles = roles
+            with pytest.raises(StartFailed, match="exited with 1"):
+                first.start()
+            assert "format level 3" in first.tail(1)
+        words = ("bootstrap", "--from", str(cluster.s3.path), "--etcd", etcd.endpoint, "--assume-dead")
+        assert "format level 3" in run_holdfast(*words, env=cluster.s3.env()).stderr
+        assert (contents(cluster), etcd.keys()) == before
+    finally:
+        cluster.stop()
