@@ -51,6 +51,11 @@ drill-log *flags="--seconds 1800":
     cargo build -p holdfast -p holdfast-drill
     target/debug/holdfast-drill log-faults {{flags}}
 
+# Upgrade from the release before under load, roll back, upgrade again and finish: just drill-upgrade --old BINARY
+drill-upgrade *flags:
+    cargo build -p holdfast
+    .venv/bin/python tests/e2e/upgrade_drill.py {{flags}}
+
 # Compare the quorum log with the speed of the hardware: just drill-bench --dir FOLDER
 drill-bench *flags:
     cargo build --release -p holdfast -p holdfast-drill
