@@ -205,6 +205,20 @@ groups:
           summary: "{{ $value }} jobs of type {{ $labels.job }} are waiting. Searches are slower until they are done."
           runbook: docs/runbook.md#jobs-fail-or-pile-up
 
+      - alert: HoldfastBackupOverdue
+        expr: max by (schedule) (holdfast_schedule_overdue_seconds{kind="backup"}) > 2 * 3600
+        labels: {severity: page}
+        annotations:
+          summary: "The backup of schedule {{ $labels.schedule }} has been due for {{ $value | humanizeDuration }}."
+          runbook: docs/runbook.md#a-scheduled-backup-is-overdue
+
+      - alert: HoldfastTrialOverdue
+        expr: max by (schedule) (holdfast_schedule_overdue_seconds{kind="trial"}) > 6 * 3600
+        labels: {severity: ticket}
+        annotations:
+          summary: "The trial restore of schedule {{ $labels.schedule }} has been due for {{ $value | humanizeDuration }}."
+          runbook: docs/runbook.md#a-scheduled-backup-is-overdue
+
       - alert: HoldfastClockSkew
         expr: max by (instance) (abs(holdfast_clock_skew_seconds)) > 1
         for: 1m

@@ -3,9 +3,11 @@
 //! | module      | responsibility                                                |
 //! |-------------|---------------------------------------------------------------|
 //! | `remote`    | sends a task to a server, and waits for its end               |
+//! | `schedules` | adds, lists and removes schedules                             |
 //! | `shown`     | reports as text and JSON                                      |
 
 pub(crate) mod remote;
+pub(crate) mod schedules;
 pub(crate) mod shown;
 
 use std::time::Duration;
@@ -14,8 +16,8 @@ use anyhow::Context;
 use holdfast_backup::Progress;
 use holdfast_recovery::backups as local;
 use holdfast_types::backup::{
-    BackupName, BackupProgress, BackupReport, BackupScope, BackupTask, Branch, NewBackup, Restore,
-    RestoreAt, RestoreRows,
+    BackupName, BackupProgress, BackupReport, BackupScope, BackupTask, Branch, Restore, RestoreAt,
+    RestoreRows,
 };
 
 use crate::cli::{
@@ -35,24 +37,15 @@ pub(crate) async fn backup(
         BackupCommand::List { local, .. }
         | BackupCommand::Show { local, .. }
         | BackupCommand::Verify { local, .. } => Some(local.clone()),
-        BackupCommand::Create { .. } | BackupCommand::Delete { .. } => None,
+        BackupCommand::Create { .. }
+        | BackupCommand::Schedule { .. }
+        | BackupCommand::Delete { .. } => None,
     };
     let task = match command {
-        BackupCommand::Create {
-            name,
-            to,
-            collection,
-            database,
-            no_users,
-            full,
-            rate,
-        } => BackupTask::Create(NewBackup {
-            backup: at(name, to.unwrap_or_default()),
-            with_users: !no_users && collection.is_empty() && database.is_empty(),
-            is_full: full,
-            scopes: collection.into_iter().chain(database).collect(),
-            bytes_per_second: rate,
-        }),
+        BackupCommand::Create { name, create } => BackupTask::Create(create.named(name)),
+        BackupCommand::Schedule { command } => {
+            return Ok((schedules::run(flags, command).await?, Ok(())));
+        }
         BackupCommand::List { place, .. } => BackupTask::List {
             location: place.location(),
             name: None,

@@ -17,8 +17,8 @@ use holdfast_settings::Sources;
 use crate::VERSION;
 
 pub(crate) use backups::{
-    BackupCommand, BootstrapFlags, BranchFlags, LocalFlags, RemoteFlags, RestoreCommand, Source,
-    parse_backup, parse_time, split_collection,
+    BackupCommand, BootstrapFlags, BranchFlags, CreateFlags, LocalFlags, RemoteFlags,
+    RestoreCommand, Source, parse_backup, parse_time, split_collection,
 };
 
 /// A distributed vector database that is compatible with Milvus.

@@ -149,6 +149,6 @@ fn to_json(job: &JobInfo) -> Value {
     })
 }
 
-fn utc(unix_ms: u64) -> String {
+pub(crate) fn utc(unix_ms: u64) -> String {
     Timestamp::from_unix_ms(unix_ms).to_utc()
 }

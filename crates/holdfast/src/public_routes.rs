@@ -69,6 +69,7 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes
     let grpc = Routes::new(service.clone())
         .add_service(proxy.clone().into_backups_server())
         .add_service(proxy.clone().into_jobs_server())
+        .add_service(proxy.clone().into_schedules_server())
         .add_service(admin.clone().into_cluster_server())
         .add_service(admin.clone().into_upgrade_server())
         .add_service(health_service)

@@ -7,8 +7,10 @@ use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::{Clock, SystemClock};
 use holdfast_types::{
     Timestamp,
-    backup::{BackupName, BackupScope},
+    backup::{BackupName, BackupScope, NewBackup},
 };
+
+use crate::backups::schedules::ScheduleCommand;
 
 /// Selects the server that carries a command out.
 #[derive(Debug, Args)]
@@ -40,31 +42,13 @@ pub(crate) enum BackupCommand {
     Create {
         /// Name of the backup.
         name: String,
-        /// Where to keep it: a folder on the server's machine (in a cluster, one that all
-        /// coordinators share), s3://bucket/prefix, or the name of a place in the server's settings.
-        /// An empty or new place, or one that has backups already: then only what is new is copied.
-        /// Without this, the backup stays in the server's own store and names its objects instead of
-        /// copying them. That takes a moment, and protects from mistakes, but not from the loss of
-        /// the store.
-        #[arg(long, value_name = "FOLDER|URL|NAME", value_parser = parse_place)]
-        to: Option<String>,
-        /// Back up only this collection. Can be given several times.
-        #[arg(long, value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
-        collection: Vec<BackupScope>,
-        /// Back up only this database. Can be given several times.
-        #[arg(long, value_name = "NAME", value_parser = parse_database)]
-        database: Vec<BackupScope>,
-        /// Leave out users, roles, privilege groups and API keys. A backup of everything has them,
-        /// with the hashes of passwords and keys.
-        #[arg(long)]
-        no_users: bool,
-        /// Copy all objects, also those that the place has: for a bucket that deletes, archives or
-        /// unlocks objects by their age. Lifecycle rules that can be read have the same effect.
-        #[arg(long, requires = "to")]
-        full: bool,
-        /// Maximum speed of copying in bytes per second, such as 50MB.
-        #[arg(long, value_name = "SIZE", value_parser = parse_size)]
-        rate: Option<u64>,
+        #[command(flatten)]
+        create: CreateFlags,
+    },
+    /// Have the server make backups by itself, and delete old ones.
+    Schedule {
+        #[command(subcommand)]
+        command: ScheduleCommand,
     },
     /// List the backups in a place.
     List {
@@ -102,6 +86,50 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         place: Place,
     },
+}
+
+/// What a backup has, and where it goes.
+#[derive(Debug, Args)]
+pub(crate) struct CreateFlags {
+    /// Where to keep it: a folder on the server's machine (in a cluster, one that all
+    /// coordinators share), s3://bucket/prefix, or the name of a place in the server's settings.
+    /// An empty or new place, or one that has backups already: then only what is new is copied.
+    /// Without this, the backup stays in the server's own store and names its objects instead of
+    /// copying them. That takes a moment, and protects from mistakes, but not from the loss of
+    /// the store.
+    #[arg(long, value_name = "FOLDER|URL|NAME", value_parser = parse_place)]
+    to: Option<String>,
+    /// Back up only this collection. Can be given several times.
+    #[arg(long, value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
+    collection: Vec<BackupScope>,
+    /// Back up only this database. Can be given several times.
+    #[arg(long, value_name = "NAME", value_parser = parse_database)]
+    database: Vec<BackupScope>,
+    /// Leave out users, roles, privilege groups and API keys. A backup of everything has them,
+    /// with the hashes of passwords and keys.
+    #[arg(long)]
+    no_users: bool,
+    /// Copy all objects, also those that the place has: for a bucket that deletes, archives or
+    /// unlocks objects by their age. Lifecycle rules that can be read have the same effect.
+    #[arg(long, requires = "to")]
+    full: bool,
+    /// Maximum speed of copying in bytes per second, such as 50MB.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    rate: Option<u64>,
+}
+
+impl CreateFlags {
+    /// The backup of this name.
+    pub(crate) fn named(self, name: String) -> NewBackup {
+        let location = self.to.unwrap_or_default();
+        NewBackup {
+            backup: BackupName { location, name },
+            with_users: !self.no_users && self.collection.is_empty() && self.database.is_empty(),
+            is_full: self.full,
+            scopes: self.collection.into_iter().chain(self.database).collect(),
+            bytes_per_second: self.rate,
+        }
+    }
 }
 
 /// How a command reads a place by itself.

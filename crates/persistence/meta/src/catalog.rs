@@ -24,6 +24,7 @@
 //! | [`restored`]  | collections that come from a backup, and their undoing     |
 //! | `collection_snapshots` | Milvus's snapshots of collections, and their pins |
 //! | [`jobs`]      | long work that a client has asked for, and how far it is   |
+//! | [`schedules`] | schedules of backups, and what they have done              |
 //! | [`imports`]   | the files and rows of a job that imports                   |
 
 mod aliases;
@@ -41,6 +42,7 @@ mod outages;
 pub mod protected;
 mod renaming;
 pub mod restored;
+pub mod schedules;
 mod size;
 pub mod snapshot;
 

@@ -7,6 +7,7 @@
 mod collection;
 mod groups;
 mod job;
+mod schedule;
 mod schema;
 mod snapshot;
 

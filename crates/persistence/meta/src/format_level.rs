@@ -51,6 +51,7 @@ impl FormatLevel {
                 "analyzers of version 2, for new fields and in restores",
                 "imports of .npy, .tsv, .txt and compressed files, and the option nullkey",
                 "restores of collections with more than about 60 aliases",
+                "schedules of backups",
                 "branches, snapshots, and restores and reads of a moment",
             ],
         }

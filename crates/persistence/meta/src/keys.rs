@@ -21,6 +21,8 @@
 //! | `import/<id>`                        | the job of a bulk import                           |
 //! | `coordinator/job/<id>`               | any other job                                      |
 //! | `coordinator/report/<id>/…`          | a part of the report of a completed job            |
+//! | `schedule/<name>`                    | a schedule of backups                              |
+//! | `coordinator/schedule/<name>`        | what it has done                                   |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
 //! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
 //! | `coordinator/active`                 | the active coordinator, while it is alive          |
@@ -80,6 +82,8 @@ pub const MEMBERS: &str = "member/";
 pub const LOG_NODE_LEVELS: &str = "wal/level/";
 /// Prefix of the snapshots of all collections.
 pub const SNAPSHOTS: &str = "snapshot/";
+/// Prefix of all schedules.
+pub const SCHEDULES: &str = "schedule/";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
 
@@ -180,6 +184,18 @@ pub fn restoring_id(key: &str) -> Option<CollectionId> {
 #[must_use]
 pub fn job(prefix: &str, id: i64) -> String {
     format!("{prefix}{id:020}")
+}
+
+/// Key of a schedule.
+#[must_use]
+pub fn schedule(name: &str) -> String {
+    format!("{SCHEDULES}{name}")
+}
+
+/// Key of the status of a schedule.
+#[must_use]
+pub fn schedule_status(name: &str) -> String {
+    format!("coordinator/schedule/{name}")
 }
 
 /// Prefix of the reports of a job.

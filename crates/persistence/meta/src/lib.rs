@@ -12,6 +12,7 @@
 //! | [`groups`]   | resource groups, and which query-nodes are in which       |
 //! | [`names`]    | which names are allowed                                   |
 //! | [`property`] | properties that more than one role acts on                |
+//! | [`schedule`] | when backups are made, and which of them stay             |
 //! | `codec`      | converts stored values to domain types and back           |
 //! | `testing`    | definitions for tests (feature `testing`)                 |
 //! | [`catalog`]  | the [`Catalog`]: snapshots that follow the store, and DDL |
@@ -28,6 +29,7 @@ pub mod keys;
 pub mod model;
 pub mod names;
 pub mod property;
+pub mod schedule;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -38,9 +40,10 @@ pub use catalog::{
     database_not_found,
     ids::{band_above_keys, ids_above},
     imports::{Import, ImportFile, KEY_BLOCK_ROWS},
-    jobs::{Compaction, Job, JobState, Work},
+    jobs::{Compaction, Job, JobState, Work, check_no_secret},
     protected::{ProtectedTimestamp, protection_timestamp},
     restored::{AliasChanges, PublishedCollection, RestoredCollection, UndoneRestore},
+    schedules::StoredSchedule,
     snapshot::CatalogSnapshot,
 };
 pub use codec::{
@@ -59,6 +62,7 @@ pub use model::{
     SegmentIndex,
 };
 pub use names::{NameOf, check_name};
+pub use schedule::{Retention, Schedule, ScheduleStatus, ScheduleStep, Timing};
 pub use store::{
     Changes, Compare, Event, Expect, MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned,
     WatchStream,

@@ -12,6 +12,7 @@
 //! | `past`    | the state at a moment of the past, and restoring to it   |
 //! | `rows`    | restoring some rows to a moment                          |
 //! | `snapshots` | Milvus's snapshots, as backups in the own store        |
+//! | `schedules` | the loop that starts the jobs of schedules             |
 //! | `trial`   | proving a backup by restoring it on trial                |
 //! | `users`   | users and roles in backups                               |
 //! | `compare` | comparing what nodes answer with the rows in files       |
@@ -24,6 +25,7 @@ mod past;
 mod restore;
 mod resume;
 mod rows;
+mod schedules;
 mod snapshots;
 mod state;
 mod trial;
@@ -118,18 +120,6 @@ pub(crate) fn bytes_per_second(task: &BackupTask) -> Option<u64> {
         BackupTask::Create(new) => new.bytes_per_second,
         BackupTask::Restore(restore) => restore.bytes_per_second,
         _ => None,
-    }
-}
-
-/// Refuses a place with credentials in its URL, before it is stored. No such place could be opened.
-pub(crate) fn check_no_secret(place: &str) -> Result<(), Failure> {
-    let after_scheme = place.split_once("://").map_or("", |(_, rest)| rest);
-    let host = after_scheme.split('/').next().unwrap_or_default();
-    match host.contains([':', '@']) || after_scheme.contains('?') {
-        false => Ok(()),
-        true => Err(Failure::invalid(
-            "a place for backups has no keys, port or query in its URL: write s3://bucket/prefix, and put the rest into the server's settings",
-        )),
     }
 }
 

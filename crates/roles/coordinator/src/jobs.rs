@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_backup::Progress;
 use holdfast_jobs::{Claim, Executor};
-use holdfast_meta::{Job, Work};
+use holdfast_meta::{Job, Work, check_no_secret};
 use holdfast_types::{
     Code, Failure,
     backup::{BackupJob, BackupJobRequest, BackupOutcome, BackupProgress, BackupTask},
@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use crate::{CoordinatorService, backups};
 
-/// Tasks about backups that may run or wait at the same time.
+/// Tasks of one kind that may run or wait at the same time. Backups never keep a restore out.
 const UNFINISHED_MAX: usize = 16;
 /// Answers to reads that a client may ask for again, as for the report of a job.
 const READS_KEPT: usize = 16;
@@ -44,14 +44,15 @@ impl CoordinatorService {
         if let Some(same) = jobs.iter().find(is_same) {
             return self.backup_job_of(same.id, Some(same)).await;
         }
+        let work = Work::Backup(task, Progress::new(None).now());
+        jobs.retain(|job| job.work.kind() == work.kind());
         if jobs.len() >= UNFINISHED_MAX {
             let full = format!(
                 "{UNFINISHED_MAX} tasks about backups are running or waiting: try again later"
             );
             return Err(Failure::new(Code::RateLimited, full));
         }
-        let work = Work::Backup(task, Progress::new(None).now());
-        backups::check_no_secret(&work.describe().1)?;
+        check_no_secret(&work.describe().1)?;
         let id = catalog.allocate_ids(1).await?;
         let job = Job::new(id, work, self.parts.clock.unix_ms());
         catalog.add_job(&job).await?;

@@ -158,6 +158,7 @@ impl CoordinatorService {
             self.delete_unreachable_objects(&shutdown),
             self.follow_manifests(&shutdown),
             stop.run_until_cancelled(self.remove_remains()),
+            self.run_schedules(&shutdown),
             holdfast_jobs::run(catalog, clock, executors, &shutdown),
         );
     }

@@ -50,7 +50,11 @@ impl Jobs for Proxy {
     }
 }
 
-fn answer<T>(result: Result<T, Failure>, event: Option<Pending>) -> Result<Response<T>, Status> {
+/// Notes the result of a call in the audit log, and makes its answer.
+pub(crate) fn answer<T>(
+    result: Result<T, Failure>,
+    event: Option<Pending>,
+) -> Result<Response<T>, Status> {
     if let Some(event) = event {
         let failure = result.as_ref().err();
         event.done(failure.map_or("ok", |failure| failure.code.name()));

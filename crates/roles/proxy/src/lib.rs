@@ -27,6 +27,7 @@
 //! | [`snapshots`] | snapshots of collections                                                     |
 //! | [`backups`] | calls of operators about backups                                               |
 //! | [`jobs`]    | calls of operators about jobs                                                  |
+//! | [`schedules`] | calls of operators about schedules of backups                                |
 //! | [`model_waits`] | limits the memory of calls that wait for a model server                    |
 //! | [`metrics`] | metrics                                                                        |
 
@@ -50,6 +51,7 @@ mod read;
 mod refusal;
 mod reply;
 mod resolve;
+mod schedules;
 mod service;
 mod session;
 mod snapshots;

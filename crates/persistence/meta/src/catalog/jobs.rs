@@ -128,7 +128,7 @@ impl Job {
         self.percent = u32::try_from(percent).map_or(99, |percent| percent.min(99));
     }
 
-    fn key(&self) -> String {
+    pub(super) fn key(&self) -> String {
         match self.work {
             Work::Import(_) => keys::job(keys::IMPORTS, self.id),
             Work::Backup(..) | Work::Compaction(_) => keys::job(keys::JOBS, self.id),
@@ -362,6 +362,21 @@ impl Catalog {
         let mut jobs: Vec<Job> = all.filter_map(|it| readable(&it.key, &it.value)).collect();
         jobs.sort_by_key(|job| job.id);
         Ok((jobs, [imports.revision, others.revision]))
+    }
+}
+
+/// Refuses a place with credentials in its URL, before it is stored. No such place could be opened.
+///
+/// # Errors
+/// `InvalidArgument`, without the place.
+pub fn check_no_secret(place: &str) -> Result<(), Failure> {
+    let after_scheme = place.split_once("://").map_or("", |(_, rest)| rest);
+    let host = after_scheme.split('/').next().unwrap_or_default();
+    match host.contains([':', '@']) || after_scheme.contains('?') {
+        false => Ok(()),
+        true => Err(Failure::invalid(
+            "a place for backups has no keys, port or query in its URL: write s3://bucket/prefix, and put the rest into the server's settings",
+        )),
     }
 }
 

@@ -1,0 +1,150 @@
+//! `holdfast backup schedule`: adds, lists and removes the schedules of a server.
+
+use std::{fmt::Write, time::Duration};
+
+use anyhow::{bail, ensure};
+use clap::{ArgGroup, Args, Subcommand};
+use holdfast_meta::{Retention, Timing};
+use holdfast_proto::{
+    admin::{self as pb, schedules_client::SchedulesClient},
+    backup,
+};
+use holdfast_runtime::escape::one_line;
+use holdfast_types::backup::BackupTask;
+use humantime_serde::re::humantime::{format_duration, parse_duration};
+use serde_json::json;
+
+use super::remote;
+use crate::{
+    cli::{CreateFlags, RemoteFlags},
+    ctl::table::Table,
+    jobs::utc,
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ScheduleCommand {
+    /// Add a schedule. Its first backup begins at once.
+    Add(Box<AddFlags>),
+    /// List the schedules, with their newest backups and what has failed.
+    List,
+    /// Remove a schedule. Its backups stay.
+    Remove {
+        /// Name of the schedule.
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("when").required(true))]
+pub(crate) struct AddFlags {
+    /// Name of the schedule. Its backups get names like NAME-20270105T100000Z.
+    name: String,
+    /// Time between two backups, such as 1h.
+    #[arg(long, value_name = "DURATION", group = "when")]
+    every: Option<Timing>,
+    /// When to make backups, as five fields of cron in UTC, such as "30 2 * * *".
+    #[arg(long, value_name = "EXPRESSION", group = "when")]
+    cron: Option<Timing>,
+    /// Which backups stay, such as hourly=24,daily=14; also last, weekly and monthly. Without this,
+    /// all do.
+    #[arg(long, value_name = "RULES")]
+    keep: Option<Retention>,
+    /// Time between two restores on trial of the newest backup, such as 7d.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    trial_every: Option<Duration>,
+    /// Refused, with the reason.
+    #[arg(long, hide = true)]
+    storage_class: Option<String>,
+    #[command(flatten)]
+    create: CreateFlags,
+}
+
+/// Runs `holdfast backup schedule`. Returns the schedules that there are afterwards.
+pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow::Result<String> {
+    let mut client = SchedulesClient::new(remote::open(flags).await?);
+    let answer = match command {
+        ScheduleCommand::Add(add) => client.add(to_wire(*add)?).await,
+        ScheduleCommand::List => client.list(pb::ListSchedules {}).await,
+        ScheduleCommand::Remove { name } => client.remove(pb::ScheduleName { name }).await,
+    };
+    let list = answer.map_err(|refused| remote::explain(flags, &refused))?;
+    show(list.into_inner().schedules, flags.json)
+}
+
+fn to_wire(add: AddFlags) -> anyhow::Result<pb::Schedule> {
+    ensure!(
+        add.storage_class.is_none(),
+        "--storage-class is not built in this version of Holdfast: give the bucket a lifecycle rule that moves old objects to a class that can be read at once"
+    );
+    ensure!(
+        add.trial_every.is_none_or(|every| every.as_secs() > 0),
+        "--trial-every: it must be at least 1s; leave it out for no trials"
+    );
+    let task = backup::task_to_wire(BackupTask::Create(add.create.named(add.name)));
+    let (Some(pb::task::Task::Create(create)), Some(when)) = (task.task, add.every.or(add.cron))
+    else {
+        bail!("a schedule needs --every or --cron");
+    };
+    let trial_every_ms = add.trial_every.unwrap_or_default().as_millis();
+    Ok(pb::Schedule {
+        create: Some(create),
+        when: when.to_string(),
+        keep: add.keep.unwrap_or_default().to_string(),
+        trial_every_ms: u64::try_from(trial_every_ms).unwrap_or(u64::MAX),
+    })
+}
+
+fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
+    let mut table = Table::new(&[
+        "NAME",
+        "WHEN",
+        "KEEP",
+        "TO",
+        "NEXT",
+        "NEWEST BACKUP",
+        "NEWEST TRIAL",
+    ]);
+    let (mut listed, mut problems) = (Vec::new(), String::new());
+    for info in all {
+        let schedule = info.schedule.unwrap_or_default();
+        let create = schedule.create.unwrap_or_default();
+        let pb::BackupName { location, name } = create.backup.unwrap_or_default();
+        let (backup, trial) = (info.backup_ms.map(utc), info.trial_ms.map(utc));
+        let trial_every = Duration::from_millis(schedule.trial_every_ms);
+        let scopes = create.scopes.iter();
+        let scopes = scopes.map(|it| json!({"database": it.database, "collection": it.collection}));
+        listed.push(json!({
+            "name": name, "when": schedule.when, "keep": schedule.keep, "to": location,
+            "only": scopes.collect::<Vec<_>>(), "users": create.with_users, "full": create.is_full,
+            "rate": create.bytes_per_second,
+            "trial_every": (!trial_every.is_zero()).then(|| format_duration(trial_every).to_string()),
+            "next": utc(info.next_ms), "newest_backup": backup, "newest_trial": trial,
+            "problems": info.problems,
+        }));
+        for problem in &info.problems {
+            writeln!(problems, "{name}: {}", one_line(problem))?;
+        }
+        let or = |text: String, empty: &str| {
+            if text.is_empty() {
+                empty.to_owned()
+            } else {
+                text
+            }
+        };
+        table.row([
+            name,
+            schedule.when,
+            or(schedule.keep, "all"),
+            or(location, "own store"),
+            utc(info.next_ms),
+            backup.unwrap_or_default(),
+            trial.unwrap_or_default(),
+        ]);
+    }
+    let mut text = String::new();
+    table.print(&mut text, "no schedules");
+    Ok(match as_json {
+        true => format!("{:#}\n", json!({ "schedules": listed })),
+        false => text + &problems,
+    })
+}

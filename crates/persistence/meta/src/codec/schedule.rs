@@ -1,0 +1,92 @@
+//! Schedules of backups, and their status.
+
+use holdfast_proto::{admin, backup, persisted::catalog as pb};
+use holdfast_types::backup::BackupTask;
+use prost::Message;
+
+use super::{InvalidField, Stored};
+use crate::{Schedule, ScheduleStatus, ScheduleStep};
+
+impl Stored for Schedule {
+    type Wire = pb::Schedule;
+
+    fn to_wire(&self) -> pb::Schedule {
+        let Self {
+            template,
+            timing,
+            retention,
+            trial_every_ms,
+            created_ms,
+        } = self.clone();
+        let task = backup::task_to_wire(BackupTask::Create(template));
+        pb::Schedule {
+            task: task.encode_to_vec().into(),
+            when: timing.to_string(),
+            keep: retention.to_string(),
+            trial_every_ms: trial_every_ms.unwrap_or(0),
+            created_ms,
+        }
+    }
+
+    fn from_wire(wire: pb::Schedule) -> Result<Self, InvalidField> {
+        let pb::Schedule {
+            task,
+            when,
+            keep,
+            trial_every_ms,
+            created_ms,
+        } = wire;
+        let task = admin::Task::decode(task).map(backup::task_from_wire);
+        let Ok(Ok(BackupTask::Create(template))) = task else {
+            return Err(InvalidField::new("task", "it creates no backup"));
+        };
+        Ok(Self {
+            template,
+            timing: when
+                .parse()
+                .map_err(|e: String| InvalidField::new("when", e))?,
+            retention: keep
+                .parse()
+                .map_err(|e: String| InvalidField::new("keep", e))?,
+            trial_every_ms: (trial_every_ms > 0).then_some(trial_every_ms),
+            created_ms,
+        })
+    }
+}
+
+impl Stored for ScheduleStatus {
+    type Wire = pb::ScheduleStatus;
+
+    fn to_wire(&self) -> pb::ScheduleStatus {
+        let step = |step: &ScheduleStep| {
+            Some(pb::ScheduleStep {
+                job: step.job.unwrap_or(0),
+                started_ms: step.started_ms,
+                good_ms: step.good_ms,
+                problem: step.problem.clone().unwrap_or_default(),
+            })
+        };
+        pb::ScheduleStatus {
+            backup: step(&self.backup),
+            trial: step(&self.trial),
+            deletion: step(&self.deletion),
+        }
+    }
+
+    fn from_wire(wire: pb::ScheduleStatus) -> Result<Self, InvalidField> {
+        let step = |step: Option<pb::ScheduleStep>| {
+            let step = step.unwrap_or_default();
+            ScheduleStep {
+                job: (step.job > 0).then_some(step.job),
+                started_ms: step.started_ms,
+                good_ms: step.good_ms,
+                problem: (!step.problem.is_empty()).then_some(step.problem),
+            }
+        };
+        Ok(Self {
+            backup: step(wire.backup),
+            trial: step(wire.trial),
+            deletion: step(wire.deletion),
+        })
+    }
+}

@@ -1,0 +1,187 @@
+//! The loop that starts the jobs of schedules: backups, trials, and deletions of what has expired.
+//!
+//! They are ordinary jobs. A schedule's status names each one until its outcome is noted, and is saved
+//! in the transaction that adds it. So the next coordinator goes on where this one stops.
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use holdfast_backup::Progress;
+use holdfast_meta::{Job, Schedule, ScheduleStep, StoredSchedule, Work};
+use holdfast_runtime::Shutdown;
+use holdfast_types::{
+    Code, Failure,
+    backup::{BackupName, BackupOutcome, BackupTask, NewBackup},
+};
+use tokio::time::{sleep, timeout};
+
+use crate::{CoordinatorService, metrics};
+
+/// Time between two looks at the schedules, while there are any.
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+/// Pause after the metadata store has failed.
+const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+/// How long other schedules wait for a place that does not answer.
+const LIST_MAX: Duration = Duration::from_secs(60);
+
+impl CoordinatorService {
+    /// Starts the jobs that are due, until `shutdown`.
+    pub(crate) async fn run_schedules(&self, shutdown: &Shutdown) {
+        let mut measured = HashSet::new();
+        while !shutdown.is_triggered() {
+            tokio::select! {
+                () = shutdown.triggered() => {}
+                looked = self.look_at_schedules(&mut measured) => if let Err(error) = looked {
+                    tracing::warn!(%error, "schedules can't go on; trying again");
+                    shutdown.triggered_within(FAILURE_PAUSE).await;
+                }
+            }
+        }
+        measured.iter().for_each(|name| metrics::no_schedule(name));
+    }
+
+    /// Advances all schedules, and waits until that is worthwhile again. `measured` has the names of
+    /// those with metrics.
+    async fn look_at_schedules(&self, measured: &mut HashSet<String>) -> Result<(), Failure> {
+        let (all, revision) = self.parts.catalog.schedules().await?;
+        let names = all.iter().map(|it| it.schedule.name().to_owned()).collect();
+        for removed in std::mem::replace(measured, names).difference(measured) {
+            metrics::no_schedule(removed);
+        }
+        if all.is_empty() {
+            return self.parts.catalog.wait_for_schedules(revision).await;
+        }
+        let advancing: Vec<_> = all.iter().map(|it| self.advance_schedule(it)).collect();
+        let advanced = join_all(advancing).await;
+        sleep(LOOK_PERIOD).await;
+        advanced.into_iter().collect()
+    }
+
+    async fn advance_schedule(&self, read: &StoredSchedule) -> Result<(), Failure> {
+        let (schedule, mut status) = (&read.schedule, read.status.clone());
+        let now_ms = self.parts.clock.unix_ms();
+        metrics::schedule(schedule, &status, now_ms);
+        for step in [&mut status.backup, &mut status.trial] {
+            if self.note_outcome(schedule, step).await? == Some(true) {
+                step.good_ms = step.started_ms;
+            }
+        }
+        let newest_ms = status.backup.good_ms;
+        // A deletion that has failed is tried again after the next backup.
+        if self.note_outcome(schedule, &mut status.deletion).await? == Some(false) {
+            status.deletion.good_ms = newest_ms;
+        }
+        let mut jobs = Vec::new();
+        if status.deletion.job.is_none() && status.deletion.good_ms != newest_ms {
+            let silent = |_| Err(Failure::new(Code::Unavailable, "its place does not answer"));
+            let expired = timeout(LIST_MAX, self.next_expired(schedule, newest_ms)).await;
+            match expired.unwrap_or_else(silent) {
+                Ok(Some(backup)) => {
+                    let task = BackupTask::Delete(backup);
+                    jobs.push(self.job_of(&mut status.deletion, task, now_ms).await?);
+                }
+                done => {
+                    status.deletion.good_ms = newest_ms;
+                    status.deletion.problem = done.err().map(|failure| failure.message);
+                }
+            }
+        }
+        // A deletion gives way to a backup, so backups without a pause would leave all objects.
+        let is_idle = status.backup.job.is_none() && status.deletion.job.is_none();
+        if is_idle && schedule.next_backup(&status, now_ms) <= now_ms {
+            let task = BackupTask::Create(NewBackup {
+                backup: schedule.backup_at(now_ms),
+                ..schedule.template.clone()
+            });
+            jobs.push(self.job_of(&mut status.backup, task, now_ms).await?);
+        }
+        let next_trial = schedule.next_trial(&status, now_ms);
+        if status.trial.job.is_none() && next_trial.is_some_and(|at| at <= now_ms) {
+            let task = BackupTask::VerifyByRestore(schedule.backup_at(newest_ms));
+            jobs.push(self.job_of(&mut status.trial, task, now_ms).await?);
+        }
+        if status == read.status {
+            return Ok(());
+        }
+        self.parts
+            .catalog
+            .advance_schedule(read, &status, &jobs)
+            .await
+    }
+
+    /// Makes the next job of a step. It is not stored yet.
+    async fn job_of(
+        &self,
+        step: &mut ScheduleStep,
+        task: BackupTask,
+        now_ms: u64,
+    ) -> Result<Job, Failure> {
+        let id = self.parts.catalog.allocate_ids(1).await?;
+        (step.job, step.started_ms) = (Some(id), now_ms);
+        Ok(Job::new(
+            id,
+            Work::Backup(task, Progress::new(None).now()),
+            now_ms,
+        ))
+    }
+
+    /// If the job of a step has ended, notes that and returns whether it has succeeded.
+    async fn note_outcome(
+        &self,
+        schedule: &Schedule,
+        step: &mut ScheduleStep,
+    ) -> Result<Option<bool>, Failure> {
+        let (catalog, Some(id)) = (&self.parts.catalog, step.job) else {
+            return Ok(None);
+        };
+        let state = match catalog.job(id).await? {
+            Some(job) => catalog.backup_job(&job).await?,
+            None => None,
+        };
+        let problem = match state.map(|state| state.outcome) {
+            Some(None) => return Ok(None),
+            Some(Some(BackupOutcome::Done(report))) => report.damage.into_iter().next(),
+            Some(Some(BackupOutcome::Failed { message, .. })) => Some(message),
+            None => Some("its outcome is forgotten".to_owned()),
+        };
+        if problem.is_some() {
+            tracing::warn!(
+                schedule = schedule.name(),
+                job = id,
+                "a job of a schedule has failed; `holdfast jobs show` says why"
+            );
+        }
+        (step.job, step.problem) = (None, problem.map(|why| format!("job {id}: {why}")));
+        Ok(Some(step.problem.is_none()))
+    }
+
+    /// A backup of a schedule that is to be deleted. Only those before its newest good one are, and
+    /// none that a job is about.
+    async fn next_expired(
+        &self,
+        schedule: &Schedule,
+        newest_ms: u64,
+    ) -> Result<Option<BackupName>, Failure> {
+        let location = self
+            .open_location(&schedule.template.backup.location)
+            .await?;
+        let (complete, unfinished) = location.names().await?;
+        let times = |names: Vec<String>| -> BTreeSet<u64> {
+            let times = names.iter().filter_map(|name| schedule.time_of(name));
+            times.filter(|ms| *ms <= newest_ms).collect()
+        };
+        // Unfinished ones first: while there is any, a deletion removes no objects.
+        let expired = times(unfinished).into_iter();
+        let expired = expired.chain(schedule.retention.expired(&times(complete)));
+        let mut expired: Vec<BackupName> = expired.map(|ms| schedule.backup_at(ms)).collect();
+        for job in self.parts.catalog.jobs().await? {
+            // By name alone, because one place can be written in several ways.
+            let subject = job.work.describe().1;
+            expired.retain(|backup| job.has_ended() || !subject.ends_with(&backup.name));
+        }
+        Ok(expired.into_iter().next())
+    }
+}
