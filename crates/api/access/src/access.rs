@@ -36,7 +36,7 @@ use crate::{
 use follow::Follower;
 
 pub use backup::Backup;
-pub use export::{Export, Imported};
+pub use export::{Export, Restored};
 pub use users::NewKey;
 
 /// Maximum attempts of a change. It starts over when another process changed the same value.

@@ -16,7 +16,7 @@
 //! | [`verify`]     | reads a whole backup and finds damage                               |
 //! | `reports`      | what `list`, `show` and `verify` say, with or without a server      |
 //! | [`delete`]     | deletes a backup, and the objects that no other one needs           |
-//! | [`import`]     | a new collection from a backup or a state: a copy, or a branch      |
+//! | [`restore`]    | a new collection from a backup or a state: a copy, or a branch      |
 //! | [`own`]        | backups in the server's own store, and what they keep from deletion |
 //! | `testing`      | folders as places of backups (feature `testing`)                    |
 //!
@@ -30,22 +30,22 @@ mod contents;
 pub mod create;
 pub mod delete;
 pub mod document;
-pub mod import;
 mod layout;
 pub mod location;
 pub mod own;
 pub mod progress;
 mod reports;
 mod requests;
+pub mod restore;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod verify;
 
 pub use create::{BackedUpState, Begun, ExportedCollection};
 pub use document::{BackedUpCollection, BackedUpUsers, Backup};
-pub use import::{Import, ImportTarget};
 pub use layout::{MARKER, OBJECTS};
 pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;
 pub use progress::Progress;
+pub use restore::{Placement, RestoreTarget};
 pub use verify::Findings;

@@ -1,4 +1,4 @@
-//! Making, sharing, damaging, deleting and importing backups of a store with made-up files.
+//! Making, sharing, damaging, deleting and restoring backups of a store with made-up files.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -11,8 +11,8 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_backup::{
-    BackedUpState, Backup, ExportedCollection, Import, ImportTarget, Location, OpenLocation,
-    Progress, testing::Folders,
+    BackedUpState, Backup, ExportedCollection, Location, OpenLocation, Placement, Progress,
+    RestoreTarget, testing::Folders,
 };
 use holdfast_meta::{
     Catalog, CollectionMeta, DEFAULT_DATABASE, MemoryStore, MetaStore, RestoredCollection,
@@ -27,7 +27,7 @@ const TS: Timestamp = Timestamp(1_000);
 
 struct World {
     dir: tempfile::TempDir,
-    target: ImportTarget,
+    target: RestoreTarget,
     books: Arc<CollectionMeta>,
     location: Location,
 }
@@ -48,7 +48,7 @@ impl World {
         let objects = Folders.for_backups(place).unwrap();
         let location = Location::open_or_create(objects, place).await.unwrap();
         Self {
-            target: ImportTarget {
+            target: RestoreTarget {
                 catalog,
                 manifests: Arc::new(Manifests::new(meta, store)),
             },
@@ -190,18 +190,18 @@ impl World {
         found
     }
 
-    async fn import(&self, backup: &Backup) -> Result<CollectionMeta, holdfast_types::Failure> {
-        let import = Import {
+    async fn restore(&self, backup: &Backup) -> Result<CollectionMeta, holdfast_types::Failure> {
+        let placement = Placement {
             name: "copy".to_owned(),
             shards: vec![(ChannelId(0), Lsn(7))],
             now: Timestamp(2_000),
         };
         let progress = Progress::new(None);
         let collection = &backup.collections[0];
-        let imported = self
-            .location
-            .import(backup, collection, &self.target, &import, &progress);
-        imported.await
+        let restored =
+            self.location
+                .restore(backup, collection, &self.target, &placement, &progress);
+        restored.await
     }
 }
 
@@ -362,7 +362,7 @@ async fn every_kind_of_damage_is_named_and_never_restored() {
             assert_eq!(found.len(), 1, "{path:?}: {found:?}");
             assert!(found[0].contains(expect), "{found:?}");
             assert!(found[0].contains("default.books"), "{found:?}");
-            let refused = world.import(&backup).await.unwrap_err();
+            let refused = world.restore(&backup).await.unwrap_err();
             assert_eq!(refused.code, Code::Corrupt, "{refused}");
             let checked = world
                 .location
@@ -389,7 +389,7 @@ async fn an_imported_collection_has_its_own_objects() {
     let world = World::new().await;
     let segments = vec![world.segment(1).await, world.segment(2).await];
     let (backup, _) = world.make("b", segments).await;
-    let meta = world.import(&backup).await.unwrap();
+    let meta = world.restore(&backup).await.unwrap();
     let published = world
         .target
         .catalog

@@ -31,7 +31,7 @@ pub struct Export {
 
 /// What a restore did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Imported {
+pub struct Restored {
     /// How much came back.
     pub counts: UserCounts,
     /// The users that came back, other than `root`.
@@ -60,10 +60,10 @@ impl Export {
     /// that has all of it then.
     ///
     /// # Errors
-    /// Those of [`Access::import`].
+    /// Those of [`Access::restore_export`].
     pub async fn restores_on_trial(&self) -> Result<bool, Failure> {
         let access = Access::open(Arc::new(MemoryStore::new())).await?;
-        access.import(self).await?;
+        access.restore_export(self).await?;
         let found = access.export().await?;
         Ok((&found.users, &found.roles, &found.groups) == (&self.users, &self.roles, &self.groups))
     }
@@ -94,7 +94,7 @@ impl Export {
     }
 }
 
-impl Imported {
+impl Restored {
     /// Sentences for whoever has asked for the restore.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
@@ -157,20 +157,20 @@ impl Access {
     ///
     /// # Errors
     /// `Corrupt` if a stored value can't be read; any error of the store.
-    pub async fn import(&self, export: &Export) -> Result<Imported, Failure> {
+    pub async fn restore_export(&self, export: &Export) -> Result<Restored, Failure> {
         let mut present = self.export().await?;
-        let mut imported = Imported {
+        let mut restored = Restored {
             differing: differing(export, &present),
-            ..Imported::default()
+            ..Restored::default()
         };
         let is_same_server = !export.origin.is_empty() && export.origin == present.origin;
         for _ in 0..ATTEMPTS_MAX {
-            if self.create_missing(export, &present, &mut imported).await? {
+            if self.create_missing(export, &present, &mut restored).await? {
                 if let Some(root) = export.user(ROOT) {
-                    self.import_root(root, is_same_server, &mut imported)
+                    self.restore_root(root, is_same_server, &mut restored)
                         .await?;
                 }
-                return Ok(imported);
+                return Ok(restored);
             }
             present = self.export().await?;
         }
@@ -182,7 +182,7 @@ impl Access {
         &self,
         export: &Export,
         present: &Export,
-        imported: &mut Imported,
+        restored: &mut Restored,
     ) -> Result<bool, Failure> {
         let groups = missing(&export.groups, &present.groups);
         let roles = missing(&export.roles, &present.roles);
@@ -198,7 +198,7 @@ impl Access {
                 return Ok(false);
             }
             for (key, _) in created {
-                let counts = &mut imported.counts;
+                let counts = &mut restored.counts;
                 match key
                     .strip_prefix(User::KEYS)
                     .and_then(|name| export.user(name))
@@ -206,7 +206,7 @@ impl Access {
                     Some(user) => {
                         counts.users += 1;
                         counts.keys += user.keys.len() as u64;
-                        imported.users.push(user.name.clone());
+                        restored.users.push(user.name.clone());
                     }
                     None if key.starts_with(Role::KEYS) => counts.roles += 1,
                     None => counts.groups += 1,
@@ -219,11 +219,11 @@ impl Access {
 
     /// `root` exists on every server. It keeps its password if it has one. It gets the API keys of
     /// another server; those that the same server lacks were dropped.
-    async fn import_root(
+    async fn restore_root(
         &self,
         backed_up: &User,
         is_same_server: bool,
-        imported: &mut Imported,
+        restored: &mut Restored,
     ) -> Result<(), Failure> {
         let (mut sets_password, mut keys, mut is_new) = (false, Vec::new(), false);
         self.change::<User>(ROOT, |stored| {
@@ -250,10 +250,10 @@ impl Access {
             })
         })
         .await?;
-        imported.counts.users += u64::from(is_new);
-        imported.counts.keys += keys.len() as u64;
-        imported.sets_root_password = sets_password;
-        imported.root_keys = keys;
+        restored.counts.users += u64::from(is_new);
+        restored.counts.keys += keys.len() as u64;
+        restored.sets_root_password = sets_password;
+        restored.root_keys = keys;
         Ok(())
     }
 }

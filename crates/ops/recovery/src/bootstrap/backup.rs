@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, ensure};
 use holdfast_access::Access;
-use holdfast_backup::{Backup, Import, ImportTarget, Location, Progress};
+use holdfast_backup::{Backup, Location, Placement, Progress, RestoreTarget};
 use holdfast_coordinator::{restore_users, users_of};
 use holdfast_meta::{Catalog, LoadSpec, MetaStore, RedbStore, RestoredCollection};
 use holdfast_quorum_wal::registry::cluster_id;
@@ -172,7 +172,7 @@ async fn fill(
     // The clock that made the backup may be ahead of this one.
     let now = now.max(backup.ts.next());
     let catalog = Catalog::open(Arc::clone(&meta), now).await?;
-    let target = ImportTarget {
+    let target = RestoreTarget {
         manifests: Arc::new(Manifests::new(meta, store)),
         catalog: Arc::clone(&catalog),
     };
@@ -196,7 +196,7 @@ async fn fill(
     let mut channels = (0..config.channels).map(ChannelId).cycle();
     let mut rows = 0;
     for collection in &backup.collections {
-        let import = Import {
+        let placement = Placement {
             name: collection.meta.name.clone(),
             // The logs of the new server begin after this.
             shards: channels
@@ -206,8 +206,8 @@ async fn fill(
                 .collect(),
             now,
         };
-        let imported = location.import(backup, collection, &target, &import, &progress);
-        let mut meta = imported.await?;
+        let restored = location.restore(backup, collection, &target, &placement, &progress);
+        let mut meta = restored.await?;
         // A standalone server has one node.
         meta.load = meta.load.map(|load| LoadSpec {
             replicas: 1,

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_backup::{
-    BackedUpState, ExportedCollection, Import, ImportTarget, OwnBackups, Progress,
+    BackedUpState, ExportedCollection, OwnBackups, Placement, Progress, RestoreTarget,
 };
 use holdfast_meta::{
     Catalog, CollectionMeta, DEFAULT_DATABASE, MemoryStore, MetaStore, RestoredCollection,
@@ -41,7 +41,7 @@ pub(crate) struct World {
 /// A coordinator.
 pub(crate) struct Process {
     pub(crate) client: Client,
-    pub(crate) target: ImportTarget,
+    pub(crate) target: RestoreTarget,
     pub(crate) own: Arc<OwnBackups>,
     pins: Pins,
     collector: Collector,
@@ -77,7 +77,7 @@ impl World {
         let cache = CacheOptions { folder, bytes_max };
         let store = Arc::new(Store::new(Arc::new(client.clone()), &cache).unwrap());
         let catalog = Catalog::open(Arc::clone(&self.meta), Timestamp(1));
-        let target = ImportTarget {
+        let target = RestoreTarget {
             catalog: catalog.await.unwrap(),
             manifests: Arc::new(Manifests::new(Arc::clone(&self.meta), Arc::clone(&store))),
         };
@@ -234,16 +234,16 @@ impl Process {
         let collection = &backup.collections[0];
         let objects = location.check_objects(&backup, &[collection]).await?;
         let _pin = self.pins.objects(objects);
-        let import = Import {
+        let placement = Placement {
             name,
             shards: vec![(ChannelId(0), Lsn(7))],
             now,
         };
         let progress = Progress::new(None);
-        let imported = location.import(&backup, collection, &self.target, &import, &progress);
+        let restored = location.restore(&backup, collection, &self.target, &placement, &progress);
         let restored = RestoredCollection {
             database: DEFAULT_DATABASE.to_owned(),
-            meta: imported.await?,
+            meta: restored.await?,
             previous_name: None,
         };
         let catalog = &self.target.catalog;

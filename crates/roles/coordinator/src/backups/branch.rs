@@ -95,8 +95,8 @@ impl CoordinatorService {
         points: &HashMap<ChannelId, Lsn>,
         report: &mut BackupReport,
     ) -> Result<CollectionMeta, Failure> {
-        let (target, import) = (self.import_target(), self.place(&parent.meta, to, points)?);
-        let (meta, note) = self.fit_load(target.branch(state, parent, &import).await?);
+        let (target, placement) = (self.restore_target(), self.place(&parent.meta, to, points)?);
+        let (meta, note) = self.fit_load(target.branch(state, parent, &placement).await?);
         report.notes.extend(note);
         Ok(meta)
     }

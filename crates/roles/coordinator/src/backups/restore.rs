@@ -6,7 +6,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use holdfast_backup::{BackedUpCollection, Backup, Import, ImportTarget, Location, Progress};
+use holdfast_backup::{BackedUpCollection, Backup, Location, Placement, Progress, RestoreTarget};
 use holdfast_jobs::Claim;
 use holdfast_meta::{
     AliasChanges, CollectionMeta, DatabaseMeta, LoadSpec, NameOf,
@@ -121,8 +121,8 @@ impl CoordinatorService {
         let points = self.points_after(backup.ts).await?;
         let mut ready: Vec<(Selected<'_>, CollectionMeta)> = Vec::with_capacity(selected.len());
         for selected in selected {
-            let imported = self.import(&location, &backup, &selected, &points, progress);
-            let (meta, note) = imported.await?;
+            let restored = self.copy_collection(&location, &backup, &selected, &points, progress);
+            let (meta, note) = restored.await?;
             self.check_shared_files(&meta, pinned).await?;
             report.notes.extend(note);
             ready.push((selected, meta));
@@ -236,7 +236,7 @@ impl CoordinatorService {
     pub(super) async fn give_up_unfinished(&self) -> Result<(), Failure> {
         let _no_branches = self.branch_lock.write().await;
         self.parts.catalog.finish_renaming().await?;
-        let target = self.import_target();
+        let target = self.restore_target();
         for id in self.parts.catalog.unfinished_restores().await? {
             if target.give_up(id).await? {
                 tracing::info!(collection = %id, "the data of an unfinished restore was removed");
@@ -245,8 +245,8 @@ impl CoordinatorService {
         Ok(())
     }
 
-    pub(super) fn import_target(&self) -> ImportTarget {
-        ImportTarget {
+    pub(super) fn restore_target(&self) -> RestoreTarget {
+        RestoreTarget {
             catalog: self.parts.catalog.clone(),
             manifests: self.parts.manifests.clone(),
         }
@@ -267,7 +267,7 @@ impl CoordinatorService {
         Ok(points)
     }
 
-    pub(super) async fn import(
+    pub(super) async fn copy_collection(
         &self,
         location: &Location,
         backup: &Backup,
@@ -276,10 +276,10 @@ impl CoordinatorService {
         progress: &Progress,
     ) -> Result<(CollectionMeta, Option<String>), Failure> {
         let collection = selected.collection;
-        let import = self.place(&collection.meta, &selected.to, points)?;
-        let target = self.import_target();
-        let imported = location.import(backup, collection, &target, &import, progress);
-        Ok(self.fit_load(imported.await?))
+        let placement = self.place(&collection.meta, &selected.to, points)?;
+        let target = self.restore_target();
+        let restored = location.restore(backup, collection, &target, &placement, progress);
+        Ok(self.fit_load(restored.await?))
     }
 
     /// Chooses the channels of a new collection with the shards of `meta`.
@@ -288,11 +288,11 @@ impl CoordinatorService {
         meta: &CollectionMeta,
         to: &CollectionName,
         points: &HashMap<ChannelId, Lsn>,
-    ) -> Result<Import, Failure> {
+    ) -> Result<Placement, Failure> {
         let count = u32::try_from(meta.shards.len())
             .map_err(|_| Failure::invalid("the collection has too many shards"))?;
         let channels = self.choose_channels(count).into_iter();
-        Ok(Import {
+        Ok(Placement {
             name: to.collection.clone(),
             shards: channels
                 .map(|id| (id, points.get(&id).copied().unwrap_or_default()))
@@ -364,7 +364,7 @@ impl CoordinatorService {
         published.await
     }
 
-    /// Gives an imported collection with so many rows a name, and has it served.
+    /// Gives a restored collection with so many rows a name, and has it served.
     pub(super) async fn publish_as(
         &self,
         to: &CollectionName,

@@ -47,7 +47,7 @@ impl CoordinatorService {
         let (noted, _) = checkpoint.as_chunks::<3>();
         let id = |noted: u64| CollectionId(noted.cast_signed());
         for &[parent, branch, rows] in noted {
-            self.import_target().give_up(id(branch)).await?;
+            self.restore_target().give_up(id(branch)).await?;
             let Some(meta) = catalog.latest(id(branch)).await? else {
                 continue;
             };

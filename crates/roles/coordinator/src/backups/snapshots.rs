@@ -169,7 +169,7 @@ impl CoordinatorService {
         let points = self.points_after(backup.ts).await?;
         let selected = Selected { collection, to };
         let (mut meta, _) = self
-            .import(&location, &backup, &selected, &points, progress)
+            .copy_collection(&location, &backup, &selected, &points, progress)
             .await?;
         self.check_shared_files(&meta, pinned).await?;
         // As in Milvus, it has no aliases and is not loaded.

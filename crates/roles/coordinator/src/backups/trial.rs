@@ -137,8 +137,8 @@ impl CoordinatorService {
                 collection,
                 to: in_trial(name),
             };
-            let imported = self.import(location, backup, &selected, &points, progress);
-            let (mut meta, _) = imported.await?;
+            let restored = self.copy_collection(location, backup, &selected, &points, progress);
+            let (mut meta, _) = restored.await?;
             // Without a time to live, its rows are those of the backup.
             meta.properties.remove(TTL);
             meta.load = load;

@@ -60,5 +60,5 @@ pub async fn restore_users(
         let none = "the backup has no users, roles or API keys, so none are restored";
         return Ok(vec![none.to_owned()]);
     };
-    Ok(access.import(users).await?.notes())
+    Ok(access.restore_export(users).await?.notes())
 }

@@ -45,7 +45,7 @@ fn many() -> Backup {
 #[tokio::test]
 async fn more_than_one_transaction_takes_is_restored() {
     let access = fresh().await;
-    access.restore(many()).await.unwrap();
+    access.restore_export(many()).await.unwrap();
     let export = Export::decode(&access.export().await.unwrap().encode()).unwrap();
     assert_eq!((export.counts().users, export.counts().roles), (200, 3));
     assert!(export.restores_on_trial().await.unwrap());
@@ -74,11 +74,11 @@ async fn what_a_server_lacks_comes_back_and_what_it_has_stays() {
     new.prepare(&other, false).await.unwrap();
     new.create_user("ann", &other, "").await.unwrap();
     new.create_role("reader", "").await.unwrap();
-    let imported = new.import(&export).await.unwrap();
-    assert_eq!(imported.users, ["bob"]);
-    assert_eq!(imported.root_keys, [key.as_str()]);
+    let restored = new.restore_export(&export).await.unwrap();
+    assert_eq!(restored.users, ["bob"]);
+    assert_eq!(restored.root_keys, [key.as_str()]);
     let differing = ["user ann", "the password of root", "role reader"];
-    assert_eq!(imported.differing, differing);
+    assert_eq!(restored.differing, differing);
     let directory = new.directory();
     let user = |name| &directory.account(name).unwrap().user;
     assert_eq!(
@@ -90,7 +90,10 @@ async fn what_a_server_lacks_comes_back_and_what_it_has_stays() {
     assert!(directory.group("mine").is_some());
 
     assert!(old.drop_key(ROOT, &key).await.unwrap());
-    assert_eq!(old.import(&export).await.unwrap(), Imported::default());
+    assert_eq!(
+        old.restore_export(&export).await.unwrap(),
+        Restored::default()
+    );
 }
 
 #[test]

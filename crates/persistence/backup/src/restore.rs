@@ -25,18 +25,18 @@ use crate::{
     create::COPIES, location::REQUESTS,
 };
 
-/// Where collections are imported to.
+/// Where collections are restored to.
 #[derive(Clone)]
-pub struct ImportTarget {
+pub struct RestoreTarget {
     /// The catalog.
     pub catalog: Arc<Catalog>,
     /// The manifests, over the store that gets the objects.
     pub manifests: Arc<Manifests>,
 }
 
-/// How a collection is imported.
+/// How a collection is restored.
 #[derive(Clone, Debug)]
-pub struct Import {
+pub struct Placement {
     /// Its new name.
     pub name: String,
     /// The channel of each shard, with the position of its last record.
@@ -131,18 +131,18 @@ impl Location {
         sizes.try_collect().await.map_err(Failure::from)
     }
 
-    /// Imports a collection. Returns its definition, to be published. From the server's own store it
+    /// Restores a collection. Returns its definition, to be published. From the server's own store it
     /// becomes a branch, if the format level allows that.
     ///
     /// # Errors
     /// `Corrupt` if the backup is damaged; or a store is unreachable. Then what was copied is
     /// removed.
-    pub async fn import(
+    pub async fn restore(
         &self,
         backup: &Backup,
         collection: &BackedUpCollection,
-        target: &ImportTarget,
-        import: &Import,
+        target: &RestoreTarget,
+        placement: &Placement,
         progress: &Progress,
     ) -> Result<CollectionMeta, Failure> {
         let meta = &collection.meta;
@@ -163,10 +163,10 @@ impl Location {
                 false => Files::Copied(self, progress),
             },
         };
-        target.import(source, import).await.map_err(within)
+        target.restore(source, placement).await.map_err(within)
     }
 
-    async fn import_objects(
+    async fn restore_objects(
         &self,
         copies: Vec<Copy>,
         store: &Store,
@@ -177,13 +177,13 @@ impl Location {
         progress.enter("copying");
         let copies = copies.into_iter();
         let copies: Vec<_> = copies
-            .map(|copy| self.import_object(copy, store, progress))
+            .map(|copy| self.restore_object(copy, store, progress))
             .collect();
         let copies = stream::iter(copies).buffer_unordered(COPIES);
         copies.try_collect().await
     }
 
-    async fn import_object(
+    async fn restore_object(
         &self,
         Copy { from, to }: Copy,
         store: &Store,
@@ -201,7 +201,7 @@ impl Location {
     }
 }
 
-impl ImportTarget {
+impl RestoreTarget {
     /// Makes a branch of a collection of `state`, whose objects must be kept until this returns.
     /// Returns its definition, to be published.
     ///
@@ -211,7 +211,7 @@ impl ImportTarget {
         &self,
         state: &BackedUpState,
         collection: &ExportedCollection,
-        import: &Import,
+        placement: &Placement,
     ) -> Result<CollectionMeta, Failure> {
         let snapshot = self.catalog.snapshot();
         snapshot.require_level(FormatLevel::V2, "a branch")?;
@@ -222,10 +222,14 @@ impl ImportTarget {
             next_id: Some(state.next_id),
             files: Files::Shared,
         };
-        self.import(source, import).await
+        self.restore(source, placement).await
     }
 
-    async fn import(&self, source: Source<'_>, import: &Import) -> Result<CollectionMeta, Failure> {
+    async fn restore(
+        &self,
+        source: Source<'_>,
+        placement: &Placement,
+    ) -> Result<CollectionMeta, Failure> {
         let meta = source.meta;
         // A generated key that the collection has already would replace its row.
         let floor = match meta.schema.fields.iter().any(|field| field.auto_id) {
@@ -233,31 +237,31 @@ impl ImportTarget {
             false => 0,
         };
         let id = self.catalog.begin_restore(floor).await?;
-        let imported = self.import_as(id, source, import).await;
-        if imported.is_err()
+        let restored = self.restore_as(id, source, placement).await;
+        if restored.is_err()
             && let Err(error) = self.give_up(id).await
         {
             tracing::warn!(collection = %id, %error, "the data of a failed restore could not be removed yet; the next restore, or the next coordinator, tries again");
         }
-        imported
+        restored
     }
 
-    async fn import_as(
+    async fn restore_as(
         &self,
         id: CollectionId,
         source: Source<'_>,
-        import: &Import,
+        placement: &Placement,
     ) -> Result<CollectionMeta, Failure> {
         let meta = source.meta;
-        if import.shards.len() != meta.shards.len() {
-            let (got, wanted) = (import.shards.len(), meta.shards.len());
+        if placement.shards.len() != meta.shards.len() {
+            let (got, wanted) = (placement.shards.len(), meta.shards.len());
             return Err(Failure::internal(format!(
                 "{got} channels for {wanted} shards"
             )));
         }
         let ids = NewIds::allocate(&self.catalog, id, meta).await?;
         let mut shards = Vec::new();
-        for (manifest, (_, lsn)) in source.manifests.iter().zip(&import.shards) {
+        for (manifest, (_, lsn)) in source.manifests.iter().zip(&placement.shards) {
             let Some(manifest) = manifest else {
                 continue;
             };
@@ -265,9 +269,9 @@ impl ImportTarget {
                 covers_lsn: *lsn,
                 covers_ts: source.ts,
                 complete_from: source.ts,
-                ..NextManifest::empty(import.now)
+                ..NextManifest::empty(placement.now)
             };
-            shards.push(self.import_shard(manifest, empty, source.files, &ids));
+            shards.push(self.restore_shard(manifest, empty, source.files, &ids));
         }
         let at_once = match source.files {
             Files::Shared => REQUESTS,
@@ -275,11 +279,11 @@ impl ImportTarget {
         };
         let shards = stream::iter(shards).buffer_unordered(at_once);
         shards.try_collect::<()>().await?;
-        Ok(ids.renamed(meta, import))
+        Ok(ids.renamed(meta, placement))
     }
 
     /// Commits `first` with the segments of `manifest`.
-    async fn import_shard(
+    async fn restore_shard(
         &self,
         manifest: &Manifest,
         mut first: NextManifest,
@@ -303,7 +307,7 @@ impl ImportTarget {
                 let segments = first.segments.iter_mut();
                 let copies = segments.flat_map(|s| rename_files(shard, s)).collect();
                 let store = self.manifests.store();
-                location.import_objects(copies, store, progress).await?;
+                location.restore_objects(copies, store, progress).await?;
                 self.manifests.commit(shard, None, first).await?
             }
         };
@@ -377,7 +381,7 @@ impl NewIds {
     }
 
     /// The definition under its new ids and its new name.
-    fn renamed(&self, old: &CollectionMeta, import: &Import) -> CollectionMeta {
+    fn renamed(&self, old: &CollectionMeta, placement: &Placement) -> CollectionMeta {
         let partitions = old.partitions.iter().map(|partition| PartitionMeta {
             id: self.partitions[&partition.id],
             ..partition.clone()
@@ -398,14 +402,18 @@ impl NewIds {
         });
         CollectionMeta {
             id: self.collection,
-            name: import.name.clone(),
-            shards: import.shards.iter().map(|(channel, _)| *channel).collect(),
+            name: placement.name.clone(),
+            shards: placement
+                .shards
+                .iter()
+                .map(|(channel, _)| *channel)
+                .collect(),
             partitions: partitions.collect(),
             indexes: indexes.collect(),
             load,
-            created: import.now,
-            updated: import.now,
-            redefined: import.now,
+            created: placement.now,
+            updated: placement.now,
+            redefined: placement.now,
             state: CollectionState::Active,
             truncated: Timestamp::ZERO,
             ..old.clone()
