@@ -39,9 +39,13 @@ impl World {
     }
 
     pub(super) async fn with(options: Options) -> Self {
+        Self::over(MemoryStore::new(), options).await
+    }
+
+    pub(super) async fn over(meta: MemoryStore, options: Options) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open_local(folder.path()).unwrap());
-        let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
+        let meta: Arc<dyn MetaStore> = Arc::new(meta);
         let clock = ManualClock::new(50_000_000);
         let manifests = Arc::new(Manifests::new(Arc::clone(&meta), Arc::clone(&store)));
         let catalog = Catalog::open(Arc::clone(&meta), Timestamp::ZERO)
