@@ -101,8 +101,10 @@ pub fn check_paths(source: Source<'_>) -> Vec<String> {
 }
 
 /// Tests that may sleep, because they poll for a condition until a deadline, or set the pace of a
-/// load. What they wait for changes in other tasks, so there is nothing to await.
-const MAY_SLEEP: [&str; 3] = [
+/// load. What they wait for changes in other tasks, so there is nothing to await. Those of `jobs`
+/// have paused the clock, so their sleep takes no time.
+const MAY_SLEEP: [&str; 4] = [
+    "crates/cluster/jobs/src/tests.rs",
     "crates/roles/coordinator/src/tests/world.rs",
     "crates/testing/testkit/tests/nodes.rs",
     "crates/testing/testkit/tests/random.rs",
