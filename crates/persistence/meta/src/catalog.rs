@@ -21,6 +21,7 @@
 //! | `level`       | raises the format level                                    |
 //! | `outages`     | calls that wait for each other fail together               |
 //! | [`protected`] | old timestamps at which iterators still read               |
+//! | [`recording`] | tells a recorder about changes before they are committed   |
 //! | [`restored`]  | collections that come from a backup, and their undoing     |
 //! | `collection_snapshots` | Milvus's snapshots of collections, and their pins |
 //! | [`jobs`]      | long work that a client has asked for, and how far it is   |
@@ -40,13 +41,17 @@ pub mod jobs;
 mod level;
 mod outages;
 pub mod protected;
+pub mod recording;
 mod renaming;
 pub mod restored;
 pub mod schedules;
 mod size;
 pub mod snapshot;
 
-use std::{fmt::Display, sync::Arc};
+use std::{
+    fmt::Display,
+    sync::{Arc, Weak},
+};
 
 use holdfast_types::{Code, Coded, CollectionId, Failure, Timestamp};
 use tokio::sync::{Mutex, MutexGuard};
@@ -60,6 +65,7 @@ use crate::{
 use follow::{Follower, NewestSnapshot};
 use ids::Ids;
 use outages::Outages;
+use recording::ChangeRecorder;
 
 /// Maximum attempts of a DDL call. It starts over when the keys that it read have changed. Calls
 /// through one catalog run one after the other, so only other processes can interfere.
@@ -74,6 +80,7 @@ pub struct Catalog {
     /// Failures of the requests that DDL makes.
     outages: Outages,
     ids: Ids,
+    recorder: std::sync::Mutex<Option<Weak<dyn ChangeRecorder>>>,
     /// Ends when the catalog is dropped.
     _follower: Follower,
 }
@@ -97,6 +104,7 @@ impl Catalog {
             ddl: Mutex::new(()),
             outages: Outages::default(),
             ids: Ids::default(),
+            recorder: std::sync::Mutex::default(),
             _follower: follower,
         }))
     }
@@ -229,6 +237,8 @@ impl Catalog {
                 .any(|key| key.starts_with(keys::CATALOG)),
             "{txn:?} changes nothing that is followed"
         );
+        let recorded = Box::pin(self.recorded(txn)).await;
+        let txn = recorded.inspect_err(|failure| self.outages.note(failure))?;
         let outcome = self.store.txn(txn).await;
         match outcome.inspect_err(|error| self.outages.note(&error.to_failure()))? {
             TxnOutcome::Failed => Ok(false),

@@ -53,6 +53,7 @@ impl FormatLevel {
                 "restores of collections with more than about 60 aliases",
                 "schedules of backups",
                 "branches, snapshots, and restores and reads of a moment",
+                "the recovery window, which begins with it",
             ],
         }
     }

@@ -7,6 +7,7 @@
 //! | `catalog/collection/<id>`            | a collection and everything that belongs to it     |
 //! | `catalog/resource-groups`            | all resource groups                                |
 //! | `catalog/format-level`               | which formats may be written; absent at level 1    |
+//! | `catalog/changed`                    | timestamp of the last recorded change              |
 //! | `names/<database id>/<name>`         | the collection that has this name or alias         |
 //! | `renaming`                           | names move in more than one transaction            |
 //! | `ids/next`                           | the first id that is not allocated yet             |
@@ -52,6 +53,8 @@ pub const COLLECTIONS: &str = "catalog/collection/";
 pub const RESOURCE_GROUPS: &str = "catalog/resource-groups";
 /// Key of the format level. It is absent at level 1.
 pub const FORMAT_LEVEL: &str = "catalog/format-level";
+/// Key of the timestamp of the last change that was recorded for the recovery window.
+pub const LAST_CHANGE: &str = "catalog/changed";
 /// Prefix of all manifest pointers.
 pub const MANIFESTS: &str = "manifest/";
 /// Prefix of all protected timestamps.
@@ -160,6 +163,19 @@ pub fn channel_ceiling(channel: ChannelId) -> String {
 #[must_use]
 pub fn channel_checkpoint(channel: ChannelId) -> String {
     format!("channel/{:020}/checkpoint", channel.0)
+}
+
+/// The channel of a key made by [`channel_checkpoint`].
+#[must_use]
+pub fn checkpoint_channel(key: &str) -> Option<ChannelId> {
+    let id = key.strip_prefix(CHANNELS)?.strip_suffix("/checkpoint")?;
+    id.parse().ok().map(ChannelId)
+}
+
+/// Prefix of the pointers of a collection's shards.
+#[must_use]
+pub fn manifests(collection: CollectionId) -> String {
+    format!("{MANIFESTS}{:020}/", collection.0)
 }
 
 /// Key of the pointer to a shard's newest manifest. The `storage` crate defines the value.

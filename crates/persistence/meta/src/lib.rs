@@ -42,6 +42,7 @@ pub use catalog::{
     imports::{Import, ImportFile, KEY_BLOCK_ROWS},
     jobs::{Compaction, Job, JobState, Work, check_no_secret},
     protected::{ProtectedTimestamp, protection_timestamp},
+    recording::{ChangeRecorder, Definition, DefinitionChange},
     restored::{AliasChanges, PublishedCollection, RestoredCollection, UndoneRestore},
     schedules::StoredSchedule,
     snapshot::CatalogSnapshot,

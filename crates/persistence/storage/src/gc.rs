@@ -107,7 +107,8 @@ pub fn plan(
     // The proof is deleted when nothing else of the collection is left: without it, the rest could
     // never be deleted.
     for (path, age) in proofs {
-        if !left.contains(&path.name().collection()) && age > grace {
+        let is_needed = evidence.reachable.contains(path);
+        if !left.contains(&path.name().collection()) && !is_needed && age > grace {
             plan.condemn_or_delete(path, condemned, now, grace);
         }
     }

@@ -15,6 +15,7 @@
 //! | [`manifests`]  | the newest manifest of each shard, moved by compare-and-set                 |
 //! | [`mirror`]     | definitions as objects, from which metadata can be bootstrapped               |
 //! | [`archive`]    | the records of the logs as objects                                          |
+//! | [`history`]    | what definitions and shards were at earlier moments                         |
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
 //! | [`error`]      | errors, each with the name of the object                                    |
@@ -33,6 +34,7 @@ pub mod delete_log;
 pub mod envelope;
 pub mod error;
 pub mod gc;
+pub mod history;
 pub mod manifest;
 pub mod manifests;
 mod map;

@@ -130,6 +130,11 @@ impl Manifests {
         &self.store
     }
 
+    /// The store that has the pointers.
+    pub(crate) fn meta(&self) -> &dyn MetaStore {
+        &*self.meta
+    }
+
     /// The newest manifest, or `None` if the shard has none yet. Asks the metadata store on each
     /// call, but reads the object only if it has changed.
     ///
@@ -424,13 +429,9 @@ impl Manifests {
     }
 
     pub(crate) async fn delete_pointers(&self, collection: CollectionId) -> Result<(), LoadError> {
-        let first = keys::manifest(ShardId {
-            collection,
-            index: 0,
-        });
-        let prefix = first.trim_end_matches(|c| c != '/');
+        let prefix = keys::manifests(collection);
         loop {
-            let found = self.meta.range(prefix).await?.items;
+            let found = self.meta.range(&prefix).await?.items;
             if found.is_empty() {
                 break;
             }
@@ -619,7 +620,7 @@ fn shard_of(key: &str) -> Option<ShardId> {
     (keys::manifest(shard) == key).then_some(shard)
 }
 
-fn parse(key: &str, value: &Bytes) -> Result<(ShardId, Pointer), LoadError> {
+pub(crate) fn parse(key: &str, value: &Bytes) -> Result<(ShardId, Pointer), LoadError> {
     let damaged = |problem: String| MetaError::Damaged {
         what: format!("metadata key {key}"),
         problem,

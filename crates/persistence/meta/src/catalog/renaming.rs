@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, HashSet};
 use holdfast_types::{DatabaseId, Failure};
 use tokio::sync::MutexGuard;
 
-use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put, size::too_large};
+use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put, recording::fits, size::too_large};
 use crate::{
     CollectionMeta, DatabaseMeta, Expect, FormatLevel, Txn, TxnOutcome, Versioned,
     codec::{self, NameEntry, Renaming},
@@ -102,8 +102,7 @@ impl Catalog {
         let whole = added
             .iter()
             .fold(whole, |txn, key| txn.expect(key, Expect::Absent));
-        let fits = whole.clone().expect(RENAMING, Expect::Absent).check();
-        let is_done = if fits.is_ok() {
+        let is_done = if fits(whole.clone().expect(RENAMING, Expect::Absent)) {
             self.commit_names(whole).await?
         } else {
             // An older coordinator would not finish it.
@@ -189,7 +188,7 @@ impl Catalog {
         )?;
         let mut decide = put_values(decide, [to])?;
         let both = put_values(decide.clone(), from)?;
-        let Some(from) = from.filter(|_| both.check().is_err()) else {
+        let Some(from) = from.filter(|_| !fits(both.clone())) else {
             return self.commit(both).await;
         };
         // The note is written again with it, so that whoever has read it before starts over.
@@ -199,6 +198,7 @@ impl Catalog {
             ..Txn::new()
         };
         let first = put_values(put(first, RENAMING, &note)?, [from])?;
+        let first = Box::pin(self.recorded(first)).await?;
         let TxnOutcome::Done { revision } = self.store.txn(first).await? else {
             return Ok(false);
         };

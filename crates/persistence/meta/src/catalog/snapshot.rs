@@ -5,11 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_types::{ChannelId, CollectionId, DatabaseId, Failure};
+use holdfast_types::{ChannelId, CollectionId, DatabaseId, Failure, Timestamp};
 
 use super::{
     alias_not_found, buckets::Buckets, collection_name_not_found, collection_not_found,
-    database_not_found,
+    database_not_found, recording::decode_timestamp,
 };
 use crate::{
     AliasMeta, Changes, CollectionMeta, CollectionState, DatabaseMeta, FormatLevel, MetaError,
@@ -21,6 +21,7 @@ use crate::{
 pub struct CatalogSnapshot {
     revision: u64,
     format_level: FormatLevel,
+    last_change: Timestamp,
     databases: Arc<BTreeMap<String, Arc<DatabaseMeta>>>,
     groups: Arc<ResourceGroups>,
     collections: Buckets<CollectionId, Arc<CollectionMeta>>,
@@ -61,6 +62,22 @@ impl CatalogSnapshot {
     /// `Unsupported`, with the command that raises the level.
     pub fn require_level(&self, needed: FormatLevel, feature: &str) -> Result<(), Failure> {
         self.format_level.require(needed, feature)
+    }
+
+    /// Timestamp of the last change of a definition that was recorded for the recovery window.
+    #[must_use]
+    pub fn last_change(&self) -> Timestamp {
+        self.last_change
+    }
+
+    /// The catalog as it was when these keys of databases and collections had these values.
+    ///
+    /// # Errors
+    /// [`MetaError::Damaged`] with the key of a value that can't be decoded.
+    pub fn with_earlier(&self, keys: &[(String, Option<bytes::Bytes>)]) -> Result<Self, MetaError> {
+        let mut earlier = self.clone();
+        earlier.apply(keys.iter().map(|(key, value)| (&**key, value.as_ref(), 0)))?;
+        Ok(earlier)
     }
 
     /// Revision of the last change of a collection, even while it is being dropped.
@@ -221,6 +238,7 @@ impl CatalogSnapshot {
         let mut snapshot = Self {
             revision: range.revision,
             format_level: FormatLevel::decode(level.map(|v| &v.value))?,
+            last_change: Timestamp::ZERO,
             databases: Arc::default(),
             groups: Arc::default(),
             collections: Buckets::new(),
@@ -262,6 +280,8 @@ impl CatalogSnapshot {
                 }
             } else if key == keys::FORMAT_LEVEL {
                 self.format_level = FormatLevel::decode(value)?;
+            } else if key == keys::LAST_CHANGE {
+                self.last_change = decode_timestamp(value)?;
             } else if key == keys::RESOURCE_GROUPS {
                 self.groups = match value {
                     Some(value) => Arc::new(codec::decode(key, value)?),

@@ -1,0 +1,141 @@
+//! Tells a recorder about each change of a database or a collection before it is committed.
+//!
+//! The recorder keeps the definitions as they were, and gives the change its timestamp. That is
+//! committed with the change, so whoever knows a definition can give rows later timestamps.
+
+use std::sync::{PoisonError, Weak};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_types::{Coded, Failure, Timestamp};
+
+use super::Catalog;
+use crate::{CollectionMeta, CollectionState, DatabaseMeta, MetaError, Txn, codec, envelope, keys};
+
+/// Keeps definitions that are about to change.
+#[async_trait]
+pub trait ChangeRecorder: Send + Sync {
+    /// Records the changes of one transaction, which may still fail, and returns their timestamp.
+    /// `None` if nothing is kept. No other change goes through this catalog meanwhile.
+    ///
+    /// # Errors
+    /// They could not be recorded, and are refused.
+    async fn record(&self, changes: &[DefinitionChange]) -> Result<Option<Timestamp>, Failure>;
+}
+
+/// A database or a collection that clients see.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Definition {
+    /// A database.
+    Database(DatabaseMeta),
+    /// A collection.
+    Collection(Box<CollectionMeta>),
+}
+
+/// What a transaction does to one definition. At least one of `before` and `after` is present.
+#[derive(Clone, Debug)]
+pub struct DefinitionChange {
+    /// Its key, and the value that is stored there now.
+    pub stored: (String, Option<Bytes>),
+    /// The definition now.
+    pub before: Option<Definition>,
+    /// The definition after the transaction.
+    pub after: Option<Definition>,
+}
+
+impl Definition {
+    /// Decodes the value of a key of a database or a collection. `None` without a value, and for a
+    /// collection that is being dropped.
+    ///
+    /// # Errors
+    /// [`MetaError::Damaged`].
+    pub fn decode(key: &str, value: Option<&Bytes>) -> Result<Option<Self>, MetaError> {
+        let Some(value) = value else {
+            return Ok(None);
+        };
+        if key.starts_with(keys::DATABASES) {
+            return Ok(Some(Self::Database(codec::decode(key, value)?)));
+        }
+        let meta: CollectionMeta = codec::decode(key, value)?;
+        Ok((meta.state == CollectionState::Active).then(|| Self::Collection(Box::new(meta))))
+    }
+
+    /// The collection, if this is one.
+    #[must_use]
+    pub fn collection(&self) -> Option<&CollectionMeta> {
+        match self {
+            Self::Collection(meta) => Some(meta),
+            Self::Database(_) => None,
+        }
+    }
+}
+
+impl Catalog {
+    /// Has every later change through this catalog recorded, for as long as the recorder exists.
+    pub fn set_recorder(&self, recorder: Weak<dyn ChangeRecorder>) {
+        *self.recorder.lock().unwrap_or_else(PoisonError::into_inner) = Some(recorder);
+    }
+
+    /// Records the changes of a transaction, and adds their timestamp to it.
+    pub(super) async fn recorded(&self, txn: Txn) -> Result<Txn, Failure> {
+        let recorder = {
+            let set = self.recorder.lock().unwrap_or_else(PoisonError::into_inner);
+            set.as_ref().and_then(Weak::upgrade)
+        };
+        let Some(recorder) = recorder else {
+            return Ok(txn);
+        };
+        let changes = self.changes_of(&txn).await.map_err(|e| e.to_failure())?;
+        if changes.is_empty() {
+            return Ok(txn);
+        }
+        Ok(match recorder.record(&changes).await? {
+            Some(ts) => with_timestamp(txn, ts),
+            None => txn,
+        })
+    }
+
+    async fn changes_of(&self, txn: &Txn) -> Result<Vec<DefinitionChange>, MetaError> {
+        let mut written: Vec<(&String, Option<&Bytes>)> = Vec::new();
+        written.extend(txn.puts.iter().map(|(key, value)| (key, Some(value))));
+        written.extend(txn.deletes.iter().map(|key| (key, None)));
+        let mut changes = Vec::new();
+        for (key, value) in written {
+            if !key.starts_with(keys::DATABASES) && !key.starts_with(keys::COLLECTIONS) {
+                continue;
+            }
+            let stored = self.store.get(key).await?.map(|found| found.value);
+            let before = Definition::decode(key, stored.as_ref())?;
+            let after = Definition::decode(key, value)?;
+            if before != after {
+                changes.push(DefinitionChange {
+                    stored: (key.clone(), stored),
+                    before,
+                    after,
+                });
+            }
+        }
+        Ok(changes)
+    }
+}
+
+/// Whether a transaction is within the limits of the store once it has a timestamp.
+pub(super) fn fits(txn: Txn) -> bool {
+    with_timestamp(txn, Timestamp::ZERO).check().is_ok()
+}
+
+fn with_timestamp(txn: Txn, ts: Timestamp) -> Txn {
+    let value = envelope::seal(keys::LAST_CHANGE, &ts.0.to_le_bytes());
+    txn.put(keys::LAST_CHANGE, value)
+}
+
+/// Decodes the value of [`keys::LAST_CHANGE`].
+pub(super) fn decode_timestamp(value: Option<&Bytes>) -> Result<Timestamp, MetaError> {
+    let Some(value) = value else {
+        return Ok(Timestamp::ZERO);
+    };
+    let payload = envelope::open(keys::LAST_CHANGE, value)?;
+    let bytes = payload[..].try_into();
+    let bytes = bytes.map_err(|_| MetaError::damaged(keys::LAST_CHANGE, "not a timestamp"))?;
+    Ok(Timestamp(u64::from_le_bytes(bytes)))
+}

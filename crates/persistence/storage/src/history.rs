@@ -1,0 +1,281 @@
+//! The history of the recovery window: what definitions and shards were at earlier moments.
+//!
+//! A **base** is what a restart reads: the checkpoints of the channels and the pointers to manifests.
+//! The rows at a moment are those of a base before it, and the archive from there on.
+//!
+//! A **change** has a definition as it was *before* its timestamp. So the definition at a moment is
+//! in the first change after it, or else in the catalog. A change is written before its transaction,
+//! and stays true if that fails: no crash leaves a hole.
+//!
+//! | module    | responsibility                                    |
+//! |-----------|---------------------------------------------------|
+//! | `listing` | the names of the objects, and which may be deleted |
+//!
+//! **Invariant:** every change after the oldest base of all collections is there.
+
+mod listing;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use holdfast_meta::{Definition, MetaError, Versioned, keys};
+use holdfast_proto::persisted::mirror as wire;
+use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
+use prost::Message;
+use tokio::sync::OnceCell;
+
+use self::listing::FOLDER;
+pub use self::listing::{Entry, Kind, Listing, Subject};
+use crate::{
+    Manifest, Manifests, ObjectInfo, StorageError, envelope,
+    manifests::{self, LoadError},
+    mirror::Position,
+};
+
+const MAGIC: [u8; 4] = *b"HFHS";
+const FORMAT_VERSION: u32 = 1;
+
+/// A key of the metadata store, and its value if it had one.
+pub type StoredKey = (String, Option<Bytes>);
+
+/// Where a replay begins.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Base {
+    /// The keys that it was made of.
+    keys: Vec<StoredKey>,
+    checkpoints: BTreeMap<ChannelId, Lsn>,
+    manifests: BTreeMap<ShardId, ObjectInfo>,
+}
+
+impl Base {
+    /// The position up to which the log of a channel has nothing that the manifests lack.
+    #[must_use]
+    pub fn checkpoint(&self, channel: ChannelId) -> Lsn {
+        self.checkpoints.get(&channel).copied().unwrap_or_default()
+    }
+
+    /// The manifest of each shard that had one.
+    #[must_use]
+    pub fn manifests(&self) -> &BTreeMap<ShardId, ObjectInfo> {
+        &self.manifests
+    }
+
+    fn from_keys(stored: Vec<StoredKey>) -> Result<Self, LoadError> {
+        let mut base = Self::default();
+        for (key, value) in &stored {
+            let value = value.clone().unwrap_or_default();
+            if let Some(channel) = keys::checkpoint_channel(key) {
+                base.checkpoints.insert(channel, position(key, &value)?);
+            } else {
+                let (shard, pointer) = manifests::parse(key, &value)?;
+                base.manifests.insert(shard, pointer.manifest);
+            }
+        }
+        base.keys = stored;
+        Ok(base)
+    }
+}
+
+/// The position in a checkpoint: its first eight bytes.
+fn position(key: &str, value: &Bytes) -> Result<Lsn, MetaError> {
+    let payload = holdfast_meta::envelope::open(key, value)?;
+    let lsn = payload.first_chunk().ok_or_else(|| MetaError::Damaged {
+        what: key.to_owned(),
+        problem: "it is not a checkpoint".to_owned(),
+    })?;
+    Ok(Lsn(u64::from_le_bytes(*lsn)))
+}
+
+/// The objects of the history.
+#[derive(Debug)]
+pub struct History {
+    manifests: Arc<Manifests>,
+    era: OnceCell<u64>,
+}
+
+impl History {
+    /// The history in the stores of these manifests.
+    #[must_use]
+    pub fn new(manifests: Arc<Manifests>) -> Self {
+        Self {
+            manifests,
+            era: OnceCell::new(),
+        }
+    }
+
+    /// The era of the metadata. The history begins anew with each.
+    ///
+    /// # Errors
+    /// The metadata store is unreachable.
+    pub async fn era(&self) -> Result<u64, LoadError> {
+        let read = async || Position::of(self.manifests.meta()).await.map(|at| at.era);
+        Ok(*self.era.get_or_try_init(read).await?)
+    }
+
+    /// What there is.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn list(&self) -> Result<Listing, LoadError> {
+        let era = self.era().await?;
+        let names = self.manifests.store().list_named(FOLDER).await?;
+        Ok(Listing::new(era, names))
+    }
+
+    /// The present base of one collection, or of all.
+    ///
+    /// # Errors
+    /// The metadata store is unreachable, or a value is damaged.
+    pub async fn present_base(&self, only: Option<CollectionId>) -> Result<Base, LoadError> {
+        let meta = self.manifests.meta();
+        // Checkpoints first: a flush between the two only makes a replay begin earlier than it must.
+        let mut found = meta.range(keys::CHANNELS).await?.items;
+        found.retain(|item| keys::checkpoint_channel(&item.key).is_some());
+        let prefix = only.map_or_else(|| keys::MANIFESTS.to_owned(), keys::manifests);
+        found.extend(meta.range(&prefix).await?.items);
+        let stored = |item: Versioned| (item.key, Some(item.value));
+        Base::from_keys(found.into_iter().map(stored).collect())
+    }
+
+    /// Stores a base of one collection, or of all.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn write_base(
+        &self,
+        ts: Timestamp,
+        only: Option<CollectionId>,
+        base: &Base,
+    ) -> Result<(), LoadError> {
+        let kind = Kind::Base(only);
+        self.write(Entry { ts, kind }, &base.keys).await
+    }
+
+    /// Stores a definition as it is before its change at `ts`.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn write_change(
+        &self,
+        ts: Timestamp,
+        subject: Subject,
+        before: &StoredKey,
+    ) -> Result<(), LoadError> {
+        let (kind, keys) = (Kind::Change(subject), std::slice::from_ref(before));
+        self.write(Entry { ts, kind }, keys).await
+    }
+
+    /// Reads a base.
+    ///
+    /// # Errors
+    /// It is missing or damaged, or a store is unreachable.
+    pub async fn base(&self, entry: Entry) -> Result<Base, LoadError> {
+        Base::from_keys(self.read(entry).await?)
+    }
+
+    /// Reads a manifest that a base names.
+    ///
+    /// # Errors
+    /// It is missing or damaged, or the store is unreachable.
+    pub async fn manifest(&self, object: &ObjectInfo) -> Result<Arc<Manifest>, LoadError> {
+        self.manifests.manifest(object).await
+    }
+
+    /// The key of a definition and its value, before its change at `ts`.
+    ///
+    /// # Errors
+    /// The object is missing or damaged, or a store is unreachable.
+    pub async fn key_before(
+        &self,
+        subject: Subject,
+        ts: Timestamp,
+    ) -> Result<StoredKey, LoadError> {
+        let kind = Kind::Change(subject);
+        let entry = Entry { ts, kind };
+        match <[StoredKey; 1]>::try_from(self.read(entry).await?) {
+            Ok([before]) => Ok(before),
+            Err(_) => {
+                let name = entry.name(self.era().await?);
+                Err(StorageError::damaged(&name, "it does not have exactly one key").into())
+            }
+        }
+    }
+
+    /// A definition before its change at `ts`; `None` if it did not exist.
+    ///
+    /// # Errors
+    /// As [`Self::key_before`].
+    pub async fn definition_before(
+        &self,
+        subject: Subject,
+        ts: Timestamp,
+    ) -> Result<Option<Definition>, LoadError> {
+        let (key, value) = self.key_before(subject, ts).await?;
+        Ok(Definition::decode(&key, value.as_ref())?)
+    }
+
+    /// The position after which the archive of a channel is needed; `None` if nothing is kept.
+    ///
+    /// # Errors
+    /// The oldest base can't be read.
+    pub async fn archive_needed_after(&self, channel: ChannelId) -> Result<Option<Lsn>, LoadError> {
+        let Some(oldest) = self.list().await?.oldest_base() else {
+            return Ok(None);
+        };
+        Ok(Some(self.base(oldest).await?.checkpoint(channel)))
+    }
+
+    /// Deletes what no moment from `horizon` on needs, or everything if there is no horizon. Thins
+    /// the other bases by their age at `now`. Returns what is left.
+    ///
+    /// # Errors
+    /// The store is unreachable. What is left then is a shorter history.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn prune(
+        &self,
+        mut listing: Listing,
+        horizon: Option<Timestamp>,
+        now: Timestamp,
+    ) -> Result<Listing, LoadError> {
+        for name in listing.take_obsolete(horizon, now) {
+            self.manifests.store().delete_named(&name).await?;
+        }
+        Ok(listing)
+    }
+
+    async fn write(&self, entry: Entry, keys: &[StoredKey]) -> Result<(), LoadError> {
+        let era = self.era().await?;
+        let (name, store) = (entry.name(era), self.manifests.store());
+        Ok(store.put_named(&name, encode(era, keys)).await?)
+    }
+
+    async fn read(&self, entry: Entry) -> Result<Vec<StoredKey>, LoadError> {
+        let name = entry.name(self.era().await?);
+        let bytes = self.manifests.store().get_named(&name).await?;
+        Ok(decode(&bytes).map_err(|problem| StorageError::damaged(&name, problem))?)
+    }
+}
+
+fn encode(era: u64, keys: &[StoredKey]) -> Bytes {
+    let keys = keys.iter().map(|(key, value)| wire::Key {
+        key: key.clone(),
+        revision: 0,
+        value: value.clone(),
+    });
+    let message = wire::Keys {
+        era,
+        keys: keys.collect(),
+        ..wire::Keys::default()
+    };
+    envelope::seal(MAGIC, FORMAT_VERSION, &message.encode_to_vec())
+}
+
+fn decode(bytes: &Bytes) -> Result<Vec<StoredKey>, String> {
+    let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes)?;
+    let message = wire::Keys::decode(payload).map_err(|e| e.to_string())?;
+    Ok(message.keys.into_iter().map(|k| (k.key, k.value)).collect())
+}

@@ -1,0 +1,205 @@
+//! The names of the history's objects, and which of them may be deleted.
+//!
+//! ```text
+//! history/<era>/<timestamp>.base             a base of all collections
+//! history/<era>/<timestamp>.base.<id>        a base of one collection
+//! history/<era>/<timestamp>.collection.<id>  a collection before a change
+//! history/<era>/<timestamp>.database.<id>    a database before a change
+//! ```
+//!
+//! Eras have 10 digits and timestamps 20, so that names sort as they count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_types::{CollectionId, DatabaseId, Timestamp};
+
+/// The folder of all of them.
+pub(super) const FOLDER: &str = "history";
+
+const MINUTE_MS: u64 = 60_000;
+/// Of the bases that are older than one of these periods, the last of each such period stays.
+const THINNING_MS: [u64; 2] = [60 * MINUTE_MS, 10 * MINUTE_MS];
+
+/// What a change is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// A database.
+    Database(DatabaseId),
+    /// A collection.
+    Collection(CollectionId),
+}
+
+/// What an object contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// A base of this collection, or of all.
+    Base(Option<CollectionId>),
+    /// A definition before a change.
+    Change(Subject),
+}
+
+/// An object of the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Entry {
+    /// Its timestamp.
+    pub ts: Timestamp,
+    /// What it contains.
+    pub kind: Kind,
+}
+
+impl Entry {
+    pub(super) fn name(self, era: u64) -> String {
+        let kind = match self.kind {
+            Kind::Base(None) => "base".to_owned(),
+            Kind::Base(Some(id)) => format!("base.{}", id.0),
+            Kind::Change(Subject::Collection(id)) => format!("collection.{}", id.0),
+            Kind::Change(Subject::Database(id)) => format!("database.{}", id.0),
+        };
+        format!("{FOLDER}/{era:010}/{:020}.{kind}", self.ts.0)
+    }
+
+    /// The era and the entry of a name.
+    fn parse(name: &str) -> Option<(u64, Self)> {
+        let rest = name.strip_prefix(FOLDER)?.strip_prefix('/')?;
+        let (era, file) = rest.split_once('/')?;
+        let parts: Vec<&str> = file.splitn(3, '.').collect();
+        let kind = match parts[1..] {
+            ["base"] => Kind::Base(None),
+            ["base", id] => Kind::Base(Some(CollectionId(id.parse().ok()?))),
+            ["collection", id] => Kind::Change(Subject::Collection(CollectionId(id.parse().ok()?))),
+            ["database", id] => Kind::Change(Subject::Database(DatabaseId(id.parse().ok()?))),
+            _ => return None,
+        };
+        let (era, ts) = (era.parse().ok()?, Timestamp(parts[0].parse().ok()?));
+        let entry = Self { ts, kind };
+        // Only one spelling is valid.
+        (entry.name(era) == name).then_some((era, entry))
+    }
+}
+
+/// The objects of the history, as one listing found them.
+#[derive(Clone, Debug)]
+pub struct Listing {
+    era: u64,
+    /// The timestamps of each kind, from the oldest base of all collections on. No set is empty.
+    entries: BTreeMap<Kind, BTreeSet<Timestamp>>,
+    /// Names from before that base, and of earlier eras.
+    stale: Vec<String>,
+    newest: Timestamp,
+}
+
+impl Listing {
+    pub(super) fn new(era: u64, names: Vec<String>) -> Self {
+        let mut listing = Self {
+            era,
+            entries: BTreeMap::new(),
+            stale: Vec::new(),
+            newest: Timestamp::ZERO,
+        };
+        for name in names {
+            match Entry::parse(&name) {
+                Some((of, _)) if of < era => listing.stale.push(name),
+                Some((of, Entry { ts, kind })) if of == era => {
+                    listing.entries.entry(kind).or_default().insert(ts);
+                    listing.newest = listing.newest.max(ts);
+                }
+                _ => {}
+            }
+        }
+        listing.forget_stale();
+        listing
+    }
+
+    /// The highest timestamp of an object.
+    #[must_use]
+    pub fn newest(&self) -> Timestamp {
+        self.newest
+    }
+
+    /// The base with which the history begins.
+    #[must_use]
+    pub fn oldest_base(&self) -> Option<Entry> {
+        self.of_kind(Kind::Base(None)).next()
+    }
+
+    /// All bases.
+    pub fn bases(&self) -> impl Iterator<Item = Entry> {
+        let kinds = self.entries.keys().copied();
+        let kinds = kinds.filter(|kind| matches!(kind, Kind::Base(_)));
+        kinds.flat_map(|kind| self.of_kind(kind))
+    }
+
+    /// The bases up to `until` from which a collection can be replayed, the newest first.
+    #[must_use]
+    pub fn bases_of(&self, id: CollectionId, until: Timestamp) -> Vec<Entry> {
+        let (all, own) = (Kind::Base(None), Kind::Base(Some(id)));
+        let bases = self.of_kind(all).chain(self.of_kind(own));
+        let mut bases: Vec<Entry> = bases.filter(|base| base.ts <= until).collect();
+        bases.sort_unstable_by(|a, b| b.cmp(a));
+        bases
+    }
+
+    /// Everything that has changed, with the timestamp of its last change.
+    pub fn changed(&self) -> impl Iterator<Item = (Subject, Timestamp)> {
+        self.entries.iter().filter_map(|(kind, all)| match kind {
+            Kind::Change(subject) => Some((*subject, *all.last()?)),
+            Kind::Base(_) => None,
+        })
+    }
+
+    /// The timestamps of the changes after `after`, in order.
+    pub fn changes(&self, of: Subject, after: Timestamp) -> impl Iterator<Item = Timestamp> {
+        let all = self.of_kind(Kind::Change(of)).map(|change| change.ts);
+        all.filter(move |ts| *ts > after)
+    }
+
+    /// Removes what [`super::History::prune`] deletes, and returns the names. Bases of all
+    /// collections come first, in order, so the deletion may stop anywhere.
+    pub(super) fn take_obsolete(
+        &mut self,
+        horizon: Option<Timestamp>,
+        now: Timestamp,
+    ) -> Vec<String> {
+        let kind = Kind::Base(None);
+        let all = self.entries.remove(&kind).unwrap_or_default();
+        let kept = horizon.map_or_else(BTreeSet::new, |horizon| thinned(&all, horizon, now));
+        let gone = all.difference(&kept).map(|&ts| Entry { ts, kind });
+        let mut names: Vec<String> = gone.map(|base| base.name(self.era)).collect();
+        self.entries.insert(kind, kept);
+        self.forget_stale();
+        names.append(&mut self.stale);
+        names
+    }
+
+    fn of_kind(&self, kind: Kind) -> impl Iterator<Item = Entry> {
+        let all = self.entries.get(&kind).into_iter().flatten();
+        all.map(move |&ts| Entry { ts, kind })
+    }
+
+    fn forget_stale(&mut self) {
+        let begin = self.oldest_base().map_or(Timestamp::MAX, |base| base.ts);
+        self.entries.retain(|&kind, all| {
+            let kept = all.split_off(&begin);
+            let stale = std::mem::replace(all, kept).into_iter();
+            self.stale
+                .extend(stale.map(|ts| Entry { ts, kind }.name(self.era)));
+            !all.is_empty()
+        });
+    }
+}
+
+/// The bases that stay: the one that a replay to `horizon` starts from, and fewer of the later ones
+/// the older they are.
+fn thinned(all: &BTreeSet<Timestamp>, horizon: Timestamp, now: Timestamp) -> BTreeSet<Timestamp> {
+    let Some(&first) = all.range(..=horizon).next_back().or(all.first()) else {
+        return BTreeSet::new();
+    };
+    let is_spare = |ts: Timestamp| {
+        let age = now.unix_ms().saturating_sub(ts.unix_ms());
+        let period = THINNING_MS.into_iter().find(|period| age > *period);
+        let both = period.zip(all.range(ts.next()..).next());
+        both.is_some_and(|(period, next)| ts.unix_ms() / period == next.unix_ms() / period)
+    };
+    let later = all.range(first..).copied();
+    later.filter(|&ts| ts == first || !is_spare(ts)).collect()
+}
