@@ -52,7 +52,7 @@ def test_a_backup_goes_on_after_the_server_was_killed_and_copies_nothing_twice(s
 
 def test_a_backup_in_the_own_store_keeps_what_it_names(start_server):
     impatient = {"HOLDFAST_COORDINATOR__GC_GRACE": "2s", "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms"}
-    server = start_server(env=impatient)
+    server = start_server(env=impatient | {"HOLDFAST_RECOVERY__WINDOW": "0s"})
     operator = Operator(server, None)
     store(server.uri)
     objects = server.data_dir / "objects"

@@ -145,28 +145,39 @@ def test_the_past_is_read_by_its_name_and_never_written(client, books):
     assert numbers(client, books) == AFTER
 
 
-def test_a_moment_that_is_not_known_is_refused_by_name(client, operator, books):
-    def check(when: str, why: str) -> None:
-        with pytest.raises(RuntimeError, match=f"{books} can't be read as it was at .*{why}"):
-            operator.run("restore", "collection", books, "--at", when)
-        with refused(PARAMETER, why):
-            numbers(client, f"{books}@{when}")
+@pytest.mark.process
+class TestWithoutARecoveryWindow:
+    @pytest.fixture
+    def server(self, start_server):
+        return start_server(env={"HOLDFAST_RECOVERY__WINDOW": "0s"})
 
-    check("2020-01-01T00:00:00Z", "created")
-    with pytest.raises(RuntimeError, match="created"):
-        operator.run("branch", books, f"{books}_test", "--at", "3 hours ago")
-    with pytest.raises(RuntimeError, match="in the future"):
-        operator.run("restore", "collection", books, "--at", "2999-01-01T00:00:00Z")
-    client.create_partition(books, "p")
-    client.release_partitions(books, "p")
-    for change, why in [
-        (lambda: client.drop_partition(books, "p"), "partition was dropped"),
-        (lambda: client.add_collection_field(books, "more", DataType.INT64, nullable=True), "schema"),
-        (lambda: client.truncate_collection(books), "truncated"),
-    ]:
-        then = moment()
-        change()
-        check(then, why)
+    @pytest.fixture
+    def client(self, server):
+        with closing(MilvusClient(server.uri)) as client:
+            yield client
+
+    def test_a_moment_that_is_not_known_is_refused_by_name(self, client, operator, books):
+        def check(when: str, why: str) -> None:
+            with pytest.raises(RuntimeError, match=f"{books} can't be read as it was at .*{why}"):
+                operator.run("restore", "collection", books, "--at", when)
+            with refused(PARAMETER, why):
+                numbers(client, f"{books}@{when}")
+
+        check("2020-01-01T00:00:00Z", "created")
+        with pytest.raises(RuntimeError, match="created"):
+            operator.run("branch", books, f"{books}_test", "--at", "3 hours ago")
+        with pytest.raises(RuntimeError, match="in the future"):
+            operator.run("restore", "collection", books, "--at", "2999-01-01T00:00:00Z")
+        client.create_partition(books, "p")
+        client.release_partitions(books, "p")
+        for change, why in [
+            (lambda: client.drop_partition(books, "p"), "partition was dropped"),
+            (lambda: client.add_collection_field(books, "more", DataType.INT64, nullable=True), "schema"),
+            (lambda: client.truncate_collection(books), "truncated"),
+        ]:
+            then = moment()
+            change()
+            check(then, why)
 
 
 @pytest.mark.process
@@ -174,6 +185,7 @@ def test_a_branch_shares_files_and_outlives_its_parent_and_the_metadata(start_se
     env = {
         "HOLDFAST_COORDINATOR__GC_GRACE": "2s",
         "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms",
+        "HOLDFAST_RECOVERY__WINDOW": "0s",
         "HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1",
     }
     server = start_server(env=env)

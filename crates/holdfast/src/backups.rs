@@ -21,7 +21,8 @@ use holdfast_types::backup::{
 };
 
 use crate::cli::{
-    BackupCommand, BranchFlags, LocalFlags, RemoteFlags, RestoreCommand, Source, split_collection,
+    BackupCommand, BranchFlags, HistoryFlags, LocalFlags, RemoteFlags, RestoreCommand, Source,
+    split_collection,
 };
 
 /// Time between two updates of the progress of a task that runs in this process.
@@ -115,6 +116,28 @@ pub(crate) async fn restore(
                 is_dry_run: dry_run,
             })
         }
+        RestoreCommand::Dropped {
+            collection,
+            partition,
+            database,
+            to,
+        } => {
+            let (to_database, to_collection) = match (&database, to.as_deref()) {
+                (None, Some(to)) => {
+                    let (database, name) = split_collection(to);
+                    (database, Some(name))
+                }
+                (_, to) => (to, None),
+            };
+            BackupTask::RestoreDropped {
+                scope: collection
+                    .or(database)
+                    .context("name a collection, or a --database")?,
+                partition,
+                to_database: to_database.map(str::to_owned),
+                to_collection: to_collection.map(str::to_owned),
+            }
+        }
         RestoreCommand::Undo { collection } => {
             let (database, collection) = one_collection(collection)?;
             BackupTask::Undo {
@@ -122,6 +145,20 @@ pub(crate) async fn restore(
                 collection,
             }
         }
+    };
+    run(flags, None, task).await
+}
+
+/// Runs `holdfast history`. Returns its output.
+pub(crate) async fn history(
+    flags: &RemoteFlags,
+    history: HistoryFlags,
+) -> anyhow::Result<(String, anyhow::Result<()>)> {
+    let (database, collection) = one_collection(history.collection)?;
+    let task = BackupTask::History {
+        database,
+        collection,
+        deletes_since: history.deletes_since,
     };
     run(flags, None, task).await
 }

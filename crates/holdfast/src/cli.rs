@@ -17,7 +17,7 @@ use holdfast_settings::Sources;
 use crate::VERSION;
 
 pub(crate) use backups::{
-    BackupCommand, BootstrapFlags, BranchFlags, CreateFlags, LocalFlags, RemoteFlags,
+    BackupCommand, BootstrapFlags, BranchFlags, CreateFlags, HistoryFlags, LocalFlags, RemoteFlags,
     RestoreCommand, Source, parse_backup, parse_time, split_collection,
 };
 
@@ -70,6 +70,13 @@ pub(crate) enum Command {
         server: RemoteFlags,
         #[command(subcommand)]
         command: RestoreCommand,
+    },
+    /// Show to which moments a collection can be restored, and what happened to it when.
+    History {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(flatten)]
+        history: HistoryFlags,
     },
     /// Make a writable copy of a collection, which shares its files and outlives it.
     Branch {

@@ -118,6 +118,7 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Export { server, export } => {
             print(&runtime(None)?.block_on(export::run(&server, export))?)
         }
+        cli::Command::History { server, history } => answer(backups::history(&server, history)),
         cli::Command::Jobs { server, command } => {
             print(&runtime(None)?.block_on(jobs::run(&server, command.unwrap_or_default()))?)
         }

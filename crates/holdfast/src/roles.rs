@@ -223,6 +223,7 @@ impl Process<'_> {
             locations: Arc::new(config.locations()),
             access: Arc::clone(self.gate.access()),
             release: VERSION.to_owned(),
+            recovery: config.recovery.clone(),
         };
         let options = config.coordinator.clone();
         let mut only_coordinator = None;

@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use holdfast_meta::DEFAULT_DATABASE;
-use holdfast_types::backup::{
-    BackupProgress, BackupReport, BackupSummary, BackupTask, Logins, RestoreRows,
-    RestoredCollection, RestoredRows,
+use holdfast_types::{
+    Timestamp,
+    backup::{
+        BackupProgress, BackupReport, BackupSummary, BackupTask, History, HistoryEvent, Logins,
+        RestoreRows, RestoredCollection, RestoredRows,
+    },
 };
 use serde_json::json;
 
@@ -93,9 +96,13 @@ pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupPr
             backup.name,
             size(progress.bytes_done)
         ),
-        BackupTask::Restore(_)
-        | BackupTask::RestoreSnapshot(_)
-        | BackupTask::RestoreDropped { .. } => report.restored.iter().map(restored).collect(),
+        BackupTask::Restore(_) | BackupTask::RestoreSnapshot(_) => {
+            report.restored.iter().map(restored).collect()
+        }
+        BackupTask::RestoreDropped { .. } if report.restored.is_empty() => {
+            "the database is restored, without any collection\n".to_owned()
+        }
+        BackupTask::RestoreDropped { .. } => report.restored.iter().map(restored).collect(),
         BackupTask::RestoreAt(restore) => {
             let at = restore.at.to_utc();
             match report.restored.iter().map(restored).collect::<String>() {
@@ -122,7 +129,15 @@ pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupPr
             report.restored.iter().map(line).collect()
         }
         BackupTask::RestoreRows(restore) => restored_rows(restore, report.rows.unwrap_or_default()),
-        BackupTask::CreateSnapshot(_) | BackupTask::History { .. } => String::new(),
+        BackupTask::CreateSnapshot(_) => String::new(),
+        BackupTask::History {
+            database,
+            collection,
+            ..
+        } => {
+            let shown = |found| history(&format!("{database}.{collection}"), found);
+            report.history.iter().map(shown).collect()
+        }
         BackupTask::Undo { .. } => report
             .restored
             .iter()
@@ -190,6 +205,22 @@ fn restored_rows(restore: &RestoreRows, rows: RestoredRows) -> String {
         restore.collection,
         restore.at.to_utc()
     )
+}
+
+fn history(name: &str, History { from, to, events }: &History) -> String {
+    let (from, to) = (from.to_utc(), to.to_utc());
+    let mut text = format!("{name} can be restored to any moment from {from} to {to}\n\n");
+    let mut table = Table::new(&["TIME", "WHAT HAPPENED", "JUST BEFORE, FOR --at"]);
+    for event in events {
+        table.row([event.ts.to_utc(), event.what.clone(), just_before(event)]);
+    }
+    table.print(&mut text, "nothing was dropped, altered or deleted");
+    text
+}
+
+/// The last time whose whole millisecond is before an event.
+fn just_before(event: &HistoryEvent) -> String {
+    Timestamp::from_unix_ms(event.ts.unix_ms().saturating_sub(1)).to_utc()
 }
 
 fn described(backup: &BackupSummary) -> String {
@@ -282,6 +313,13 @@ pub(crate) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
             "collections": collections.collect::<Vec<_>>(), "users": users, "logins": logins,
         })
     });
+    let history = report.history.as_ref().map(|History { from, to, events }| {
+        let event = |event: &HistoryEvent| {
+            json!({ "time": event.ts.to_utc(), "what": event.what, "restore_at": just_before(event) })
+        };
+        let events: Vec<_> = events.iter().map(event).collect();
+        json!({ "from": from.to_utc(), "to": to.to_utc(), "events": events })
+    });
     let restored = report.restored.iter().map(|c| {
         json!({ "database": c.database, "name": c.name, "rows": c.rows, "previous": c.previous })
     });
@@ -291,6 +329,7 @@ pub(crate) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
         "restored": restored.collect::<Vec<_>>(),
         "rows": rows,
         "damage": report.damage,
+        "history": history,
         "notes": report.notes,
         "bytes": progress.bytes,
         "bytes_copied": progress.bytes_copied,

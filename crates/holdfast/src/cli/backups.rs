@@ -209,6 +209,22 @@ pub(crate) enum RestoreCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Bring back a collection, a partition or a database that was dropped within the recovery window.
+    Dropped {
+        /// The collection.
+        #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection, required_unless_present = "database")]
+        collection: Option<BackupScope>,
+        /// Only this partition of the collection was dropped.
+        #[arg(long, value_name = "NAME")]
+        partition: Option<String>,
+        /// Instead of one collection: this database, with all its dropped collections whose names are
+        /// free.
+        #[arg(long, value_name = "NAME", value_parser = parse_database, conflicts_with_all = ["collection", "partition"])]
+        database: Option<BackupScope>,
+        /// Restore it under this name.
+        #[arg(long = "as", value_name = "[DATABASE.]NAME")]
+        to: Option<String>,
+    },
     /// Bring back the collection that was replaced by a restore. The restored one is kept under
     /// another name.
     Undo {
@@ -245,6 +261,17 @@ pub(crate) struct BranchFlags {
     /// Begin with the rows of this moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) at: Option<Timestamp>,
+}
+
+/// What `holdfast history` takes.
+#[derive(Debug, Args)]
+pub(crate) struct HistoryFlags {
+    /// The collection, which may be dropped.
+    #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
+    pub(crate) collection: BackupScope,
+    /// Look for deletes from this time on. All writes since then are read for that.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "1 hour ago")]
+    pub(crate) deletes_since: Timestamp,
 }
 
 /// What `holdfast bootstrap` takes.

@@ -180,6 +180,8 @@ pub struct Config {
     pub import: holdfast_row_files::Options,
     /// The coordinator role.
     pub coordinator: holdfast_coordinator::Options,
+    /// The recovery window.
+    pub recovery: holdfast_coordinator::RecoveryOptions,
     /// The stream-node role.
     pub stream_node: holdfast_stream_node::Options,
     /// The query-node role.
@@ -228,6 +230,7 @@ impl Default for Config {
             models: holdfast_models::Options::default(),
             import: holdfast_row_files::Options::default(),
             coordinator: holdfast_coordinator::Options::default(),
+            recovery: holdfast_coordinator::RecoveryOptions::default(),
             stream_node: holdfast_stream_node::Options::default(),
             query_node: holdfast_query_node::Options::default(),
             worker: holdfast_worker::Options::default(),

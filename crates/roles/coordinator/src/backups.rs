@@ -34,10 +34,12 @@ mod users;
 use holdfast_backup::Progress;
 use holdfast_jobs::Claim;
 use holdfast_types::{
-    Code, Failure,
+    Failure,
     backup::{BackupReport, BackupTask},
 };
 
+use self::restore::Destination;
+pub(crate) use self::state::{PinnedState, Selection, select};
 pub use self::users::{restore_users, users_of};
 use crate::CoordinatorService;
 
@@ -86,10 +88,25 @@ impl CoordinatorService {
             BackupTask::RestoreSnapshot(restore) => {
                 Box::pin(self.restore_snapshot(restore, progress, claim)).await
             }
-            BackupTask::RestoreDropped { .. } | BackupTask::History { .. } => Err(Failure::new(
-                Code::Unsupported,
-                "this version of Holdfast keeps no history of collections: restore a backup",
-            )),
+            BackupTask::RestoreDropped {
+                scope,
+                partition,
+                to_database,
+                to_collection,
+            } => {
+                let (database, collection) = (to_database.as_deref(), to_collection.as_deref());
+                let to = Destination::of(Some(scope), database, collection)?;
+                let partition = partition.as_deref();
+                Box::pin(self.restore_dropped(scope, partition, to, progress, claim)).await
+            }
+            BackupTask::History {
+                database,
+                collection,
+                deletes_since,
+            } => {
+                progress.enter("reading the history");
+                Box::pin(self.history(database, collection, *deletes_since)).await
+            }
         }
     }
 

@@ -33,6 +33,7 @@
 //! | `gc`           | the loop that deletes unreachable objects                         |
 //! | `jobs`         | tasks about backups and requested compactions, as durable jobs    |
 //! | `backups`      | making backups, and restoring from them                           |
+//! | `window`       | the recovery window: the state of collections at any moment of it |
 //!
 //! **Invariant:** only the catalog says what exists; manifests follow it.
 
@@ -63,8 +64,10 @@ mod relocate;
 pub mod service;
 #[cfg(test)]
 mod tests;
+mod window;
 mod worklist;
 
 pub use backups::{restore_users, users_of};
 pub use options::Options;
 pub use service::{Components, CoordinatorService};
+pub use window::RecoveryOptions;

@@ -9,13 +9,23 @@ use holdfast_jobs::Executor;
 use holdfast_meta::{Catalog, CollectionMeta};
 use holdfast_node_api::{QueryNode, StreamNode, Worker, coordinator::CollectionName};
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
-use holdfast_storage::{Manifest, Manifests, Store, gc::Pins};
+use holdfast_storage::{
+    Manifest, Manifests, Store,
+    gc::{Collector, Pins},
+};
 use holdfast_types::{
     ChannelId, CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp, backup::BackupJob,
 };
 use parking_lot::Mutex;
 
-use crate::{compactions::Compactions, failures::Failures, options::Options, worklist::Worklist};
+use crate::{
+    compactions::Compactions,
+    failures::Failures,
+    gc,
+    options::Options,
+    window::{RecoveryOptions, Window},
+    worklist::Worklist,
+};
 
 /// How long the reading of a manifest waits for an object store that is down.
 const MANIFEST_WAIT: Duration = Duration::from_secs(1);
@@ -49,6 +59,8 @@ pub struct Components {
     pub access: Arc<Access>,
     /// The version of this program.
     pub release: String,
+    /// How far back collections can be restored.
+    pub recovery: RecoveryOptions,
 }
 
 /// The coordinator: answers DDL calls, and schedules jobs.
@@ -72,6 +84,8 @@ pub struct CoordinatorService {
     pub(crate) compactions: Mutex<Compactions>,
     /// Objects that are needed although no manifest lists them.
     pub(crate) pins: Pins,
+    pub(crate) collector: tokio::sync::Mutex<Collector>,
+    pub(crate) window: Window,
     /// The last answers to reads about backups, the newest first.
     pub(crate) backup_reads: Mutex<VecDeque<BackupJob>>,
     /// Held while a task about backups is started, so that the same one is not started twice.
@@ -104,8 +118,10 @@ impl CoordinatorService {
         for meta in parts.catalog.snapshot().collections() {
             hlc.observe(meta.updated);
         }
+        hlc.observe(parts.catalog.snapshot().last_change());
         let (min, max) = (options.retry_min, options.retry_max);
         let pins = Pins::default();
+        let collector = gc::collector(&options, Arc::clone(&parts.manifests), pins.clone());
         let service = Arc::new(Self {
             hlc,
             load_lock: tokio::sync::Mutex::default(),
@@ -120,12 +136,16 @@ impl CoordinatorService {
             start_lock: tokio::sync::Mutex::default(),
             own_backups: OwnBackups::new(Arc::clone(&parts.store), pins.clone()),
             pins,
+            collector: tokio::sync::Mutex::new(collector),
+            window: Window::new(Arc::clone(&parts.manifests)),
             restore_lock: tokio::sync::Mutex::default(),
             branch_lock: tokio::sync::RwLock::default(),
             snapshot_lock: tokio::sync::RwLock::default(),
             parts,
             options,
         });
+        let recorder = Arc::downgrade(&service);
+        service.parts.catalog.set_recorder(recorder);
         service.reconcile_work.wake();
         Ok(service)
     }
@@ -156,6 +176,7 @@ impl CoordinatorService {
             self.merge_segments(&shutdown),
             self.run_reconciliation(&shutdown),
             self.delete_unreachable_objects(&shutdown),
+            self.write_bases(&shutdown),
             self.follow_manifests(&shutdown),
             stop.run_until_cancelled(self.remove_remains()),
             self.run_schedules(&shutdown),

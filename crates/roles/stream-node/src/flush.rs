@@ -33,6 +33,9 @@ use crate::{
 /// Pause after the first failed flush.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 
+/// Shards that are flushed for their age in one round, so that full ones do not wait for thousands.
+const AGED_MAX: usize = 4;
+
 /// Writes new rows to the object store.
 pub(crate) struct Flusher {
     pub(crate) channel: Arc<Channel>,
@@ -224,6 +227,11 @@ impl Flusher {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut pause = RETRY_MIN;
         let mut not_before = Duration::ZERO;
+        // The end of the log is noted twice within the age, so records up to the note before the last
+        // are old enough.
+        let half_age = self.channel.node.options.unflushed_age_max / 2;
+        let (mut noted_at, mut noted) = (self.clock().monotonic(), self.channel.applied().lsn);
+        let mut aged = Lsn(0);
         loop {
             tokio::select! {
                 () = shutdown.triggered() => return,
@@ -233,7 +241,19 @@ impl Flusher {
             if self.clock().monotonic() < not_before {
                 continue;
             }
-            for id in self.shards_to_flush() {
+            if self.clock().monotonic().saturating_sub(noted_at) >= half_age {
+                noted_at = self.clock().monotonic();
+                aged = std::mem::replace(&mut noted, self.channel.applied().lsn);
+            }
+            let mut due = self.shards_to_flush();
+            due.extend(
+                self.channel
+                    .state
+                    .unflushed_upto(aged)
+                    .into_iter()
+                    .take(AGED_MAX),
+            );
+            for id in due {
                 let Some(shard) = self.channel.state.shard(id) else {
                     continue;
                 };

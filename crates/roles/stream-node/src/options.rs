@@ -13,6 +13,10 @@ pub struct Options {
     /// A shard is flushed when the log has grown by this many bytes since the first row that is not
     /// flushed. This limits how much a restart has to replay.
     pub replay_bytes_max: u64,
+    /// A shard is flushed at about this age of its oldest row that is not flushed, or earlier. Until
+    /// then the archive must keep the log from that row on, and a restore replays it.
+    #[serde(with = "humantime_serde")]
+    pub unflushed_age_max: Duration,
     /// How long a flushed segment still answers reads of older manifest versions, counted from the
     /// flush and from the last such read. Also how long the log is kept after a flush made it
     /// unnecessary.
@@ -47,6 +51,7 @@ impl Default for Options {
         Self {
             segment_bytes_max: 512 << 20,
             replay_bytes_max: 512 << 20,
+            unflushed_age_max: Duration::from_secs(3_600),
             linger: Duration::from_secs(5),
             maintenance_period: Duration::from_millis(500),
             memory_wait_max: Duration::from_secs(2),

@@ -164,6 +164,8 @@ pub struct Rig {
 pub struct Nodes {
     /// The collections.
     pub catalog: Arc<Catalog>,
+    /// The catalogs of the standbys, which follow it.
+    pub standby_catalogs: Vec<Arc<Catalog>>,
     /// The log.
     pub wal: Arc<FailingLog>,
     /// Injects faults into the object store.
@@ -294,6 +296,7 @@ impl Rig {
         .await
         .expect("the stream-node opens");
         let mut fleet = vec![Arc::new(streams)];
+        let mut standby_catalogs = Vec::new();
         for n in 0..self.settings.standbys {
             // Like another process: it shares only the stores.
             let catalog = Catalog::open(Arc::clone(&meta), now).await;
@@ -306,6 +309,7 @@ impl Rig {
                 budget: MemoryBudget::new(self.settings.budget),
                 ..components.clone()
             };
+            standby_catalogs.push(Arc::clone(&components.catalog));
             let name = format!("standby-{n}");
             let standby =
                 StreamNodeService::new(&name, &self.settings.stream, &components, &shutdown);
@@ -348,6 +352,7 @@ impl Rig {
             .expect("the collection exists");
         self.nodes = Some(Nodes {
             catalog,
+            standby_catalogs,
             wal,
             faulty,
             meta: Arc::clone(&self.meta),

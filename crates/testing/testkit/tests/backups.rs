@@ -129,6 +129,9 @@ impl World {
                 .await
                 .unwrap(),
             release: "test".to_owned(),
+            recovery: holdfast_coordinator::RecoveryOptions {
+                window: std::time::Duration::ZERO,
+            },
         };
         let options = holdfast_coordinator::Options::default();
         let opened = CoordinatorService::open(options, components).await;

@@ -319,6 +319,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
             "holdfast-backup",
             "holdfast-access",
             "holdfast-jobs",
+            "holdfast-wal",
             "holdfast-scan",
             "holdfast-node-api",
         ],

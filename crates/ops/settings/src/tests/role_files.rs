@@ -38,6 +38,7 @@ const TABLES: &[Table] = tables! {
     "models" "api/models/src/options.rs" Options,
     "import" "api/row-files/src/options.rs" Options,
     "coordinator" "roles/coordinator/src/options.rs" Options,
+    "recovery" "roles/coordinator/src/window.rs" RecoveryOptions,
     "stream_node" "roles/stream-node/src/options.rs" Options,
     "query_node" "roles/query-node/src/options.rs" Options,
     "worker" "roles/worker/src/options.rs" Options,
@@ -84,7 +85,7 @@ const ROLE_FILES: [RoleFile; 6] = [
     },
     RoleFile {
         name: "coordinator",
-        tables: &["coordinator", "models", "import", "worker"],
+        tables: &["coordinator", "recovery", "models", "import", "worker"],
         excluded_prefixes: &[NO_LOG_NODE, NO_PUBLIC, NO_DELAY, "weight"],
     },
     RoleFile {

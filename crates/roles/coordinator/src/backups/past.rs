@@ -2,7 +2,7 @@
 
 use holdfast_backup::{BackedUpState, Progress};
 use holdfast_jobs::Claim;
-use holdfast_meta::{CollectionMeta, FormatLevel, NameOf, check_name};
+use holdfast_meta::{CatalogSnapshot, CollectionMeta, FormatLevel, NameOf, check_name};
 use holdfast_types::{
     Code, Failure, Timestamp,
     backup::{BackupReport, BackupScope, RestoreAt},
@@ -20,7 +20,7 @@ impl CoordinatorService {
     /// is no scope. Its objects are in the server's own store.
     ///
     /// # Errors
-    /// `InvalidArgument` for a moment of which that is not known; otherwise as [`Self::state_now`].
+    /// `InvalidArgument` for a moment in the future; otherwise as [`Self::state_in_window`].
     pub(super) async fn state_at(
         &self,
         scopes: &[BackupScope],
@@ -28,13 +28,11 @@ impl CoordinatorService {
     ) -> Result<PinnedState, Failure> {
         let snapshot = self.parts.catalog.snapshot();
         snapshot.require_level(FormatLevel::V2, "going back to a moment")?;
-        let exporting = Box::pin(self.live_state_at(scopes, at));
+        let exporting = Box::pin(self.try_state_at(scopes, at));
         self.parts.store.unless_down(STORE_WAIT, exporting).await
     }
 
-    /// Serves a moment from what the collections consist of at present: their definitions, if those
-    /// held then, and the changed and deleted rows that merges have not dropped yet.
-    async fn live_state_at(
+    async fn try_state_at(
         &self,
         scopes: &[BackupScope],
         at: Timestamp,
@@ -48,7 +46,33 @@ impl CoordinatorService {
             )));
         }
         let at = at.min(now);
-        let mut selection = select(&snapshot, scopes)?;
+        let outside = match Box::pin(self.state_in_window(scopes, at)).await {
+            Err(failure) if failure.code == Code::SnapshotTooOld => failure,
+            state => return state,
+        };
+        // The last minutes need no window, but only a window knows what was dropped.
+        let retained = self
+            .parts
+            .clock
+            .unix_ms_ago(self.options.dead_rows_retention);
+        let is_one = matches!(scopes, [BackupScope::Collection { .. }]);
+        let is_recent = is_one && at.unix_ms() >= retained;
+        if !is_recent && !self.parts.recovery.window.is_zero() {
+            return Err(outside);
+        }
+        let live = self.live_state_at(&snapshot, scopes, at).await;
+        live.map_err(|failure| failure.within(outside))
+    }
+
+    /// Serves a moment from what the collections consist of at present: their definitions, if those
+    /// held then, and the changed and deleted rows that merges have not dropped yet.
+    async fn live_state_at(
+        &self,
+        snapshot: &CatalogSnapshot,
+        scopes: &[BackupScope],
+        at: Timestamp,
+    ) -> Result<PinnedState, Failure> {
+        let mut selection = select(snapshot, scopes)?;
         if !scopes
             .iter()
             .any(|scope| matches!(scope, BackupScope::Collection { .. }))
@@ -99,14 +123,69 @@ impl CoordinatorService {
         Ok(report)
     }
 
+    /// Brings back a dropped database or collection, or a partition of one that exists.
+    pub(super) async fn restore_dropped(
+        &self,
+        scope: &BackupScope,
+        partition: Option<&str>,
+        to: Destination<'_>,
+        progress: &Progress,
+        claim: &Claim,
+    ) -> Result<BackupReport, Failure> {
+        let before = self.published_before(claim).await?;
+        if before.is_all {
+            return Ok(before.report);
+        }
+        progress.enter("reading the state");
+        let reading = Box::pin(async {
+            match (scope, partition) {
+                (
+                    BackupScope::Collection {
+                        database,
+                        collection,
+                    },
+                    Some(partition),
+                ) => {
+                    self.state_with_partition(database, collection, partition)
+                        .await
+                }
+                (
+                    BackupScope::Collection {
+                        database,
+                        collection,
+                    },
+                    None,
+                ) => {
+                    let name = to.name_of(database, collection);
+                    if self.resolve(&name).is_ok() {
+                        return Err(Failure::invalid(format!(
+                            "the name {} is taken in database {}: restore the dropped collection --as another name",
+                            name.collection, name.database
+                        )));
+                    }
+                    self.dropped_state(scope).await
+                }
+                (BackupScope::Database(_), None) => self.dropped_state(scope).await,
+                (BackupScope::Database(_), Some(_)) => Err(Failure::invalid(
+                    "a partition belongs to a collection: name that",
+                )),
+            }
+        });
+        let pinned = self.parts.store.unless_down(STORE_WAIT, reading).await?;
+        self.restore_state(&pinned, to, before, progress, claim)
+            .await
+    }
+
     /// Says what a restore of several collections leaves out.
     fn about_others(&self, scope: Option<&BackupScope>, state: &BackedUpState) -> Vec<String> {
         if matches!(scope, Some(BackupScope::Collection { .. })) {
             return Vec::new();
         }
         let snapshot = self.parts.catalog.snapshot();
-        let mut notes =
-            vec!["collections that were dropped since then are not restored".to_owned()];
+        let mut notes = Vec::new();
+        if self.parts.recovery.window.is_zero() {
+            notes.push("without a recovery window, collections that were dropped since then are not restored".to_owned());
+        }
         for meta in snapshot
             .collections()
             .filter(|meta| meta.created > state.ts)

@@ -45,9 +45,9 @@ impl PinnedState {
 }
 
 /// What a backup has to contain.
-pub(super) struct Selection {
-    pub(super) databases: Vec<Arc<DatabaseMeta>>,
-    pub(super) collections: Vec<Arc<CollectionMeta>>,
+pub(crate) struct Selection {
+    pub(crate) databases: Vec<Arc<DatabaseMeta>>,
+    pub(crate) collections: Vec<Arc<CollectionMeta>>,
 }
 
 impl CoordinatorService {
@@ -98,7 +98,7 @@ impl CoordinatorService {
     }
 
     /// A timestamp after every write that was acknowledged, and the definitions at it.
-    pub(super) async fn present(&self) -> Result<(Arc<CatalogSnapshot>, Timestamp), Failure> {
+    pub(crate) async fn present(&self) -> Result<(Arc<CatalogSnapshot>, Timestamp), Failure> {
         let streams = &self.parts.streams;
         let channels = self.parts.channels.iter().copied();
         let points: Vec<_> = channels
@@ -157,7 +157,8 @@ impl CoordinatorService {
         }
     }
 
-    async fn export(
+    /// Has the owners of its shards export a collection whose definition held at `ts`.
+    pub(crate) async fn export(
         &self,
         meta: Arc<CollectionMeta>,
         ts: Timestamp,
@@ -206,7 +207,7 @@ impl CoordinatorService {
     }
 }
 
-pub(super) fn select(
+pub(crate) fn select(
     snapshot: &CatalogSnapshot,
     scopes: &[BackupScope],
 ) -> Result<Selection, Failure> {

@@ -141,6 +141,9 @@ impl CoordinatorService {
             let (mut meta, _) = restored.await?;
             // Without a time to live, its rows are those of the backup.
             meta.properties.remove(TTL);
+            // Otherwise each trial would keep its copy in the store for the whole window.
+            let window = (crate::window::WINDOW.to_owned(), "0s".to_owned());
+            meta.properties.extend([window]);
             meta.load = load;
             let mut report = BackupReport::default();
             self.publish(selected, meta, &mut report).await?;

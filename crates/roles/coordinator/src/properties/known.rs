@@ -13,6 +13,7 @@ use super::{
     DATABASE_RESOURCE_GROUPS, DESCRIPTION, INSERTED_KEYS, MMAP, TTL, WARMUP, check_bool, check_ttl,
     check_warmup, consistency, groups_of, replicas_of,
 };
+use crate::window::{WINDOW, parse_window};
 
 /// How Holdfast treats a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,7 @@ enum ValueKind {
     Consistency,
     Replicas,
     Groups,
+    Window,
 }
 
 use Support::{Applied, Stored, Unsupported};
@@ -58,6 +60,7 @@ const COLLECTION: &[(&str, Support)] = &[
     (AUTO_MERGE, Applied(ValueKind::Bool)),
     (COLLECTION_REPLICAS, Applied(ValueKind::Replicas)),
     (COLLECTION_RESOURCE_GROUPS, Applied(ValueKind::Groups)),
+    (WINDOW, Applied(ValueKind::Window)),
     (MMAP, Stored(ValueKind::Bool)),
     ("lazyload.enabled", Stored(ValueKind::Bool)),
     (WARMUP, Stored(ValueKind::Warmup)),
@@ -171,6 +174,7 @@ impl ValueKind {
             Self::Warmup => check_warmup(key, value),
             Self::Consistency => consistency(value).map(drop),
             Self::Replicas => replicas_of(key, value).map(drop),
+            Self::Window => parse_window(value).map(drop),
             Self::Groups => groups_of(key, value).map(drop),
         }
     }

@@ -16,7 +16,7 @@ use super::{
     fixtures,
     roles::{Calls, FakeQueryNode, FakeStreamNode, FakeWorker},
 };
-use crate::{Components, CoordinatorService, Options};
+use crate::{Components, CoordinatorService, Options, RecoveryOptions};
 
 pub(super) struct World {
     folder: tempfile::TempDir,
@@ -79,6 +79,9 @@ impl World {
                 .await
                 .unwrap(),
             release: "test".to_owned(),
+            recovery: RecoveryOptions {
+                window: Duration::ZERO,
+            },
         };
         let service = CoordinatorService::open(options.clone(), parts)
             .await

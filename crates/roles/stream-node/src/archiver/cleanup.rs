@@ -1,8 +1,8 @@
 //! Writes flush marks, and decides which part of the archive is still needed.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use holdfast_storage::archive::FlushMark;
+use holdfast_storage::{archive::FlushMark, history::History};
 use holdfast_types::{Failure, Lsn, Timestamp};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -54,7 +54,7 @@ impl Archiver {
         }
     }
 
-    /// One pass. It makes no request for a channel in which nothing has changed.
+    /// One pass. It writes nothing for a channel in which nothing has changed.
     pub(super) async fn clean_up(&self, last: &mut LastPass) -> Result<(), Failure> {
         let Some(archive) = self.archive.get() else {
             return Ok(());
@@ -90,13 +90,12 @@ impl Archiver {
     }
 }
 
-/// The position after which the archive must be kept. A restart needs the records after `checkpoint`.
-#[expect(
-    clippy::unused_async,
-    reason = "other needs than a restart's are read from a store"
-)]
-async fn needed_after(_channel: &Channel, checkpoint: Lsn) -> Result<Lsn, Failure> {
-    Ok(checkpoint)
+/// The position after which the archive must be kept. A restart needs the records after `checkpoint`,
+/// and the recovery window those after its oldest base.
+async fn needed_after(channel: &Channel, checkpoint: Lsn) -> Result<Lsn, Failure> {
+    let history = History::new(Arc::clone(&channel.node.components.manifests));
+    let for_window = history.archive_needed_after(channel.id).await?;
+    Ok(for_window.map_or(checkpoint, |lsn| lsn.min(checkpoint)))
 }
 
 /// What is flushed, as far as it is archived. `None` while a manifest can't be read.

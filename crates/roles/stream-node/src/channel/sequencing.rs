@@ -75,6 +75,9 @@ impl Channel {
     /// A request that was logged before gets the same answer again. If it is still under way, this
     /// waits for it.
     pub(super) async fn append(self: &Arc<Self>, mut write: NewWrite) -> Result<WriteAck, Failure> {
+        // Records are later than their definitions, whatever the coordinator's clock shows.
+        let changed = self.node.components.catalog.snapshot().last_change();
+        self.node.hlc.observe(changed);
         let keys = write.prepared.key_count();
         let answer = loop {
             let (reply, answer) = oneshot::channel();

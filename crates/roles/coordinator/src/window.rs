@@ -1,0 +1,102 @@
+//! The recovery window: any moment of it can be restored.
+//!
+//! The state of a collection at a moment is its definition then, the manifests of a base before it,
+//! and the archive from there on: a restart from an old state that stops at that moment.
+//!
+//! | module      | what it knows                                                   |
+//! |-------------|-----------------------------------------------------------------|
+//! | `recording` | when bases and changes are written, and their timestamps        |
+//! | `retention` | what garbage collection has to keep, and what it may forget     |
+//! | `moments`   | definitions and rows at a moment, and which moments are refused |
+//! | `replay`    | from a base through the archive to exported manifests           |
+//! | `records`   | reads the archive of a channel up to a timestamp                |
+//! | `dropped`   | dropped collections, partitions and databases                   |
+//! | `events`    | what happened to a collection, and when                         |
+
+mod dropped;
+mod events;
+mod moments;
+mod recording;
+mod records;
+mod replay;
+mod retention;
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use holdfast_meta::CollectionMeta;
+use holdfast_storage::{Manifests, gc::Pin, history::History};
+use holdfast_types::{CollectionId, Failure, Timestamp};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use self::recording::Written;
+use crate::CoordinatorService;
+
+/// Of a collection: its own recovery window.
+pub(crate) const WINDOW: &str = "recovery.window";
+/// Objects of the history that are read at the same time.
+const READS: usize = 16;
+
+/// Settings of recovery.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RecoveryOptions {
+    /// How far back any moment can be restored, and so how long deleted rows and dropped
+    /// collections stay in the object store. With `"0s"`, nothing is kept. The property
+    /// `recovery.window` of a collection takes precedence.
+    #[serde(with = "humantime_serde")]
+    pub window: Duration,
+}
+
+impl Default for RecoveryOptions {
+    fn default() -> Self {
+        Self {
+            window: Duration::from_secs(24 * 3_600),
+        }
+    }
+}
+
+/// The history, and what this coordinator knows about it.
+pub(crate) struct Window {
+    history: History,
+    /// Held while a base is read and gets its timestamp, and while a change is recorded.
+    written: tokio::sync::Mutex<Written>,
+    /// Keeps what the bases need.
+    roots: Mutex<Option<Pin>>,
+    /// The windows that dropped collections had.
+    dropped: Mutex<HashMap<CollectionId, Duration>>,
+}
+
+impl Window {
+    pub(crate) fn new(manifests: Arc<Manifests>) -> Self {
+        Self {
+            history: History::new(manifests),
+            written: tokio::sync::Mutex::default(),
+            roots: Mutex::default(),
+            dropped: Mutex::default(),
+        }
+    }
+}
+
+/// Parses the value of [`WINDOW`].
+pub(crate) fn parse_window(value: &str) -> Result<Duration, Failure> {
+    humantime_serde::re::humantime::parse_duration(value).map_err(|problem| {
+        Failure::invalid(format!(
+            "invalid {WINDOW} value: {value}, expected: a duration such as 7d, 12h or 0s ({problem})"
+        ))
+    })
+}
+
+impl CoordinatorService {
+    /// The window of a collection. A stored value that makes no sense counts as not set.
+    fn window_of(&self, meta: &CollectionMeta) -> Duration {
+        let own = meta.properties.get(WINDOW);
+        let own = own.and_then(|value| parse_window(value).ok());
+        own.unwrap_or(self.parts.recovery.window)
+    }
+
+    /// Where a window of this length begins now.
+    fn start_of_window(&self, window: Duration) -> Timestamp {
+        Timestamp::from_unix_ms(self.parts.clock.unix_ms_ago(window))
+    }
+}

@@ -1,0 +1,311 @@
+//! What happened to a collection within its window, and when.
+//!
+//! Changes of the definition are found by comparing it before and after, so one that was recorded and
+//! then failed shows nothing. Deletes and truncates are found in the archive.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use holdfast_meta::CollectionMeta;
+use holdfast_types::{
+    ChannelId, Code, Failure, PkList, Timestamp,
+    backup::{BackupReport, History, HistoryEvent},
+};
+use holdfast_wal::record::Record;
+
+use super::{
+    dropped::not_dropped,
+    moments::{Past, earlier},
+    records::decode,
+};
+use crate::CoordinatorService;
+
+/// So many runs of deletes are shown, the largest.
+const RUNS_MAX: usize = 20;
+/// Requests with at least this many keys are counted apart, so that a steady stream of small deletes
+/// does not hide them.
+const LARGE_KEYS: u64 = 100;
+/// The channels of a collection log a truncate within this time.
+const TRUNCATE_SPREAD: Duration = Duration::from_secs(60);
+
+/// Deletes without a pause of a whole second between them.
+#[derive(Clone, Copy)]
+struct Run {
+    first: Timestamp,
+    last: Timestamp,
+    keys: u64,
+}
+
+impl Run {
+    fn add(&mut self, other: Self) {
+        self.first = self.first.min(other.first);
+        self.last = self.last.max(other.last);
+        self.keys += other.keys;
+    }
+}
+
+/// What the archive says about a collection.
+#[derive(Default)]
+struct Removals {
+    /// By whether the requests are large, and by second.
+    deletes: BTreeMap<(bool, u64), Run>,
+    first_truncate: Option<Timestamp>,
+}
+
+impl CoordinatorService {
+    /// The window of the collection that has this name, or had it last, and what happened in there.
+    /// Deletes are looked for from `deletes_since` on.
+    ///
+    /// # Errors
+    /// As [`Self::state_in_window`].
+    pub(crate) async fn history(
+        &self,
+        database: &str,
+        collection: &str,
+        deletes_since: Timestamp,
+    ) -> Result<BackupReport, Failure> {
+        let past = self.past().await?;
+        let present = past.snapshot.resolve(database, collection).ok();
+        let meta = match present {
+            Some(meta) => (**meta).clone(),
+            None => {
+                let (_, mut found) = self.dropped_from(&past, database, Some(collection)).await?;
+                found
+                    .pop()
+                    .ok_or_else(|| not_dropped(database, collection))?
+                    .meta
+            }
+        };
+        let mut changes = self.changes_of(&past, meta.id, Timestamp::ZERO).await?;
+        changes.retain(|(ts, _)| *ts <= past.now);
+        let from = self.begin_of(&past, &meta, &changes)?;
+        let dropped = changes.last().filter(|_| present.is_none());
+        let to = dropped.map_or(past.now, |(ts, _)| *ts);
+        if to < from {
+            return Err(not_dropped(database, collection));
+        }
+        let (mut events, mut notes) = (Vec::new(), Vec::new());
+        for (i, (ts, before)) in changes.iter().enumerate().filter(|(_, c)| c.0 >= from) {
+            let next = changes.get(i + 1);
+            let after = next.map_or(present.map(|meta| &**meta), |(_, next)| next.as_ref());
+            let found = differences(before.as_ref(), after).into_iter();
+            events.extend(found.map(|what| HistoryEvent { ts: *ts, what }));
+            if let (Some(before), Some(after)) = (before, after)
+                && after.truncated > before.truncated
+            {
+                // The catalog has the timestamp of the last channel, and a restore must be before all.
+                let since = earlier(after.truncated, TRUNCATE_SPREAD).max(before.truncated.next());
+                let found = self.removals(&past, &meta, since.max(from), after.truncated);
+                let first = or_note(found.await, "a truncate may have begun earlier", &mut notes)?;
+                events.push(HistoryEvent {
+                    ts: first.first_truncate.unwrap_or(after.truncated),
+                    what: "truncated".to_owned(),
+                });
+            }
+        }
+        if deletes_since > from {
+            let since = deletes_since.to_utc();
+            notes.push(format!(
+                "deletes before {since} are not shown; --deletes-since looks further back"
+            ));
+        }
+        let found = self
+            .removals(&past, &meta, deletes_since.max(from), to)
+            .await;
+        events.extend(or_note(found, "deletes are not shown", &mut notes)?.largest_runs());
+        if present.is_some() {
+            notes.extend(self.about_predecessor(&past, database, &meta).await?);
+        }
+        events.sort_by_key(|event| event.ts);
+        Ok(BackupReport {
+            history: Some(History { from, to, events }),
+            notes,
+            ..BackupReport::default()
+        })
+    }
+
+    /// Says where the history of a name goes on that another collection has had before.
+    async fn about_predecessor(
+        &self,
+        past: &Past,
+        database: &str,
+        meta: &CollectionMeta,
+    ) -> Result<Option<String>, Failure> {
+        let name = &meta.name;
+        if let Some(previous) = self.parts.catalog.replaced_by(meta.id).await? {
+            let kept = &previous.name;
+            return Ok(Some(format!(
+                "{name} was restored in place, and what happened before is the history of {kept}"
+            )));
+        }
+        let (_, mut dropped) = self.dropped_from(past, database, Some(name)).await?;
+        dropped.retain(|found| self.check_restorable(past, found).is_ok());
+        Ok(dropped.pop().map(|found| {
+            format!(
+                "an earlier collection {name} was dropped at {}: `holdfast restore dropped {database}.{name} --as NAME` brings it back",
+                found.ts.to_utc()
+            )
+        }))
+    }
+
+    /// Reads the archive for what a collection has lost from `since` to `until`.
+    async fn removals(
+        &self,
+        past: &Past,
+        meta: &CollectionMeta,
+        since: Timestamp,
+        until: Timestamp,
+    ) -> Result<Removals, Failure> {
+        let mut found = Removals::default();
+        let bases = past.listing.bases_of(meta.id, since);
+        let Some(base) = bases.first().filter(|_| since <= until) else {
+            return Ok(found);
+        };
+        let base = self.window.history.base(*base).await?;
+        let channels: BTreeSet<ChannelId> = meta.shards.iter().copied().collect();
+        for channel in channels {
+            let mut records = self
+                .records(channel, base.checkpoint(channel), until)
+                .await?;
+            'channel: while let Some(batch) = records.next().await? {
+                for archived in &batch {
+                    match decode(archived)? {
+                        record if record.ts() > until => break 'channel,
+                        record if record.ts() < since => {}
+                        record => found.note(meta, &record),
+                    }
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl Removals {
+    fn note(&mut self, meta: &CollectionMeta, record: &Record) {
+        let ts = record.ts();
+        match record {
+            Record::Truncate { collection, .. } if *collection == meta.id => {
+                self.first_truncate = Some(self.first_truncate.map_or(ts, |first| first.min(ts)));
+            }
+            // An upsert has rows.
+            Record::Write(write)
+                if write.collection == meta.id && write.parts.iter().all(|p| p.rows.is_none()) =>
+            {
+                let keys = write.parts.iter().filter_map(|part| part.deletes.as_ref());
+                let keys = keys.map(PkList::len).sum::<usize>() as u64;
+                let (first, last) = (ts, ts);
+                let run = Run { first, last, keys };
+                if keys > 0 {
+                    let second = self
+                        .deletes
+                        .entry((keys >= LARGE_KEYS, ts.unix_ms() / 1_000));
+                    second.and_modify(|known| known.add(run)).or_insert(run);
+                }
+            }
+            Record::Truncate { .. } | Record::Write(_) => {}
+        }
+    }
+
+    fn largest_runs(self) -> impl Iterator<Item = HistoryEvent> {
+        let mut runs: Vec<Run> = Vec::new();
+        let mut previous = None;
+        for ((is_large, second), run) in self.deletes {
+            match runs.last_mut() {
+                Some(last) if previous == Some((is_large, second.wrapping_sub(1))) => last.add(run),
+                _ => runs.push(run),
+            }
+            previous = Some((is_large, second));
+        }
+        runs.sort_by_key(|run| std::cmp::Reverse(run.keys));
+        runs.into_iter().take(RUNS_MAX).map(|run| {
+            let keys = if run.keys == 1 { "key" } else { "keys" };
+            let mut what = format!("{} {keys} deleted", run.keys);
+            if run.last.unix_ms() - run.first.unix_ms() >= 1_000 {
+                what = format!("{what}, until {}", run.last.to_utc());
+            }
+            HistoryEvent {
+                ts: run.first,
+                what,
+            }
+        })
+    }
+}
+
+/// A gap in the archive does not hide the other events: it becomes a note.
+fn or_note(
+    found: Result<Removals, Failure>,
+    consequence: &str,
+    notes: &mut Vec<String>,
+) -> Result<Removals, Failure> {
+    found.or_else(|failure| {
+        if failure.code != Code::Corrupt {
+            return Err(failure);
+        }
+        notes.push(format!("{consequence}: {failure}"));
+        Ok(Removals::default())
+    })
+}
+
+/// What a change has done, for people. Loading and releasing are left out.
+fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMeta>) -> Vec<String> {
+    let (before, after) = match (before, after) {
+        (None, None) => return Vec::new(),
+        (None, Some(new)) => return vec![format!("created as {}", new.name)],
+        (Some(_), None) => return vec!["dropped".to_owned()],
+        (Some(before), Some(after)) => (before, after),
+    };
+    let mut found = Vec::new();
+    if before.name != after.name {
+        found.push(format!("renamed from {} to {}", before.name, after.name));
+    }
+    if before.database != after.database {
+        found.push("moved from another database".to_owned());
+    }
+    let (had, has) = (parts_of(before), parts_of(after));
+    found.extend(had.difference(&has).map(|part| format!("{part} dropped")));
+    found.extend(has.difference(&had).map(|part| format!("{part} added")));
+    for field in &after.schema.fields {
+        let mut old = before.schema.fields.iter();
+        if old.any(|old| old.id == field.id && old != field) {
+            found.push(format!("field {} altered", field.name));
+        }
+    }
+    let keys: BTreeSet<&String> = before
+        .properties
+        .keys()
+        .chain(after.properties.keys())
+        .collect();
+    for key in keys {
+        match after.properties.get(key) {
+            value if value == before.properties.get(key) => {}
+            Some(value) => found.push(format!("property {key} set to {value}")),
+            None => found.push(format!("property {key} removed")),
+        }
+    }
+    found
+}
+
+/// What a collection consists of, each by its kind and name.
+fn parts_of(meta: &CollectionMeta) -> BTreeSet<String> {
+    let mut parts = BTreeSet::new();
+    let schema = &meta.schema;
+    parts.extend(
+        meta.partitions
+            .iter()
+            .map(|p| format!("partition {}", p.name)),
+    );
+    parts.extend(schema.fields.iter().map(|f| format!("field {}", f.name)));
+    parts.extend(
+        schema
+            .functions
+            .iter()
+            .map(|f| format!("function {}", f.name)),
+    );
+    parts.extend(meta.indexes.iter().map(|i| format!("index {}", i.name)));
+    parts.extend(meta.aliases.iter().map(|alias| format!("alias {alias}")));
+    parts
+}

@@ -1,0 +1,218 @@
+//! Writes the history: a base when shards have changed, and each definition before it changes.
+//!
+//! One clock dates both. A change that destroys rows is later than every acknowledged write, and
+//! stream-nodes give rows timestamps above the last change that they know.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use async_trait::async_trait;
+use futures::future::{join_all, try_join_all};
+use holdfast_meta::{
+    ChangeRecorder, CollectionMeta, Definition, DefinitionChange, FormatLevel, MetaError,
+};
+use holdfast_runtime::Shutdown;
+use holdfast_storage::{
+    history::{Base, Subject},
+    manifests::LoadError,
+};
+use holdfast_types::{ChannelId, Coded, CollectionId, Failure, Timestamp};
+
+use crate::CoordinatorService;
+
+/// Time between two looks at whether a base is due.
+const BASE_PERIOD: Duration = Duration::from_secs(60);
+/// How long a change waits for the timestamp of a channel. Definitions can be changed while a channel
+/// has no owner.
+const CHANNEL_WAIT: Duration = Duration::from_secs(1);
+/// How long a change waits for an object store that is down.
+const STORE_WAIT: Duration = Duration::from_secs(1);
+
+/// What is known to be in the history.
+#[derive(Default)]
+pub(super) struct Written {
+    /// Whether there may be a base; `None` until the store was asked. If so, every change has to be
+    /// recorded, whatever the windows are.
+    pub(super) has_base: Option<bool>,
+    /// The last base of all collections that this coordinator has stored, unless a change
+    /// came after it.
+    pub(super) last: Option<Base>,
+}
+
+#[async_trait]
+impl ChangeRecorder for CoordinatorService {
+    async fn record(&self, changes: &[DefinitionChange]) -> Result<Option<Timestamp>, Failure> {
+        if self.parts.catalog.snapshot().format_level() < FormatLevel::V2 {
+            return Ok(None);
+        }
+        let recording = Box::pin(self.record_changes(changes));
+        let recorded = self.parts.store.unless_down(STORE_WAIT, recording).await;
+        recorded.map_err(|error| match error {
+            LoadError::Storage(error) => {
+                let problem = error.to_failure().message;
+                MetaError::NotMirrored { problem }.into()
+            }
+            other => other.into(),
+        })
+    }
+}
+
+impl CoordinatorService {
+    /// Writes bases until `shutdown`.
+    pub(crate) async fn write_bases(&self, shutdown: &Shutdown) {
+        loop {
+            tokio::select! {
+                () = shutdown.triggered() => return,
+                written = self.write_base() => if let Err(failure) = written {
+                    tracing::warn!(error = %failure, "a base of the recovery window could not be written; it is tried again");
+                }
+            }
+            if shutdown.triggered_within(BASE_PERIOD).await {
+                return;
+            }
+        }
+    }
+
+    /// Writes a base of all collections, unless nothing has changed or no window is kept.
+    ///
+    /// # Errors
+    /// A store is unreachable. A restore then replays more of the archive.
+    pub async fn write_base(&self) -> Result<(), Failure> {
+        let snapshot = self.parts.catalog.snapshot();
+        let is_wanted = !self.parts.recovery.window.is_zero()
+            || snapshot.collections().any(|meta| self.has_window(meta));
+        if snapshot.format_level() < FormatLevel::V2 || !is_wanted {
+            return Ok(());
+        }
+        let writing = Box::pin(async {
+            let written = &mut *self.window.written.lock().await;
+            self.has_base(written).await?;
+            self.write_full_base(written).await
+        });
+        Ok(self.parts.store.unless_down(STORE_WAIT, writing).await?)
+    }
+
+    async fn record_changes(
+        &self,
+        changes: &[DefinitionChange],
+    ) -> Result<Option<Timestamp>, LoadError> {
+        let written = &mut *self.window.written.lock().await;
+        if !self.has_base(written).await? {
+            let mut after = changes
+                .iter()
+                .filter_map(|c| c.after.as_ref()?.collection());
+            if self.parts.recovery.window.is_zero() && !after.any(|meta| self.has_window(meta)) {
+                return Ok(None);
+            }
+            self.write_full_base(written).await?;
+        }
+        // Changes are deleted only once there is a base after them.
+        written.last = None;
+        let mut bases = Vec::new();
+        for change in changes {
+            bases.extend(self.base_for(change).await?);
+        }
+        let (history, ts) = (&self.window.history, self.hlc.next());
+        let bases = bases.iter();
+        let bases = bases.map(|(id, base)| history.write_base(ts, Some(*id), base));
+        let bases: Vec<_> = bases.collect();
+        // First, so that no collection enters the history without its rows.
+        try_join_all(bases).await?;
+        for change in changes {
+            let subject = match change.before.as_ref().or(change.after.as_ref()) {
+                Some(Definition::Database(database)) => Subject::Database(database.id),
+                Some(Definition::Collection(meta)) => Subject::Collection(meta.id),
+                None => continue,
+            };
+            history.write_change(ts, subject, &change.stored).await?;
+        }
+        Ok(Some(ts))
+    }
+
+    /// The base that goes with a change: of a restored collection, whose rows no log has, and of one
+    /// that loses rows, so that they come back with all their indexes. Shows the clock the timestamps
+    /// of these rows.
+    async fn base_for(
+        &self,
+        change: &DefinitionChange,
+    ) -> Result<Option<(CollectionId, Base)>, LoadError> {
+        let history = &self.window.history;
+        let before = change.before.as_ref().and_then(Definition::collection);
+        let after = change.after.as_ref().and_then(Definition::collection);
+        let (id, base) = match (before, after) {
+            (None, Some(new)) => {
+                let base = history.present_base(Some(new.id)).await?;
+                for object in base.manifests().values() {
+                    self.hlc.observe(history.manifest(object).await?.covers_ts);
+                }
+                (new.id, base)
+            }
+            (Some(old), new) if new.is_none_or(|new| loses_rows(old, new)) => {
+                let base = match history.present_base(Some(old.id)).await {
+                    // A damaged collection can be dropped.
+                    Err(LoadError::Meta(MetaError::Damaged { .. })) => Base::default(),
+                    base => base?,
+                };
+                self.observe_channels(old).await;
+                (old.id, base)
+            }
+            _ => return Ok(None),
+        };
+        Ok((!base.manifests().is_empty()).then_some((id, base)))
+    }
+
+    /// Shows the clock the timestamps of all acknowledged writes to a collection.
+    async fn observe_channels(&self, meta: &CollectionMeta) {
+        let channels: BTreeSet<ChannelId> = meta.shards.iter().copied().collect();
+        let asked = channels.iter().map(|channel| {
+            let point = self
+                .parts
+                .streams
+                .point_of_channel(*channel, Timestamp::ZERO);
+            tokio::time::timeout(CHANNEL_WAIT, point)
+        });
+        let asked: Vec<_> = asked.collect();
+        for (point, channel) in join_all(asked).await.into_iter().zip(&channels) {
+            match point {
+                Ok(Ok(point)) => self.hlc.observe(point.ts),
+                Ok(Err(_)) | Err(_) => tracing::info!(
+                    collection = %meta.id, %channel,
+                    "a channel did not answer, so a change is ordered against its rows by the clocks alone"
+                ),
+            }
+        }
+    }
+
+    fn has_window(&self, meta: &CollectionMeta) -> bool {
+        !self.window_of(meta).is_zero()
+    }
+
+    async fn has_base(&self, written: &mut Written) -> Result<bool, LoadError> {
+        if let Some(known) = written.has_base {
+            return Ok(known);
+        }
+        let listing = self.window.history.list().await?;
+        // Timestamps go on after those of earlier coordinators, whatever their clocks showed.
+        self.hlc.observe(listing.newest());
+        Ok(*written.has_base.insert(listing.oldest_base().is_some()))
+    }
+
+    async fn write_full_base(&self, written: &mut Written) -> Result<(), LoadError> {
+        let history = &self.window.history;
+        let base = history.present_base(None).await?;
+        if written.last.as_ref() == Some(&base) {
+            return Ok(());
+        }
+        // Before the put, which may take effect although it fails.
+        written.has_base = Some(true);
+        history.write_base(self.hlc.next(), None, &base).await?;
+        written.last = Some(base);
+        Ok(())
+    }
+}
+
+/// Whether a change drops a partition or a field.
+fn loses_rows(old: &CollectionMeta, new: &CollectionMeta) -> bool {
+    let (mut partitions, mut fields) = (old.partitions.iter(), old.schema.fields.iter());
+    partitions.any(|partition| new.partition_by_id(partition.id).is_none())
+        || fields.any(|field| new.schema.fields.iter().all(|kept| kept.id != field.id))
+}

@@ -1,0 +1,228 @@
+//! Replays the archive from a base, and exports the result as manifests.
+//!
+//! Each channel is read once for all shards on it. When the rows in memory exceed their share of the
+//! budget, they are written as segments, so a replay may be of any length.
+
+mod shard;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_backup::ExportedCollection;
+use holdfast_meta::CollectionMeta;
+use holdfast_runtime::{CpuPool, MemoryKind};
+use holdfast_storage::{
+    Manifest, StorageError,
+    archive::ArchivedRecord,
+    gc::Pin,
+    history::{Base, Entry, Listing},
+    manifests::LoadError,
+};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, ShardId, Timestamp};
+use holdfast_wal::record::Record;
+
+use self::shard::{Output, ShardReplay};
+use super::{READS, records::decode};
+use crate::CoordinatorService;
+
+/// Rows in memory may take the memory budget divided by this, and twice as much again while they are
+/// written.
+const BUDGET_DIVISOR: u64 = 24;
+
+/// A collection that is replayed.
+pub(super) struct Target {
+    /// Its definition. Rows of other partitions only replace older rows.
+    pub(super) meta: Arc<CollectionMeta>,
+    /// The last timestamp that is applied.
+    pub(super) at: Timestamp,
+    /// A later base may lack rows or fields that the definition has.
+    pub(super) base_until: Timestamp,
+}
+
+/// The shards on one channel, by collection.
+type Shards = BTreeMap<CollectionId, Vec<ShardReplay>>;
+
+impl CoordinatorService {
+    /// The rows of these collections, in the same order, and what keeps their objects.
+    ///
+    /// # Errors
+    /// `SnapshotTooOld` if a base is no longer kept; `Corrupt` for damage, and for a gap in the
+    /// archive; or a node or a store is unreachable.
+    pub(super) async fn replay(
+        &self,
+        listing: &Listing,
+        targets: &[Target],
+    ) -> Result<(Vec<ExportedCollection>, Vec<Pin>), Failure> {
+        let mut pins = Vec::new();
+        let mut bases = BTreeMap::new();
+        let mut channels: BTreeMap<ChannelId, Shards> = BTreeMap::new();
+        for target in targets {
+            let shards = self.start(listing, target, &mut bases, &mut pins).await;
+            let shards =
+                shards.map_err(|f| f.within(format!("collection {}", target.meta.name)))?;
+            for (shard, channel) in shards.into_iter().zip(&target.meta.shards) {
+                let on_channel = channels.entry(*channel).or_default();
+                on_channel.entry(target.meta.id).or_default().push(shard);
+            }
+        }
+        // Not the threads that answer searches.
+        let pool = CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?;
+        let mut output = Output {
+            parts: &self.parts,
+            pool: &pool,
+            pins: &self.pins,
+            kept: pins,
+        };
+        let mut manifests: HashMap<ShardId, Manifest> = HashMap::new();
+        for (channel, shards) in channels {
+            let shards = self.replay_channel(channel, shards, &mut output).await?;
+            for shard in shards.into_values().flatten() {
+                let manifest = shard.finish(&mut output).await?;
+                manifests.extend(manifest.map(|manifest| (manifest.shard, manifest)));
+            }
+        }
+        let exported = targets
+            .iter()
+            .map(|Target { meta, .. }| ExportedCollection {
+                meta: Arc::clone(meta),
+                manifests: meta.shard_ids().map(|id| manifests.remove(&id)).collect(),
+            });
+        Ok((exported.collect(), output.kept))
+    }
+
+    /// The shards of a collection as the newest base has them that has no later rows.
+    async fn start(
+        &self,
+        listing: &Listing,
+        target: &Target,
+        bases: &mut BTreeMap<Entry, Arc<Base>>,
+        pins: &mut Vec<Pin>,
+    ) -> Result<Vec<ShardReplay>, Failure> {
+        let (history, meta) = (&self.window.history, &target.meta);
+        for entry in listing.bases_of(meta.id, target.base_until) {
+            let base = match bases.get(&entry) {
+                Some(base) => Arc::clone(base),
+                None => Arc::new(history.base(entry).await.map_err(no_longer_kept)?),
+            };
+            bases.insert(entry, Arc::clone(&base));
+            let mut manifests: Vec<Option<Arc<Manifest>>> = Vec::new();
+            for shard in meta.shard_ids() {
+                manifests.push(match base.manifests().get(&shard) {
+                    Some(object) => Some(history.manifest(object).await.map_err(no_longer_kept)?),
+                    None => None,
+                });
+            }
+            // A stream-node's clock may have been ahead of that of the coordinator.
+            if manifests.iter().flatten().any(|m| m.covers_ts > target.at) {
+                continue;
+            }
+            let mut shards = Vec::new();
+            for (id, manifest) in meta.shard_ids().zip(manifests) {
+                if let Some(manifest) = &manifest {
+                    pins.push(self.pins.manifest(manifest));
+                    self.check_kept(manifest).await?;
+                }
+                let checkpoint = base.checkpoint(meta.shards[id.index as usize]);
+                shards.push(ShardReplay::new(
+                    id,
+                    target,
+                    checkpoint,
+                    manifest.as_deref(),
+                ));
+            }
+            return Ok(shards);
+        }
+        let problem = format!("the recovery window begins after {}", target.at.to_utc());
+        Err(Failure::new(Code::SnapshotTooOld, problem))
+    }
+
+    /// Refuses a manifest whose objects were deleted while the window was shorter.
+    async fn check_kept(&self, manifest: &Manifest) -> Result<(), Failure> {
+        let store = &self.parts.store;
+        let looks: Vec<_> = manifest.paths().map(|path| store.size(path)).collect();
+        let sizes: Vec<Option<u64>> = stream::iter(looks).buffered(READS).try_collect().await?;
+        match manifest.paths().zip(sizes).find(|(_, size)| size.is_none()) {
+            None => Ok(()),
+            Some((path, _)) => Err(gone(path.as_str())),
+        }
+    }
+
+    async fn replay_channel(
+        &self,
+        channel: ChannelId,
+        mut shards: Shards,
+        output: &mut Output<'_>,
+    ) -> Result<Shards, Failure> {
+        let after = shards.values().flatten().map(ShardReplay::after).min();
+        let until = shards.values().flatten().map(ShardReplay::at).max();
+        let (after, until) = (after.unwrap_or_default(), until.unwrap_or_default());
+        let budget = &self.parts.budget;
+        let mut memory = budget.charge(MemoryKind::Build, 0);
+        let mut records = self.records(channel, after, until).await?;
+        while let Some(batch) = records.next().await? {
+            let applied = output.pool.run(move || {
+                let is_done = apply(&mut shards, &batch, until)?;
+                Ok::<_, Failure>((shards, is_done))
+            });
+            let is_done;
+            (shards, is_done) = applied.await??;
+            loop {
+                memory.resize(shards.values().flatten().map(ShardReplay::bytes).sum());
+                let largest = shards.values_mut().flatten().max_by_key(|s| s.bytes());
+                match largest {
+                    Some(shard) if memory.bytes() > budget.total() / BUDGET_DIVISOR => {
+                        shard.write(output).await?;
+                    }
+                    _ => break,
+                }
+            }
+            if is_done {
+                break;
+            }
+        }
+        Ok(shards)
+    }
+}
+
+/// Applies records up to `until`. Returns whether there was a later one.
+fn apply(shards: &mut Shards, batch: &[ArchivedRecord], until: Timestamp) -> Result<bool, Failure> {
+    for archived in batch {
+        let record = decode(archived)?;
+        if record.ts() > until {
+            return Ok(true);
+        }
+        let collection = match &record {
+            Record::Write(write) => write.collection,
+            Record::Truncate { collection, .. } => *collection,
+        };
+        let Some(shards) = shards.get_mut(&collection) else {
+            continue;
+        };
+        // From a copy, so that a few rows do not keep a whole file in memory.
+        let record = decode(&ArchivedRecord {
+            payload: archived.payload.to_vec().into(),
+            ..*archived
+        })?;
+        for shard in shards {
+            shard.apply(archived.lsn, &record)?;
+        }
+    }
+    Ok(false)
+}
+
+fn no_longer_kept(error: LoadError) -> Failure {
+    match error {
+        LoadError::Storage(StorageError::NotFound { path }) => gone(&path),
+        other => other.into(),
+    }
+}
+
+fn gone(path: &str) -> Failure {
+    let problem = format!(
+        "that moment needs object {path}, which is gone: the recovery window was shorter, or somebody has deleted it"
+    );
+    Failure::new(Code::SnapshotTooOld, problem)
+}

@@ -1,0 +1,553 @@
+//! Random histories in which random moments are restored, against an exact model. The coordinator's
+//! clock differs from that of the stream-nodes, and jumps so that the window passes.
+//!
+//! `HOLDFAST_HISTORIES` sets the number of histories of each test.
+
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use holdfast_backup::testing::Folders;
+use holdfast_coordinator::{CoordinatorService, RecoveryOptions};
+use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE};
+use holdfast_node_api::{Coordinator, StreamNode, coordinator::CollectionName};
+use holdfast_runtime::{Clock, MemoryBudget, Shutdown, SystemClock};
+use holdfast_storage::paths::FOLDERS;
+use holdfast_testkit::{Change, Fleet, Model, Rig, Settings, rows, until};
+use holdfast_types::{
+    ChannelId, Code, Epoch, Failure, Timestamp,
+    backup::{BackupJobRequest, BackupOutcome, BackupReport, BackupScope, BackupTask, RestoreAt},
+};
+use holdfast_worker::WorkerService;
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+
+const THINGS: &str = "things";
+const MINUTE_MS: i64 = 60_000;
+const WINDOW_MS: i64 = 120 * MINUTE_MS;
+const SKEW_MS: i64 = 2_000;
+const KEYS: i64 = 24;
+
+/// The machine's clock with an offset. Only jumps forward count as time that has passed.
+#[derive(Debug, Default)]
+struct OffsetClock {
+    machine: SystemClock,
+    skew_ms: AtomicI64,
+    jumped_ms: AtomicI64,
+}
+
+impl Clock for OffsetClock {
+    fn unix_ms(&self) -> u64 {
+        let offset = self.skew_ms.load(SeqCst) + self.jumped_ms.load(SeqCst);
+        self.machine.unix_ms().saturating_add_signed(offset)
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.machine.monotonic() + Duration::from_millis(self.jumped_ms.load(SeqCst).unsigned_abs())
+    }
+}
+
+type Rows = BTreeMap<i64, i64>;
+
+/// What has the name `things` from some timestamp on.
+#[derive(Clone)]
+struct Named {
+    meta: Arc<CollectionMeta>,
+    /// Index into [`World::lives`].
+    life: usize,
+}
+
+struct World {
+    rig: Rig,
+    rng: StdRng,
+    clock: Arc<OffsetClock>,
+    coordinator: Option<(Arc<CoordinatorService>, Shutdown)>,
+    /// The writes to each collection that has had the name.
+    lives: Vec<Vec<(Timestamp, Change)>>,
+    definitions: BTreeMap<Timestamp, Option<Named>>,
+    /// The timestamps at which something happened, and those just before.
+    moments: Vec<Timestamp>,
+    last_write: Timestamp,
+    number: i64,
+}
+
+fn scope() -> BackupScope {
+    BackupScope::Collection {
+        database: DEFAULT_DATABASE.to_owned(),
+        collection: THINGS.to_owned(),
+    }
+}
+
+fn rows_at<'c>(changes: impl Iterator<Item = &'c (Timestamp, Change)>, at: Timestamp) -> Rows {
+    let mut model = Model::default();
+    changes.for_each(|(ts, change)| model.add(*ts, change.clone()));
+    model.at(at)
+}
+
+impl World {
+    async fn new(mut settings: Settings, seed: u64) -> Self {
+        settings.stream.archive = true;
+        settings.stream.archive_interval = Duration::from_millis(10);
+        let mut world = Self {
+            rig: Rig::new(settings).await,
+            rng: StdRng::seed_from_u64(seed),
+            clock: Arc::default(),
+            coordinator: None,
+            lives: vec![Vec::new()],
+            definitions: BTreeMap::new(),
+            moments: Vec::new(),
+            last_write: Timestamp::ZERO,
+            number: 0,
+        };
+        world.start_coordinator().await;
+        world.coordinator().write_base().await.unwrap();
+        let (meta, life) = (world.rig.meta(), 0);
+        (world.definitions).insert(Timestamp::ZERO, Some(Named { meta, life }));
+        // Nothing before the first base can be restored.
+        world.jump(10 * SKEW_MS).await;
+        world
+    }
+
+    fn channels(&self) -> Vec<ChannelId> {
+        (0..self.rig.settings.channels).map(ChannelId).collect()
+    }
+
+    async fn start_coordinator(&mut self) {
+        let skew = self.rng.random_range(-1..=1) * SKEW_MS;
+        self.clock.skew_ms.store(skew, SeqCst);
+        let nodes = &*self.rig;
+        let store = Arc::clone(nodes.manifests.store());
+        let components = holdfast_worker::Components {
+            catalog: Arc::clone(&nodes.catalog),
+            store: Arc::clone(&store),
+            manifests: Arc::clone(&nodes.manifests),
+            clock: Arc::clone(&self.clock) as _,
+            pool: Arc::clone(&nodes.pool),
+            budget: Arc::clone(&nodes.budget),
+            epoch: Epoch(u64::MAX),
+        };
+        let worker = WorkerService::new(holdfast_worker::Options::default(), components);
+        let access = holdfast_access::Access::open(Arc::clone(&nodes.meta) as _).await;
+        let components = holdfast_coordinator::Components {
+            catalog: Arc::clone(&nodes.catalog),
+            manifests: Arc::clone(&nodes.manifests),
+            store,
+            streams: Arc::new(Fleet::new(nodes.fleet.nodes().to_vec(), self.channels())),
+            queries: Arc::clone(&nodes.queries) as _,
+            worker: Arc::new(worker),
+            clock: Arc::clone(&self.clock) as _,
+            // So small that a replay writes segments on its way.
+            budget: MemoryBudget::new(48 << 10),
+            graph_builder: Default::default(),
+            channels: self.channels(),
+            locations: Arc::new(Folders),
+            access: access.unwrap(),
+            release: "test".to_owned(),
+            recovery: RecoveryOptions {
+                window: Duration::from_millis(WINDOW_MS.unsigned_abs()),
+            },
+        };
+        // It merges nothing by itself, so that garbage is collected while nothing is being written.
+        let options = holdfast_coordinator::Options {
+            small_segments_min: usize::MAX,
+            dead_fraction_max: 1.0,
+            gc_grace: Duration::from_secs(1),
+            ..holdfast_coordinator::Options::default()
+        };
+        let opened = CoordinatorService::open(options, components).await;
+        let (coordinator, shutdown) = (opened.unwrap(), Shutdown::new());
+        drop(shutdown.spawn(Arc::clone(&coordinator).run(shutdown.clone())));
+        self.coordinator = Some((coordinator, shutdown));
+    }
+
+    async fn stop_coordinator(&mut self) {
+        let (_, shutdown) = self.coordinator.take().unwrap();
+        shutdown.trigger();
+        assert!(shutdown.drained(Duration::from_secs(20)).await);
+    }
+
+    fn coordinator(&self) -> &CoordinatorService {
+        &self.coordinator.as_ref().unwrap().0
+    }
+
+    /// Lets time pass for the coordinator, and for the timestamps of the channels.
+    async fn jump(&self, ms: i64) {
+        let jumped = self.clock.jumped_ms.fetch_add(ms, SeqCst) + ms;
+        let now = self.clock.machine.unix_ms().saturating_add_signed(jumped);
+        for channel in self.channels() {
+            let point = (self.rig.fleet).point_of_channel(channel, Timestamp::from_unix_ms(now));
+            point.await.unwrap();
+        }
+    }
+
+    /// Deletes all that is unreachable.
+    async fn collect_garbage(&self) {
+        self.coordinator().write_base().await.unwrap();
+        for _ in 0..3 {
+            self.jump(2 * SKEW_MS).await;
+            self.coordinator().collect_garbage().await.unwrap();
+        }
+    }
+
+    async fn run(&self, task: BackupTask) -> Result<BackupReport, (String, String)> {
+        let coordinator = self.coordinator();
+        let id = coordinator.start_backup_task(task).await.unwrap().id;
+        let mut outcome = None;
+        until("the task ends", async || {
+            let request = BackupJobRequest { id, cancel: false };
+            outcome = coordinator.backup_job_state(request).await.unwrap().outcome;
+            outcome.is_some()
+        })
+        .await;
+        match outcome.unwrap() {
+            BackupOutcome::Done(report) => Ok(report),
+            BackupOutcome::Failed { code, message } => Err((code, message)),
+        }
+    }
+
+    async fn drop_collection(&self, name: &str) {
+        let name = CollectionName {
+            database: DEFAULT_DATABASE.to_owned(),
+            collection: name.to_owned(),
+        };
+        self.coordinator().drop_collection(&name).await.unwrap();
+    }
+
+    fn find(&self, name: &str) -> Option<Arc<CollectionMeta>> {
+        let snapshot = self.rig.catalog.snapshot();
+        snapshot.resolve(DEFAULT_DATABASE, name).ok().cloned()
+    }
+
+    fn life(&mut self) -> &mut Vec<(Timestamp, Change)> {
+        self.lives.last_mut().unwrap()
+    }
+
+    fn wrote(&mut self, ts: Timestamp, change: Change) {
+        let changed = self.rig.catalog.snapshot().last_change();
+        assert!(ts > changed, "rows are later than their definitions");
+        // The timestamp of a truncate is that of the last of its channels.
+        if change != Change::Truncate {
+            self.moments.push(Timestamp(ts.0 - 1));
+        }
+        self.moments.push(ts);
+        self.last_write = self.last_write.max(ts);
+        self.life().push((ts, change));
+    }
+
+    /// Notes the change of a definition that was just made, and returns its timestamp.
+    async fn redefined(&mut self) -> Timestamp {
+        let ts = self.rig.catalog.snapshot().last_change();
+        let life = self.lives.len() - 1;
+        let named = self.find(THINGS).map(|meta| Named { meta, life });
+        assert!(self.definitions.insert(ts, named).is_none());
+        self.moments.extend([Timestamp(ts.0 - 1), ts]);
+        // As a proxy has every node wait for the definitions that it knows.
+        let revision = self.rig.catalog.last_change_revision();
+        for catalog in &self.rig.standby_catalogs {
+            catalog.wait_for_revision(revision).await.unwrap();
+        }
+        ts
+    }
+
+    async fn alter(&mut self, change: impl Fn(&mut CollectionMeta) + Send + Sync) -> Timestamp {
+        let altered = (self.rig.catalog).update_collection(self.rig.collection, None, |old| {
+            let mut new = old.clone();
+            change(&mut new);
+            Ok::<_, Failure>(new)
+        });
+        altered.await.unwrap();
+        self.redefined().await
+    }
+
+    /// Another collection has got the name, and must have these rows.
+    async fn replaced(&mut self, rows: Rows) {
+        let put = Change::Put(rows.into_iter().collect());
+        self.lives.push(vec![(Timestamp(1), put)]);
+        self.redefined().await;
+        let id = self.find(THINGS).unwrap().id;
+        self.rig.switch_to(id);
+    }
+
+    /// Some keys of one shard, in partitions that exist.
+    fn keys(&mut self) -> Vec<i64> {
+        let has_odd = self.rig.meta().partition("p1").is_some();
+        let keys = (0..8).map(|_| self.rng.random_range(0..KEYS));
+        let mut keys: Vec<i64> = keys
+            .map(|key| if has_odd { key } else { key & !1 })
+            .collect();
+        let shard = self.rig.shard_of(keys[0]);
+        keys.retain(|key| self.rig.shard_of(*key) == shard);
+        keys
+    }
+
+    /// Restores a random moment as `name`. Returns what must be there, unless it was rightly refused.
+    async fn restore(&mut self, name: &str) -> Option<(Named, Rows)> {
+        let at = *self.moments.choose(&mut self.rng)?;
+        let task = BackupTask::RestoreAt(RestoreAt {
+            at,
+            scope: Some(scope()),
+            to_database: None,
+            to_collection: Some(name.to_owned()),
+        });
+        let outcome = self.run(task).await;
+        let (_, named) = self.definitions.range(..=at).next_back().unwrap();
+        let age = self.clock.unix_ms().cast_signed() - at.unix_ms().cast_signed();
+        match (outcome, named.clone()) {
+            (Ok(_), Some(named)) => {
+                let rows = rows_at(self.lives[named.life].iter(), at);
+                Some((named, rows))
+            }
+            (Err((_, why)), _) if why.contains("outside the recovery window") => {
+                assert!(age > WINDOW_MS - 3 * SKEW_MS, "{why}");
+                None
+            }
+            (Err((code, _)), None) if code == Code::CollectionNotFound.name() => None,
+            (outcome, _) => panic!("at {at}: {outcome:?}"),
+        }
+    }
+
+    async fn check_moment(&mut self) {
+        let Some((named, rows)) = self.restore("copy").await else {
+            return;
+        };
+        let (copy, present) = (self.find("copy").unwrap(), self.rig.collection);
+        assert_eq!(copy.schema, named.meta.schema);
+        assert_eq!(copy.partitions.len(), named.meta.partitions.len());
+        self.rig.switch_to(copy.id);
+        assert_eq!(self.rig.strong().await.1, rows);
+        self.rig.switch_to(present);
+        self.drop_collection("copy").await;
+    }
+
+    async fn restore_dropped(&self, partition: Option<&str>) -> Result<(), (String, String)> {
+        let task = BackupTask::RestoreDropped {
+            scope: scope(),
+            partition: partition.map(str::to_owned),
+            to_database: None,
+            to_collection: None,
+        };
+        self.run(task).await.map(drop)
+    }
+
+    async fn drop_or_restore_partition(&mut self) {
+        if let Some(id) = self.rig.meta().partition("p1").map(|p| p.id) {
+            let ts = self
+                .alter(|meta| meta.partitions.retain(|p| p.id != id))
+                .await;
+            assert!(ts > self.last_write, "a drop is later than its rows");
+            let (divisor, remainder) = (2, 1);
+            self.life()
+                .push((ts, Change::DropKeys { divisor, remainder }));
+            let shards = self.rig.collection.into();
+            return self.rig.fleet.drop_partition(shards, id).await.unwrap();
+        }
+        let is_drop = |change: &Change| matches!(change, Change::DropKeys { .. });
+        let dropped = self.life().iter().find(|(_, c)| is_drop(c)).map(|c| c.0);
+        if let Err((_, why)) = self.restore_dropped(Some("p1")).await {
+            let oldest = self.clock.unix_ms().cast_signed() - WINDOW_MS + 3 * SKEW_MS;
+            let is_too_old = dropped.is_none_or(|ts| ts.unix_ms().cast_signed() < oldest);
+            return assert!(is_too_old && why.contains("recovery window"), "{why}");
+        }
+        let others = self.life().iter().filter(|(_, change)| !is_drop(change));
+        let rows = rows_at(others, Timestamp::MAX);
+        self.replaced(rows).await;
+    }
+
+    async fn add_or_drop_field(&mut self) {
+        let schema = Arc::clone(&self.rig.meta().schema);
+        let mut next = rows::later(&schema);
+        match schema.version {
+            1 => {}
+            2 => next.fields.retain(|field| field.id != rows::LATER),
+            // The id of a dropped field is never used again.
+            _ => return,
+        }
+        self.alter(|meta| meta.schema = Arc::new(next.clone()))
+            .await;
+    }
+
+    async fn step(&mut self) {
+        match self.rng.random_range(0..40) {
+            0..10 => {
+                self.number += 1;
+                let keys = self.keys().into_iter();
+                let rows: Vec<(i64, i64)> = keys.map(|key| (key, self.number)).collect();
+                let ts = self.rig.put(&rows, 2, self.number % 2 == 0).await;
+                self.wrote(ts.unwrap(), Change::Put(rows));
+            }
+            10..14 => {
+                let mut keys = self.keys();
+                // Also a key of a partition that may be dropped.
+                let odd = keys[0] | 1;
+                if self.rig.shard_of(odd) == self.rig.shard_of(keys[0]) {
+                    keys.push(odd);
+                }
+                let ts = self.rig.delete(&keys).await.unwrap();
+                self.wrote(ts, Change::Delete(keys));
+            }
+            14 => {
+                let ts = self.rig.fleet.truncate(self.rig.collection.into()).await;
+                self.wrote(ts.unwrap(), Change::Truncate);
+            }
+            15..19 => self.rig.flush().await.unwrap(),
+            19..21 => self.rig.compact(self.last_write).await.unwrap(),
+            21 => self.rig.build_indexes().await.unwrap(),
+            22 => {
+                self.stop_coordinator().await;
+                self.rig.crash().await;
+                self.start_coordinator().await;
+            }
+            23 => {
+                let next = (self.rig.fleet.owner(None).await + 1) % self.rig.fleet.nodes().len();
+                if self.rig.settings.standbys > 0 {
+                    self.rig.fleet.take_over(next).await.unwrap();
+                }
+            }
+            24..26 => self.coordinator().write_base().await.unwrap(),
+            26..28 => {
+                self.jump(50 * MINUTE_MS).await;
+                self.collect_garbage().await;
+            }
+            28..30 => self.drop_or_restore_partition().await,
+            30 => self.add_or_drop_field().await,
+            31 => {
+                self.drop_collection(THINGS).await;
+                let ts = self.redefined().await;
+                assert!(ts > self.last_write, "a drop is later than its rows");
+                self.collect_garbage().await;
+                self.restore_dropped(None).await.unwrap();
+                let rows = rows_at(self.life().iter(), Timestamp::MAX);
+                self.replaced(rows).await;
+            }
+            32 => {
+                if let Some((_, rows)) = self.restore(THINGS).await {
+                    self.replaced(rows).await;
+                }
+            }
+            _ => self.check_moment().await,
+        }
+        let rows = rows_at(self.life().iter(), Timestamp::MAX);
+        assert_eq!(self.rig.strong().await.1, rows);
+    }
+
+    /// Drops everything and lets the window pass: no object may be left.
+    async fn check_nothing_is_left(&mut self) {
+        let snapshot = self.rig.catalog.snapshot();
+        for meta in snapshot.collections() {
+            self.drop_collection(&meta.name).await;
+        }
+        self.collect_garbage().await;
+        self.jump(WINDOW_MS).await;
+        let (_, why) = self.restore_dropped(None).await.unwrap_err();
+        assert!(why.contains("recovery window"), "{why}");
+        // The proofs of the drops go after everything else.
+        self.collect_garbage().await;
+        self.collect_garbage().await;
+        for folder in FOLDERS {
+            let left = files_in(&self.rig.objects().join(folder));
+            assert!(left.is_empty(), "{left:?}");
+        }
+    }
+}
+
+fn files_in(path: &Path) -> Vec<PathBuf> {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries
+            .flat_map(|entry| files_in(&entry.unwrap().path()))
+            .collect(),
+        Err(_) => path
+            .is_file()
+            .then(|| path.to_owned())
+            .into_iter()
+            .collect(),
+    }
+}
+
+async fn histories(settings: Settings) {
+    let count = std::env::var_os("HOLDFAST_HISTORIES");
+    let count = count.map_or(2, |count| count.to_str().unwrap().parse().unwrap());
+    for seed in 0..count {
+        println!("seed {seed}");
+        let mut world = World::new(settings.clone(), seed).await;
+        for _ in 0..60 {
+            Box::pin(world.step()).await;
+        }
+        world.check_nothing_is_left().await;
+        world.stop_coordinator().await;
+        world.rig.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_moment_equals_the_model() {
+    let settings = Settings {
+        partitions: 2,
+        standbys: 1,
+        ..Settings::default()
+    };
+    histories(settings).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_moment_of_several_channels_equals_the_model() {
+    let settings = Settings {
+        shards: 3,
+        channels: 2,
+        partitions: 2,
+        text_keys: true,
+        ..Settings::default()
+    };
+    histories(settings).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gap_in_the_archive_is_refused_by_name() {
+    let settings = Settings {
+        partitions: 2,
+        ..Settings::default()
+    };
+    let mut world = World::new(settings, 0).await;
+    let store = Arc::clone(world.rig.manifests.store());
+    let archive = holdfast_storage::archive::Archive::new(store, 0, ChannelId(0));
+    let archived = async |rig: &Rig, key| {
+        rig.put(&[(key, 1)], 2, false).await.unwrap();
+        let point = rig
+            .fleet
+            .point_of_channel(ChannelId(0), Timestamp::ZERO)
+            .await;
+        let lsn = point.unwrap().lsn;
+        until("it is archived", async || {
+            archive.list().await.unwrap().last() >= lsn
+        })
+        .await;
+    };
+    archived(&world.rig, 1).await;
+    let lost = files_in(&world.rig.objects().join("archive"));
+    archived(&world.rig, 2).await;
+    for file in lost {
+        std::fs::remove_file(file).unwrap();
+    }
+    world.drop_collection(THINGS).await;
+    let (_, why) = world.restore_dropped(None).await.unwrap_err();
+    assert!(why.contains("the archive of channel 0 has a gap"), "{why}");
+    assert!(world.find(THINGS).is_none());
+    world.stop_coordinator().await;
+    world.rig.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_are_flushed_for_their_age() {
+    let mut settings = Settings::default();
+    settings.stream.unflushed_age_max = Duration::from_millis(50);
+    let mut rig = Rig::new(settings).await;
+    rig.put(&[(1, 1)], 1, false).await.unwrap();
+    until("it is flushed", async || !rig.newest().await.is_empty()).await;
+    rig.stop().await;
+}

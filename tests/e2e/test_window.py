@@ -1,0 +1,81 @@
+"""The recovery window: `holdfast history` finds a mistake, and what was deleted or dropped comes back."""
+
+import json
+from contextlib import closing
+
+import pytest
+from backups import Operator
+from pymilvus import DataType, MilvusClient
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(240)]
+
+
+@pytest.fixture
+def operator(start_server):
+    return Operator(start_server(), None)
+
+
+def rows(keys: range) -> list[dict]:
+    """Rows with these keys."""
+    return [{"id": n, "vector": [n, 1.0]} for n in keys]
+
+
+def keys(client: MilvusClient, name: str, **where) -> list[int]:
+    """The keys of a collection."""
+    return sorted(row["id"] for row in client.query(name, filter="id >= 0", consistency_level="Strong", **where))
+
+
+def test_mistakes_are_found_and_undone(operator):
+    with closing(MilvusClient(operator.server.uri)) as client:
+        client.create_collection("books", dimension=2, num_shards=2)
+        client.create_partition("books", "old")
+        client.insert("books", rows(range(100)), partition_name="old")
+        client.flush("books")
+        client.insert("books", rows(range(100, 300)))
+        client.add_collection_field("books", "year", DataType.INT64, nullable=True)
+        client.delete("books", filter="id >= 150")
+        client.release_partitions("books", ["old"])
+        client.drop_partition("books", "old")
+        # This key belongs to another partition from here on.
+        client.upsert("books", rows(range(1)))
+        assert keys(client, "books") == [0, *range(100, 150)]
+
+        operator.run("restore", "dropped", "books", "--partition", "old")
+        assert keys(client, "books") == list(range(150))
+        assert keys(client, "books", partition_names=["old"]) == list(range(1, 100))
+        operator.run("restore", "undo", "books")
+        client.truncate_collection("books")
+        client.insert("books", rows(range(7, 9)))
+        client.drop_collection("books")
+
+        events = json.loads(operator.run("history", "books", "--json"))["history"]["events"]
+        before = {event["what"]: event["restore_at"] for event in events}
+        happened = ["field year added", "150 keys deleted", "partition old dropped", "truncated", "dropped"]
+        assert [what for what in before if what in happened] == happened
+        assert before["truncated"] in operator.run("history", "books")
+        for what, expected in [("150 keys deleted", range(300)), ("truncated", [0, *range(100, 150)])]:
+            operator.run("restore", "collection", "books", "--at", before[what], "--as", "then")
+            assert keys(client, "then") == list(expected), what
+        with pytest.raises(RuntimeError, match="outside the recovery window"):
+            operator.run("restore", "collection", "books", "--at", "1 hour ago")
+
+        operator.server.restart()
+    with closing(MilvusClient(operator.server.uri)) as client:
+        operator.run("restore", "dropped", "books")
+        assert keys(client, "books") == [7, 8]
+        with pytest.raises(RuntimeError, match="the name books is taken"):
+            operator.run("restore", "dropped", "books")
+
+        client.create_database("shop", properties={"timezone": "UTC"})
+        client.use_database("shop")
+        for name, properties in [("orders", {}), ("secrets", {"recovery.window": "0s"})]:
+            client.create_collection(name, dimension=2, properties=properties)
+            client.insert(name, rows(range(3)))
+            client.drop_collection(name)
+        client.drop_database("shop")
+        with pytest.raises(RuntimeError, match=r"its recovery\.window is zero"):
+            operator.run("restore", "dropped", "shop.secrets")
+        operator.run("restore", "dropped", "--database", "shop")
+        assert client.describe_database("shop")["timezone"] == "UTC"
+        assert client.list_collections() == ["orders"]
+        assert keys(client, "orders") == [0, 1, 2]
