@@ -119,6 +119,8 @@ def world(tmp_path_factory, _servers):
 
     def settings(cluster, name):
         own = {"HOLDFAST_IMPORT__LOCATION": str(files / name), "HOLDFAST_STORE__S3__RETRIES_MAX": "1"}
+        # With a window, a definition is refused before it reaches etcd if the bucket takes no puts.
+        own["HOLDFAST_RECOVERY__WINDOW"] = "0s"
         return cluster.s3.behind(proxies[0]) | models.env("3s") | own
 
     def prepare(cluster):
