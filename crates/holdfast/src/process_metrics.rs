@@ -205,7 +205,7 @@ mod tests {
     fn every_metric_has_a_description() {
         let shown = shown();
         let help =
-            "# HELP holdfast_stream_flush_failures_total Flushes that failed and are tried again.";
+            "# HELP holdfast_stream_flush_failures_total Flushes that failed and are retried.";
         assert!(shown.contains(help), "{shown}");
         assert_eq!(plain("a [b](c#d) `e` [f"), "a b e [f");
         for line in shown.lines().filter(|line| line.starts_with("# TYPE")) {
