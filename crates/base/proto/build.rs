@@ -48,7 +48,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         if descriptor == "internal.bin" {
             prepare_calls_between_roles(&mut set);
         }
-        // Whoever serves the public API measures its requests before they are decoded.
+        // The server of the public API measures its requests before they are decoded.
         let codec = match descriptor {
             "public.bin" => "crate::codec::SizedCodec",
             _ => "crate::codec::BoundedCodec",

@@ -1,4 +1,4 @@
-//! Writes down what the fields of messages take in memory, as tables for `src/decoded_size.rs`.
+//! Records the memory that the fields of messages take, as tables for `src/decoded_size.rs`.
 
 use std::{collections::BTreeMap, fmt::Write};
 
@@ -28,8 +28,8 @@ const EMBEDDED: [(&str, &str); 4] = [
     ),
 ];
 
-/// Texts that may be as long as a message: values of rows, and filters. Whoever reads them counts the
-/// memory for that. Every other text is a name or a setting.
+/// Texts that may be as long as a message: values of rows, and filters. Their readers account for
+/// that memory. Every other text is a name or a setting.
 const BULK: [&str; 4] = [
     ".milvus.proto.schema.StringArray.data",
     ".milvus.proto.milvus.SearchRequest.dsl",
@@ -123,7 +123,7 @@ impl<'s> Tables<'s> {
         number
     }
 
-    /// The fields of a message that take memory beside it.
+    /// The fields of a message that take memory outside it.
     fn fields(&mut self, message: &str) -> Vec<String> {
         let declared = self.messages[message].declared;
         let mut fields = Vec::new();

@@ -1,4 +1,4 @@
-//! Generated messages and services for operators. They are no part of Milvus's API, so they have a
+//! Generated messages and services for operators. They are not part of Milvus's API, so they have a
 //! package and a descriptor of their own.
 #![expect(
     missing_docs,

@@ -47,7 +47,7 @@ pub fn to_bytes(rows: &RecordBatch) -> Result<Bytes, ArrowError> {
 /// # Errors
 /// [`BatchError`]. Hostile bytes never cause a panic.
 pub fn from_bytes(bytes: Bytes) -> Result<RecordBatch, BatchError> {
-    // arrow-ipc uses lengths from the bytes as indexes, and may panic on foreign ones. This turns
+    // arrow-ipc uses lengths from the bytes as indexes, and may panic on untrusted ones. This turns
     // the panic into an error. Nothing from inside the closure is used after a panic.
     catch_unwind(AssertUnwindSafe(|| decode_stream(bytes)))
         .unwrap_or(Err(BatchError::NotOneBatch("malformed Arrow stream")))

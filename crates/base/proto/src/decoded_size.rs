@@ -1,9 +1,9 @@
 //! What a request takes in memory once it is decoded, found from its bytes before that.
 //!
-//! An empty element of a list has two bytes on the wire, and up to hundreds in memory. So the size of a
-//! request says nothing about the memory that it needs. Here its bytes are walked through once, as
-//! prost does when it decodes them, but nothing is allocated. The build script has written down what
-//! each field takes.
+//! An empty element of a list has two bytes on the wire, and up to hundreds in memory. So the size
+//! of a request says nothing about the memory that it needs. Here its bytes are walked through
+//! once, as prost does when it decodes them, but nothing is allocated. The build script has
+//! recorded what each field takes.
 
 mod holders;
 mod wire;
@@ -18,14 +18,14 @@ use wire::Wire;
 
 /// How deep prost follows messages in messages.
 const DEPTH_MAX: u32 = 100;
-/// The most fields of a message that take memory beside it.
+/// The maximum number of fields of a message that take memory outside it.
 const FIELDS_MAX: usize = 32;
 
 /// While its call runs, a name or a setting takes up to this many times its length: it is parsed,
 /// copied into definitions, and quoted in messages. `"",` in a list is a `String`.
 const SETTING_COPIES: u64 = 16;
 
-/// A field that takes memory beside its message.
+/// A field that takes memory outside its message.
 struct Field {
     number: u32,
     holder: Holder,
@@ -103,8 +103,8 @@ impl MessageType {
         })
     }
 
-    /// The memory that a message takes once it is decoded, beside its bytes: as much as the allocator
-    /// gives out, and some more. `pieces` are its bytes.
+    /// The memory that a message takes once it is decoded, besides its bytes: as much as the
+    /// allocator gives out, and some more. `pieces` are its bytes.
     ///
     /// Ends early above `bytes_max`, and where prost can't decode the message. The result is then what
     /// it takes up to there.
@@ -117,7 +117,8 @@ impl MessageType {
         self.measure(pieces, bytes_max, 1)
     }
 
-    /// Like [`Self::decoded_bytes`], with what a call makes of the names and settings in its request.
+    /// Like [`Self::decoded_bytes`], with what a call derives from the names and settings in its
+    /// request.
     #[must_use]
     pub fn served_bytes<'a>(
         self,
@@ -161,7 +162,7 @@ impl From<DecodeError> for Ended {
 
 struct Walk {
     messages: &'static [&'static [Field]],
-    /// How often a setting counts.
+    /// How many times a setting counts.
     setting_copies: u64,
     /// Found so far.
     bytes: u64,
@@ -171,8 +172,8 @@ struct Walk {
 }
 
 impl Walk {
-    /// Follows a message to where `end` bytes are left. Like prost, it notices only behind a field that
-    /// the field was longer than its message.
+    /// Follows a message to where `end` bytes are left. Like prost, it notices only after a field
+    /// that the field was longer than its message.
     fn message<'a, I: Iterator<Item = &'a [u8]> + Clone>(
         &mut self,
         message: usize,

@@ -1,5 +1,5 @@
 //! Vector elements as bytes: little-endian, finite and in range. Error messages are the end of a
-//! sentence; the caller adds the place in front.
+//! sentence; the caller prepends the path.
 
 use half::{bf16, f16};
 use holdfast_types::limits::MAX_SPARSE_ENTRIES;

@@ -69,7 +69,7 @@ impl Message for FloatArray {
 }
 
 /// The elements of the packed list at the start of `bytes`, and its size with its length. `None` if
-/// it is malformed or goes on beyond `bytes`.
+/// it is malformed or extends beyond `bytes`.
 fn packed(bytes: &[u8]) -> Option<(&[[u8; 4]], usize)> {
     let mut rest = bytes;
     let len = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;

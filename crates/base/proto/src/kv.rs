@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 4 << 20;
 /// Maximum number of settings in one list, with the members of its JSON object.
 const SETTINGS_MAX: usize = 1_024;
 
-/// The settings of a request, by key. Error messages start with their place: `search_params.topk:
+/// The settings of a request, by key. Error messages start with their path: `search_params.topk:
 /// ...`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Params {
@@ -27,7 +27,7 @@ pub struct Params {
 }
 
 impl Params {
-    /// Collects pairs. `path` is their place in error messages.
+    /// Collects pairs. `path` is their path in error messages.
     ///
     /// # Errors
     /// [`holdfast_types::Code::InvalidArgument`]: a key occurs twice with different values, or the
@@ -164,7 +164,7 @@ impl Params {
         Ok(Some(list))
     }
 
-    /// An error message for `key`, with its place.
+    /// An error message for `key`, with its path.
     pub fn invalid(&self, key: &str, problem: impl std::fmt::Display) -> Failure {
         Failure::invalid(format!("{}.{key}: {problem}", self.path))
     }

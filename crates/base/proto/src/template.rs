@@ -14,18 +14,18 @@ use crate::{
 /// Maximum nesting depth of lists.
 const MAX_DEPTH: usize = 32;
 
-/// The most memory that [`to_domain`] takes beside its input.
+/// The maximum memory that [`to_domain`] takes besides its input.
 #[must_use]
 pub fn domain_bytes(templates: &HashMap<String, TemplateValue>) -> u64 {
     let lists = templates.values().map(|value| match &value.val {
         Some(Val::ArrayVal(list)) => values_in(list),
         _ => 0,
     });
-    // A table has up to twice as many places as entries, each with a name and a value.
+    // A table has up to twice as many slots as entries, each with a name and a value.
     ((lists.sum::<usize>() + 4 * templates.len()) * size_of::<Value>()) as u64
 }
 
-/// For how many values a list needs room. prost limits this recursion.
+/// The capacity that a list needs. prost limits this recursion.
 fn values_in(list: &TemplateArrayValue) -> usize {
     match &list.data {
         None => 0,
@@ -107,7 +107,7 @@ fn list_of(list: TemplateArrayValue, depth: usize) -> Result<Value, Failure> {
     Ok(Value::List(values))
 }
 
-/// Why a JSON element is no value.
+/// Why a JSON element is not a valid value.
 struct Refused(Failure);
 
 impl From<serde_json::Error> for Refused {

@@ -1,4 +1,4 @@
-//! The memory that decoded requests take, beside what is expected from their bytes.
+//! The memory that decoded requests take, compared with what is expected from their bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 #[global_allocator]
 static ALLOCATED: PeakAlloc = PeakAlloc;
 
-/// Decodes a request. Returns the memory that it takes, and the most that it took meanwhile.
+/// Decodes a request. Returns the memory that it takes, and its peak.
 fn decode<T: Message + Default>(bytes: Bytes) -> (u64, u64) {
     let before = ALLOCATED.current_usage();
     ALLOCATED.reset_peak_usage();
@@ -58,7 +58,7 @@ const CALLS: [(&str, Decode); 10] = [
     ),
 ];
 
-/// What a request takes, the most that it took, and what is expected from its bytes.
+/// What a request takes, its peak, and what is expected from its bytes.
 fn compare(call: &str, bytes: Vec<u8>) -> (u64, u64, u64) {
     let path = format!("/milvus.proto.milvus.MilvusService/{call}");
     let request = MessageType::of_request(&path).expect(call);

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
-/// A source of time. The provided methods are those of a clock that is taken at its word; a server
+/// A source of time. The provided methods are those of a clock that is trusted as it is; a server
 /// has a [`SteadyClock`](crate::SteadyClock).
 pub trait Clock: Send + Sync + fmt::Debug {
     /// Wall-clock milliseconds since the Unix epoch. May jump forwards or backwards.

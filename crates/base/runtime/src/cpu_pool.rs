@@ -2,7 +2,7 @@
 //! threads hand it jobs with [`CpuPool::run`] and wait for the result.
 //!
 //! Short jobs go first: whatever takes long gives way to them, whether it is a slow filter, a merge
-//! or an index build. The kernel sees to that, because long jobs run with a lower priority.
+//! or an index build. The kernel ensures that, because long jobs run with a lower priority.
 //!
 //! | module       | what it does                                    |
 //! |--------------|-------------------------------------------------|
@@ -89,7 +89,7 @@ impl CpuPool {
     ///
     /// # Cancel safety
     /// If the future is dropped before the job starts, the job never runs. A job that has started
-    /// runs to its end, and its result is dropped.
+    /// runs to completion, and its result is dropped.
     pub async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
@@ -138,7 +138,7 @@ impl CpuPool {
             let from = micros(before + took * BACKOFF_FACTOR);
             self.in_place_from.fetch_max(from, Ordering::Relaxed);
         }
-        // A task that runs many of them in a row lets others have the thread.
+        // A task that runs many of them in a row yields to others.
         tokio::task::consume_budget().await;
         done
     }
@@ -158,9 +158,9 @@ impl CpuPool {
         }
     }
 
-    /// Runs a job that computes for long and divides its work with rayon, like an index build. The
-    /// job has its own rayon pool with as many threads as this pool, and always gives way to the
-    /// jobs of [`Self::run`]. It does not wait for other jobs.
+    /// Runs a job that runs for a long time and divides its work with rayon, like an index build.
+    /// The job has its own rayon pool with as many threads as this pool, and always gives way to
+    /// the jobs of [`Self::run`]. It does not wait for other jobs.
     ///
     /// # Errors
     /// [`Cancelled`] if the job panicked, or if the system refuses the threads. The reason is
@@ -193,7 +193,7 @@ impl CpuPool {
                 drop(tx.send(span.in_scope(job)));
             }
         });
-        // The threads end after the job.
+        // The threads exit after the job.
         drop(pool);
         rx.await.map_err(|_| Cancelled)
     }

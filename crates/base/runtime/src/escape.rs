@@ -1,4 +1,4 @@
-//! Keeps text from outside on its line, so that it can neither forge a log line nor control a
+//! Keeps untrusted text on one line, so that it can neither forge a log line nor control a
 //! terminal.
 
 use std::{borrow::Cow, fmt::Write};

@@ -10,7 +10,7 @@ use holdfast_types::Timestamp;
 
 use crate::Clock;
 
-/// Makes strictly increasing timestamps. Shared by reference between threads.
+/// Generates strictly increasing timestamps. Shared by reference between threads.
 #[derive(Debug)]
 pub struct Hlc {
     clock: Arc<dyn Clock>,
@@ -18,7 +18,7 @@ pub struct Hlc {
 }
 
 impl Hlc {
-    /// A clock that has made no timestamp yet.
+    /// A clock that has generated no timestamp yet.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl Hlc {
         Timestamp(rise(before))
     }
 
-    /// Records a timestamp made elsewhere: every later [`Self::next`] is above it.
+    /// Records a timestamp generated elsewhere: every later [`Self::next`] is above it.
     ///
     /// The caller must check that `seen` is plausible. A timestamp far in the future moves this
     /// clock there too.
@@ -46,14 +46,14 @@ impl Hlc {
         self.last.fetch_max(seen.0, Ordering::SeqCst);
     }
 
-    /// The largest timestamp made or observed.
+    /// The largest timestamp generated or observed.
     #[must_use]
     pub fn last(&self) -> Timestamp {
         Timestamp(self.last.load(Ordering::SeqCst))
     }
 
-    /// The larger of the wall clock and [`Self::last`], without making a timestamp. [`Self::next`]
-    /// never returns less.
+    /// The larger of the wall clock and [`Self::last`], without generating a timestamp.
+    /// [`Self::next`] never returns less.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.last()

@@ -121,7 +121,7 @@ pub struct MemoryBudget {
     total: u64,
     used: Mutex<Used>,
     released: Notify,
-    /// By kind. Kept, because finding a metric by its name costs more than a reservation.
+    /// By kind. Cached, because finding a metric by its name costs more than a reservation.
     gauges: [Gauge; MemoryKind::ALL.len()],
 }
 

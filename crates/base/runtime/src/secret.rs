@@ -35,16 +35,16 @@ impl fmt::Debug for Secret {
 
 impl<'de> Deserialize<'de> for Secret {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Asked for a text, some formats refuse a number themselves, and repeat it.
+        // When asked for a string, some formats refuse a number themselves, and echo it.
         deserializer.deserialize_any(OnlyText)
     }
 }
 
-/// Accepts a text. By default, the refusal of a number would repeat it, and a password without quotes
+/// Accepts a text. By default, the refusal of a number would echo it, and a password without quotes
 /// may be one.
 struct OnlyText;
 
-/// The refusal of anything that serde would repeat.
+/// The refusal of anything that serde would echo.
 fn not_text<E: Error>() -> Result<Secret, E> {
     Err(E::custom("a secret must be a text, in quotes"))
 }

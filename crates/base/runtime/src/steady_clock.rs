@@ -6,7 +6,7 @@
 //! - Otherwise all processes keep the time of the one that has kept time the longest.
 //! - Steps are remembered, so that they make nothing older: see [`Clock::unix_ms_ago`].
 //!
-//! There is no I/O here. The caller brings the [`Reading`]s of other processes, and the one that
+//! There is no I/O here. The caller supplies the [`Reading`]s of other processes, and the one that
 //! this process left when it ran before.
 
 use std::{
@@ -23,7 +23,7 @@ use crate::Clock;
 
 /// Clocks that differ by no more than this agree.
 pub const TOLERANCE: Duration = Duration::from_secs(1);
-/// How long a machine's clock must run evenly after a jump until it is believed.
+/// How long a machine's clock must run evenly after a jump before it is trusted.
 pub const SETTLE: Duration = Duration::from_secs(15 * 60);
 /// A time that was wrong from the start is assumed to be corrected within this.
 const PROVEN_AFTER: Duration = Duration::from_secs(3_600);
@@ -49,7 +49,7 @@ pub struct Step {
     pub by_ms: i64,
 }
 
-/// All that a [`SteadyClock`] knows at one moment.
+/// Everything that a [`SteadyClock`] knows at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reading {
     /// The time, in Unix milliseconds.
@@ -152,7 +152,7 @@ impl SteadyClock {
                 clock.offset.store(offset, Ordering::SeqCst);
             }
         } else {
-            // A jump that was not believed yet is part of the time from here on.
+            // A jump that was not trusted yet is part of the time from here on.
             let by_ms = signed(last.machine_ms) - signed(last.unix_ms);
             if by_ms > ms(TOLERANCE) {
                 state.remember(clock.unix_ms(), by_ms);

@@ -45,14 +45,14 @@ pub enum TelemetryError {
         #[source]
         source: tracing_subscriber::filter::ParseError,
     },
-    /// A word stands where a level belongs, and the rest of the filter lets no line through.
+    /// A word is where a level should be, and the rest of the filter lets no line through.
     #[error(
         "log filter {filter:?}: {word:?} is no level; levels are error, warn, info, debug, trace and off"
     )]
     NoLevel {
         /// The filter.
         filter: String,
-        /// The word that would be taken for the name of a module.
+        /// The word that would be mistaken for the name of a module.
         word: String,
     },
     /// The collector's address is not valid.
@@ -108,7 +108,7 @@ pub fn init_with_traces(
 /// Checks that [`init`] would accept this filter.
 ///
 /// # Errors
-/// If it does not parse, or a typing mistake in it would silence the log.
+/// If it does not parse, or a typo in it would silence the log.
 pub fn check(filter: &str) -> Result<(), TelemetryError> {
     parse(filter).map(drop)
 }
@@ -126,8 +126,8 @@ fn parse(filter: &str) -> Result<EnvFilter, TelemetryError> {
     })
 }
 
-/// Finds a misspelt level. A word without a level names a module and logs everything of it; so
-/// `infoo` would be taken for a module, and everything else would be silent.
+/// Finds a misspelt level. A word without a level names a module and logs everything in it; so
+/// `infoo` would be mistaken for a module, and everything else would be silent.
 fn misspelt_level(filter: &str) -> Option<&str> {
     let is_level = |word: &str| {
         let levels = ["error", "warn", "info", "debug", "trace", "off"];
@@ -191,7 +191,7 @@ impl Write for EscapedJson {
     }
 }
 
-/// Reports each panic on one line of standard error, because its message may quote outside text.
+/// Reports each panic on one line of standard error, because its message may quote untrusted text.
 pub fn escape_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();

@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 
 /// Time limit for one export.
 const EXPORT_MAX: Duration = Duration::from_secs(5);
-/// Time limit for exporting the last spans when the process ends.
+/// Time limit for exporting the last spans when the process exits.
 const LAST_EXPORT_MAX: Duration = Duration::from_secs(2);
 
 /// Which spans are exported, and to which collector.

@@ -1,7 +1,7 @@
-//! Certificates of a process: read from files at the start, and again when these change.
+//! Certificates of a process: read from files at startup, and again when these change.
 //!
 //! Connections that are open keep the certificate with which they were opened. A new set is used
-//! only if its files fit together, so a pair of which one half is written does no harm.
+//! only if its files match, so a half-written pair does no harm.
 
 mod files;
 mod validity;
@@ -32,7 +32,7 @@ use crate::options::{Options, PeerOptions};
 
 pub(crate) use files::read_cas;
 
-/// Time between two looks at the files.
+/// Time between two checks of the files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// What a port offers: HTTP/2 for gRPC, and HTTP/1.1.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -87,7 +87,7 @@ impl Certificates {
     /// Reads those for clients. `None` if TLS is off.
     ///
     /// # Errors
-    /// A file can't be read, or the files don't fit together.
+    /// A file can't be read, or the files don't match.
     pub fn for_clients(options: &Options) -> Result<Option<Arc<Self>>, CertificateError> {
         let client_ca = &options.client_ca_file;
         let checks_clients = !client_ca.as_os_str().is_empty();
@@ -103,7 +103,7 @@ impl Certificates {
     /// Reads those for calls between processes. `None` if TLS is off.
     ///
     /// # Errors
-    /// A file can't be read, or the files don't fit together.
+    /// A file can't be read, or the files don't match.
     pub fn for_peers(options: &PeerOptions) -> Result<Option<Arc<Self>>, CertificateError> {
         let files = Files {
             cert: options.cert_file.clone(),
@@ -150,7 +150,7 @@ impl Certificates {
         Arc::clone(&self.current.load().client)
     }
 
-    /// Looks for changed files again and again. Never returns.
+    /// Polls for changed files. Never returns.
     pub async fn keep_current(self: Arc<Self>) {
         let mut looks = tokio::time::interval(RELOAD_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -159,7 +159,7 @@ impl Certificates {
         loop {
             looks.tick().await;
             let this = Arc::clone(&self);
-            // Fails only while the process ends.
+            // Fails only while the process exits.
             let Ok(result) = tokio::task::spawn_blocking(move || this.reload()).await else {
                 continue;
             };
@@ -172,20 +172,21 @@ impl Certificates {
                 );
             }
             last_problem = problem;
-            // A process may run until its certificate ends, so this is looked at again and again.
+            // A process may run until its certificate expires, so this is checked repeatedly.
             let validity = self.current.load().validity;
             let expiry = (validity, validity.stage(UnixTime::now()));
             if reported != Some(expiry) {
                 self.report_expiry();
                 reported = Some(expiry);
             }
-            // Set each time, because a recorder forgets gauges that were set before it was there.
+            // Set each time, because a recorder forgets gauges that were set before it was
+            // installed.
             gauge!("holdfast_tls_certificate_expiry_timestamp_seconds", "section" => self.section)
                 .set(validity.until as f64);
         }
     }
 
-    /// Reads the files, and uses them if they changed and fit together. Returns whether they did.
+    /// Reads the files, and uses them if they changed and match. Returns whether they did.
     pub(crate) fn reload(&self) -> Result<bool, CertificateError> {
         let contents = self.files.read()?;
         if contents.fingerprint() == self.current.load().fingerprint {

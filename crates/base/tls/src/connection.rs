@@ -62,7 +62,7 @@ impl Connection {
         }
     }
 
-    /// The same connection, which ends if the other side does not begin to speak HTTP in time.
+    /// The same connection, which is closed if the other side does not begin to speak HTTP in time.
     pub(crate) fn of_client(self) -> Self {
         Self {
             opening: Some(Opening::new()),

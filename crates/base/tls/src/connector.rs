@@ -27,7 +27,7 @@ impl Connector {
     /// Uses TLS if there are certificates and the mode is not `allow`.
     ///
     /// # Errors
-    /// If `server_name` is no name.
+    /// If `server_name` is not a valid name.
     pub fn new(
         certificates: Option<Arc<Certificates>>,
         options: &PeerOptions,

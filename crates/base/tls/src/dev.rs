@@ -1,8 +1,8 @@
 //! A set of certificates for trying things out: a CA for clients and servers, and a separate
 //! one for the processes of a cluster.
 //!
-//! Written again into the same folder, the CAs stay and everything else is renewed. So
-//! clients go on trusting the servers.
+//! When it is written again into the same folder, the CAs stay and everything else is renewed. So
+//! clients keep trusting the servers.
 
 use std::{
     fs::{self, OpenOptions},
@@ -35,13 +35,13 @@ pub enum DevError {
         /// The system's reason.
         source: io::Error,
     },
-    /// A file is there and is not what it should be.
+    /// A file exists and is not what it should be.
     #[error("{} can't be used; delete it to make a new CA, which clients then have to be told", file.display())]
     Ca {
         /// The file.
         file: PathBuf,
     },
-    /// A host is no name and no IP address, or the like.
+    /// A host is neither a name nor an IP address, or the like.
     #[error("cannot make a certificate for {hosts}")]
     Certificate {
         /// The hosts.
@@ -106,7 +106,7 @@ pub fn write_set(dir: &Path, hosts: &[String]) -> Result<(), DevError> {
 
 type Ca = Issuer<'static, KeyPair>;
 
-/// The CA whose files are there, or a new one.
+/// The CA whose files exist, or a new one.
 fn ca(dir: &Path, name: &str, title: &str) -> Result<Ca, DevError> {
     let (cert_file, key_file) = files(dir, name);
     if cert_file.exists() && key_file.exists() {

@@ -1,4 +1,4 @@
-//! The connections of a process, with or without TLS. Certificates are read anew when their files
+//! The connections of a process, with or without TLS. Certificates are reloaded when their files
 //! change.
 //!
 //! | module           | responsibility                                                     |

@@ -1,8 +1,7 @@
 //! A port that accepts connections, with or without TLS, or a Unix socket.
 //!
-//! Handshakes run beside each other, so that a slow client holds up nobody. Their number and
-//! duration are limited. While the limit is reached, further clients wait in the queue of the
-//! operating system.
+//! Handshakes run concurrently, so that a slow client holds up nobody. Their number and duration
+//! are limited. While the limit is reached, further clients wait in the listen backlog.
 
 mod plain_text;
 
@@ -32,7 +31,7 @@ use crate::{
 
 /// Time limit for a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of handshakes under way at one port.
+/// Maximum number of concurrent handshakes per port.
 const HANDSHAKES_MAX: usize = 512;
 /// Pause after the system refused a connection, usually because this process has too many files
 /// open.
@@ -47,7 +46,7 @@ pub struct Acceptor(Option<Arc<TlsPort>>);
 #[derive(Debug)]
 struct TlsPort {
     certificates: Arc<Certificates>,
-    /// Whether clients must show a certificate if the settings name CAs for them.
+    /// Whether clients must present a certificate if the settings name CAs for them.
     checks_clients: bool,
     /// Whether connections without TLS are accepted too.
     plain_text: bool,
@@ -95,7 +94,7 @@ impl TlsPort {
         }
     }
 
-    /// The connection, if it becomes one in time.
+    /// The connection, if its handshake completes in time.
     async fn accept(self: Arc<Self>, stream: TcpStream) -> Option<Connection> {
         let from = stream.peer_addr().ok();
         let failure = match timeout(HANDSHAKE_TIMEOUT, self.handshake(stream)).await {
@@ -111,7 +110,7 @@ impl TlsPort {
     async fn handshake(&self, stream: TcpStream) -> io::Result<Option<Connection>> {
         let mut first = [0];
         if stream.peek(&mut first).await? == 0 {
-            // A probe that only looks whether the port is open.
+            // A probe that only checks whether the port is open.
             return Ok(None);
         }
         match (first[0] == TLS_HANDSHAKE, self.plain_text) {

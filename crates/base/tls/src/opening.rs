@@ -2,7 +2,7 @@
 //!
 //! A server finds out from them whether the client speaks HTTP/1 or HTTP/2, and has time limits for
 //! what follows. Without a limit for the first bytes, a client that never sends them would keep its
-//! connection for ever.
+//! connection forever.
 
 use std::{
     io,
@@ -34,7 +34,7 @@ impl Opening {
         }
     }
 
-    /// Takes note of bytes that have come. Returns whether they tell the version.
+    /// Records bytes that have arrived. Returns whether they reveal the version.
     pub(crate) fn is_over(&mut self, received: &[u8]) -> bool {
         match self.expected.strip_prefix(received) {
             Some(expected) => {

@@ -76,8 +76,8 @@ impl StatusClient {
         self.checks
     }
 
-    /// Whether nothing may be asked without TLS: whoever checks certificates must not accept an
-    /// answer of a process that shows none.
+    /// Whether nothing may be asked without TLS: a client that checks certificates must not accept
+    /// an answer from a process that presents none.
     #[must_use]
     pub fn requires_tls(&self) -> bool {
         self.requires_tls

@@ -1,4 +1,4 @@
-//! What is asked and answered about backups and restores.
+//! Requests and reports about backups and restores.
 
 use std::{fmt, time::Duration};
 
@@ -45,13 +45,13 @@ impl BackupScope {
 /// A backup to be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewBackup {
-    /// Where it is made, and its name.
+    /// Where it is created, and its name.
     pub backup: BackupName,
     /// What is in it; empty means everything.
     pub scopes: Vec<BackupScope>,
     /// Whether users, roles, privilege groups and API keys are in it.
     pub with_users: bool,
-    /// Whether all objects are copied, also those that the place has.
+    /// Whether all objects are copied, even those that the place has.
     pub is_full: bool,
     /// Maximum bytes that are copied per second.
     pub bytes_per_second: Option<u64>,
@@ -117,10 +117,10 @@ pub struct RestoreRows {
     pub is_dry_run: bool,
 }
 
-/// A snapshot to be made.
+/// A snapshot to be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewSnapshot {
-    /// Unique in the cluster, so that a task that is repeated knows its own snapshot.
+    /// Unique in the cluster, so that a task that is retried recognises its own snapshot.
     pub id: i64,
     /// The collection.
     pub collection: CollectionId,
@@ -202,7 +202,7 @@ pub enum BackupTask {
     },
 }
 
-/// A question about a task that was started.
+/// A status request for a task that was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackupJobRequest {
     /// The number of the job.
@@ -266,7 +266,7 @@ pub struct BackupReport {
     pub damage: Vec<String>,
     /// What differs from what may be expected.
     pub notes: Vec<String>,
-    /// Of a restore: whether the server of the backup asked for logins.
+    /// Of a restore: whether the server of the backup required logins.
     pub source_logins: Option<Logins>,
     /// Of a restore of rows: what it changed, or would change.
     pub rows: Option<RestoredRows>,
@@ -305,7 +305,7 @@ pub struct HistoryEvent {
     pub what: String,
 }
 
-/// Whether the server of a backup asked for logins.
+/// Whether the server of a backup required logins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Logins {
     /// The backup is of a release that did not record it.
@@ -318,7 +318,7 @@ pub enum Logins {
 }
 
 impl Logins {
-    /// What to tell whoever brings the backup to a server that asks for no login.
+    /// The warning for a user who restores the backup to a server that requires no login.
     #[must_use]
     pub fn warning_if_open(self) -> Option<&'static str> {
         match self {
@@ -368,7 +368,7 @@ pub struct BackupSummary {
     pub name: String,
     /// Everything written up to this timestamp is in the backup, and nothing else.
     pub ts: Timestamp,
-    /// The version of Holdfast that made it.
+    /// The version of Holdfast that created it.
     pub release: String,
     /// Size of all its objects.
     pub bytes: u64,
@@ -378,9 +378,9 @@ pub struct BackupSummary {
     pub databases: Vec<String>,
     /// Its collections.
     pub collections: Vec<CollectionSummary>,
-    /// Whether its server asked for logins.
+    /// Whether its server required logins.
     pub logins: Logins,
-    /// Its users; `None` if it is without them.
+    /// Its users; `None` if it does not include them.
     pub users: Option<UserCounts>,
 }
 

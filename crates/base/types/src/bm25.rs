@@ -10,9 +10,9 @@
 /// The constants of the BM25 formula.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bm25Params {
-    /// How much more a text counts that has a term several times: with 0 not at all.
+    /// Term frequency saturation: how much repeated occurrences of a term add. With 0, nothing.
     pub k1: f32,
-    /// How much less a long text counts: from 0, not at all, to 1.
+    /// Length normalization: how much less a long text counts, from 0 (not at all) to 1.
     pub b: f32,
 }
 

@@ -281,7 +281,7 @@ impl VectorType {
         }
     }
 
-    /// Whether the elements are floats of 16 bits, which clients may also send with 32.
+    /// Whether the elements are 16-bit floats, which clients may also send with 32.
     #[must_use]
     pub fn is_half(self) -> bool {
         match self {

@@ -1,7 +1,7 @@
 //! Distance metrics.
 //!
 //! Inside Holdfast, a smaller **distance** is always closer. Clients see a **score**:
-//! [`Metric::score`] converts a distance to it, once, when the answer is made.
+//! [`Metric::score`] converts a distance to it, once, when the answer is built.
 
 use std::{fmt, str::FromStr};
 
@@ -20,10 +20,11 @@ pub enum Metric {
     Hamming,
     /// 1 - |a AND b| / |a OR b|; two zero vectors have distance 0.
     Jaccard,
-    /// How well a text fits the words of a query, by their frequencies in the text and in all texts;
-    /// larger is closer. For the output of a BM25 function.
+    /// How well a text matches the words of a query, by their frequencies in the text and in all
+    /// texts; larger is closer. For the output of a BM25 function.
     Bm25,
-    /// The share of equal values in two MinHash signatures; larger is closer. For binary vectors.
+    /// The fraction of equal values in two MinHash signatures; larger is closer. For binary
+    /// vectors.
     MhJaccard,
 }
 

@@ -9,8 +9,8 @@ pub struct ResourceGroupSize {
     /// Maximum number of nodes, at least `requests`.
     pub limits: u32,
     /// Groups from which the client prefers to take nodes. Stored for describing the group, but
-    /// without effect: the assignment of nodes to groups is always computed anew, so nodes do not
-    /// move from one group to another.
+    /// without effect: the assignment of nodes to groups is always recomputed, so nodes do not move
+    /// from one group to another.
     pub transfer_from: Vec<String>,
     /// Groups to which the client prefers to give surplus nodes. Also without effect.
     pub transfer_to: Vec<String>,

@@ -87,7 +87,7 @@ impl FieldSchema {
         }
     }
 
-    /// Whether the field's texts are divided into terms, for full-text search and text matches.
+    /// Whether the field's texts are split into terms, for full-text search and text matches.
     #[must_use]
     pub fn enables_analyzer(&self) -> bool {
         self.is_on("enable_analyzer")

@@ -1,10 +1,10 @@
 //! Where decoded values are kept, and how much memory that takes.
 
-/// The least that the allocator gives out.
+/// The minimum size of an allocation.
 const ALLOCATED_MIN: u64 = 32;
-/// What it keeps beside each piece of memory.
+/// The allocator's overhead per allocation.
 const ALLOCATED_HEAD: u64 = 8;
-/// The largest element of which a list has room for four from the start.
+/// The largest element size for which a list starts with a capacity of four.
 const SMALL_ELEMENT: usize = 1024;
 /// What a hash table has at its end.
 const TABLE_END: u64 = 32;
@@ -20,7 +20,7 @@ pub(super) enum Holder {
 }
 
 impl Holder {
-    /// What it takes more when it has `after` values instead of `before`.
+    /// The additional memory when it has `after` values instead of `before`.
     pub(super) fn growth(self, before: u32, after: u32) -> u64 {
         let has_room = matches!(self, Self::List(_)) && before > 0 && !before.is_power_of_two();
         match has_room && after - before <= 1 {
@@ -46,7 +46,7 @@ impl Holder {
                 allocated(count.next_power_of_two().max(least) * size as u64)
             }
             Self::Table(size) => {
-                // A table doubles when seven eighths of it are taken. Each place has a byte beside it.
+                // A table doubles when seven eighths of it are taken. Each slot has a control byte.
                 let places = (count * 8).div_ceil(7).next_power_of_two().max(4);
                 allocated(places * (size as u64 + 1) + TABLE_END)
             }

@@ -5,7 +5,7 @@ use prost::bytes::Buf;
 /// A varint ends with a byte below this.
 const CONTINUES: u8 = 0x80;
 
-/// A place in a message, from which it is read on.
+/// A read position in a message.
 #[derive(Clone)]
 pub(super) struct Wire<'a, I> {
     /// The rest of the current piece. Empty only at the end.
@@ -31,7 +31,7 @@ impl<'a, I: Iterator<Item = &'a [u8]> + Clone> Wire<'a, I> {
         self.left
     }
 
-    /// The next `len` bytes, which stay to be read here.
+    /// Peeks at the next `len` bytes.
     pub(super) fn part(&self, len: usize) -> Self {
         let mut part = self.clone();
         part.left = len;

@@ -1,8 +1,9 @@
 //! Columns of an answer, encoded piece by piece.
 //!
-//! An answer of many rows is read in pieces. Each is encoded at once, so that the rows are in memory
-//! only once, as the bytes that are sent. In protobuf a repeated field may be written in several
-//! pieces, one after the other, so the values of a column are these pieces, with a head before them:
+//! An answer of many rows is read in pieces. Each is encoded at once, so that the rows are in
+//! memory only once, as the bytes that are sent. In protobuf a repeated field may be written in
+//! several pieces, one after the other, so the values of a column are these pieces, with a header
+//! before them:
 //!
 //! ```text
 //! FieldData { type, name, ..., valid_data, scalars { string_data { piece, piece, ... } } }

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// What a value takes beside its bytes if it is allocated by itself.
+/// The overhead of a value that has its own allocation.
 const ENTRY_BYTES: usize = 32;
 
 /// The values of one field.
@@ -33,7 +33,8 @@ pub(super) struct Column<'s> {
 enum Values {
     Scalars(Scalars),
     Floats(Vec<f32>),
-    /// Vectors of a fixed size, one after the other, and what makes a payload of them.
+    /// Vectors of a fixed size, one after the other, and the function that turns them into a
+    /// payload.
     Packed(VectorType, Vec<u8>, fn(Bytes) -> Vectors),
     Sparse(Vec<Bytes>),
 }
@@ -223,7 +224,7 @@ fn add_scalar(data_type: &DataType, values: &mut Scalars, value: &str) -> Result
             return Ok(ENTRY_BYTES + value.len());
         }
         Scalars::JsonData(values) => {
-            // As in Milvus, a string is taken for JSON that was written as text.
+            // As in Milvus, a string is treated as JSON that was written as text.
             let text = read::plain(value).map_err(|error| error.to_string())?;
             values.data.push(Bytes::copy_from_slice(text.as_bytes()));
             return Ok(ENTRY_BYTES + value.len());

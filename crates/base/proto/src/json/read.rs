@@ -61,7 +61,7 @@ pub fn floats(text: &str, numbers: &mut Vec<f32>) -> Result<usize, serde_json::E
 /// A string without its quotes, or any other value as it is written.
 ///
 /// # Errors
-/// The text begins like a string and is none.
+/// The text begins like a string and is not one.
 pub fn plain(value: &str) -> Result<Cow<'_, str>, serde_json::Error> {
     match value.starts_with('"') {
         true => serde_json::from_str(value).map(|Text(text)| text),
@@ -156,7 +156,7 @@ impl<'de, E, F: FnMut(Cow<'de, str>, &'de str) -> Result<(), E>> Visitor<'de>
     }
 }
 
-/// Keeps a refusal beside the error that ends the reading, which has only a text.
+/// Keeps a refusal alongside the error that aborts the read, which carries only a message.
 fn keep<R, E: Error>(refused: &mut Option<R>, done: Result<(), R>) -> Result<(), E> {
     done.map_err(|refusal| {
         *refused = Some(refusal);

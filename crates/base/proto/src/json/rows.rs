@@ -11,7 +11,7 @@ use crate::milvus::schema::{
     scalar_field::Data,
 };
 
-/// What an object of dynamic keys takes beside its text.
+/// What an object of dynamic keys takes besides its text.
 const ENTRY_BYTES: usize = 32;
 
 /// Which fields rows have to name.
@@ -34,7 +34,7 @@ pub struct JsonRows<'s> {
     checked_key: Option<&'s str>,
     /// Those that some row has, by name.
     columns: HashMap<&'s str, Column<'s>>,
-    /// The dynamic keys of each row, as far as rows have some.
+    /// The dynamic keys of each row, for the rows that have any.
     dynamic: Vec<Bytes>,
     /// About how much memory the values take.
     bytes: usize,
@@ -62,7 +62,7 @@ impl<'s> JsonRows<'s> {
         self.bytes
     }
 
-    /// Adds a row. Rows have numbers from 0 on.
+    /// Adds a row. Rows are numbered from 0.
     ///
     /// # Errors
     /// The end of an error message. It begins with a dot and the key that it is about, if there is one.
@@ -173,7 +173,7 @@ pub fn resembling<'s>(schema: &'s CollectionSchema, name: &str) -> Option<&'s Fi
     })
 }
 
-/// Refuses a row that leaves out a field and has a dynamic key of nearly its name.
+/// Refuses a row that leaves out a field and has a dynamic key with nearly the same name.
 fn check_resembled(row: &str, mut resembled: HashMap<&str, String>) -> Result<(), String> {
     if resembled.is_empty() {
         return Ok(());

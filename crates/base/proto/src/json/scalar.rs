@@ -1,7 +1,7 @@
-//! Single values: numbers, truth values and text.
+//! Single values: numbers, booleans and text.
 //!
-//! As in Milvus, a number may also be written as text. Clients that read all numbers as doubles send
-//! their large integers so. Problems are the end of an error message.
+//! As in Milvus, a number may also be written as text. Clients that read all numbers as doubles
+//! send their large integers that way. Problems are the end of an error message.
 
 use std::{fmt::Display, str::FromStr};
 
@@ -10,7 +10,7 @@ use holdfast_types::DataType;
 use super::read;
 use crate::milvus::schema::{DataType as Wire, ValueField, value_field::Data};
 
-/// Whole numbers below this value have exactly one double.
+/// Integers below this value have exactly one double.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// `true` or `false`.
@@ -28,8 +28,8 @@ pub fn boolean(value: &str) -> Result<bool, String> {
 /// From this power of ten on, spreadsheets save only the first digits of a number.
 const SHORTENED_EXPONENT_MIN: usize = 11;
 
-/// A whole number with all its digits. `1.0` and `1e3` are whole numbers too, but not the text that a
-/// spreadsheet makes of a long one.
+/// An integer with all its digits. `1.0` and `1e3` are integers too, but not the text that a
+/// spreadsheet produces for a long one.
 ///
 /// # Errors
 /// The end of an error message.
@@ -82,7 +82,7 @@ fn shortened(value: &str) -> String {
     )
 }
 
-/// A whole number of 32 bits.
+/// A 32-bit integer.
 ///
 /// # Errors
 /// The end of an error message.
@@ -99,7 +99,7 @@ pub fn double(value: &str) -> Result<f64, String> {
     finite(value, f64::is_finite)
 }
 
-/// A finite number in the range of 32 bits.
+/// A finite number in the range of a 32-bit float.
 ///
 /// # Errors
 /// The end of an error message.
@@ -114,7 +114,7 @@ fn finite<T: FromStr + Copy>(value: &str, is_finite: impl Fn(T) -> bool) -> Resu
     }
 }
 
-/// Text. A number or truth value becomes the text that it is written as.
+/// Text. A number or boolean becomes the text that it is written as.
 ///
 /// # Errors
 /// The end of an error message.
@@ -202,7 +202,7 @@ mod tests {
         }
         assert_eq!(integer("\"4.006381333931E+12\""), Ok(4_006_381_333_931));
         assert_eq!(integer("\"1.5E+03\""), Ok(1_500));
-        // Programs write numbers of JSON so without loss.
+        // Programs write JSON numbers this way without loss.
         assert_eq!(integer("1.7E+12"), Ok(1_700_000_000_000));
         assert!(check_key("1.23E+05").is_err());
         for key in ["7", "1e+05", "1.5E+01", "\"12e34\"", "\"c++\"", "\"ae+12\""] {

@@ -144,7 +144,7 @@ fn check_roles(field: &FieldSchema) -> Result<(), Failure> {
     Err(Failure::invalid(problem))
 }
 
-/// Checks the parameters that divide texts into terms. Whether the analyzer itself is valid is for
+/// Checks the parameters that split texts into terms. Whether the analyzer itself is valid is for
 /// the caller to check.
 fn check_text(field: &FieldSchema) -> Result<(), Failure> {
     let FieldSchema {

@@ -1,8 +1,8 @@
 //! The scheduling priority of threads.
 //!
 //! A thread may always lower its priority, but raising it again takes a privilege that servers do
-//! not have. So a thread that was lowered stays so until it ends. A new thread starts with the
-//! priority of the thread that creates it.
+//! not have. So a thread that was lowered stays lowered until it exits. A new thread starts with
+//! the priority of the thread that creates it.
 
 /// How much lower the priority of long work is, as a nice value.
 ///
@@ -40,7 +40,7 @@ impl Priority {
     /// The priority of the calling thread.
     pub(super) fn current() -> Self {
         Self {
-            // This fails for no thread of its own process.
+            // This never fails for a thread of the same process.
             #[cfg(target_os = "linux")]
             nice: rustix::process::getpriority_process(None).unwrap_or(0),
         }

@@ -29,15 +29,15 @@ use super::{
 
 /// A job that has taken this long is a long one.
 const LONG_AFTER: Duration = Duration::from_millis(10);
-/// Time between two looks at the running jobs.
+/// Time between two checks of the running jobs.
 const WATCH_PERIOD: Duration = Duration::from_millis(5);
-/// Maximum number of long jobs at the same time per ordinary thread. Beyond that, long jobs keep the
+/// Maximum number of concurrent long jobs per ordinary thread. Beyond that, long jobs keep the
 /// ordinary threads, and short ones wait for them.
 const LONG_PER_THREAD: usize = 32;
 
 pub(super) type Job = Box<dyn FnOnce() + Send>;
 
-/// Threads with a common queue. They end when this is dropped and the queue is empty.
+/// Threads with a common queue. They exit when this is dropped and the queue is empty.
 #[derive(Debug)]
 pub(super) struct Threads(Arc<Shared>);
 
@@ -62,8 +62,7 @@ struct State {
     next: u64,
     /// Number of long jobs.
     long: usize,
-    /// Number of ordinary threads that the system refused to start. The watching thread tries
-    /// again.
+    /// Number of ordinary threads that the system refused to start. The watching thread retries.
     missing: usize,
     /// Whether the watching thread looks at the running jobs. It sleeps if there have been none.
     watched: bool,
@@ -179,7 +178,7 @@ fn work(shared: &Shared) {
             Some(at) => {
                 state.running.swap_remove(at);
             }
-            // The job was long. Another thread has taken the place of this one.
+            // The job was long. Another thread has replaced this one.
             None => {
                 state.long -= 1;
                 publish(state.long);
@@ -248,7 +247,7 @@ impl State {
         self.running.retain(|running| {
             let is_long = found < free && running.since.elapsed() >= LONG_AFTER;
             if is_long {
-                // The thread still exists, because it needs the lock before it can end.
+                // The thread still exists, because it needs the lock before it can exit.
                 shared.priority.lower(running.thread);
                 found += 1;
             }

@@ -1,4 +1,4 @@
-//! Reads certificates and keys from their files, and checks that they fit together.
+//! Reads certificates and keys from their files, and checks that they match.
 
 use std::{
     fs,

@@ -13,7 +13,7 @@ const REASON: &str = "this port accepts only connections with TLS";
 const READ_MAX: usize = 64 << 10;
 
 /// Answers in HTTP/1.1 and closes the connection. gRPC clients, which speak HTTP/2, show the status
-/// and wait before they try again. An answer in HTTP/2 would make them try again at once.
+/// and wait before they retry. An answer in HTTP/2 would make them retry at once.
 pub(super) async fn refuse(mut stream: TcpStream) -> io::Result<()> {
     let mut request = vec![0; 4 << 10];
     let mut read = stream.read(&mut request).await?;
