@@ -17,7 +17,7 @@ pub(crate) struct Certificates {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The last files that fitted together.
+    /// The last files that matched.
     usable: Option<ClientTlsConfig>,
     /// Why the files can't be used now, so that it is logged once.
     problem: Option<String>,
@@ -29,8 +29,8 @@ impl Certificates {
         Self { options, state }
     }
 
-    /// Sets up TLS for a new connection, if it is configured. If the files can't be used, those that
-    /// were used before are.
+    /// Sets up TLS for a new connection, if it is configured. If the files can't be used, the
+    /// previous ones are kept.
     ///
     /// # Errors
     /// If there were none before.

@@ -1,5 +1,5 @@
-//! Keeps etcd from running full: compacts old history, and warns when the database gets close to
-//! its quota.
+//! Keeps etcd from filling up: compacts old history, and warns when the database gets close to its
+//! quota.
 //!
 //! etcd keeps every revision until its history is compacted, and refuses writes once its database
 //! has reached its quota. A compaction affects everybody who uses that etcd, so only history older
@@ -10,8 +10,8 @@
 //! written. This works across restarts. If another process or etcd itself compacts as well, there
 //! is nothing left to do.
 //!
-//! Current releases of etcd let only users with the role `root` compact. For any other user etcd has to
-//! do it by itself, and it is reported if it does not.
+//! Current releases of etcd let only users with the role `root` compact. For any other user etcd
+//! has to do it itself, and it is reported if it does not.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -32,7 +32,7 @@ const MARK_KEY: &str = "coordinator/compaction";
 /// Maximum and minimum time between two checks.
 const CHECK_PERIOD_MAX: Duration = Duration::from_secs(300);
 const CHECK_PERIOD_MIN: Duration = Duration::from_millis(100);
-/// Percent of the quota from which on a warning is logged.
+/// Percentage of the quota at which a warning is logged.
 const NEARLY_FULL: u64 = 80;
 /// What an operator can do about a full etcd.
 pub(crate) const FULL_HELP: &str = "etcd's database is full, and etcd refuses all writes: compact \
@@ -44,12 +44,12 @@ const DENIED_HELP: &str = "etcd lets only users with the role root compact its h
      therefore grows until etcd is full: start etcd with --auto-compaction-retention=1h and set \
      etcd.compaction_retention = \"0s\", or give the user of etcd.username the role root";
 
-/// What came of a look at the history.
+/// The outcome of a check of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Compaction {
     /// Nothing is older than the retention.
     UpToDate,
-    /// Old history is there, and this user may not compact it.
+    /// Old history exists, and this user may not compact it.
     Denied,
 }
 
@@ -215,7 +215,7 @@ impl EtcdStore {
             Step::Wait => return Ok(Compaction::UpToDate),
             Step::WriteMark => {}
             Step::Compact(revision) => {
-                // The mark stays, so the next look tries the same again.
+                // The mark stays, so the next check retries.
                 if self.compact(revision).await? == Compaction::Denied {
                     return Ok(Compaction::Denied);
                 }

@@ -17,7 +17,7 @@ use crate::compaction::FULL_HELP;
 pub(crate) enum Fault {
     /// The member did not apply the request, and will not. Any member may be asked again.
     NotApplied(String),
-    /// It is unknown whether a write was applied, or still will be. A read may be repeated.
+    /// It is unknown whether a write was applied, or still will be. A read may be retried.
     Unknown(String),
     /// The request is invalid. It would fail at every member.
     Refused(String),

@@ -5,7 +5,8 @@
 //! last important change is remembered, and looked up in the history of any etcd that answers.
 //!
 //! A server must restart to go back in time. So the lookup is the first request on each new
-//! connection. An etcd with another history is treated as unreachable, until the right one is back.
+//! connection. An etcd with a different history is treated as unreachable, until the right one is
+//! back.
 
 use std::{
     sync::{
@@ -33,7 +34,7 @@ use crate::{
     metrics,
 };
 
-/// Why a process that knew the metadata of an earlier era can't go on.
+/// Why a process that knew the metadata of an earlier era can't continue.
 const BOOTSTRAPPED: &str = "the metadata in etcd were replaced by `holdfast bootstrap`";
 
 /// Prefixes of heartbeat keys, which say which processes are alive. They change all the time, and
@@ -428,7 +429,7 @@ impl EtcdStore {
             // This store keeps the sender.
             _ = made_again.wait_for(|made_again| *made_again) => BOOTSTRAPPED.to_owned(),
         };
-        // Drop the connections that were made before, so that nobody uses them any more.
+        // Drop the connections that were opened before, so that nobody uses them any more.
         self.shared().members.disconnect_all().await;
         text
     }
@@ -460,7 +461,7 @@ impl EtcdStore {
         while let Some(change) = changes.next().await {
             let events = change?.events;
             let changes = |key: &str| events.iter().any(|event| event.key == key);
-            // With the format level, the era is written again only to end processes of level 1.
+            // With the format level, the era is written again only to stop processes of level 1.
             if changes(ERA) && !changes(FORMAT_LEVEL) {
                 return Ok(BOOTSTRAPPED.to_owned());
             }

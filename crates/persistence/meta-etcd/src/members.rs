@@ -73,7 +73,7 @@ pub(crate) struct Members {
     options: Options,
     certificates: Certificates,
     /// Id of the etcd cluster that all members must belong to: that of the first member reached, 0
-    /// before. After a restore the id may be another one although the history is the same.
+    /// before. After a restore the id may differ although the history is the same.
     cluster: AtomicU64,
     history: History,
     /// The addresses of all members, for messages.
@@ -112,7 +112,7 @@ impl fmt::Debug for Member {
     }
 }
 
-/// Pauses between attempts. They double each time that all members have failed.
+/// Backoff between attempts. It doubles each time that all members have failed.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     members: usize,
@@ -188,10 +188,9 @@ impl Members {
         }
     }
 
-    /// Asks one member after the other until one answers, the request is refused, or the time is
-    /// over.
+    /// Asks each member in turn until one answers, the request is refused, or the timeout expires.
     ///
-    /// A request that must not be applied twice is repeated only if it certainly was not applied.
+    /// A request that must not be applied twice is retried only if it certainly was not applied.
     pub(crate) async fn call<T, F>(
         &self,
         operation: &'static str,
@@ -246,7 +245,7 @@ impl Members {
             };
             let pause = backoff.next_pause();
             if Instant::now() + pause >= deadline {
-                // The last attempt may have failed only because the time was over. The reason for
+                // The last attempt may have failed only because the timeout expired. The reason for
                 // refusing an outdated etcd says more.
                 return Err(self.history.refusal().map_or(fault, Fault::NotApplied));
             }
@@ -390,7 +389,7 @@ impl Members {
         Err(fault)
     }
 
-    /// Notes that the member has answered.
+    /// Records that the member has answered.
     pub(crate) fn note_success(&self, chosen: &MemberClient) {
         let member = &self.all[chosen.at];
         *member
@@ -402,7 +401,7 @@ impl Members {
         }
     }
 
-    /// Notes that the member has failed: drops its connection, and prefers the next member.
+    /// Records that the member has failed: drops its connection, and prefers the next member.
     pub(crate) async fn note_failure(&self, chosen: MemberClient, fault: &Fault) {
         let member = &self.all[chosen.at];
         self.log_failure(member, fault);

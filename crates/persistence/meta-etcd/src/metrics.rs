@@ -26,7 +26,7 @@ pub(crate) fn outdated(outdated: bool) {
     gauge!("holdfast_meta_etcd_outdated").set(f64::from(u8::from(outdated)));
 }
 
-/// Whether old history stays because this user may not compact it. Says no once it is dropped.
+/// Whether old history stays because this user may not compact it. Reset when it is dropped.
 pub(crate) struct CompactionDenied(Gauge);
 
 impl CompactionDenied {

@@ -230,7 +230,7 @@ impl MetaStore for EtcdStore {
     }
 }
 
-/// Runs a transaction. `put` makes the operation for each key and value that it puts.
+/// Runs a transaction. `put` builds the operation for each key and value that it puts.
 pub(crate) async fn transact(
     shared: &Shared,
     txn: &Txn,

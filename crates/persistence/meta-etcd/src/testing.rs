@@ -50,7 +50,7 @@ pub fn on_path(name: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// Calls `look` again and again until it finds something.
+/// Polls `look` until it finds something.
 ///
 /// # Panics
 /// After a minute without success.
@@ -116,7 +116,7 @@ impl Drop for Member {
 impl Member {
     fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // It may have ended already.
+            // It may have exited already.
             drop(process.kill());
             drop(process.wait());
         }

@@ -1,6 +1,6 @@
 //! Assembles watch responses into whole transactions. Does no I/O.
 //!
-//! etcd sends the events of one revision together, but may cut a large response into fragments at
+//! etcd sends the events of one revision together, but may split a large response into fragments at
 //! any event.
 //!
 //! A broken stream is opened again **at** the last delivered revision, not after it. When etcd
@@ -208,7 +208,7 @@ mod tests {
     proptest! {
         #![proptest_config(Config { rng_seed: RngSeed::Fixed(7), ..Config::default() })]
 
-        /// However responses are cut, and wherever streams break, each transaction is delivered
+        /// However responses are split, and wherever streams break, each transaction is delivered
         /// once and complete.
         #[test]
         fn cuts_and_breaks_change_nothing(

@@ -29,9 +29,9 @@ use crate::{
     txn_assembler::TxnAssembler,
 };
 
-/// Maximum size of a response. etcd cuts responses at its request limit, 1.5 MiB by default.
+/// Maximum size of a response. etcd splits responses at its request limit, 1.5 MiB by default.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// How often a silent member is asked for its progress before the stream is given up.
+/// How many times a silent member is asked for its progress before the stream is abandoned.
 const PROGRESS_REQUESTS_MAX: u32 = 3;
 
 /// What a watch shares with its store.
@@ -55,7 +55,7 @@ pub(crate) struct Watcher {
     backoff: Backoff,
     /// Whether permission was denied once. An expired login is reported in the same way.
     denied: bool,
-    /// Once the store is closed: when this watch ends at the latest.
+    /// The deadline by which this watch ends once the store is closed.
     deadline: Option<Instant>,
 }
 

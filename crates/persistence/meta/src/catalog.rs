@@ -68,7 +68,7 @@ use outages::Outages;
 use recording::ChangeRecorder;
 
 /// Maximum attempts of a DDL call. It starts over when the keys that it read have changed. Calls
-/// through one catalog run one after the other, so only other processes can interfere.
+/// through one catalog are serialized, so only other processes can interfere.
 const ATTEMPTS_MAX: usize = 64;
 
 /// Databases, collections, aliases and resource groups.
@@ -134,7 +134,7 @@ impl Catalog {
     }
 
     /// Returns once the store vouches for what the snapshot shows of a collection. For a call that
-    /// finds its change there already: the call that made it may not have been acknowledged.
+    /// finds its change already applied: the call that made it may not have been acknowledged.
     ///
     /// # Errors
     /// Any error of the store.

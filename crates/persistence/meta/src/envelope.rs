@@ -9,8 +9,8 @@
 //!
 //! The checksum includes the key, so that a value that ended up under another key is refused too.
 //!
-//! Later versions differ in nothing but their number. It says that the payload has something that
-//! programs would overlook that know only earlier versions, so that those refuse the value.
+//! Later versions differ only in their number. It marks a payload with something that older readers
+//! would overlook, so that they refuse the value.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -1,8 +1,8 @@
 //! The format level of a store: which formats its processes may write.
 //!
-//! A new binary goes on writing the level that it finds, so that the release before it can be started
-//! again, until `holdfast upgrade finish` raises the level. `docs/formats/levels.md` lists what each
-//! level allows.
+//! A new binary keeps writing the level that it finds, so that the release before it can be started
+//! again, until `holdfast upgrade finish` raises the level. `docs/formats/levels.md` lists what
+//! each level allows.
 //!
 //! Releases of level 1 know nothing of levels. They are kept away from a higher one by what they do
 //! check: the length of the cluster's identity, which every process reads first, and the keys of the

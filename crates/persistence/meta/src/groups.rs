@@ -10,7 +10,7 @@ use holdfast_types::{Code, Failure, Pk, ResourceGroupSize};
 
 use crate::{LoadSpec, NameOf, check_name};
 
-/// The group that always exists. It gets the nodes that no other group has a place for.
+/// The group that always exists. It gets the nodes that no other group has room for.
 pub const DEFAULT_RESOURCE_GROUP: &str = "__default_resource_group";
 /// Maximum nodes of the default group, unless a client changes it.
 const DEFAULT_LIMIT: u32 = 1_000_000;
@@ -49,7 +49,7 @@ pub struct GroupNodes<'a> {
 }
 
 impl ResourceGroups {
-    /// All groups, in order of names.
+    /// All groups, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &ResourceGroupSize)> {
         self.sizes.iter().map(|(name, size)| (name.as_str(), size))
     }
@@ -67,7 +67,7 @@ impl ResourceGroups {
     ///
     /// First the groups get the nodes that they request, one at a time in turn. Each group prefers
     /// nodes in an order of its own, so that few nodes change groups when one joins or leaves. Each
-    /// remaining node goes to the group with the most free places.
+    /// remaining node goes to the group with the most free slots.
     #[must_use]
     pub fn assign_nodes<'n>(
         &'n self,
@@ -95,7 +95,7 @@ impl ResourceGroups {
             }
         }
         for node in free {
-            // The first of those with equally many free places.
+            // The first of those with equally many free slots.
             let freest = groups
                 .iter_mut()
                 .rev()
@@ -196,8 +196,8 @@ impl ResourceGroups {
         self.resized([(from.to_owned(), source), (to.to_owned(), target)])
     }
 
-    /// Removes a group. A missing one is no error. The caller checks that no collection is loaded
-    /// into it.
+    /// Removes a group. A missing one is not an error. The caller checks that no collection is
+    /// loaded into it.
     ///
     /// # Errors
     /// `InvalidArgument` for the default group, for a group that may have nodes, and for one that
@@ -260,7 +260,7 @@ impl<'a> GroupAssignment<'a> {
         self.0.get(node).copied()
     }
 
-    /// The nodes of a group, in order of names.
+    /// The nodes of a group, sorted by name.
     pub fn nodes_of(&self, group: &str) -> impl Iterator<Item = &'a str> {
         let nodes = self.0.iter().filter(move |(_, of)| **of == group);
         nodes.map(|(node, _)| *node)

@@ -73,8 +73,8 @@ pub const CLUSTER_ID: &str = "wal/cluster";
 /// Key that marks an etcd that went back in time. Its value is the message that all processes report.
 /// An etcd that is up to date has no such key.
 pub const OUTDATED: &str = "cluster/outdated";
-/// Prefix of the jobs that are bulk imports. Format level 1 has them here, and takes every key here
-/// for an import.
+/// Prefix of the jobs that are bulk imports. Format level 1 has them here, and treats every key
+/// here as an import.
 pub const IMPORTS: &str = "import/";
 /// Prefix of all other jobs. No release mirrors what is below `coordinator/`, so no job comes back
 /// with the definitions.

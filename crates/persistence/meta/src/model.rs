@@ -210,7 +210,7 @@ pub enum IndexKind {
 pub struct JsonPathMeta {
     /// The path as the client gave it, such as `meta["color"]`.
     pub path: String,
-    /// The type as which values are read.
+    /// The type that values are cast to.
     pub cast: DataType,
 }
 
@@ -246,8 +246,8 @@ impl IndexMeta {
 pub enum SegmentIndex<'a> {
     /// An index that a client defined.
     Defined(&'a IndexMeta),
-    /// The terms of a field with `enable_match`. It follows from the schema, and clients do not see
-    /// it.
+    /// The terms of a field with `enable_match`. It is derived from the schema, and clients do not
+    /// see it.
     Text(FieldId),
 }
 
@@ -272,7 +272,7 @@ impl SegmentIndex<'_> {
     }
 }
 
-/// What of a collection is loaded.
+/// Which parts of a collection are loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadSpec {
     /// The loaded fields; empty means all.

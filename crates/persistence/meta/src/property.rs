@@ -1,7 +1,7 @@
 //! Properties of databases and collections that more than one role acts on.
 //!
-//! Clients give them as text. Stored values may be older than today's checks, so a value that makes
-//! no sense counts as not set.
+//! Clients give them as text. Stored values may be older than the current checks, so a value that
+//! makes no sense counts as not set.
 
 use holdfast_types::FieldSchema;
 

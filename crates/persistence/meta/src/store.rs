@@ -184,7 +184,7 @@ pub trait MetaStore: Send + Sync {
     ///
     /// # Errors
     /// Nothing was written, except possibly for [`MetaError::OutcomeUnknown`]: then read before
-    /// trying again.
+    /// retrying.
     ///
     /// # Cancel safety
     /// Dropping the future leaves the outcome unknown, but a transaction is never applied in part.

@@ -11,7 +11,7 @@ use object_store::{
 
 use crate::{Credentials, Options, explained_errors::ExplainedErrors, writer::Writer};
 
-/// Shortest and longest pause before a request is repeated.
+/// Minimum and maximum backoff before a request is retried.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -26,10 +26,10 @@ pub struct OpenError {
 
 /// The objects of a bucket under the prefix. Does not connect yet.
 ///
-/// A request is repeated, with growing pauses, if the bucket answers 5xx or 429 or is unreachable.
-/// If the answer is lost, only idempotent requests are repeated. A repeated conditional put may
-/// find its own object: callers must treat "exists already" as a name that is used up. Interrupted
-/// downloads are resumed, and large objects are uploaded in parts.
+/// A request is retried with backoff if the bucket answers 5xx or 429 or is unreachable. If the
+/// answer is lost, only idempotent requests are retried. A retried conditional put may find its own
+/// object: callers must treat "exists already" as a name that is used up. Interrupted downloads are
+/// resumed, and large objects are uploaded in parts.
 ///
 /// # Errors
 /// [`OpenError`].
@@ -54,7 +54,7 @@ pub fn open(
 pub(crate) fn client_options(options: &Options) -> ClientOptions {
     // Fails if a provider is installed already, which then stays: this is only the default.
     drop(rustls::crypto::ring::default_provider().install_default());
-    // Only silence has a time limit. How long a large object takes depends on the link.
+    // There is only an idle timeout. How long a large object takes depends on the link.
     ClientOptions::new()
         .with_connect_timeout(options.connect_timeout)
         .with_timeout_disabled()
@@ -62,7 +62,7 @@ pub(crate) fn client_options(options: &Options) -> ClientOptions {
         .with_allow_http(options.endpoint.starts_with("http://"))
 }
 
-/// Everything that makes a client of the bucket.
+/// Everything needed to build a client of the bucket.
 pub(crate) fn builder(options: &Options, credentials: &Credentials) -> AmazonS3Builder {
     let retry = RetryConfig {
         backoff: BackoffConfig {

@@ -17,7 +17,7 @@ const PART_BYTES: usize = 5 << 20;
 const CONTENT: &[u8] = b"0123456789 abcdefghijklmnopqrstuvwxyz";
 /// Number of concurrent puts that try to create the same object.
 const RACERS: usize = 8;
-/// Parts of the messages of [`crate::BucketError`] for problems that may pass.
+/// Parts of the messages of [`crate::BucketError`] for transient problems.
 const TRANSIENT: [&str; 3] = [
     "is busy or out of order",
     "cannot be reached",
@@ -140,7 +140,7 @@ pub enum ConditionalPuts {
     Unknown,
 }
 
-/// What a server finds out about its bucket at the start.
+/// What a server finds out about its bucket at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeResult {
     /// How the bucket treats a put that must not replace an object.
@@ -150,7 +150,7 @@ pub struct ProbeResult {
 }
 
 /// Puts one object twice, reads it, lists it and deletes it. This shows whether the bucket exists,
-/// can be written, and can do what is needed from the first day.
+/// can be written, and can do what is needed from the outset.
 ///
 /// # Errors
 /// The first put or the clean-up failed.

@@ -1,8 +1,7 @@
 //! Downloads that are resumed after an interruption.
 //!
 //! The client library resumes them too, but only for a limited time after the first request. On an
-//! unstable link, an object that takes longer than that would start again at its first byte for
-//! ever.
+//! unstable link, an object that takes longer than that would restart from its first byte forever.
 
 use std::{ops::Range, time::Duration};
 
@@ -24,7 +23,7 @@ struct Download<S> {
     bucket: S,
     location: Path,
     options: GetOptions,
-    /// Maximum number of interruptions in a row without a new byte.
+    /// Maximum consecutive interruptions without progress.
     failures_max: usize,
     /// Identifies the object's content. The download is resumed only if it is the same.
     e_tag: Option<String>,
@@ -37,7 +36,7 @@ struct Download<S> {
 }
 
 /// The answer to a get with these options. Its download is resumed after an interruption, and fails
-/// only after `failures_max` interruptions in a row without a new byte.
+/// only after `failures_max` consecutive interruptions without progress.
 pub(crate) fn resumable<S: ObjectStore + Clone>(
     bucket: S,
     location: &Path,
@@ -250,7 +249,7 @@ mod tests {
     async fn an_interrupted_download_is_resumed_as_long_as_bytes_arrive() {
         let whole: Bytes = (0..100).collect::<Vec<u8>>().into();
         assert_eq!(download(&[]).await, (Ok(whole.clone()), vec![]));
-        // More interruptions than are allowed in a row, but with bytes between them.
+        // More interruptions than the limit of consecutive ones, but with progress between them.
         let (received, resumed_at) = download(&[1, 0, 0, 2, 1, 1, 3]).await;
         assert_eq!(
             (received, resumed_at),

@@ -45,7 +45,7 @@ impl ExplainedErrors {
 
 fn explain(error: Error, options: &Options) -> Error {
     match BucketError::of(&error, options) {
-        // Callers tell it from a passing failure by its kind.
+        // Callers distinguish it from a transient failure by its kind.
         Some(archived @ BucketError::Archived { .. }) => Error::NotSupported {
             source: Box::new(archived),
         },

@@ -6,7 +6,7 @@ use object_store::client::{HttpError, HttpErrorKind};
 
 use crate::Options;
 
-/// Maximum length in bytes of the bucket's own message that is repeated.
+/// Maximum length in bytes of the bucket's own message that is quoted.
 const ANSWER_BYTES_MAX: usize = 300;
 
 /// A failed request, with its cause and remedy.
@@ -65,7 +65,7 @@ pub enum BucketError {
         /// The bucket's answer.
         answer: String,
     },
-    /// The object is in a storage class that can't be read at once.
+    /// The object is in a storage class that can't be read immediately.
     #[error(
         "bucket {bucket:?} has moved it to an archive ({answer}): have the bucket restore it, as with `aws s3api restore-object`, \
          and keep lifecycle rules from archiving what must be readable"

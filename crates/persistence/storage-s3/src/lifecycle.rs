@@ -1,6 +1,6 @@
 //! The rules by which a bucket deletes or archives objects.
 //!
-//! They count from the time at which an object was written, whoever still needs it.
+//! They count from the time at which an object was written, whether or not it is still needed.
 
 use http::{Method, StatusCode};
 use object_store::{
@@ -85,7 +85,7 @@ pub async fn read(
                 Err(error) => error.to_string(),
             }
         }
-        // It has no rules, or knows none.
+        // It has no rules, or does not support them.
         StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED | StatusCode::METHOD_NOT_ALLOWED => {
             return Ok(None);
         }
@@ -127,7 +127,7 @@ async fn ask(
     };
     let text = |error: object_store::Error| error.to_string();
     let store = builder(options, credentials).build().map_err(text)?;
-    // The error could repeat what a source of credentials has answered.
+    // The error could echo what a source of credentials has answered.
     let credential = store.credentials().get_credential().await;
     let credential = credential.map_err(|_| "there are no credentials".to_owned())?;
     let request = http::Request::builder().method(method).uri(address + rest);

@@ -19,8 +19,8 @@ const PARTS_AT_ONCE: usize = 4;
 
 /// Writes an object, in parts if it is large.
 ///
-/// Uploads in parts can't be conditional. If the object must be new, its name is checked first.
-/// That is not atomic, but names are never used twice, so it only guards against defects.
+/// Multipart uploads can't be conditional. If the object must be new, its name is checked first.
+/// That is not atomic, but names are never used twice, so it only guards against bugs.
 pub(crate) async fn put(
     bucket: &impl ObjectStore,
     location: &Path,

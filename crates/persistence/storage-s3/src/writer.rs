@@ -1,4 +1,4 @@
-//! Puts, as the bucket turns out to want them.
+//! Puts, in the form that the bucket turns out to require.
 //!
 //! A bucket with a default retention of Object Lock refuses puts without a checksum, and some
 //! providers refuse puts with one. Some refuse conditions. None says so beforehand, so the first
@@ -56,8 +56,9 @@ impl Writer {
         }
     }
 
-    /// Begins an upload in parts. Whoever does that has written a small object before, which has
-    /// shown whether they need checksums. Fails as `NotImplemented` if the bucket takes no parts.
+    /// Begins a multipart upload. The caller has already written a small object, which has shown
+    /// whether they need checksums. Fails as `NotImplemented` if the bucket does not support
+    /// multipart uploads.
     pub(crate) async fn put_in_parts(
         &self,
         location: &Path,

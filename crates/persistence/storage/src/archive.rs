@@ -118,13 +118,13 @@ impl Archive {
     ) -> Result<Self, StorageError> {
         let archive = Self::new(store, era, channel);
         let names = archive.names().await?.into_iter().map(|(name, _)| name);
-        // A fork alone is left by an attempt that was given up.
+        // A fork alone is left by an attempt that was abandoned.
         let used = names.filter(|name| !matches!(name.kind, Kind::Fork { .. }));
         let era = used.map(|name| name.era).fold(era, u64::max);
         Ok(Self { era, ..archive })
     }
 
-    /// Finds out what it has.
+    /// Lists its content.
     ///
     /// # Errors
     /// The object store is unreachable.

@@ -12,7 +12,7 @@ pub enum StorageError {
     /// The object does not exist.
     ///
     /// If the newest manifest names it, data is lost. If an older manifest names it, that version
-    /// may simply have been kept too short for this reader: read the newest manifest and try again.
+    /// may simply have been deleted too soon for this reader: read the newest manifest and retry.
     #[error("object {path} is missing")]
     NotFound {
         /// The object.

@@ -33,7 +33,7 @@ pub struct Manifest {
     /// Rows with this or an earlier timestamp are gone.
     pub truncated: Option<Timestamp>,
     /// Reads at this or a later timestamp find every row that they should. At an earlier one, rows
-    /// may be missing that were changed or deleted since, because merges have dropped them.
+    /// that were changed or deleted since may be missing, because merges have dropped them.
     pub complete_from: Timestamp,
     /// When it was written.
     pub created: Timestamp,
@@ -102,7 +102,7 @@ pub struct IndexEntry {
     /// Index type as its builder named it. For people and statistics only: readers follow the
     /// header of the file.
     pub kind: String,
-    /// The build that made it. Unique in the cluster.
+    /// The build that produced it. Unique in the cluster.
     pub build: u64,
     /// Its object.
     pub object: ObjectInfo,

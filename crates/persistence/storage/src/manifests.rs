@@ -31,7 +31,7 @@ pub use error::{CommitError, LoadError};
 pub use watch::ManifestEvent;
 
 /// Attempts of [`Manifests::update`] before it gives up. An attempt fails only when another commit
-/// was first, so this many mean that something is wrong.
+/// got there first, so this many mean that something is wrong.
 const UPDATE_TRIES_MAX: u32 = 100;
 
 /// Maximum size of a manifest: some 200 000 segments.
@@ -41,7 +41,7 @@ const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 /// Shards are assigned by hash.
 const COMMIT_LOCKS: usize = 64;
 
-/// What a commit decides. The rest of a [`Manifest`] follows from the version it is based on.
+/// What a commit decides. The rest of a [`Manifest`] is derived from the version it is based on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextManifest {
     /// Epoch of the writer. Must not be below that of the base.
@@ -213,8 +213,8 @@ impl Manifests {
             .await
     }
 
-    /// Reads the newest manifest, calls `change` for the next one, and commits that. Starts again
-    /// if another commit came first. `change` returns `None` if there is nothing to do. Returns the
+    /// Reads the newest manifest, calls `change` for the next one, and commits that. Retries if
+    /// another commit came first. `change` returns `None` if there is nothing to do. Returns the
     /// newest manifest; `None` if there is none and nothing was committed.
     ///
     /// # Errors
@@ -253,7 +253,7 @@ impl Manifests {
         shard: ShardId,
         mut change: impl FnMut(Option<&Manifest>) -> Result<Option<NextManifest>, E>,
     ) -> Result<Option<Arc<Manifest>>, E> {
-        // Commits of one process take turns: all but one would write a manifest in vain.
+        // Commits of one process take turns: all but one would write a manifest for nothing.
         let stripe = holdfast_types::Pk::Int(shard.collection.0).stable_hash();
         let stripe = (stripe ^ u64::from(shard.index)) % COMMIT_LOCKS as u64;
         let stripe = usize::try_from(stripe).expect("the remainder is below COMMIT_LOCKS");

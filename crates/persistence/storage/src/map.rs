@@ -4,14 +4,14 @@
 //! Every byte is read once before a file is mapped, so a disk that can't return it causes an error
 //! with the file's name. Later the kernel may drop a page from memory and read it again when it is
 //! touched. By then the disk may fail, or the file may have been truncated from outside. The kernel
-//! then sends the signal SIGBUS to the thread that touched the page. Unhandled, it ends the
+//! then sends the signal SIGBUS to the thread that touched the page. Unhandled, it kills the
 //! process. For files that are mapped here, it is handled:
 //!
 //! - If all readers of the file [check what they read](MappedFile::mark_trusted), the whole file
 //!   becomes zeros, and the thread continues. From then on [`is_damaged`] returns true. Readers
 //!   must call it before they return anything that depends on the file.
 //! - For any other file, only the true bytes would be safe, and they are lost. The process prints
-//!   the file's name and ends, as it would have without a handler. At the next start, the file
+//!   the file's name and exits, as it would have without a handler. At the next start, the file
 //!   can't be read and causes an error.
 
 mod copied;
@@ -322,7 +322,7 @@ fn handle_bus_errors() -> io::Result<()> {
 #[expect(unsafe_code, reason = "signal handlers get pointers")]
 extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
     // SAFETY: the kernel passes a valid `siginfo_t`. Codes above zero are the kernel's own; only
-    // then there is an address.
+    // then is there an address.
     let address = unsafe { ((*info).si_code > 0).then(|| (*info).si_addr() as usize) };
     if let Some(entry) = address.and_then(Entry::of) {
         if !entry.trusted.load(SeqCst) && replace_by_zeros(entry) {
@@ -333,7 +333,7 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *
     let before = EARLIER_HANDLER.get();
     let handler = before.map_or(libc::SIG_DFL, |before| before.sa_sigaction);
     // SAFETY: the earlier handler is called as it was registered. If there was none, the signal is
-    // raised again with its default action, and ends the process when this function returns.
+    // raised again with its default action, and kills the process when this function returns.
     unsafe {
         if matches!(handler, libc::SIG_DFL | libc::SIG_IGN) {
             libc::signal(signal, libc::SIG_DFL);
@@ -350,7 +350,7 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *
 /// of the file is lost.
 #[expect(unsafe_code, reason = "part of a signal handler")]
 fn replace_by_zeros(entry: &Entry) -> bool {
-    // First, so that whoever reads a zero also finds the file marked as damaged.
+    // First, so that any thread that reads a zero also finds the file marked as damaged.
     if !entry.damaged.swap(true, SeqCst) {
         DAMAGED.fetch_add(1, SeqCst);
     }
@@ -372,7 +372,7 @@ fn replace_by_zeros(entry: &Entry) -> bool {
     zeros != libc::MAP_FAILED
 }
 
-/// Prints the name of the lost file to standard error before the process ends.
+/// Prints the name of the lost file to standard error before the process exits.
 #[expect(unsafe_code, reason = "part of a signal handler")]
 fn report_lost_file(entry: &Entry) {
     // SAFETY: the name lives as long as the mapping, which the interrupted thread holds.

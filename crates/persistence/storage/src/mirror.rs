@@ -1,13 +1,13 @@
 //! The mirror: definitions, users and roles as objects beside the data.
 //!
-//! The metadata store decides; the mirror only follows. [`MirroredStore`] stands between the two: it
-//! carries a transaction out, writes the changed keys as an object, and only then returns. So the
-//! metadata store can be lost, and [`Mirror::read`] returns every change that somebody was told of.
+//! The metadata store decides; the mirror only follows. [`MirroredStore`] sits between the two: it
+//! executes a transaction, writes the changed keys as an object, and only then returns. So the
+//! metadata store can be lost, and [`Mirror::read`] returns every acknowledged change.
 //!
 //! An object has either some changes or everything at one revision. Which change of a key is the
 //! last one is decided by its revision, not by the order of the objects, so processes write them
-//! without asking each other. Revisions begin anew when the metadata store is bootstrapped. That
-//! begins the next **era**, and whoever still writes in an earlier one is refused.
+//! without coordination. Revisions restart when the metadata store is bootstrapped. That begins the
+//! next **era**, and any process that still writes in an earlier one is refused.
 //!
 //! | module  | responsibility                                                |
 //! |---------|---------------------------------------------------------------|
@@ -43,8 +43,8 @@ use names::{Kind, Name};
 
 pub use store::{AttachError, MirrorError, MirroredStore};
 
-/// Prefixes of keys that are not definitions: they can be made from other objects or from the logs,
-/// or mean nothing after a loss.
+/// Prefixes of keys that are not definitions: they can be derived from other objects or from the
+/// logs, or mean nothing after a loss.
 const NOT_MIRRORED: [&str; 9] = [
     keys::MANIFESTS,
     keys::CHANNELS,
@@ -101,7 +101,7 @@ impl Position {
     }
 }
 
-/// All mirrored keys, as they were last.
+/// All mirrored keys, with their latest values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mirrored {
     /// The era and the revision of the last change.
@@ -158,7 +158,7 @@ impl Mirror {
     }
 
     /// Begins an era above all earlier ones, and returns its number. From then on no change of an
-    /// earlier era is acknowledged any more: whoever wrote one looks for this before it returns.
+    /// earlier era is acknowledged any more: the writer of one checks for this before it returns.
     ///
     /// # Errors
     /// The object store is unreachable.
@@ -208,8 +208,8 @@ impl Mirror {
         Ok(listed.iter().filter_map(|name| Name::parse(name)).collect())
     }
 
-    /// Deletes what two complete copies make superfluous. The second one is kept in case that the
-    /// newest is damaged.
+    /// Deletes what two complete copies make superfluous. The second one is kept in case the newest
+    /// is damaged.
     async fn delete_old(&self, era: u64) -> Result<(), StorageError> {
         let names = self.names().await?;
         let ours = names.iter().filter(|name| name.era == era);

@@ -1,4 +1,4 @@
-//! Object names, and the only way to make one.
+//! Object names, and the only way to construct one.
 //!
 //! ```text
 //! data/<collection>/<shard>/<segment>.<epoch>.<attempt>/<file>      columns.arrow, vector-<field>.arrow, keys, deletes
@@ -74,8 +74,8 @@ pub enum ObjectName {
         /// shard's manifest.
         nonce: u64,
     },
-    /// An empty note that a shard of a branch may name files of the same shard of another collection.
-    /// Garbage collection goes by it when the manifest can't tell.
+    /// An empty note that a shard of a branch may name files of the same shard of another
+    /// collection. Garbage collection relies on it when the manifest can't tell.
     Ancestor {
         /// The shard of the branch.
         shard: ShardId,
@@ -326,7 +326,7 @@ pub fn delete_log(shard: ShardId, first: Lsn, last: Lsn, epoch: Epoch, attempt: 
     .into()
 }
 
-/// The name of a manifest. Only [`crate::Manifests`] makes them.
+/// The name of a manifest. Only [`crate::Manifests`] creates them.
 pub(crate) fn manifest(
     shard: ShardId,
     version: ManifestVersion,

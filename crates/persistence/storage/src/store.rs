@@ -191,8 +191,8 @@ impl Store {
     /// # Errors
     /// After [`StorageError::AlreadyExists`], [`StorageError::Full`] and
     /// [`StorageError::TooLarge`], nothing was written. After [`StorageError::Unavailable`], an
-    /// object of this name may or may not exist. In each case the name must not be used again; try
-    /// again with the name of the next attempt.
+    /// object of this name may or may not exist. In each case the name must not be used again;
+    /// retry with the name of the next attempt.
     ///
     /// # Cancel safety
     /// If the future is dropped, the outcome is as after `Unavailable`.
@@ -281,11 +281,11 @@ impl Store {
     /// Maps the object's bytes instead of copying them to memory: pages are loaded when they are
     /// touched.
     ///
-    /// A local object is mapped in place. Its size is checked, and that every byte can be read.
-    /// Whoever opens it must check the checksums of its format, and then call
-    /// [`ObjectInfo::check`]. A remote object is copied to the cache first, which checks size and
-    /// hash. The bytes stay valid after the object is deleted. If the disk loses them while they
-    /// are in use, the process prints the object's name and ends.
+    /// A local object is mapped in place. Its size is checked, and that every byte can be read. The
+    /// caller must check the checksums of its format, and then call [`ObjectInfo::check`]. A remote
+    /// object is copied to the cache first, which checks size and hash. The bytes stay valid after
+    /// the object is deleted. If the disk loses them while they are in use, the process prints the
+    /// object's name and exits.
     ///
     /// # Errors
     /// The object is missing, damaged or unreachable, or the cache is full.
@@ -397,8 +397,8 @@ impl Store {
         }
     }
 
-    /// A folder for files that are no objects of collections. Garbage collection does not look into
-    /// it.
+    /// A folder for files that are not objects of collections. Garbage collection does not look
+    /// into it.
     ///
     /// # Panics
     /// If it is one of [`crate::paths::FOLDERS`].

@@ -129,7 +129,7 @@ fn fail_before(fault: Option<Fault>) -> Result<()> {
     }
 }
 
-/// The error of a call that was carried out.
+/// The error of a call that was executed.
 fn fail_after<T>(fault: Option<Fault>, done: T) -> Result<T> {
     if fault == Some(Fault::AnswerLost) {
         return Err(failed(io::ErrorKind::ConnectionReset, "answer lost"));

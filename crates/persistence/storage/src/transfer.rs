@@ -45,7 +45,7 @@ impl Content {
     /// The content of these bytes.
     ///
     /// # Errors
-    /// The process is ending.
+    /// The process is exiting.
     pub async fn of(bytes: Bytes) -> Result<Self, StorageError> {
         Ok(Self {
             size: bytes.len() as u64,
@@ -101,9 +101,9 @@ impl Store {
         self.sync_above(&object.path).await
     }
 
-    /// Gives the bytes of an object a further name, which must never have been used. A folder then
-    /// has one file with two names, and a bucket copies the object by itself. Only if it can't, the
-    /// bytes pass through here. Returns whether they did.
+    /// Gives the bytes of an object an additional name, which must never have been used. A folder
+    /// then has one file with two names, and a bucket copies the object server-side. Only if it
+    /// can't do the bytes pass through here. Returns whether they did.
     ///
     /// # Errors
     /// The object is missing, or the store is unreachable. If the bytes pass through here, also that
@@ -164,7 +164,7 @@ async fn copy(
         false => None,
     };
     let mut upload = match upload {
-        // It is small, or the destination takes no parts.
+        // It is small, or the destination does not support multipart uploads.
         None | Some(Err(object_store::Error::NotImplemented { .. })) => {
             let mut parts = Vec::new();
             while let Some(part) = reading.next().await? {

@@ -1,4 +1,4 @@
-//! Members that are killed or paused, or lose their history or their leader, while a store goes on
+//! Members that are killed or paused, or lose their history or their leader, while a store keeps
 //! working.
 
 use std::{
@@ -74,8 +74,8 @@ impl Workload {
     async fn check(self, store: &EtcdStore, story: &str) {
         self.stop.store(true, Ordering::SeqCst);
         let written = self.puts.await.unwrap();
-        // The last put may have an unknown outcome and still be under way, so the end is put until
-        // that succeeds.
+        // The last put may have an unknown outcome and still be in progress, so the end is put
+        // until that succeeds.
         wait_for("the last put", || async {
             put(store, "end", "").await.ok()
         })
@@ -199,7 +199,7 @@ pub(crate) async fn the_leader_is_paused() {
     let long_enough = || async { (paused.elapsed() > Duration::from_secs(3)).then_some(()) };
     wait_for("3 s of pause", long_enough).await;
     // Requests that the paused member had received may be applied now, although the client has
-    // given them up. That is what "unknown" means.
+    // abandoned them. That is what "unknown" means.
     cluster.resume(leader);
     workload.wait_for_progress().await;
     workload.check(&store, "leader paused").await;

@@ -1,4 +1,4 @@
-//! Many keys, large values, and responses that etcd cuts into fragments.
+//! Many keys, large values, and responses that etcd splits into fragments.
 
 use std::sync::Arc;
 
@@ -37,8 +37,8 @@ pub(crate) async fn a_range_of_many_pages_is_of_one_revision() {
         assert!(range.items.iter().all(|v| v.mod_revision <= range.revision));
         assert!(range.revision >= at, "listings do not go back");
         at = range.revision;
-        // Groups are written one after the other. So at any revision, later groups are older, by
-        // one generation at most.
+        // Groups are written in sequence. So at any revision, later groups are older, by one
+        // generation at most.
         let newest: Vec<&[u8]> = range.items.iter().map(|v| &*v.value).collect();
         assert!(newest.windows(2).all(|w| w[0] >= w[1]), "torn at {at}");
         let (newest, oldest) = (number(newest[0]), number(newest[newest.len() - 1]));

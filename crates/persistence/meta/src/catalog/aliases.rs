@@ -13,7 +13,8 @@ use crate::{
 };
 
 impl Catalog {
-    /// Creates an alias of a collection. It is no error if the collection has that alias already.
+    /// Creates an alias of a collection. It is not an error if the collection has that alias
+    /// already.
     ///
     /// # Errors
     /// `DatabaseNotFound`, `CollectionNotFound`; `AliasNameConflict` when a collection has that
@@ -113,7 +114,7 @@ impl Catalog {
         Err(changed_too_often(&format!("alias {alias}")))
     }
 
-    /// Drops an alias. A missing one is no error.
+    /// Drops an alias. A missing one is not an error.
     ///
     /// # Errors
     /// `DatabaseNotFound`; `AliasNotFound` when it is the name of a collection; any error of the

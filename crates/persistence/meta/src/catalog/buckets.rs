@@ -1,4 +1,4 @@
-//! A hash map in buckets that copies share.
+//! A hash map in buckets that clones share.
 
 use std::{
     borrow::Borrow,
@@ -73,8 +73,8 @@ impl<K: Hash + Eq + Clone, V: Clone> Buckets<K, V> {
         self.buckets.iter().flat_map(|bucket| bucket.iter())
     }
 
-    /// The keys whose entries `before` has not, or has with another value, and those that only
-    /// `before` has. Looks only at buckets that the two do not share.
+    /// The keys that `before` lacks, or has with a different value, and those that only `before`
+    /// has. Looks only at buckets that the two do not share.
     pub(super) fn changed_since<'a>(
         &'a self,
         before: &'a Self,

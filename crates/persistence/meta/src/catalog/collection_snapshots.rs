@@ -1,7 +1,7 @@
 //! Snapshots of collections, as Milvus has them: their names, and the pins that keep them.
 //!
-//! The rows of a snapshot are a backup in the server's own store. The coordinator makes it before the
-//! snapshot is stored here, and deletes it after the snapshot is gone.
+//! The rows of a snapshot are a backup in the server's own store. The coordinator creates it before
+//! the snapshot is stored here, and deletes it after the snapshot is gone.
 
 use holdfast_types::{CollectionId, Failure, Timestamp};
 
@@ -35,7 +35,7 @@ pub struct CollectionSnapshot {
 pub struct SnapshotPin {
     /// Unique in the cluster.
     pub id: i64,
-    /// When it ends, in Unix milliseconds.
+    /// When it expires, in Unix milliseconds.
     pub expires_ms: u64,
 }
 

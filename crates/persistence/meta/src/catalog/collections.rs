@@ -309,7 +309,7 @@ impl Catalog {
     }
 
     /// Second phase of a drop, once the data is removed: deletes the collection from the catalog. A
-    /// missing one is no error.
+    /// missing one is not an error.
     ///
     /// # Errors
     /// `Internal` when the first phase was skipped; any error of the store.
@@ -328,7 +328,7 @@ impl Catalog {
             let txn = Txn::new()
                 .expect_unchanged(&key, Some(&version))
                 .delete(&key)
-                // Only there if it was restored in place.
+                // Only present if it was restored in place.
                 .delete(keys::replaced(id));
             if self.commit(txn).await? {
                 return Ok(());

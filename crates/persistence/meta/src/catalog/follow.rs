@@ -79,7 +79,7 @@ impl NewestSnapshot {
         self.changed.load(Ordering::Acquire)
     }
 
-    /// Notes that the catalog was changed at this revision.
+    /// Records that the catalog was changed at this revision.
     pub(super) fn note_change(&self, changed: u64) {
         self.changed.fetch_max(changed, Ordering::AcqRel);
     }
@@ -129,7 +129,7 @@ pub(super) async fn start(
     Ok((newest, Follower(task)))
 }
 
-/// Applies changes until that fails for good. Returns the reason.
+/// Applies changes until that fails permanently. Returns the reason.
 async fn follow(store: &dyn MetaStore, newest: &NewestSnapshot) -> MetaError {
     loop {
         let ended = match watch_until_compacted(store, newest).await {

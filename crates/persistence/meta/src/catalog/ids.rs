@@ -1,11 +1,12 @@
 //! Allocates ids that are unique in the cluster, in blocks.
 //!
-//! Rows need ids too, for generated keys and for segments. So a process whose store can be down keeps
-//! a reserve, and its writes go on meanwhile.
+//! Rows need ids too, for generated keys and for segments. So a process whose store can be down
+//! keeps a reserve, and its writes continue meanwhile.
 //!
 //! A restored collection may have keys that another server has generated. So ids are divided into
-//! *bands*, and no process hands out an id from a band below that of a collection's id. A restore gives
-//! its collection an id in a band above all its keys, which makes every process give up its blocks.
+//! *bands*, and no process hands out an id from a band below that of a collection's id. A restore
+//! gives its collection an id in a band above all its keys, which makes every process discard its
+//! blocks.
 
 use std::{collections::VecDeque, convert::Infallible, ops::Range, sync::Arc, time::Duration};
 
@@ -24,14 +25,14 @@ use crate::{
 /// database.
 const FIRST_ID: i64 = 1_000;
 /// Ids taken from the store at once, with one durable write. The rest of a block is lost when the
-/// process ends.
+/// process exits.
 const BLOCK_IDS: i64 = 10_000;
 /// Maximum ids per call.
 const IDS_PER_CALL_MAX: u32 = 1 << 24;
 
-/// A reserve is filled up when it has fewer ids than this, by twice as many.
+/// A reserve is refilled when it has fewer ids than this, by twice as many.
 const RESERVE_IDS_MIN: i64 = 50_000_000;
-/// Pause before another attempt to fill it up.
+/// Pause before another attempt to refill it.
 const RESERVE_RETRY: Duration = Duration::from_secs(1);
 
 /// A bootstrap continues this far above the last known id, because later ones may have
@@ -57,7 +58,7 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// The first of `count` consecutive ids from `floor` on, if a block has so many.
+    /// The first of `count` consecutive ids from `floor` on, if a block has that many.
     fn take(&self, count: i64, floor: i64) -> Option<i64> {
         let mut first = None;
         self.blocks.send_if_modified(|blocks| {
@@ -156,8 +157,8 @@ impl Catalog {
         }
     }
 
-    /// Prepares the ids of a cluster process. Returns a task that keeps enough of them at hand for
-    /// [`Self::allocate_ids`] to work through a long outage of the store.
+    /// Prepares the ids of a cluster process. Returns a task that keeps enough of them in reserve
+    /// for [`Self::allocate_ids`] to work through a long outage of the store.
     ///
     /// It first skips the ids that may have been handed out after a snapshot of the store was taken.
     /// Ids are not mirrored, so a restored snapshot that lacks only the last of them goes unnoticed,

@@ -1,7 +1,8 @@
-//! Jobs: long work that a client has asked for, and how far it is.
+//! Jobs: long-running work that a client has requested, and its progress.
 //!
-//! Whoever accepts the request adds the record, and the process with the active coordinator does the
-//! work. Jobs are no definitions: neither snapshots nor the mirror nor backups have them.
+//! The process that accepts the request adds the record, and the process with the active
+//! coordinator does the work. Jobs are not definitions: neither snapshots nor the mirror nor
+//! backups have them.
 
 use futures::{StreamExt, stream::BoxStream};
 use holdfast_types::{
@@ -23,16 +24,16 @@ pub struct Job {
     pub state: JobState,
     /// How much of the work is done.
     pub percent: u32,
-    /// When it was asked for, in Unix milliseconds.
+    /// When it was requested, in Unix milliseconds.
     pub created_ms: u64,
     /// When the process that runs it last saved it.
     pub saved_ms: u64,
     /// When it ended.
     pub ended_ms: Option<u64>,
-    /// How often a process has claimed it. Only the last one may save it.
+    /// How many times a process has claimed it. Only the last one may save it.
     pub attempt: u32,
-    /// How many processes have run it since it last made progress that lasts. One that is stopped in
-    /// order doesn't count.
+    /// How many processes have run it since it last made lasting progress. One that shuts down
+    /// cleanly doesn't count.
     pub starts: u32,
     /// Whether it is to stop. If it has failed, that is why.
     pub is_cancelled: bool,
@@ -47,7 +48,7 @@ pub struct Job {
 pub enum Work {
     /// Imports the rows of files.
     Import(Import),
-    /// Makes, verifies, deletes or restores a backup.
+    /// Creates, verifies, deletes or restores a backup.
     Backup(BackupTask, BackupProgress),
     /// Merges segments.
     Compaction(Compaction),
@@ -380,7 +381,7 @@ pub fn check_no_secret(place: &str) -> Result<(), Failure> {
     }
 }
 
-/// A job that can't be understood is left out, so that the others go on.
+/// A job that can't be decoded is skipped, so that the others continue.
 fn readable(key: &str, value: &bytes::Bytes) -> Option<Job> {
     codec::decode(key, value)
         .inspect_err(|error| tracing::warn!(key, %error, "a job can't be read, and is left out"))

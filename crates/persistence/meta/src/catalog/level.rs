@@ -1,4 +1,4 @@
-//! Raises the format level of the store, and keeps what older members would get wrong from them.
+//! Raises the format level of the store, and keeps older members away from what they would misread.
 
 use bytes::Bytes;
 use holdfast_types::{Code, Failure};
@@ -16,7 +16,8 @@ impl Catalog {
     /// that level already.
     ///
     /// A process of level 1 may run without being a member: it is still starting, or was cut off.
-    /// Such processes end when the key of the era is written, so it is written again with its value.
+    /// Such processes exit when the key of the era is written, so it is written again with its
+    /// value.
     ///
     /// # Errors
     /// Any error of the store.
@@ -45,7 +46,7 @@ impl Catalog {
         self.commit(txn).await
     }
 
-    /// Refuses a new band of ids while a process of level 1 runs: it would go on handing out the ids
+    /// Refuses a new band of ids while a process of level 1 runs: it would keep handing out the ids
     /// that it has taken. One that starts later takes ids of the new band.
     pub(super) async fn refuse_older_members(&self) -> Result<(), Failure> {
         if self.snapshot().format_level() > FormatLevel::V1 {

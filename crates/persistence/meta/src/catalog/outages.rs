@@ -1,8 +1,8 @@
 //! Locks that are held during requests to the store.
 //!
-//! A store that is down takes seconds to fail a request. If each waiting call then tried for itself,
-//! the last of many would wait for minutes, and its client would never learn why. So the failure of
-//! one call is also the answer of all that wait behind it.
+//! A store that is down takes seconds to fail a request. If each waiting call then tried on its
+//! own, the last of many would wait for minutes, and its client would never learn why. So the
+//! failure of one call is also the answer of all that wait behind it.
 
 use holdfast_types::{Code, Failure};
 use tokio::sync::{Mutex, MutexGuard, watch};
@@ -12,7 +12,7 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 pub(super) struct Outages(watch::Sender<Option<Failure>>);
 
 impl Outages {
-    /// Passes a failure on to those who wait, if it says that the store is unavailable.
+    /// Passes a failure on to the waiters, if it says that the store is unavailable.
     pub(super) fn note(&self, failure: &Failure) {
         if failure.code == Code::Unavailable {
             self.0.send_replace(Some(failure.clone()));
@@ -30,7 +30,7 @@ impl Outages {
             failures.borrow().clone()
         };
         tokio::select! {
-            // A call notes its failure before it gives the lock up.
+            // A call records its failure before it releases the lock.
             biased;
             Some(failure) = failed => Err(failure),
             guard = lock.lock() => Ok(guard),

@@ -11,7 +11,7 @@ use holdfast_types::{CollectionId, Failure, Timestamp};
 use super::Catalog;
 use crate::{MetaError, Txn, TxnOutcome, Versioned, envelope, keys};
 
-/// Notes are made for whole minutes, so that readers which began in the same minute share one.
+/// Notes are written for whole minutes, so that readers which began in the same minute share one.
 const NOTE_PERIOD_MS: u64 = 60_000;
 
 /// A timestamp at which a collection is being read.
@@ -33,7 +33,7 @@ pub fn protection_timestamp(ts: Timestamp) -> Timestamp {
 }
 
 impl Catalog {
-    /// Notes that a collection is being read at `ts`. `now_ms` is the current time.
+    /// Records that a collection is being read at `ts`. `now_ms` is the current time.
     ///
     /// # Errors
     /// Any error of the store. The note may have been written.

@@ -9,8 +9,8 @@
 //!    just before.
 //! 3. The keys follow the values, and the note is deleted.
 //!
-//! Whoever finds the note finishes: with step 3 if it is decided, and otherwise by giving the values
-//! the names that the keys have.
+//! Any process that finds the note completes the move: with step 3 if it is decided, and otherwise
+//! by giving the values the names that the keys have.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -49,8 +49,8 @@ pub(super) struct Moved {
 }
 
 impl Catalog {
-    /// Finishes or takes back a move of names that a crash or a failure interrupted. Every change of
-    /// names does this first.
+    /// Finishes or rolls back a move of names that a crash or a failure interrupted. Every change
+    /// of names does this first.
     ///
     /// # Errors
     /// Any error of the store.
@@ -74,7 +74,7 @@ impl Catalog {
         Ok(is_done)
     }
 
-    /// Carries a move out. `None` if something has changed since it was read.
+    /// Executes a move. `None` if something has changed since it was read.
     pub(super) async fn move_names(
         &self,
         database: &DatabaseMeta,
@@ -191,7 +191,8 @@ impl Catalog {
         let Some(from) = from.filter(|_| !fits(both.clone())) else {
             return self.commit(both).await;
         };
-        // The note is written again with it, so that whoever has read it before starts over.
+        // The note is written again with it, so that any process that has read it before starts
+        // over.
         note.is_decided = false;
         let first = Txn {
             compares: decide.compares.clone(),

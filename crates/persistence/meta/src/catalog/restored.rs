@@ -2,10 +2,10 @@
 //! that one of them has replaced comes back.
 //!
 //! While its data is being copied, such a collection has an id and a note, and clients do not see
-//! it. One transaction publishes it and removes the note. Whoever finds a note of a process that is
-//! gone removes the data. If the name was taken, the same transaction gives the previous collection
-//! another name, and the two are remembered as a pair, so that they can be exchanged again. Aliases
-//! stay with the name.
+//! it. One transaction publishes it and removes the note. A process that finds the note of a dead
+//! process removes the data. If the name was taken, the same transaction gives the previous
+//! collection another name, and the two are remembered as a pair, so that they can be exchanged
+//! again. Aliases stay with the name.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -32,7 +32,8 @@ pub struct RestoredCollection {
     pub database: String,
     /// The collection. Its database is filled in.
     pub meta: CollectionMeta,
-    /// The name that a collection gets which has its name now. If absent, the name must be free.
+    /// The new name of the collection that currently has its name. If absent, the name must be
+    /// free.
     pub previous_name: Option<String>,
 }
 
@@ -56,7 +57,7 @@ pub struct AliasChanges {
     pub revived: Vec<String>,
     /// They were left out, because other collections have these names.
     pub taken: Vec<String>,
-    /// Only the restore had brought them, and they are gone with it.
+    /// Only the restore had added them, so they are removed with it.
     pub dropped: Vec<String>,
 }
 
@@ -72,11 +73,11 @@ pub struct UndoneRestore {
 }
 
 impl Catalog {
-    /// Allocates the id of a collection that will be restored, and notes that. It is at least
+    /// Allocates the id of a collection that will be restored, and records that. It is at least
     /// `floor`: see [`crate::band_above_keys`].
     ///
     /// # Errors
-    /// `Unsupported` with a floor while a member does not heed it; any error of the store.
+    /// `Unsupported` with a floor while a member does not honour it; any error of the store.
     pub async fn begin_restore(&self, floor: i64) -> Result<CollectionId, Failure> {
         if floor > 0 {
             self.refuse_older_members().await?;
@@ -90,7 +91,7 @@ impl Catalog {
         }
     }
 
-    /// The collections whose restore has begun and neither ended nor been given up.
+    /// The collections whose restore has begun and has neither finished nor been abandoned.
     ///
     /// # Errors
     /// Any error of the store.
@@ -102,9 +103,10 @@ impl Catalog {
         Ok(ids.collect())
     }
 
-    /// Makes sure that a restore is never published, neither by a coordinator that does not know yet
-    /// that it was replaced, nor by a transaction that is under way. Call this before removing its
-    /// data. Returns `false` if it has ended already: then it may be published, and keeps its data.
+    /// Makes sure that a restore is never published, neither by a coordinator that does not know
+    /// yet that it was replaced, nor by a transaction that is in flight. Call this before removing
+    /// its data. Returns `false` if it has ended already: then it may be published, and keeps its
+    /// data.
     ///
     /// # Errors
     /// Any error of the store.
@@ -142,11 +144,11 @@ impl Catalog {
     }
 
     /// Shows a restored collection to clients. A database's maximum number of collections does not
-    /// hold for that: it would keep out what a backup of the same database has.
+    /// apply here: it would reject what a backup of the same database has.
     ///
     /// # Errors
     /// `DatabaseNotFound`; `InvalidArgument` for a bad or taken name; `Conflict` when the restore
-    /// was given up; any error of the store.
+    /// was abandoned; any error of the store.
     pub async fn publish_restored(
         &self,
         restored: &RestoredCollection,
@@ -204,7 +206,8 @@ impl Catalog {
             };
             aliases.kept = except(&old.aliases, &restored.meta.aliases);
             aliases.revived = except(&restored.meta.aliases, &old.aliases);
-            // By itself, because it may be large. It means nothing until the collection exists.
+            // Written separately, because it may be large. It means nothing until the collection
+            // exists.
             let record = Replaced {
                 collection: old.id,
                 aliases: old.aliases.clone(),

@@ -95,7 +95,7 @@ impl CatalogSnapshot {
         &self.groups
     }
 
-    /// All databases, in order of names.
+    /// All databases, sorted by name.
     pub fn databases(&self) -> impl Iterator<Item = &Arc<DatabaseMeta>> {
         self.databases.values()
     }
@@ -160,7 +160,7 @@ impl CatalogSnapshot {
         all.filter(|meta| meta.state == CollectionState::Active)
     }
 
-    /// The active collections of a database, in order of names.
+    /// The active collections of a database, sorted by name.
     ///
     /// # Errors
     /// `DatabaseNotFound`.
@@ -175,13 +175,13 @@ impl CatalogSnapshot {
         Ok(found)
     }
 
-    /// Collections that are being dropped and whose data has not been removed yet, in order of ids.
+    /// Collections that are being dropped and whose data has not been removed yet, sorted by id.
     #[must_use]
     pub fn list_dropping(&self) -> Vec<Arc<CollectionMeta>> {
         self.dropping.values().cloned().collect()
     }
 
-    /// How many shards lie on a channel.
+    /// How many shards are on a channel.
     #[must_use]
     pub fn shards_on(&self, channel: ChannelId) -> usize {
         self.shards.get(&channel).copied().unwrap_or(0)
@@ -199,7 +199,7 @@ impl CatalogSnapshot {
             .ok_or_else(|| alias_not_found(database, alias))
     }
 
-    /// All aliases of a database, in order of names. Those of one collection are in
+    /// All aliases of a database, sorted by name. Those of one collection are in
     /// [`CollectionMeta::aliases`].
     ///
     /// # Errors
@@ -231,7 +231,7 @@ impl CatalogSnapshot {
         self.collections.changed_since(&before.collections, is_same)
     }
 
-    /// Makes a snapshot from a listing of [`keys::CATALOG`].
+    /// Builds a snapshot from a listing of [`keys::CATALOG`].
     pub(super) fn from_listing(range: &Range) -> Result<Self, MetaError> {
         // First, because a later level may have values that can't be decoded.
         let level = range.items.iter().find(|v| v.key == keys::FORMAT_LEVEL);

@@ -318,7 +318,7 @@ fn with_function() -> CollectionMeta {
     meta
 }
 
-/// A reader of version 1 would take the output of the function for a field that clients fill.
+/// A reader of version 1 would mistake the output of the function for a field that clients fill.
 #[test]
 fn a_collection_with_functions_is_refused_by_readers_that_do_not_know_them() {
     let meta = with_function();

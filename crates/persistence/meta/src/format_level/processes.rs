@@ -1,8 +1,8 @@
 //! The highest format level that each process of a cluster knows.
 //!
-//! A member has it in its entry. The registration of a log-node has no room for it, so a note stands
-//! beside it. The note names the disk and its generation, which rises with every start: after an
-//! older release was started on that disk, the note does not count any more.
+//! A member has it in its entry. The registration of a log-node has no room for it, so a note is
+//! stored next to it. The note names the disk and its generation, which rises with every start:
+//! after an older release was started on that disk, the note does not count any more.
 
 use bytes::Bytes;
 use holdfast_proto::persisted::member as pb;

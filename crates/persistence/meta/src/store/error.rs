@@ -69,7 +69,8 @@ pub enum MetaError {
         /// The error of the last server that was asked.
         problem: String,
     },
-    /// The object store fails, which must have a copy of every definition. Nothing was written.
+    /// The object store, which must have a copy of every definition, has failed. Nothing was
+    /// written.
     #[error("definitions can't be changed while the object store fails: {problem}")]
     NotMirrored {
         /// The error of the object store.
@@ -99,7 +100,7 @@ pub enum MetaError {
 }
 
 impl MetaError {
-    /// Makes a [`Self::Damaged`].
+    /// Creates a [`Self::Damaged`].
     pub(crate) fn damaged(what: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::Damaged {
             what: what.into(),

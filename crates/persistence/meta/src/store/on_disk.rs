@@ -105,8 +105,8 @@ impl MetaStore for RedbStore {
 
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
         // Callers wait for the lock here, in order and without blocking a thread. The lock then
-        // moves into the blocking task, so that a caller who gives up can't leave a transaction
-        // half done.
+        // moves into the blocking task, so that a cancelled caller can't leave a transaction half
+        // done.
         let mut writer = Arc::clone(&self.writer).lock_owned().await;
         let feed = Arc::clone(&self.feed);
         let done = task::spawn_blocking(move || writer.txn(&feed, txn));

@@ -1,8 +1,8 @@
 //! Keys that expire when their owner dies, for membership and elections.
 //!
-//! An elected process may have been cut off without knowing it, and may go on for a moment while
-//! the next one is already elected. So a session is only a hint. What must not happen twice has to
-//! be fenced by an epoch.
+//! An elected process may have been cut off without knowing it, and may keep running for a moment
+//! while the next one is already elected. So a session is only a hint. What must not happen twice
+//! has to be fenced by an epoch.
 
 use std::{sync::Arc, time::Duration};
 
@@ -88,7 +88,7 @@ pub async fn campaign(
             () = session.ended() => {
                 return Err(MetaError::Closed("the session has ended".to_owned()));
             }
-            // After any change the loop tries again. Only a final error of the watch ends it.
+            // After any change the loop retries. Only a final error of the watch ends it.
             change = changes.next() => match change {
                 Some(Err(error)) if !matches!(error, MetaError::Compacted { .. }) => {
                     return Err(error);

@@ -10,8 +10,8 @@ use super::{
 };
 
 impl Txn {
-    /// Divides changes that need not happen together among as few transactions as the limits allow,
-    /// puts first. Each transaction has all compares.
+    /// Splits changes that need not be atomic into as few transactions as the limits allow, puts
+    /// first. Each transaction has all compares.
     #[must_use]
     pub fn into_batches(self) -> Vec<Self> {
         let Self {

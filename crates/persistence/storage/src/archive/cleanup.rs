@@ -1,8 +1,8 @@
 //! Combines small files, and deletes what is no longer needed.
 //!
-//! Files that were combined are deleted by the next pass, so that whoever reads or copies the archive
-//! meanwhile finds what it has listed. Two owners may clean up at once: a file is deleted only if
-//! nobody needs its records, or a longer file has them.
+//! Files that were combined are deleted by the next pass, so that anyone who reads or copies the
+//! archive meanwhile finds what it has listed. Two owners may clean up at once: a file is deleted
+//! only if nobody needs its records, or a longer file has them.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_types::Lsn;
@@ -16,7 +16,7 @@ const SMALL_BYTES: u64 = 1 << 20;
 const COMBINED_BYTES_MAX: u64 = 4 << 20;
 /// Flush marks that stay. A copy of the store may lack the manifests for the newest one.
 const MARKS_KEPT: usize = 2;
-/// Objects that are deleted at the same time.
+/// Objects that are deleted concurrently.
 const DELETES: usize = 16;
 
 impl Archive {

@@ -6,7 +6,7 @@
 //! archive/<channel>/<era>/fork.<era>.<last>     that era's objects up to `last` belong to this one
 //! ```
 //!
-//! Eras have 10 digits, positions 20, so that names sort as they count.
+//! Eras have 10 digits, positions 20, so that names sort in numerical order.
 
 use std::fmt;
 
@@ -37,7 +37,7 @@ pub(super) fn folder(channel: ChannelId) -> String {
 }
 
 impl Name {
-    /// What the object of this name is; `None` if it is none of the archive.
+    /// What the object of this name is; `None` if it does not belong to the archive.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let [FOLDER, channel, era, file] = text.split('/').collect::<Vec<_>>()[..] else {
             return None;

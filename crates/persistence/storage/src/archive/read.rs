@@ -9,11 +9,11 @@ use holdfast_types::Lsn;
 use super::{Archive, ArchiveError, ArchivedRecord, Listing, codec, compute, listing::File};
 use crate::{StorageError, archive::names::Kind};
 
-/// Maximum files that are read at the same time.
+/// Maximum files that are read concurrently.
 const READS: usize = 32;
 /// Approximate maximum bytes of one batch.
 const BATCH_BYTES: u64 = 16 << 20;
-/// How often the files are listed anew for one batch. They change when they are combined.
+/// How many times the files are relisted for one batch. They change when they are combined.
 const LISTINGS_MAX: usize = 3;
 
 impl Archive {
@@ -46,7 +46,7 @@ impl Archive {
             };
             listings += 1;
             match self.read_listed(&known, next).await {
-                // Also a gap is looked at again: a listing is not one moment of the store.
+                // A gap is rechecked too: a listing is not a snapshot of the store.
                 Err(
                     ArchiveError::Gap { .. } | ArchiveError::Storage(StorageError::NotFound { .. }),
                 ) if listings < LISTINGS_MAX => {}

@@ -165,7 +165,7 @@ async fn only_what_a_mark_vouches_for_is_deleted() {
     }
     archive.clean_up(Lsn(6)).await.unwrap();
     assert_eq!(objects(&archive).await, ["0/flushed.4", "0/flushed.6"]);
-    // That is not taken for the end of the archive.
+    // That is not mistaken for the end of the archive.
     let (_, error) = read(&archive, 3).await;
     assert!(error.unwrap().ends_with("it lacks records 3 to 6"));
     assert_eq!(read(&archive, 7).await, (Vec::new(), None));

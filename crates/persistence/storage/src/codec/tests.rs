@@ -37,7 +37,7 @@ fn a_manifest_and_a_pointer_survive() {
     );
 }
 
-/// The bytes of version 1 must stay readable for ever.
+/// The bytes of version 1 must stay readable forever.
 #[test]
 fn the_bytes_are_those_of_version_1() {
     let golden = include_bytes!("golden/manifest-1-complete.bin");

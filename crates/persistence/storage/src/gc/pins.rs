@@ -53,7 +53,7 @@ impl Pins {
         self.0.lock().counts.keys().cloned().collect()
     }
 
-    /// Notes that the collector begins a pass.
+    /// Records that the collector begins a pass.
     pub(super) fn begin_pass(&self) {
         self.0.lock().released = HashSet::new();
     }

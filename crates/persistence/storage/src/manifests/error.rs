@@ -72,7 +72,7 @@ pub enum CommitError {
         /// The shard.
         shard: ShardId,
     },
-    /// The manifest contradicts itself or its predecessor: a defect of the caller. Nothing changed.
+    /// The manifest contradicts itself or its predecessor: a bug in the caller. Nothing changed.
     #[error("shard {shard}: manifest refused: {problem}")]
     Refused {
         /// The shard.
@@ -80,7 +80,7 @@ pub enum CommitError {
         /// What is wrong.
         problem: String,
     },
-    /// The pointer may have moved, or may yet move: read it before trying again.
+    /// The pointer may have moved, or may yet move: read it before retrying.
     #[error("shard {shard}: the outcome of a commit is unknown")]
     Unknown {
         /// The shard.

@@ -1,14 +1,14 @@
 //! The newest manifest of each shard by the names of the objects alone, for when the pointers are
 //! lost.
 //!
-//! Versions count without gaps, so the highest one is the newest. Several manifests may have that
-//! version: only one became the shard's, and the others lost a race or were left by a crash. Nothing
-//! in the store says which. But each was complete in itself, was based on the version before, and
-//! described the same log, so any of them is right if all its objects are there. Rows may be gone
+//! Versions are consecutive, so the highest one is the newest. Several manifests may have that
+//! version: only one became the shard's, and the others lost a race or were left by a crash.
+//! Nothing in the store says which. But each was self-contained, was based on the version before,
+//! and described the same log, so any of them is valid if all its objects exist. Rows may be gone
 //! from the log up to the position that the true one covers, so the one that covers most is taken.
 //!
-//! In a copy of a store, or after damage, the newest manifests may lack objects. Then the search goes
-//! on to the newest state that has all its rows.
+//! In a copy of a store, or after damage, the newest manifests may lack objects. Then the search
+//! continues to the newest state that has all its rows.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -24,7 +24,7 @@ use crate::{
     paths::{FOLDERS, ObjectName},
 };
 
-/// Shards whose manifests are read at the same time.
+/// Shards whose manifests are read concurrently.
 const READS: usize = 32;
 /// The folder of manifests.
 const MANIFESTS: &str = "man";
@@ -69,7 +69,7 @@ pub(crate) struct FoundShard {
 pub(crate) struct FirstManifest {
     /// Whether a flush wrote it, so that the shard was empty before.
     pub(crate) is_flush: bool,
-    /// Whether some of its objects are there.
+    /// Whether some of its objects exist.
     pub(crate) has_objects: bool,
 }
 
@@ -194,9 +194,9 @@ pub async fn any_lacks_objects(store: &Store, meta: &dyn MetaStore) -> Result<bo
     }))
 }
 
-/// Finishes the commits that a crash interrupted between a manifest and its pointer. Returns whether
-/// the pointers [went back in time](rolled_back) instead: then nothing is changed. Only right while
-/// nobody commits.
+/// Finishes the commits that a crash interrupted between a manifest and its pointer. Returns
+/// whether the pointers [went back in time](rolled_back) instead: then nothing is changed. Only
+/// correct while nobody commits.
 ///
 /// # Errors
 /// A store is unreachable, or a pointer is damaged.
@@ -243,7 +243,7 @@ impl FoundManifests {
     }
 }
 
-/// One manifest of a shard, compared with the objects that there are.
+/// One manifest of a shard, compared with the existing objects.
 struct Candidate {
     pointer: Pointer,
     /// `None` if it can't be read.
@@ -361,7 +361,7 @@ async fn load(
     Ok(Some(candidate))
 }
 
-/// Checks that an object is there, with its size.
+/// Checks that an object exists, with its size.
 fn check_object(object: &ObjectInfo, sizes: &Sizes) -> Result<(), StorageError> {
     match sizes.get(&object.path) {
         Some(size) if *size == object.size => Ok(()),

@@ -17,9 +17,9 @@ use crate::{
 enum Fate {
     /// The process dies before it is sent.
     Lost,
-    /// It is carried out, but the answer is lost.
+    /// It is executed, but the answer is lost.
     Done,
-    /// It is not carried out, and the answer is lost.
+    /// It is not executed, and the answer is lost.
     Undone,
 }
 

@@ -1,7 +1,7 @@
 //! Bootstraps metadata: definitions from the mirror, and pointers from the names of manifests.
 //!
 //! What is kept about the channels depends on the logs, so the caller adds that. Once it knows what
-//! is left of them, [`Recovered::open_shards`] decides from which state each shard goes on.
+//! is left of them, [`Recovered::open_shards`] decides from which state each shard continues.
 
 mod definitions;
 mod outcome;
@@ -34,7 +34,7 @@ use definitions::Definitions;
 
 pub use outcome::{Completeness, LogRemains, Outcome};
 
-/// Metadata that were made from the objects of a store.
+/// Metadata that were recovered from the objects of a store.
 pub struct Recovered {
     /// Keys and values, without what is kept about channels. Pointers name the newest manifests.
     pub keys: Vec<(String, Bytes)>,
@@ -93,8 +93,8 @@ impl Recovered {
         Archive::newest(Arc::clone(&self.store), self.mirrored.era, channel).await
     }
 
-    /// Makes the records of [`Self::archive`] up to `last` a part of the new era, and gives up the
-    /// later ones. The log must go on after `last`, and have the same records up to there.
+    /// Makes the records of [`Self::archive`] up to `last` a part of the new era, and discards the
+    /// later ones. The log must continue after `last`, and have the same records up to there.
     ///
     /// # Errors
     /// The object store is unreachable.
@@ -144,8 +144,8 @@ pub enum BootstrapError {
 }
 
 impl Mirror {
-    /// Makes metadata from the objects. That begins an era, so from then on nobody who uses the old
-    /// metadata can acknowledge a change of definitions. `None` if the mirror is not complete.
+    /// Recovers metadata from the objects. That begins an era, so from then on nobody who uses the
+    /// old metadata can acknowledge a change of definitions. `None` if the mirror is not complete.
     ///
     /// # Errors
     /// [`BootstrapError`].

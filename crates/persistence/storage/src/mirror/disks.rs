@@ -1,4 +1,4 @@
-//! The disks of log-nodes that a cluster counts on, as one object.
+//! The disks of log-nodes that a cluster depends on, as one object.
 //!
 //! A bootstrap must know which disks to wait for, and which were retired.
 //! Log-nodes register without the object store, so the active coordinator writes this after them. The
@@ -14,7 +14,7 @@ use super::{
 use crate::StorageError;
 
 impl Mirror {
-    /// Writes what the metadata store says about the disks at this position, in the place of what was
+    /// Writes what the metadata store says about the disks at this position, replacing what was
     /// written before.
     ///
     /// # Errors

@@ -77,7 +77,7 @@ impl Mirror {
         if found < mirrored {
             return Ok(History::Lacks(mirrored));
         }
-        // A later era was made from the mirror.
+        // A later era was bootstrapped from the mirror.
         let Some(changes) = changes.filter(|_| found.era == mirrored.era) else {
             return Ok(History::Contains);
         };

@@ -7,8 +7,8 @@
 //! catalog/<era>/begun                from here on, changes of earlier eras are refused
 //! ```
 //!
-//! Eras have 10 digits, revisions 20, so that names sort as they count. The nonce has 16 hexadecimal
-//! digits, and tells apart what two processes write at the same revision.
+//! Eras have 10 digits, revisions 20, so that names sort in numerical order. The nonce has 16
+//! hexadecimal digits, and distinguishes what two processes write at the same revision.
 
 use std::fmt;
 

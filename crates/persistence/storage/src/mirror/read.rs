@@ -1,4 +1,4 @@
-//! Puts the keys together again: the newest complete copy, and the changes after it.
+//! Reassembles the keys: the newest complete copy, and the changes after it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::StorageError;
 
-/// Objects with changes that are read at the same time.
+/// Objects with changes that are read concurrently.
 const READS: usize = 16;
 
 /// What the objects of the newest era say.
@@ -129,7 +129,7 @@ impl Mirror {
             }
             other => other,
         })?;
-        // The copy has everything up to its revision: also that a key was deleted.
+        // The copy has everything up to its revision: including deletes.
         let changes = objects.into_iter().flat_map(|object| object.keys);
         Ok(changes.filter(|change| change.revision > copied).collect())
     }

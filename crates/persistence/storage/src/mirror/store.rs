@@ -1,11 +1,11 @@
 //! The metadata store that writes the mirror before it acknowledges a change.
 //!
 //! The order is: a check that the object store answers, the transaction, the object, the answer. So
-//! a change that is asked for while the object store is down is refused, and leaves nothing behind.
+//! a change that is requested while the object store is down is refused, and leaves nothing behind.
 //! A change that was made and is not mirrored yet stays in the outbox. Several changes that wait at
 //! the same time share one object.
 //!
-//! Every change begins with `get`, which waits until the outbox is empty: a repeated call that finds
+//! Every change begins with `get`, which waits until the outbox is empty: a retried call that finds
 //! its change made is not acknowledged before that is mirrored. If no other process uses the
 //! metadata, `range` and `watch` wait too, so nobody acts on a definition that could still be lost.
 //! In a cluster they must not. Other processes see the change at once, and a process that held it
@@ -32,12 +32,12 @@ use crate::StorageError;
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// A call that waits longer than this for the outbox checks whether the object store is down.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Time between two looks at the number of objects.
+/// Time between two checks of the number of objects.
 const UPKEEP_EVERY: Duration = Duration::from_secs(60);
-/// So many objects with changes are replaced by a complete copy.
+/// This many objects with changes are replaced by a complete copy.
 const CHANGES_MAX: usize = 256;
-/// In any case a complete copy is made after this many looks, if anything changed. It also has what
-/// was written without this store: by `holdfast ctl`, and by processes of earlier releases.
+/// In any case a complete copy is made after this many checks, if anything changed. It also has
+/// what was written without this store: by `holdfast ctl`, and by processes of earlier releases.
 const LOOKS_PER_COPY: u32 = 10;
 
 /// Why a metadata store can't be mirrored.
@@ -91,7 +91,7 @@ impl MirrorError {
         }
     }
 
-    /// The error of a transaction that was carried out.
+    /// The error of a transaction that was executed.
     fn of_change(self) -> MetaError {
         match self {
             Self::Superseded { .. } => MetaError::Closed(self.to_string()),
@@ -120,7 +120,7 @@ struct Shared {
     is_in_cluster: bool,
     sink: OnceLock<Sink>,
     outbox: Mutex<Outbox>,
-    /// Held by whoever writes an object. Has the checksum of the last complete copy.
+    /// Held by the task that writes an object. Has the checksum of the last complete copy.
     writing: sync::Mutex<Option<u32>>,
     /// Held for reading during a transaction. To hold it for writing means that all transactions
     /// that began before have put their changes into the outbox.
@@ -136,9 +136,9 @@ struct Sink {
 #[derive(Default)]
 struct Outbox {
     changes: Vec<KeyChange>,
-    /// How often something happened that only a complete copy makes good.
+    /// How many times something happened that only a complete copy repairs.
     copies_owed: u64,
-    /// The part of them that copies have made good.
+    /// How many of them have been repaired by copies.
     copies_made: u64,
 }
 
@@ -205,8 +205,8 @@ impl MirroredStore {
         Ok(self.0.settle().await?)
     }
 
-    /// Demands a complete copy, so that the mirror has everything whoever wrote it. Until that has
-    /// succeeded, no definition is changed through this store.
+    /// Demands a complete copy, so that the mirror has everything, no matter which process wrote
+    /// it. Until that has succeeded, no definition is changed through this store.
     pub fn demand_copy(&self) {
         self.0.outbox.lock().copies_owed += 1;
     }
@@ -214,7 +214,7 @@ impl MirroredStore {
     /// [Demands](Self::demand_copy) a complete copy, and writes it.
     ///
     /// # Errors
-    /// The object store or the metadata store failed. It is tried again when the copy is needed.
+    /// The object store or the metadata store failed. It is retried when the copy is needed.
     pub async fn copy_all(&self) -> Result<(), MirrorError> {
         self.demand_copy();
         self.0.settle().await
@@ -337,8 +337,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Refuses to acknowledge anything once a later era has begun. Whoever begins one reads the
-    /// mirror after that, so it has everything that was confirmed here.
+    /// Refuses to acknowledge anything once a later era has begun. The process that begins one
+    /// reads the mirror after that, so it has everything that was confirmed here.
     async fn confirm_era(&self, sink: &Sink) -> Result<(), MirrorError> {
         match sink.mirror.successor(sink.era).await? {
             None => Ok(()),
@@ -376,8 +376,8 @@ fn log_waiting(error: &MirrorError) {
     );
 }
 
-/// The keys that a transaction changes and the mirror has. Ids are left out: who makes metadata
-/// again goes on far above them.
+/// The keys that a transaction changes and the mirror has. Ids are left out: a bootstrap continues
+/// far above them.
 fn mirrored_changes(txn: &Txn) -> Vec<KeyChange> {
     let puts = txn.puts.iter().map(|(key, value)| (key, Some(value)));
     let all = puts.chain(txn.deletes.iter().map(|key| (key, None)));

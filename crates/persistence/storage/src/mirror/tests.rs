@@ -115,7 +115,7 @@ async fn a_follower_sees_nothing_that_could_still_be_lost() {
     changes.next().await.unwrap().unwrap();
     let keys = bucket.mirror().read().await.unwrap().unwrap().keys;
     assert!(keys.contains_key("names/a"));
-    // Ids are needed for rows too, which go on without the object store.
+    // Ids are needed for rows too, whose writes continue without the object store.
     bucket.faults.fail_puts([Some(Fault::Unavailable)]);
     store
         .txn(Txn::new().put(keys::NEXT_ID, Bytes::new()))
@@ -275,7 +275,7 @@ enum Step {
 enum Found {
     Kept,
     Lost,
-    /// So many transactions are missing.
+    /// This many transactions are missing.
     Old(usize),
 }
 
@@ -455,7 +455,7 @@ async fn run(steps: Vec<Step>) {
                         Some(Remembering::restored(&done[..kept]).await)
                     }
                 };
-                // Faults that nobody met yet end with the process.
+                // Faults that were not hit yet end with the process.
                 bucket.faults.clear_puts();
                 process = Process::start(&bucket, found, Some(shard)).await;
                 for (name, may_be) in (0..).zip(&mut model.databases) {

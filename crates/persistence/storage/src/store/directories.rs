@@ -51,7 +51,7 @@ impl Directories {
         self.sync_above_name(path.as_str())
     }
 
-    /// Like [`Self::sync_above`], for a file that is not called like an object of a shard.
+    /// Like [`Self::sync_above`], for a file that is not named like an object of a shard.
     pub(super) fn sync_above_name(&self, name: &str) -> io::Result<()> {
         let folders = || Path::new(name).ancestors().skip(1);
         // The root's own entry is synced when it is opened.

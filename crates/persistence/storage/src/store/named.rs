@@ -1,4 +1,4 @@
-//! Objects that are no part of a shard: garbage collection neither lists nor deletes them.
+//! Objects that are not part of a shard: garbage collection neither lists nor deletes them.
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};

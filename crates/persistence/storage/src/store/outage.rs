@@ -1,7 +1,7 @@
 //! Finds out whether the store is down.
 //!
-//! A request may be silent for minutes before it fails, because large objects take long. A request for
-//! nothing does not, so it tells much earlier.
+//! A request may be silent for minutes before it fails, because large objects take long. A request
+//! for a missing object does not, so it detects an outage much earlier.
 
 use std::time::Duration;
 
@@ -38,8 +38,8 @@ impl Store {
         }))
     }
 
-    /// The result of `work`, which needs the store. If it takes longer than `patience`, it is given up
-    /// as soon as the store is found to be down.
+    /// The result of `work`, which needs the store. If it takes longer than `patience`, it is
+    /// abandoned as soon as the store is found to be down.
     ///
     /// # Errors
     /// Those of `work` and of [`Self::check_answers`].

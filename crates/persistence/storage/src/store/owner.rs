@@ -2,7 +2,7 @@
 //!
 //! Object names are unique within a cluster, because they contain epochs from its metadata store.
 //! Two clusters in one store would use the same names. So would a cluster that lost its metadata
-//! and started anew.
+//! and started over.
 
 use bytes::Bytes;
 use object_store::{

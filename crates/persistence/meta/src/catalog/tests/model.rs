@@ -202,9 +202,9 @@ async fn run(steps: Vec<(bool, Step)>) {
         if matches!(step, Step::Reopen) {
             catalogs[acting] = open(&store).await;
         }
-        // The other catalog made the last change, so this one may be behind. Its calls must be
-        // right all the same. Only its list of collections to clean up comes from the snapshot, and
-        // has to be waited for.
+        // The other catalog made the last change, so this one may be behind. Its calls must still
+        // be correct. Only its list of collections to clean up comes from the snapshot, and has to
+        // be waited for.
         if matches!(step, Step::Finish) {
             catch_up(&catalogs).await;
         }

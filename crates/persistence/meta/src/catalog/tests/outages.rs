@@ -85,7 +85,7 @@ async fn ids_come_from_the_reserve_while_the_store_is_down() {
     let keeping = tokio::spawn(same.keep_ids_in_reserve().await.unwrap());
     let mut next = 0;
     for _ in 0..3 {
-        // The clock is paused, so this ends when the reserve has been filled up.
+        // The clock is paused, so this ends when the reserve has been refilled.
         sleep(2 * TIMEOUT).await;
         store.is_down.store(true, SeqCst);
         for _ in 0..10 {

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::{restored::restored, *};
 use crate::{Expect, Range, RestoredCollection, WatchStream};
 
-/// A store whose process ends after some transactions.
+/// A store whose process exits after some transactions.
 struct Mortal {
     inner: Arc<MemoryStore>,
     left: AtomicUsize,

@@ -1,9 +1,9 @@
-//! The newest state of the definitions that is whole.
+//! The newest state of the definitions that is consistent.
 //!
-//! Replication may deliver the objects of the mirror in any order, so a copy can have a change without
-//! one that came before it. Revisions have gaps anyway, so they do not show that. But every change
-//! leaves the collections, their names and their databases in agreement. If they disagree, the last
-//! changes are taken back until they agree.
+//! Replication may deliver the objects of the mirror in any order, so a copy can have a change
+//! without one that came before it. Revisions have gaps anyway, so they do not show that. But every
+//! change leaves the collections, their names and their databases in agreement. If they disagree,
+//! the last changes are rolled back until they agree.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use holdfast_types::Timestamp;
 use super::{BootstrapError, write};
 use crate::mirror::Mirror;
 
-/// Prefixes of keys that do not depend on collections. Their changes are never taken back.
+/// Prefixes of keys that do not depend on collections. Their changes are never rolled back.
 const INDEPENDENT: [&str; 5] = [
     "access/",
     "worker/",
@@ -30,7 +30,7 @@ const INDEPENDENT: [&str; 5] = [
 pub(super) struct Definitions {
     pub(super) meta: Arc<dyn MetaStore>,
     pub(super) catalog: Arc<Catalog>,
-    /// The first revision whose changes were taken back.
+    /// The first revision whose changes were rolled back.
     pub(super) undone_from: Option<u64>,
 }
 
@@ -65,7 +65,7 @@ impl Definitions {
 }
 
 impl Mirror {
-    /// The newest whole state. `all` are the keys with every change that the mirror has.
+    /// The newest consistent state. `all` are the keys with every change that the mirror has.
     pub(super) async fn whole_definitions(
         &self,
         mut all: BTreeMap<String, Bytes>,

@@ -1,7 +1,7 @@
-//! From which state each shard goes on, and up to which moment each collection is complete.
+//! From which state each shard continues, and up to which moment each collection is complete.
 //!
 //! The moment is a lower bound, never a guess. A manifest vouches for its shard up to the timestamp
-//! that it covers. A log vouches for more only if it goes on from there without a hole.
+//! that it covers. A log vouches for more only if it continues from there without a gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::{
     paths,
 };
 
-/// Field ids that are passed over in a collection that is not complete. Its files may have fields that
+/// Field ids that are skipped in a collection that is not complete. Its files may have fields that
 /// were added after the definitions were copied, and no new field may inherit their values.
 const FIELD_IDS_SKIPPED: i64 = 100;
 
@@ -60,7 +60,7 @@ pub enum Completeness {
     Damaged {
         /// What is missing.
         problem: String,
-        /// Whether it has an earlier state, from which it could go on if the loss were accepted.
+        /// Whether it has an earlier state, from which it could continue if the loss were accepted.
         has_earlier: bool,
     },
 }
@@ -126,9 +126,10 @@ fn dangling_pointer(shard: ShardId) -> (String, Bytes) {
 }
 
 impl Recovered {
-    /// Decides from which state each shard goes on, given what is left of the logs. A shard whose
-    /// newest manifest lacks objects gets another one with its newest whole state, if the log has the
-    /// rest or `accepts_loss`. Otherwise it keeps the newest, and its collection is refused.
+    /// Decides from which state each shard continues, given what is left of the logs. A shard whose
+    /// newest manifest lacks objects gets another one with its newest complete state, if the log
+    /// has the rest or `accepts_loss`. Otherwise it keeps the newest, and its collection is
+    /// refused.
     ///
     /// # Errors
     /// [`BootstrapError`].
@@ -214,7 +215,7 @@ impl Recovered {
             let newest = found.covers_lsn.unwrap_or(Lsn(u64::MAX));
             let is_in_log = is_connected && (log.has_end || newest <= log.last);
             let is_lossless = newest <= flushed || is_in_log;
-            // Before its first flush a shard was empty. But if a part of that flush is there, the
+            // Before its first flush a shard was empty. But if a part of that flush exists, the
             // rest was more likely lost than not copied yet, and can be put back.
             let first = found.first.filter(|first| first.is_flush);
             let has_earlier =
@@ -254,8 +255,9 @@ impl Recovered {
         }
     }
 
-    /// Writes the newest whole state of a shard as the version after its newest manifest, and returns
-    /// the pointer. So versions go on counting, and no later search finds a manifest that was given up.
+    /// Writes the newest complete state of a shard as the version after its newest manifest, and
+    /// returns the pointer. So versions keep increasing, and no later search finds a manifest that
+    /// was abandoned.
     async fn supersede(
         &self,
         shard: ShardId,
