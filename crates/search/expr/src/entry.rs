@@ -56,8 +56,8 @@ pub fn parse_json_path(text: &str, schema: &CollectionSchema) -> Result<FieldAcc
 }
 
 /// The path with the dynamic field before it, if it is a path to a dynamic key: `$meta["a"][0]` for
-/// `a[0]`. Written so, it keeps its meaning when a field with the name of the key is added later.
-/// Other paths, and text that is not a path, are returned unchanged.
+/// `a[0]`. Written this way, it keeps its meaning when a field with the name of the key is added
+/// later. Other paths, and text that is not a path, are returned unchanged.
 #[must_use]
 pub fn qualified_path(text: &str, schema: &CollectionSchema) -> String {
     match parse_json_path(text, schema) {

@@ -9,7 +9,7 @@ use holdfast_types::Value;
 
 use crate::lexer::{Lexer, Symbol, Token};
 
-/// A literal: its place in a list of the syntax tree, which may be half empty, and its value.
+/// A literal: its slot in a list of the syntax tree, which may be half empty, and its value.
 const LITERAL_BYTES: u64 = 160;
 /// A name or a keyword, with the condition that it is part of.
 const WORD_BYTES: u64 = 512;
@@ -19,13 +19,13 @@ const OPERATOR_BYTES: u64 = 192;
 const BRACKET_BYTES: u64 = 384;
 /// A byte of a string: the string may be half empty, and is copied.
 const STRING_BYTE_BYTES: u64 = 3;
-/// A byte of a `like` pattern: each second one may begin a piece.
+/// A byte of a `like` pattern: every other one may begin a piece.
 const PATTERN_BYTE_BYTES: u64 = 160;
 /// A value in the copy of a template: there, converted to the type of a field, and in a set.
 const COPIED_VALUE_BYTES: u64 = 96;
 
-/// The most memory that [`crate::parse`] takes for this filter, which is also enough for its predicate.
-/// Takes time linear in the size of the text and the values.
+/// The maximum memory that [`crate::parse`] takes for this filter, which is also enough for its
+/// predicate. Takes time linear in the size of the text and the values.
 #[must_use]
 pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
     let mut copies: HashMap<&str, u64> = HashMap::new();

@@ -94,7 +94,7 @@ pub enum Predicate {
     },
     /// The value of a `Bool` column or of a JSON path. False for a JSON value of another type.
     BoolColumn(FieldAccess),
-    /// The column's text contains the terms of another text. The field's analyzer divides both into
+    /// The column's text contains the terms of another text. The field's analyzer splits both into
     /// terms.
     TextMatch {
         /// A whole `VarChar` column. Its field has `enable_match`.

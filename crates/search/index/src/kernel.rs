@@ -84,8 +84,8 @@ pub(crate) fn prefetch_ends<T>(items: &[T]) {
     }
 }
 
-/// Prefetches the cache line at any address, into the second level of caches. Processors wait for more
-/// lines at a time there than in the first, so rows at random addresses arrive in half the time.
+/// Prefetches the cache line at any address, into the L2 cache. Processors wait for more lines at a
+/// time there than in L1, so rows at random addresses arrive in half the time.
 #[inline(always)]
 pub(crate) fn prefetch_line<T>(at: *const T) {
     // SAFETY: a prefetch reads no value and cannot fault.

@@ -17,7 +17,7 @@ pub struct MappedObjects(Vec<(ObjectInfo, Bytes)>);
 
 impl MappedObjects {
     /// Checks that the files are the objects that the manifest lists. Call it after the files were
-    /// opened, because opening finds the exact place of any damage.
+    /// opened, because opening finds the exact location of any damage.
     ///
     /// # Errors
     /// A file is not the object that the manifest lists: a damaged disk or a person replaced it.
@@ -157,7 +157,7 @@ pub async fn index_files(
     Ok(indexes)
 }
 
-/// Applies the delete logs to each segment. The position beside a segment says up to where its own
+/// Applies the delete logs to each segment. The position paired with a segment says how far its own
 /// files contain the deletes.
 ///
 /// # Errors

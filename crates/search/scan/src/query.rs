@@ -21,7 +21,7 @@ pub struct Query {
     pub spec: Arc<QuerySpec>,
     /// The schema of the collection.
     pub schema: Arc<CollectionSchema>,
-    /// From this size on, no more rows are read, and the result is cut.
+    /// At this size, no more rows are read, and the result is truncated.
     pub bytes_max: Option<u64>,
     /// Has the memory for the rows.
     pub budget: Arc<MemoryBudget>,

@@ -23,7 +23,7 @@ pub trait Readable: Send + Sync + 'static {
         spec: &SearchSpec,
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure>;
-    /// About how many vector elements a search compares, if that can be told beforehand.
+    /// About how many vector elements a search compares, if that is known in advance.
     fn search_cost(&self, spec: &SearchSpec) -> Option<u64>;
 
     /// Matching rows in key order, with the newest row of each key.
@@ -102,7 +102,7 @@ fn read_files<T>(
     read: impl FnOnce() -> Result<T, SegmentError>,
 ) -> Result<T, Failure> {
     // A lost file reads as zeros, and a reader that relies on its contents may panic. The check
-    // below tells that from a defect.
+    // below distinguishes that from a bug.
     let read = catch_unwind(AssertUnwindSafe(read));
     check_intact(segment)?;
     match read {

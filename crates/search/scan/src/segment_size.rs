@@ -5,8 +5,8 @@ use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_segment::SegmentSize;
 use holdfast_types::FieldSchema;
 
-/// An index build, or the files of a segment, may take the memory budget divided by this. So there is room for
-/// them beside writes and reads.
+/// An index build, or the files of a segment, may take the memory budget divided by this. So there
+/// is room for them alongside writes and reads.
 const BUDGET_DIVISOR: u64 = 4;
 /// Number of rows for which the memory is computed. It grows in proportion.
 const SAMPLE: u64 = 1 << 20;

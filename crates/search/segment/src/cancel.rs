@@ -1,4 +1,4 @@
-//! Ends work that nobody waits for.
+//! Cancels work that nobody waits for.
 
 use holdfast_index::Cancel;
 use holdfast_text::Analyzer;

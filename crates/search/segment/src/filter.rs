@@ -41,7 +41,7 @@ pub(crate) use self::text::TextMatches;
 pub use self::truth::Truth;
 use crate::{SegmentError, fields, table};
 
-/// Rows evaluated at once if the predicate reads JSON or divides texts into terms.
+/// Rows evaluated at once if the predicate reads JSON or splits texts into terms.
 const PARSED_ROWS: usize = 1_024;
 /// Fewer of them are evaluated at once if the values extracted from their JSON may take more memory.
 const EXTRACTED_BYTES_MAX: usize = 32 << 20;

@@ -1,7 +1,7 @@
 //! Computes the fields that BM25 functions fill.
 //!
 //! A proxy computes them for each row that it writes. Rows from before a function was added get
-//! theirs when their segment is written again.
+//! theirs when their segment is rewritten.
 
 use std::sync::Arc;
 

@@ -94,7 +94,8 @@ pub fn merge_fetched(parts: &[(Vec<usize>, RecordBatch)]) -> Result<RecordBatch,
 }
 
 /// The rows of all segments, ordered by key. Has the newest row of each key, and at most `limit`
-/// rows. If a part was cut, the result ends where that part does, because rows may be missing there.
+/// rows. If a part was truncated, the result ends where that part does, because rows may be missing
+/// there.
 ///
 /// # Errors
 /// [`SegmentError::Internal`] if the parts have different columns.

@@ -150,7 +150,7 @@ impl World {
                         .push(indexed(&open(&self.schema, self.next_segment, files)));
                 }
                 self.next_segment += 1;
-                // Not `drop_before`: `dropped` is the exact timestamp from which on reads are
+                // Not `drop_before`: `dropped` is the exact timestamp as of which reads are
                 // complete.
                 self.floor = self.floor.max(dropped.unwrap_or_default().0);
             }

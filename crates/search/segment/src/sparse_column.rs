@@ -53,7 +53,7 @@ pub(crate) fn rows(column: &dyn Array) -> Result<SparseRows<'_>, SegmentError> {
     Ok(SparseRows::checked(offsets, bytes))
 }
 
-/// The vectors at these places, each the number of a column and a row in it, as one column.
+/// The vectors at these positions, each the number of a column and a row in it, as one column.
 pub(crate) fn gather(
     columns: &[&dyn Array],
     places: &[(usize, usize)],

@@ -1,4 +1,4 @@
-//! The statistics of texts, by which BM25 weighs the terms of a query.
+//! The statistics of texts, by which BM25 weights the terms of a query.
 //!
 //! They are those of the visible rows, so that a score does not depend on whether deleted rows are
 //! still in a segment. What was counted is kept as long as the same rows are visible.

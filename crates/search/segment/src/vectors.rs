@@ -200,7 +200,7 @@ impl VectorColumn {
                 dim,
                 data: downcast::<FixedSizeBinaryArray>(values)?.value_data(),
             },
-            // Checked when the column was made. Each search would look at all rows otherwise.
+            // Checked when the column was created. Each search would look at all rows otherwise.
             VectorType::Sparse => VectorData::Sparse(sparse_column::rows(values)?),
         })
     }

@@ -34,8 +34,8 @@ impl fmt::Debug for Analyzer {
 }
 
 impl Analyzer {
-    /// The analyzer that a new field gets for the JSON text of `analyzer_params`. An empty text and `{}`
-    /// describe the standard analyzer. Asking again for a recent definition costs a look-up.
+    /// The analyzer that a new field gets for the JSON text of `analyzer_params`. An empty text and
+    /// `{}` describe the standard analyzer. A recent definition costs only a cache lookup.
     ///
     /// # Errors
     /// The definition is not valid, asks for what is not supported, or exceeds a limit.
@@ -62,8 +62,9 @@ impl Analyzer {
         }
     }
 
-    /// The same analyzer, which gives up soon after `cancelled` becomes true. So do the queries that are made with
-    /// it. Results are then incomplete: the caller has to ask `cancelled` afterwards, and discard them.
+    /// The same analyzer, which gives up soon after `cancelled` becomes true. So do the queries
+    /// that are built with it. Results are then incomplete: the caller has to check `cancelled`
+    /// afterwards, and discard them.
     #[must_use]
     pub fn until(&self, cancelled: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self {
@@ -78,8 +79,9 @@ impl Analyzer {
         self.version
     }
 
-    /// The most bytes that a text should have, if there is such a limit. One pass of a regular expression over a term
-    /// cannot be interrupted, so an analyzer with one is not for longer texts than fields have.
+    /// The maximum length of a text in bytes, if there is such a limit. One pass of a regular
+    /// expression over a term cannot be interrupted, so an analyzer with one is not for texts
+    /// longer than fields allow.
     #[must_use]
     pub fn text_bytes_max(&self) -> Option<usize> {
         let has_expression = self.chain.traits().has_expression;
@@ -118,7 +120,8 @@ impl Analyzer {
             return;
         }
         let composed = Composed::new(text);
-        // Tokenizers count words only. Which symbols take a place as well is known here, after all filters.
+        // Tokenizers count words only. Which symbols take a position as well is known here, after
+        // all filters.
         let (mut symbols, mut symbol_start) = (0_u32, None);
         let mut finish = |token: &mut Token| {
             let found = (token.start, token.end, token.position);

@@ -9,10 +9,10 @@ use crate::{
     token::{Form, Kind},
 };
 
-/// Takes tokens. It may change the term, because the token is used again.
+/// Takes tokens. It may change the term, because the token is reused.
 pub(crate) type Each<'a> = &'a mut dyn FnMut(&mut Token);
 
-/// Divides texts into tokens.
+/// Splits texts into tokens.
 pub(crate) trait Tokenizer: Send + Sync {
     /// Calls `each` with every token of `text`. One that can take long looks at `stop`.
     fn tokenize(&self, text: &str, stop: &Stop, each: Each<'_>);
@@ -34,10 +34,10 @@ pub(crate) struct Traits {
 
 /// Changes a term, or returns false to drop its token.
 type Edit = dyn Fn(&mut String) -> bool + Send + Sync;
-/// Adds the terms that take the place of one, or returns false to leave it.
+/// Adds the terms that replace one, or returns false to leave it.
 type Divide = dyn Fn(&str, &mut Vec<Derived>) -> bool + Send + Sync;
 
-/// A term that was made of another.
+/// A term that was derived from another.
 pub(crate) struct Derived {
     pub(crate) term: String,
     /// The characters of the other that it stands for.
@@ -164,8 +164,9 @@ pub(crate) fn pass(filters: &[Filter], token: &mut Token, stop: Option<&Stop>, e
         return;
     }
     for (i, filter) in filters.iter().enumerate() {
-        // A filter can leave nothing of a term. None makes something of nothing, but `pinyin` makes several
-        // nothings of it, and many of these filters would never end.
+        // A filter can leave a term empty. No filter turns an empty term into a non-empty one, but
+        // `pinyin` turns it into several empty ones, so a chain of many such filters would never
+        // finish.
         if token.text.is_empty() {
             return;
         }
@@ -201,7 +202,7 @@ pub(crate) fn pass(filters: &[Filter], token: &mut Token, stop: Option<&Stop>, e
     }
 }
 
-/// Passes on the terms that were made of a token.
+/// Passes on the terms that were derived from a token.
 fn derive(
     terms: Vec<Derived>,
     later: &[Filter],

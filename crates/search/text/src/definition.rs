@@ -23,7 +23,7 @@ type Limit = (fn(&Value) -> bool, usize, &'static str);
 const DEFINITION_BYTES_MAX: usize = 256 << 10;
 /// Maximum filters in a chain.
 const FILTERS_MAX: usize = 32;
-/// Maximum `pinyin` filters that a term passes. Each adds the sounds of all characters again.
+/// Maximum `pinyin` filters that a term passes. Each adds the pinyin of all characters again.
 const PINYIN_FILTERS_MAX: usize = 2;
 /// What can take a thousand times as much memory as its description: how to recognise it, how many a
 /// definition may have, and what it is called.
@@ -170,7 +170,7 @@ fn standard(rules: Rules) -> Chain {
     tokenizers::standard(rules).then(lowercase(rules))
 }
 
-/// An analyzer with a name. Each may have further stop words.
+/// An analyzer with a name. Each may have additional stop words.
 fn built_in(params: &Params<'_>, name: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
     let rules = params.rules;
     let chain = match name.text()? {

@@ -7,10 +7,10 @@ use crate::{Analyzer, Version, unicode::is_mark};
 /// How fragments are cut and marked. The default is that of Milvus.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HighlightStyle {
-    /// What stands before a marked word. Of several, the first stands before the first word of a
-    /// fragment, the second before the second, and so on in turn.
+    /// The tags before a marked word. With several, the first precedes the first word of a
+    /// fragment, the second the second, and so on in turn.
     pub pre_tags: Vec<String>,
-    /// What stands after a marked word.
+    /// The tags after a marked word.
     pub post_tags: Vec<String>,
     /// Characters of a fragment before its first marked word.
     pub fragment_offset: usize,
@@ -58,8 +58,8 @@ impl HighlightTerms {
         fragments
     }
 
-    /// The same, but `admit` is told the bytes of each fragment before it is made: tags and fragments that overlap
-    /// can take a thousand times as much memory as their text.
+    /// The same, but `admit` receives the size of each fragment before it is built: tags and
+    /// fragments that overlap can take a thousand times as much memory as their text.
     ///
     /// # Errors
     /// That of `admit`.

@@ -15,7 +15,8 @@ use ahash::HashMap;
 pub(crate) use self::phrase::Phrase;
 use crate::{Analyzer, Version, stop::Stop};
 
-/// Maximum words of a phrase. Comparing takes time with their number times that of their places.
+/// Maximum words of a phrase. Comparing takes time proportional to their number times that of their
+/// positions.
 pub const PHRASE_WORDS_MAX: usize = 256;
 
 /// What a text has to contain.
@@ -54,7 +55,7 @@ impl Terms {
 pub(crate) enum Condition {
     /// At least `minimum` words of the query.
     AnyOf { words: Vec<Word>, minimum: usize },
-    /// All words, in places that differ from those in the query by at most `slop`.
+    /// All words, at positions that differ from those in the query by at most `slop`.
     Phrase { phrase: Phrase, slop: u32 },
 }
 
@@ -116,9 +117,9 @@ impl TextQuery {
         }
     }
 
-    /// Texts with the words of `text` in the same order, next to each other except for `slop` places.
-    /// With [`Self::slop_of`] it is the same as a result of at most `slop`, except that without any word
-    /// no text satisfies the query.
+    /// Texts with the words of `text` in the same order, next to each other except for `slop`
+    /// positions. With [`Self::slop_of`] it is the same as a result of at most `slop`, except that
+    /// without any word no text satisfies the query.
     ///
     /// # Errors
     /// `text` has more than [`PHRASE_WORDS_MAX`] words.
@@ -151,8 +152,8 @@ impl TextQuery {
         }
     }
 
-    /// The smallest slop with which a text contains this phrase, or `None` if it lacks one of its words, or if the
-    /// query is no phrase. An empty phrase is contained in every text.
+    /// The smallest slop with which a text contains this phrase, or `None` if it lacks one of its
+    /// words, or if the query is not a phrase. An empty phrase is contained in every text.
     #[must_use]
     pub fn slop_of(&self, analyzer: &Analyzer, text: &str) -> Option<u32> {
         let Condition::Phrase { phrase, .. } = &self.condition else {

@@ -98,7 +98,8 @@ impl<'a> Param<'a> {
         }
     }
 
-    /// Refuses items such as `_klingon_`, which look like the name of a list and would be taken for a word.
+    /// Refuses items such as `_klingon_`, which look like the name of a list and would be mistaken
+    /// for a word.
     pub(crate) fn only_lists(
         &self,
         exists: impl Fn(&str) -> bool,

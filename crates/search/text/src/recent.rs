@@ -1,5 +1,5 @@
-//! What was made from definitions last. Reads ask for the analyzer of a field again and again, and a
-//! dictionary takes a tenth of a second to load.
+//! A cache of what was recently built from definitions. Reads ask for the analyzer of a field
+//! repeatedly, and a dictionary takes a tenth of a second to load.
 
 use std::{
     collections::HashMap,
@@ -8,11 +8,11 @@ use std::{
 
 use crate::params::InvalidAnalyzer;
 
-/// Definitions that are kept. The one that was not asked for the longest is given up first. Few,
-/// because an analyzer with a dictionary of its own takes tens of megabytes.
+/// Number of cached definitions. The least recently used is evicted first. Few, because an analyzer
+/// with a dictionary of its own takes tens of megabytes.
 const KEPT_MAX: usize = 16;
 
-/// The things that were made last, each with its definition.
+/// The most recently built values, each with its definition.
 pub(crate) struct Recent<T>(LazyLock<Mutex<Kept<T>>>);
 
 struct Kept<T> {
@@ -31,7 +31,7 @@ impl<T: Clone> Recent<T> {
         }))
     }
 
-    /// What this definition describes: a kept one, or else what `make` returns.
+    /// What this definition describes: a cached one, or else what `make` returns.
     pub(crate) fn get(
         &self,
         definition: &str,

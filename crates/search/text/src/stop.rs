@@ -1,8 +1,8 @@
-//! Ends work that nobody waits for.
+//! Cancels work that nobody waits for.
 
 use std::{fmt, sync::Arc};
 
-/// Says whether the caller has lost interest. By default it never does.
+/// Says whether the caller has cancelled. By default it never does.
 #[derive(Clone, Default)]
 pub(crate) struct Stop(Option<Arc<dyn Fn() -> bool + Send + Sync>>);
 

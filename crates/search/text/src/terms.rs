@@ -5,8 +5,8 @@ use crate::Analyzer;
 /// Bytes of a term that its number depends on. Terms that differ only after them count as one.
 const HASHED_BYTES: usize = 100;
 
-/// The number of a term, the same that Milvus gives it: CRC-32 of its first 100 bytes, and 0 instead
-/// of the largest number, which is no valid dimension.
+/// The number of a term, the same that Milvus gives it: CRC-32 of its first 100 bytes, and 0
+/// instead of the largest number, which is not a valid dimension.
 #[must_use]
 pub fn term_id(term: &str) -> u32 {
     let hashed = &term.as_bytes()[..term.len().min(HASHED_BYTES)];

@@ -1,4 +1,4 @@
-//! Tokens, and where they stand among the words of their text.
+//! Tokens, and their positions among the words of their text.
 
 use crate::filters::is_punctuation_or_space;
 
@@ -11,10 +11,11 @@ pub struct Token {
     pub start: u32,
     /// Where the word ends in the text, in bytes.
     pub end: u32,
-    /// The place of the word: its number in the text. Filters that drop words leave gaps. Spaces and punctuation have
-    /// the number of the next word. In the first version, tokenizers with a dictionary count characters instead.
+    /// The position of the word: its number in the text. Filters that drop words leave gaps. Spaces
+    /// and punctuation have the number of the next word. In the first version, tokenizers with a
+    /// dictionary count characters instead.
     pub position: u32,
-    /// How many places the word takes.
+    /// How many positions the word takes.
     pub position_length: u32,
     pub(crate) kind: Kind,
     pub(crate) part: Part,
@@ -24,14 +25,14 @@ pub struct Token {
 /// What a tokenizer found. The first version knows only words.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It has a letter or a digit, and takes a place even if a filter drops it.
+    /// It has a letter or a digit, and takes a position even if a filter drops it.
     #[default]
     Word,
-    /// It takes a place unless a filter drops it.
+    /// It takes a position unless a filter drops it.
     Symbol,
     /// It takes no place.
     Punctuation,
-    /// It takes no place, and means nothing in a query.
+    /// It takes no position, and means nothing in a query.
     Space,
 }
 
@@ -49,7 +50,7 @@ impl Kind {
         }
     }
 
-    /// Of what stands between the delimiters that a definition chose.
+    /// Of the text between the delimiters that a definition chose.
     pub(crate) fn of_delimited(piece: &str) -> Self {
         match piece.chars().any(char::is_alphanumeric) {
             true => Self::Word,
@@ -62,7 +63,7 @@ impl Kind {
     }
 }
 
-/// Control characters, spaces without width, and signs for the direction of writing.
+/// Control characters, zero-width spaces, and directional marks.
 fn is_invisible(c: char) -> bool {
     c.is_control() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{feff}')
 }
@@ -75,11 +76,11 @@ pub(crate) enum Form {
     Written,
     /// A shorter word within it.
     Within,
-    /// The sound of one of its characters.
+    /// The pinyin of one of its characters.
     Syllable,
-    /// The sounds of all its characters.
+    /// The pinyin of all its characters.
     Sound,
-    /// The first letters of these sounds.
+    /// The first letters of these pinyin syllables.
     Initials,
 }
 

@@ -1,4 +1,4 @@
-//! Tokenizers: what divides a text into tokens.
+//! Tokenizers: what splits a text into tokens.
 //!
 //! | module         | what it contains                                            |
 //! |----------------|-------------------------------------------------------------|
@@ -73,7 +73,7 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
     })
 }
 
-/// Letters and digits that stand together.
+/// Runs of letters and digits.
 pub(crate) fn standard(rules: Rules) -> Chain {
     match rules.is_first() {
         true => Chain::new(Runs(char::is_alphanumeric, rules)),
@@ -128,7 +128,7 @@ impl<'a> Output<'a> {
         (self.each)(&mut self.token);
     }
 
-    /// Passes on a piece whose places are those of its characters, as in the first version.
+    /// Passes on a piece whose positions are those of its characters, as in the first version.
     fn at_characters(&mut self, bytes: Range<usize>, characters: Range<usize>) {
         self.set(bytes, Kind::Word, characters.start, characters.len());
         (self.each)(&mut self.token);

@@ -20,7 +20,8 @@ pub(crate) fn is_joiner(c: char) -> bool {
     matches!(c, '\u{ad}' | '\u{200c}' | '\u{200d}' | '\u{2060}')
 }
 
-/// Whether a character is no part of the spelling of a word: a soft hyphen, a word joiner, or a selector of a glyph.
+/// Whether a character is not part of the spelling of a word: a soft hyphen, a word joiner, or a
+/// variation selector.
 pub(crate) fn is_typographic(c: char) -> bool {
     matches!(c, '\u{ad}' | '\u{2060}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}')
 }

@@ -1,8 +1,9 @@
 //! Versions of the rules by which analyzers work, and how the definition of a field keeps its own.
 //!
-//! Terms are stored, so a field keeps the rules of its creation. Its stored definition is the client's within
-//! `{"analyzer_version":2,"definition":…}`. A release that knows no versions takes that for an invalid definition: it
-//! refuses to analyze the field's texts, and does not write other terms.
+//! Terms are stored, so a field keeps the rules of its creation. Its stored definition is the
+//! client's within `{"analyzer_version":2,"definition":…}`. A release that knows no versions treats
+//! that as an invalid definition: it refuses to analyze the field's texts, and does not write other
+//! terms.
 
 use holdfast_types::FieldSchema;
 use serde_json::Value;
@@ -15,7 +16,7 @@ use crate::{
 
 /// What a stored definition begins with, unless it has the first version.
 const OPENING: &str = r#"{"analyzer_version":"#;
-/// What stands before the client's text, if the client sent one.
+/// What precedes the client's text, if the client sent one.
 const DEFINITION: &str = r#","definition":"#;
 
 /// The rules by which a definition turns texts into terms. `docs/analyzers.md` lists the differences.

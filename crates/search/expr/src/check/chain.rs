@@ -1,9 +1,9 @@
 //! Rewrites chains of comparisons as lists: `a == 1 or a == 2 or …` as `a == 1 or a in [2, …]`, and
 //! `a != 1 and a != 2 and …` as `a != 1 and a not in [2, …]`.
 //!
-//! Each term of a chain takes a pass over the rows, and a list takes one. The first term stays, so that
-//! a chain is never taken for a list that the client wrote: a delete by a list of keys counts the keys,
-//! and one by any other filter counts the rows.
+//! Each term of a chain takes a pass over the rows, and a list takes one. The first term stays, so
+//! that a chain is never mistaken for a list that the client wrote: a delete by a list of keys
+//! counts the keys, and one by any other filter counts the rows.
 
 use std::collections::HashMap;
 

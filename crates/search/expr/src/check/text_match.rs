@@ -28,7 +28,7 @@ impl Checker<'_> {
                 "the second argument is the text to look for, a string in quotes",
             ));
         };
-        // Each segment divides it into terms, which take many times its memory.
+        // Each segment splits it into terms, which take many times its memory.
         if text.len() > MAX_VARCHAR_LENGTH as usize {
             let problem = format!(
                 "the text to look for has {} bytes, and at most {MAX_VARCHAR_LENGTH} are allowed",
@@ -83,7 +83,7 @@ impl Checker<'_> {
         ))
     }
 
-    /// A whole number in this range.
+    /// An integer in this range.
     fn option(
         &self,
         value: Expr<'_>,

@@ -70,7 +70,7 @@ fn unknown(operand: &Operand, cases: &mut Vec<Predicate>) {
     }
 }
 
-/// Adds the cases in which a row has nothing at a place.
+/// Adds the cases in which a row has nothing at a path.
 fn missing(access: &FieldAccess, cases: &mut Vec<Predicate>) {
     let mut access = access.clone();
     if access.data_type.is_array()

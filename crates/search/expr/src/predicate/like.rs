@@ -4,7 +4,7 @@ mod shift_and;
 
 use shift_and::ShiftAnd;
 
-/// A piece with `_` and up to this many characters is tried at each place of a text.
+/// A piece with `_` and up to this many characters is tried at each position of a text.
 const SHORT_PIECE_CHARS: usize = 32;
 
 /// A `like` pattern, which must match the whole text. `%` matches any text and `_` any single
@@ -150,8 +150,8 @@ fn escape(text: &str, out: &mut String) {
 }
 
 impl GeneralPattern {
-    /// Matches each inner piece at the leftmost possible place. That leaves the most text for the
-    /// later pieces, so no backtracking over pieces is needed.
+    /// Matches each inner piece at the leftmost possible position. That leaves the most text for
+    /// the later pieces, so no backtracking over pieces is needed.
     fn matches(&self, text: &str) -> bool {
         let (first, rest) = self.pieces.split_first().expect("a pattern has a piece");
         let Some(mut left) = first.strip_from_start(text) else {

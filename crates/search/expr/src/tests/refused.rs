@@ -105,7 +105,7 @@ fn names_that_do_not_exist() {
     ]);
 }
 
-/// A typing error must cause an error, not an empty result.
+/// A typo must cause an error, not an empty result.
 #[test]
 fn a_filter_that_is_one_undeclared_name() {
     check(&[

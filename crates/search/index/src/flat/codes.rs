@@ -7,8 +7,8 @@
 //! |<q, x> - s t <d, c>| = |<q - f, e> + <f, x>| <= (|q| + |f|) |e| + |f| |x|
 //! ```
 //!
-//! With an allowance for rounding, this gives an interval around the distance that
-//! [`flat_search`] computes. A row whose interval starts after `k` others have ended is no hit.
+//! With an allowance for rounding, this gives an interval around the distance that [`flat_search`]
+//! computes. A row whose interval starts after `k` others have ended is not a hit.
 
 use std::ops::Bound;
 
@@ -151,8 +151,8 @@ impl FlatCodes {
     /// [`Cancelled`] soon after `cancel` is set.
     ///
     /// # Panics
-    /// If `data` has another number of rows or dimensions than the codes, or the query does not fit
-    /// it ([`VectorData::check_query`]).
+    /// If `data` has a different number of rows or dimensions from the codes, or the query does not
+    /// fit it ([`VectorData::check_query`]).
     #[expect(clippy::too_many_arguments, reason = "the arguments of `flat_search`")]
     pub fn search(
         &self,

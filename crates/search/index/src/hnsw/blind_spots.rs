@@ -28,7 +28,7 @@ const DIMENSIONS_PER_STEP: f32 = 6.0;
 /// The stored forms of the codes -127 and 127, which clipped values get.
 const CLIPPED: [u8; 2] = [1, 255];
 
-/// What a search must look at beside the nodes that its walk finds.
+/// What a search must look at besides the nodes that its walk finds.
 pub(super) struct BlindSpots {
     /// With `links`, the links between near-duplicates. Empty if there are none.
     offsets: Vec<u32>,

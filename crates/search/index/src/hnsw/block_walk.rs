@@ -37,7 +37,7 @@ pub(super) trait Frontier {
     fn farthest(&self) -> f32;
     /// Adds a node that is not in `visited`, with its estimate.
     fn insert(&mut self, candidate: Candidate, visited: &mut Visited);
-    /// Removes the nearest node that is worth its expansion. By then it is in `visited`.
+    /// Removes the nearest node that is worth expanding. By then it is in `visited`.
     fn choose(&mut self, visited: &mut Visited) -> Option<u32>;
     /// Whether the caller wants this node, which is being expanded.
     fn wants(&self, node: u32) -> bool;
@@ -107,11 +107,11 @@ pub(super) fn walk_blocks<D: NodeDistance>(
 /// The frontier of a walk without a filter: the nearest estimates so far.
 ///
 /// A node has an estimate from each expanded node that links to it, and the smallest one counts. So
-/// one estimate that is too large does not lose a hit. The others take places in the pool too, which
+/// one estimate that is too large does not lose a hit. The others take slots in the pool too, which
 /// ends a walk sooner if it keeps meeting the same nodes.
 pub(super) struct NearestPool {
     pool: Pool,
-    /// Number of further repeated nodes that may keep their places.
+    /// Number of further repeated nodes that may keep their slots.
     repeats: usize,
 }
 

@@ -73,9 +73,9 @@ pub(super) struct Encoded {
 /// Encodes the neighbours of every node. `order[node]` is the row of a node, and `mean` has as many
 /// elements as a row. `None` if a number is too large for f32.
 ///
-/// A block costs the same with any number of neighbours. So the free places of a node's last block
-/// go to the nearest nodes that link to it, and to which it has no link: recall grows, and the time of
-/// a search does not.
+/// A block costs the same with any number of neighbours. So the free slots of a node's last block
+/// go to the nearest nodes that link to it, and to which it has no link: recall grows, and the time
+/// of a search does not.
 pub(super) fn encode(
     rows: &FloatRows<'_>,
     order: &[u32],

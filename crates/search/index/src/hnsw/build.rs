@@ -75,7 +75,7 @@ impl HnswParams {
     /// # Errors
     /// [`BuildError::Parameter`] names the parameter that is out of range.
     pub fn check(&self) -> Result<(), BuildError> {
-        // hnsw_rs stores M in a byte, and ends the process if it is larger.
+        // hnsw_rs stores M in a byte, and exits the process if it is larger.
         if !(2..=255).contains(&self.m) {
             return Err(BuildError::Parameter {
                 name: "M",
@@ -180,7 +180,7 @@ impl HnswBuild<'_> {
     ///
     /// # Errors
     /// [`BuildError::Parameter`]; [`BuildError::Unsupported`] for binary and sparse vectors and for
-    /// a metric that does not apply; [`BuildError::Column`] if `rows` has another length;
+    /// a metric that does not apply; [`BuildError::Column`] if `rows` has a different length;
     /// [`BuildError::Cancelled`].
     pub fn run(
         &self,

@@ -46,7 +46,7 @@ pub struct HnswIndex {
     len: usize,
     entry: usize,
     order: Section<u32>,
-    /// The inverse of `order`: the node of each data row. Made by the first scan that needs it.
+    /// The inverse of `order`: the node of each data row. Built by the first scan that needs it.
     nodes: Arc<OnceLock<Vec<u32>>>,
     /// Found by [`Self::prepare`], or by the first search.
     prepared: Arc<OnceLock<(BlindSpots, Tuning)>>,
@@ -388,7 +388,7 @@ impl HnswIndex {
         Ok(hits)
     }
 
-    /// Like [`Self::search`], and also tells what the search did.
+    /// Like [`Self::search`], and also reports what the search did.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.

@@ -13,7 +13,7 @@ const SHIFTED_MAX: usize = 256;
 /// The lowest bit of an entry is set once it has been chosen. Then come 31 bits of the node, and
 /// the 32 of the distance. No f32 other than NaN makes this a NaN.
 const CHOSEN: u64 = 1;
-/// A free place. It comes after all entries, and counts as chosen.
+/// A free slot. It comes after all entries, and counts as chosen.
 const FREE: f64 = f64::from_bits((f32::INFINITY.to_bits() as u64) << 32 | 0xffff_ffff);
 
 #[inline(always)]
@@ -45,7 +45,7 @@ impl Pool {
         }
     }
 
-    /// The distance at this position; infinite if the place is free.
+    /// The distance at this position; infinite if the slot is free.
     #[inline(always)]
     pub(super) fn distance_at(&self, position: usize) -> f32 {
         unpack(self.groups.as_flattened()[position]).distance

@@ -1,7 +1,7 @@
 //! Compares candidates exactly, until no further one can be a hit.
 //!
-//! The comparisons show how far codes are off. A node whose distance by codes is larger than the last
-//! hit's by more than twice that is no hit. All others are compared, however many they are.
+//! The comparisons show how far codes are off. A node whose distance by codes is larger than the
+//! last hit's by more than twice that is not a hit. All others are compared, however many they are.
 
 use std::ops::Bound;
 
@@ -38,7 +38,7 @@ pub(super) struct Rescore<'a> {
     within: DistanceRange,
     /// At most `k`, nearest first. They come almost in order, so this is faster than a heap.
     hits: Vec<Neighbor>,
-    /// The nodes that need no further look.
+    /// The nodes that need no further examination.
     seen: Visited,
     /// Nodes whose near-duplicates have not been looked at.
     open: Vec<u32>,
@@ -110,7 +110,7 @@ impl<'a> Rescore<'a> {
             if let Some(ahead) = nearest.get(i + ROWS_AHEAD) {
                 prefetch(row(ahead));
             }
-            // An outlier has been compared, but it takes a place of the beam too.
+            // An outlier has been compared, but it takes a slot in the beam too.
             self.possible += usize::from(self.seen.contains(candidate.node));
             self.offer(candidate);
         }
@@ -147,7 +147,7 @@ impl<'a> Rescore<'a> {
         Ok(())
     }
 
-    /// Compares a node if it can be a hit, and notes it if its near-duplicates can.
+    /// Compares a node if it can be a hit, and records it if its near-duplicates can.
     fn look_at(&mut self, node: u32) {
         if self.seen.contains(node) {
             return;
@@ -157,7 +157,7 @@ impl<'a> Rescore<'a> {
             return self.offer(Candidate { distance, node });
         }
         self.seen.insert(node);
-        // No hit, but the only link to one may be among its own.
+        // Not a hit, but the only link to one may be among its own.
         if distance <= self.bound(2.0) {
             self.open.push(node);
         }

@@ -37,14 +37,14 @@ const EXPANSIONS_MIN: usize = 40;
 /// A filtered walk over links takes the time in which a scan compares this number of rows, times the
 /// nodes that it settles, divided by the share of nodes that pass. Measured with 384 dimensions.
 const ROWS_PER_SETTLED: f64 = 50.0;
-/// A walk takes at least the time in which a scan compares the codes of this number of rows for each
-/// place of its beam.
+/// A walk takes at least the time in which a scan compares the codes of this number of rows for
+/// each slot in its beam.
 const ROWS_PER_PLACE: usize = 16;
-/// The same for a scan that compares vectors. Up to there, a scan of codes is taken.
+/// The same for a scan that compares vectors. Up to there, a scan of codes is used.
 const VECTORS_PER_PLACE: usize = 4;
-/// A beam that has too little of the query's surroundings gets this many times `ef` as extra places.
+/// A beam that has too little of the query's surroundings gets this many times `ef` as extra slots.
 const EXTRA_PER_PLACE: usize = 3;
-/// For each hit beyond this number, a walk over blocks needs two places of `ef`.
+/// For each hit beyond this number, a walk over blocks needs two slots of `ef`.
 const HITS_ESTIMATED_WELL: usize = 10;
 /// Rows compared between two checks of the cancel flag.
 const ROWS_PER_POLL: usize = 1024;
@@ -125,9 +125,10 @@ impl Search<'_> {
 
     /// The hits among the nodes that `walk` finds. `None` if a scan is the better choice.
     ///
-    /// Nodes that `distance` cannot tell from the hits may fill the beam, and keep a walk from nearer
-    /// ones. If there are many, it is repeated with extra places for them. So is the walk for a query
-    /// that is far from all rows, and one whose beam a few groups of near-duplicates have filled.
+    /// Nodes that `distance` cannot tell from the hits may fill the beam, and keep a walk from
+    /// nearer ones. If there are many, it is repeated with extra slots for them. So is the walk for
+    /// a query that is far from all rows, and one whose beam a few groups of near-duplicates have
+    /// filled.
     fn walk_wide_enough(
         &self,
         walk: impl Fn(usize) -> Result<Option<Vec<Candidate>>, Cancelled>,
@@ -271,8 +272,8 @@ impl Search<'_> {
         }
     }
 
-    /// The nearest allowed nodes, by a walk with `extra` more places in its beam. `None` if a scan is the
-    /// better choice.
+    /// The nearest allowed nodes, by a walk with `extra` more slots in its beam. `None` if a scan
+    /// is the better choice.
     fn walk<D: NodeDistance>(
         &self,
         extra: usize,
@@ -364,8 +365,8 @@ impl Search<'_> {
         ((self.ef as f64 * share.sqrt()).ceil() as usize).max(self.k)
     }
 
-    /// Number of nodes beside the hits that a walk or a scan keeps for the exact comparison. Ordinary
-    /// rows need fewer.
+    /// Number of nodes besides the hits that a walk or a scan keeps for the exact comparison.
+    /// Ordinary rows need fewer.
     fn spare(&self) -> usize {
         self.k.max(20)
     }

@@ -1,4 +1,5 @@
-//! What searches for a sample of its own rows show about an index. They are made once, after it is opened.
+//! What searches for a sample of its own rows show about an index. They run once, after it is
+//! opened.
 
 use std::cell::{Cell, RefCell};
 
@@ -98,7 +99,7 @@ impl Tuning {
     /// far too narrow.
     pub(super) fn width(&self, k: usize, ef: usize) -> usize {
         let ef = ef.max(k);
-        // Each further hit takes a place of the beam.
+        // Each further hit takes a slot in the beam.
         let enough = self.enough.saturating_add(k.saturating_sub(HITS));
         let extra = match enough / FAR_TOO_NARROW >= ef {
             true => ef / 2,

@@ -101,7 +101,7 @@ impl Drop for Visited {
             std::mem::take(&mut self.words),
             std::mem::take(&mut self.nodes),
         );
-        // Fails if the thread is ending; then the memory is simply freed.
+        // Fails if the thread is exiting; then the memory is simply freed.
         let _kept = SPARE.try_with(|place| place.set(spare));
     }
 }

@@ -200,7 +200,7 @@ pub(super) fn nearest<D: NodeDistance>(
 /// Which nodes a filtered walk may return.
 pub(super) struct NodeFilter<P, E> {
     pub(super) passes: P,
-    /// Is told each node that the walk expands, whether it passes or not.
+    /// Called with each node that the walk expands, whether it passes or not.
     pub(super) expanded: E,
 }
 

@@ -17,7 +17,7 @@ const EQUAL: &str = "rows and query have the same length";
 
 /// Whether simsimd may be called. It chooses its instructions by what the processor has, without
 /// asking whether the operating system has enabled their registers. Where it has not, a call would
-/// end the process with SIGILL, so plain loops take over.
+/// kill the process with SIGILL, so plain loops take over.
 static SIMSIMD_RUNS: LazyLock<bool> = LazyLock::new(|| {
     #[cfg(target_arch = "x86_64")]
     {

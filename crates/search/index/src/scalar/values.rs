@@ -112,7 +112,7 @@ impl DistinctValues {
 
     /// The position of `value`, as a range of length 1. If it does not occur, the range is empty
     /// and is where the value would be. `None` if the value cannot be compared with this family.
-    /// For NaN, the place has no meaning.
+    /// For NaN, the position has no meaning.
     pub(super) fn position(&self, value: &Value) -> Option<Range<usize>> {
         let between = |less: usize, not_greater: usize| Some(less..not_greater);
         match (self, value) {

@@ -36,8 +36,8 @@ struct Entry {
     code: u32,
 }
 
-/// The memory that building an index takes at most, in bytes, beside the rows themselves: for the entries that are sorted at
-/// a time, and for the file.
+/// The maximum memory that building an index takes, in bytes, besides the rows themselves: for the
+/// entries that are sorted at a time, and for the file.
 #[must_use]
 pub fn sparse_build_memory(rows: u64, entries: u64) -> u64 {
     let sorted = entries.min((ENTRIES as u64).max(rows));
@@ -50,9 +50,9 @@ pub fn sparse_build_memory(rows: u64, entries: u64) -> u64 {
 /// is the segment row of data row `i`. Without it, the two are the same.
 ///
 /// # Errors
-/// [`BuildError::Column`] when `row_numbers` has another length, when the dimensions of a row do not ascend, or
-/// when a value is no frequency although `values` says so. [`BuildError::TooLarge`] beyond
-/// 2^32 rows or 4 GiB of short lists, [`BuildError::Cancelled`].
+/// [`BuildError::Column`] when `row_numbers` has a different length, when the dimensions of a row
+/// do not ascend, or when a value is not a frequency although `values` says so.
+/// [`BuildError::TooLarge`] beyond 2^32 rows or 4 GiB of short lists, [`BuildError::Cancelled`].
 pub fn build_sparse(
     rows: &SparseRows<'_>,
     values: SparseValues,
@@ -91,7 +91,7 @@ fn code_of(values: SparseValues, value: f32) -> u32 {
     }
 }
 
-/// What a first look at all rows tells.
+/// The result of a first pass over all rows.
 struct Survey {
     /// Dimensions are grouped by their bits from this one on.
     shift: u32,

@@ -209,7 +209,8 @@ impl<'a, S: Scores> Cursor<'a, S> {
             .parts(self.weight, &self.rows, &self.codes, &mut self.parts);
     }
 
-    /// A row from which on the list has postings, if it has any from `row` on. No posting is skipped.
+    /// A row at or after which the list has postings, if it has any from `row` on. No posting is
+    /// skipped.
     pub(super) fn next(&mut self, row: u32) -> Option<u32> {
         if !self.seek(row) {
             return None;

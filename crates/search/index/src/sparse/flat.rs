@@ -12,8 +12,8 @@ use crate::{
 const ROWS_PER_POLL: usize = 1024;
 
 /// The exact `k` nearest allowed rows with a distance in `within`, ordered by distance, then row.
-/// `query` is ascending by dimension. The distance is the negated score. Rows with a score of 0 have
-/// nothing in common with the query, and are no hits.
+/// `query` is ascending by dimension. The distance is the negated score. Rows with a score of 0
+/// have nothing in common with the query, and are not hits.
 ///
 /// # Errors
 /// [`Cancelled`] soon after `cancel` is set.

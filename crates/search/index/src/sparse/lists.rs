@@ -52,7 +52,7 @@ pub(super) mod tag {
 pub enum SparseValues {
     /// Any numbers, for inner products.
     Products,
-    /// How often a row has each term, for BM25: whole numbers from 1.
+    /// How often a row has each term, for BM25: integers from 1.
     Frequencies,
 }
 

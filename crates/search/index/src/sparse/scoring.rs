@@ -16,7 +16,7 @@ pub enum SparseScoring {
     Bm25 {
         /// How much further occurrences of a term count; not negative.
         k1: f32,
-        /// How much long rows are held back, from 0 to 1.
+        /// How much long rows are penalized, from 0 to 1.
         b: f32,
         /// The average length of the rows. If it is not positive, lengths have no influence.
         average_length: f32,
@@ -81,7 +81,8 @@ pub(crate) fn order_of_terms(query: &[(u32, f32)]) -> Vec<u32> {
 
 /// Scores rows against one query.
 pub(crate) struct RowScorer {
-    /// Dimension and rank of each term, ascending by dimension. The rank is its place in the order of adding.
+    /// Dimension and rank of each term, ascending by dimension. The rank is its position in the
+    /// order of summation.
     terms: Vec<(u32, u32)>,
     /// By rank.
     weights: Vec<f32>,

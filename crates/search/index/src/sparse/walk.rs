@@ -1,9 +1,10 @@
 //! Finds the best rows in several lists, without reading most of them: block-max MaxScore.
 //!
-//! The lists are in the order in which the parts of a score are added. As soon as `k` hits are known, a row must
-//! exceed the score of the farthest. The last lists, whose largest parts together can't do that, are then only
-//! asked about rows that others brought up. The others, the **essential** lists, are read in order of rows, and
-//! of these too only the blocks whose largest part could matter.
+//! The lists are in the order in which the parts of a score are added. As soon as `k` hits are
+//! known, a row must exceed the score of the farthest. The last lists, whose largest parts together
+//! can't do that, are then only probed for rows that the others produced. The others, the
+//! **essential** lists, are read in order of rows, and of these too only the blocks whose largest
+//! part could matter.
 //!
 //! Leaving out a row needs a bound that holds after rounding. Sums of f32 in the same order are monotonic, so a
 //! sum of largest parts bounds a score exactly if nothing was added in another order. Where that is
@@ -19,11 +20,11 @@ use std::ops::Bound;
 
 /// Rows whose scores are added up at a time, at most.
 const WINDOW: usize = 1 << 15;
-/// The same if the rows have many postings: these sums fit the first cache.
+/// The same if the rows have many postings: these sums fit the L1 cache.
 const DENSE_WINDOW: usize = 1 << 11;
 /// The first window is small, so that there is something to exceed soon.
 const FIRST_WINDOW: usize = 1 << 9;
-/// Windows grow until they have so many postings.
+/// Windows grow until they have this many postings.
 const POSTINGS: usize = 256;
 /// If at least one row in this many has a posting, it is faster to look at all sums than to remember which rows have
 /// one.

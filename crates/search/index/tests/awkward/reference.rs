@@ -32,7 +32,7 @@ pub(crate) struct Reference {
     longest: f64,
 }
 
-/// The vector with another length, unless it is zero.
+/// The vector with a different length, unless it is zero.
 fn with_length(vector: &[f32], length: f64) -> Vec<f32> {
     let factor = length / dot(vector, vector).sqrt().max(1e-30);
     let scaled = vector.iter().map(|&x| (f64::from(x) * factor) as f32);

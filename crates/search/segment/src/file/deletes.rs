@@ -86,7 +86,7 @@ mod tests {
         read("d", &write(&sample()), 900).unwrap_err();
     }
 
-    // Made by a separate writer, which follows the description of the format.
+    // Produced by a separate writer, which follows the description of the format.
     const GOLDEN: &str = "\
         484644454c530d0a01000000000000000300000000000000000000000000000024000000000000000c000000\
         0000000000000000000000000000000030b2699d01000000040000008403000046000000000000003c000000\

@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(keys.after(&Pk::Str("aa".into())), 2);
     }
 
-    // Made by a separate writer, which follows the description of the format.
+    // Produced by a separate writer, which follows the description of the format.
     const GOLDEN_INT: &str = "\
         48464b4559530d0a010000000000000002000000000000000000000000000000500000000000000040000000\
         00000000000000000000000000000000b2a83777020000000020000000000080000080000040000000800000\

@@ -63,7 +63,7 @@ impl JsonColumn {
         self.rows.fill(None);
     }
 
-    /// Adds to the number of each row the most memory that its values take.
+    /// Adds to the number of each row the maximum memory that its values take.
     pub(super) fn add_bytes_max(&self, column: &StringArray, row_bytes: &mut [usize]) {
         let slots = self.paths.slots * size_of::<Option<Json>>();
         for (row, bytes) in row_bytes.iter_mut().enumerate() {
@@ -81,7 +81,8 @@ impl JsonColumn {
     }
 }
 
-/// The place of a path among the extracted values. A value inside another one is not extracted again.
+/// The position of a path among the extracted values. A value inside another one is not extracted
+/// again.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot<'p> {
     index: usize,

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use super::operand::{Scalar, rounded};
 
-/// Up to this many values are faster compared with each element.
+/// Up to this many values, comparing each with every element is faster.
 pub(super) const COMPARED_MAX: usize = 8;
 
 /// A value in a form that is the same for all values that are equal to it.

@@ -1,5 +1,5 @@
 //! Evaluates `text_match` and `phrase_match`: by the text index of a segment if there is one, else
-//! by dividing the texts of the rows into terms.
+//! by splitting the texts of the rows into terms.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,7 @@ const INDEXED_MAX: usize = 256;
 /// Bytes of the texts to look for whose terms are kept while a segment is read. Terms take many times as much. Those
 /// of further conditions are found again for each slice of rows.
 const KEPT_BYTES_MAX: usize = 256 << 10;
-/// What a condition counts for, beside its text.
+/// The overhead of a condition, besides its text.
 const CONDITION_BYTES: usize = 32;
 
 /// What a condition looks for, and where.
@@ -34,7 +34,7 @@ pub(crate) struct TextMatches<'p>(HashMap<Key<'p>, Matcher>);
 enum Matcher {
     /// The matching rows, as the text index of the segment has them.
     Indexed(RoaringBitmap),
-    /// Divides each text into terms. Has the query, if it is kept.
+    /// Splits each text into terms. Has the query, if it is kept.
     Analyzed(Analyzer, Option<Box<TextQuery>>),
 }
 
@@ -78,7 +78,7 @@ impl<'p> TextMatches<'p> {
         Ok(Self(matches))
     }
 
-    /// Whether texts have to be divided into terms, which takes long.
+    /// Whether texts have to be split into terms, which takes long.
     pub(super) fn analyzes(&self) -> bool {
         let mut matchers = self.0.values();
         matchers.any(|matcher| matches!(matcher, Matcher::Analyzed(..)))

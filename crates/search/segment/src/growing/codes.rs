@@ -1,4 +1,4 @@
-//! The 8-bit codes of the vectors of a chunk. They are made once the chunk is searched often, so
+//! The 8-bit codes of the vectors of a chunk. They are built once the chunk is searched often, so
 //! rows that are only loaded and flushed never pay for them.
 
 use std::sync::{
@@ -10,7 +10,7 @@ use holdfast_index::FlatCodes;
 
 use crate::{SearchSpec, vectors::VectorColumn};
 
-/// Making the codes takes about as long as this many exact scans.
+/// Building the codes takes about as long as this many exact scans.
 const SCANS_BEFORE: usize = 8;
 /// Fewer vectors are compared directly.
 pub(super) const ROWS_MIN: usize = 256;
@@ -30,7 +30,7 @@ impl LazyCodes {
     ) -> Option<&FlatCodes> {
         let queries = spec.queries.len();
         let before = self.scans.fetch_add(queries, Relaxed);
-        // Exactly one search makes them. Others do not wait for it.
+        // Exactly one search builds them. Others do not wait for it.
         if (before..before + queries).contains(&SCANS_BEFORE) {
             self.codes
                 .get_or_init(|| FlatCodes::build(&column.data().ok()?, spec.metric));

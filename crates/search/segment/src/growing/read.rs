@@ -32,7 +32,7 @@ impl GrowingSegment {
         Ok(self.search_explained(spec, cancel)?.0)
     }
 
-    /// Like [`Self::search`], and says what work that was.
+    /// Like [`Self::search`], and reports the work done.
     ///
     /// # Errors
     /// As [`Self::search`].
@@ -135,11 +135,11 @@ impl GrowingSegment {
         Ok((answers, work))
     }
 
-    /// About how many vector elements a search compares. `None` if that can't be told beforehand,
-    /// as for any filter.
+    /// About how many vector elements a search compares. `None` if that is not known in advance, as
+    /// for any filter.
     #[must_use]
     pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
-        // A large write holds the lock for long.
+        // A large write holds the lock for a long time.
         let rows = self.state.try_read()?.rows;
         spec.cost_of(&self.read_schema.get(), rows)
             .filter(|_| spec.filter.is_none())
@@ -148,7 +148,7 @@ impl GrowingSegment {
     /// The statistics of terms over the visible rows.
     ///
     /// # Errors
-    /// [`SegmentError::Invalid`] if the field is no sparse vector; [`SegmentError::Cancelled`].
+    /// [`SegmentError::Invalid`] if the field is not a sparse vector; [`SegmentError::Cancelled`].
     pub fn term_statistics(
         &self,
         spec: &TermSpec,

@@ -17,7 +17,7 @@ pub(super) const FLAT_ROWS: usize = 4_096;
 const FLAT_PASSING: usize = 128;
 /// If fewer than this share of the rows pass, inverted lists mostly hold rows that do not.
 const FLAT_SHARE: f64 = 0.04;
-/// About how many rows a walk compares for each place in its beam.
+/// About how many rows a walk compares for each slot in its beam.
 const ROWS_PER_EF: usize = 16;
 /// This many rows are compared by their codes in the time of one by its vector.
 const CODES_PER_VECTOR: usize = 3;
@@ -51,7 +51,7 @@ impl SealedSegment {
         Ok(self.search_explained(spec, cancel)?.0)
     }
 
-    /// Like [`Self::search`], and says what work that was.
+    /// Like [`Self::search`], and reports the work done.
     ///
     /// # Errors
     /// As [`Self::search`].
@@ -112,8 +112,8 @@ impl SealedSegment {
         Ok((answers, work))
     }
 
-    /// About how many vector elements a search compares. `None` if that can't be told beforehand,
-    /// as for a filter that this segment has not evaluated yet.
+    /// About how many vector elements a search compares. `None` if that is not known in advance, as
+    /// for a filter that this segment has not evaluated yet.
     #[must_use]
     pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
         let (core, schema, rows) = (&*self.core, self.schema(), self.len());
@@ -148,7 +148,7 @@ impl SealedSegment {
     /// The statistics of terms over the visible rows.
     ///
     /// # Errors
-    /// [`SegmentError::Invalid`] if the field is no sparse vector; [`SegmentError::Cancelled`].
+    /// [`SegmentError::Invalid`] if the field is not a sparse vector; [`SegmentError::Cancelled`].
     pub fn term_statistics(
         &self,
         spec: &TermSpec,

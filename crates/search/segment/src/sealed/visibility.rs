@@ -11,7 +11,7 @@ use holdfast_types::{Timestamp, time::visible};
 
 use super::Core;
 
-/// From this number of versions on, a delete of a key goes on where the last one stopped.
+/// With this many versions or more, a delete of a key resumes where the last one stopped.
 const MANY_VERSIONS: usize = 8;
 
 /// The deleted rows, with the timestamp of the earliest delete of each.
@@ -75,7 +75,7 @@ impl Deletes {
         self.by_row.len()
     }
 
-    /// Memory of the maps and the bit set, in bytes. An estimate that is rather too high.
+    /// Memory of the maps and the bit set, in bytes. A conservative estimate.
     pub(super) fn bytes(&self) -> usize {
         (self.by_row.capacity() + self.progress.capacity()) * 26
             + self.by_time.len() * 32

@@ -92,7 +92,7 @@ fn an_analyzer_serves_many_threads() {
     });
 }
 
-/// An analyzer whose caller loses interest after it was asked a hundred times, and how often it was asked.
+/// An analyzer whose caller cancels after a hundred checks, and the number of checks.
 fn impatient(definition: &str) -> (Analyzer, Arc<AtomicUsize>) {
     let asked = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&asked);
@@ -152,7 +152,7 @@ fn definitions_whose_work_cannot_be_interrupted_are_refused() {
         let refused = Analyzer::new(&definition).unwrap_err();
         assert!(refused.problem.contains(problem), "{refused}");
     }
-    // A field that has such a definition goes on working.
+    // A field that has such a definition keeps working.
     let words = format!(r#"{{"tokenizer": {{"type": "jieba", "dict": ["{long}"]}}}}"#);
     assert!(Analyzer::new(&words).is_err() && Analyzer::stored(&words).is_ok());
 }

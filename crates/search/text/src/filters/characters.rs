@@ -24,7 +24,7 @@ pub(crate) fn lowercase(rules: Rules) -> Filter {
                 .chars()
                 .filter_map(|c| c.to_lowercase().next())
                 .collect();
-            // Some letters have a composed form only when they are small.
+            // Some letters have a composed form only when they are lowercase.
             compose(term);
         }
     })
@@ -46,7 +46,7 @@ pub(crate) fn arabic_letters() -> Filter {
     Filter::change(normalize_arabic)
 }
 
-/// Removes the signs for vowels from Arabic words, and the line that lengthens them.
+/// Removes the vowel marks from Arabic words, and the elongation character (tatweel).
 pub(crate) fn arabic_vowels() -> Filter {
     Filter::change(|term| term.retain(|c| !is_arabic_sign(c) && c != '\u{0670}'))
 }
@@ -55,8 +55,8 @@ fn is_arabic_sign(c: char) -> bool {
     matches!(c, '\u{0640}' | '\u{064b}'..='\u{065f}')
 }
 
-/// Replaces Latin letters, digits and quotation marks by those of ASCII, and removes their marks. In other scripts,
-/// marks are vowels or make other letters.
+/// Replaces Latin letters, digits and quotation marks with their ASCII equivalents, and removes
+/// their marks. In other scripts, marks are vowels or make other letters.
 pub(super) fn ascii_letters(rules: Rules) -> Filter {
     Filter::change(move |term| {
         if term.is_ascii() {
@@ -78,7 +78,7 @@ fn ends_in_ascii(text: &str) -> bool {
     text.as_bytes().last().is_some_and(u8::is_ascii)
 }
 
-/// Whether a character is a variant of some in ASCII, and not one of another script or a symbol.
+/// Whether a character is a variant of ASCII characters, and not one of another script or a symbol.
 fn has_ascii_form(c: char) -> bool {
     match c {
         '×' | '÷' => false,
@@ -141,8 +141,8 @@ fn digits_to_ascii(term: &mut String) {
     *term = term.chars().map(ascii).collect();
 }
 
-/// One form for the letters that are written in several, without signs for vowels and without the
-/// line that lengthens words.
+/// One form for the letters that have several, without vowel marks and without the elongation
+/// character (tatweel).
 pub(super) fn normalize_arabic(term: &mut String) {
     if !term.chars().any(|c| ('\u{0622}'..='\u{065f}').contains(&c)) {
         return;

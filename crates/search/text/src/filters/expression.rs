@@ -10,8 +10,9 @@ use crate::{
     stop::Stop,
 };
 
-/// Maximum length of a regular expression in bytes. Groups that call each other are compiled by recursion,
-/// which must not use up the stack, and each part between two that look around is compiled for itself.
+/// Maximum length of a regular expression in bytes. Groups that call each other are compiled by
+/// recursion, which must not use up the stack, and each part between two lookarounds is compiled
+/// separately.
 const LEN_MAX: usize = 1_000;
 /// Maximum size of a compiled part of a regular expression in bytes.
 const BYTES_MAX: usize = 1 << 20;
@@ -23,7 +24,7 @@ const STEPS_MAX: usize = 1_000;
 /// Maximum items of an expression whose counted repetitions are written out. A pass over a term, which cannot be
 /// interrupted, takes time with their number.
 const ITEMS_MAX: usize = 2_000;
-/// How often looking around may start over for one term. A term that needs more stays.
+/// Maximum backtracking steps for one term. A term that needs more is kept.
 const ATTEMPTS_MAX: usize = 1_000;
 
 pub(crate) struct Expression(Regex);
@@ -112,8 +113,9 @@ impl Expression {
     }
 }
 
-/// A term that ends the search in it when the caller has lost interest. An expression that looks around can pass over
-/// a term once for each character. The library cannot be told to stop, but it asks for the bytes before each pass.
+/// A term that aborts the search in it when the caller has cancelled. An expression with lookaround
+/// can pass over a term once for each character. The library cannot be told to stop, but it asks
+/// for the bytes before each pass.
 struct Watched<'a> {
     term: &'a str,
     stop: &'a Stop,

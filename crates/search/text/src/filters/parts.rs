@@ -1,4 +1,5 @@
-//! Filters that put the parts of a word in its place: of compound words, and the sounds of Chinese ones.
+//! Filters that replace a word with its parts: the components of compounds, and the pinyin of
+//! Chinese words.
 
 use aho_corasick::{AhoCorasick, MatchKind};
 use pinyin::ToPinyin;
@@ -9,7 +10,7 @@ use crate::{
     token::Form,
 };
 
-/// Divides words that consist of known ones.
+/// Splits compounds into known words.
 pub(super) fn compounds(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> {
     let list = params.required("word_list")?;
     let words = list.known_words()?;
@@ -43,7 +44,7 @@ pub(super) fn compounds(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> 
     })))
 }
 
-/// Adds the sounds of Chinese words, so that they are found by typing Latin letters.
+/// Adds the pinyin of Chinese words, so that they are found by typing Latin letters.
 pub(super) fn pinyin(params: Option<&Params<'_>>) -> Result<Filter, InvalidAnalyzer> {
     let flag = |key, default| params.map_or(Ok(default), |params| params.flag(key, default));
     let original = flag("keep_original", true)?;

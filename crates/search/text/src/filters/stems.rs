@@ -13,11 +13,11 @@ use crate::{
     params::{InvalidAnalyzer, Params},
 };
 
-/// Longer words stay as they are. No language has any, and the algorithms take time with the square of the
-/// length: seconds for a word of 64 KiB.
+/// Longer words stay as they are. No language has any, and the algorithms take time quadratic in
+/// the length: seconds for a word of 64 KiB.
 const STEMMED_BYTES_MAX: usize = 1_024;
 
-/// Cuts words to their stems. They have to be in small letters.
+/// Reduces words to their stems. They must be lowercase.
 pub(crate) fn stem(algorithm: Algorithm) -> Filter {
     let stemmer = Stemmer::create(algorithm);
     Filter::change(move |term| {
@@ -28,7 +28,7 @@ pub(crate) fn stem(algorithm: Algorithm) -> Filter {
     })
 }
 
-/// Stems that each thread remembers. Most words of a text are among the frequent ones of its language,
+/// Stems that each thread caches. Most words of a text are among the frequent ones of its language,
 /// and finding a stem takes ten times as long as finding it here.
 const REMEMBERED: usize = 4096;
 /// Longer words are rare, and would take the memory of many.
@@ -42,7 +42,7 @@ thread_local! {
 }
 
 struct Recent {
-    /// A word has one place, and takes it from the one before.
+    /// A word has one slot, and evicts the previous occupant.
     stems: Vec<Option<(Algorithm, String, String)>>,
     hasher: RandomState,
 }

@@ -15,7 +15,7 @@ use crate::{
 const SYNONYMS_MAX: usize = 32;
 /// Maximum size of such a word in bytes.
 const SYNONYM_BYTES_MAX: usize = 100;
-/// Maximum terms that later filters make of the synonyms of a word.
+/// Maximum terms that later filters derive from the synonyms of a word.
 const TERMS_MAX: usize = 256;
 
 /// The rules of a filter.
@@ -24,8 +24,8 @@ pub(crate) struct Synonyms {
     entries: Vec<Entry>,
     /// Positions in `entries`.
     by_text: HashMap<String, usize>,
-    /// The entries that the chain divides into several words, by the [`key`] of their tokens. The beginnings of keys
-    /// are there too, with nothing.
+    /// The entries that the chain divides into several words, by the [`key`] of their tokens.
+    /// Prefixes of keys are present too, without an entry.
     sequences: HashMap<String, Option<Sequence>>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Entry {
     pub(crate) text: String,
     /// Whether later filters leave it alone: they are made for single words, and it has spaces.
     pub(crate) is_final: bool,
-    /// The entries that take its place. Without any, it stays.
+    /// The entries that replace it. Without any, it stays.
     synonyms: Vec<usize>,
 }
 
@@ -137,7 +137,7 @@ impl Synonyms {
         entries.filter(|entry| seen.insert(*entry)).collect()
     }
 
-    /// Has an entry looked for as several words, if the chain divides it.
+    /// Registers an entry as a sequence of words, if the chain splits it.
     fn add_sequence(&mut self, at: usize, chain: &Chain) -> Result<(), String> {
         let entry = &mut self.entries[at];
         if entry.text.len() > SYNONYM_BYTES_MAX {
@@ -148,7 +148,8 @@ impl Synonyms {
         let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else {
             return Ok(());
         };
-        // Symbols get their places later, so how many a sequence with them takes is not known here.
+        // Symbols get their positions later, so how many a sequence with them takes is not known
+        // here.
         let has_symbols = tokens.iter().any(|token| token.kind == Kind::Symbol);
         let ends_are_words = first.kind == Kind::Word && last.kind == Kind::Word;
         if has_symbols || !ends_are_words || first.position == last.position {
@@ -162,7 +163,7 @@ impl Synonyms {
         }
         let sequence = self.sequences.entry(all).or_default();
         let sequence = sequence.get_or_insert_default();
-        // One that only takes the place of others is a term where a text has it, so that they find it.
+        // One that only replaces others is a term where a text has it, so that they find it.
         let terms = match entry.synonyms.is_empty() {
             true => std::slice::from_ref(&at),
             false => &entry.synonyms[..],
@@ -175,7 +176,7 @@ impl Synonyms {
         &self.entries[at]
     }
 
-    /// The entries that take the place of a term.
+    /// The entries that replace a term.
     pub(crate) fn of(&self, term: &str) -> Option<&[usize]> {
         let synonyms = &self.entries[*self.by_text.get(term)?].synonyms;
         (!synonyms.is_empty()).then_some(&synonyms[..])

@@ -75,7 +75,7 @@ fn is_valid(lists: &Rows<'_>, count: u64, segment_rows: u32) -> bool {
     found > 0 && found == count && rows.bytes.is_empty() && positions.is_empty()
 }
 
-/// Whether the bytes are a list of at least one number, without a rest.
+/// Whether the bytes are a list of at least one number, without trailing bytes.
 fn is_ascending(bytes: &[u8]) -> bool {
     let mut list = Ascending { bytes, next: 0 };
     let any = list.by_ref().count() > 0;

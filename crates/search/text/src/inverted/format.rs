@@ -83,7 +83,7 @@ pub(super) fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-/// A list of ascending numbers: of each, how many numbers were left out before it.
+/// A list of ascending numbers: for each, how many numbers were skipped before it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ascending<'a> {
     pub(super) bytes: &'a [u8],

@@ -1,4 +1,4 @@
-//! The dictionary: the terms in order, in blocks that share beginnings.
+//! The dictionary: the terms in order, in blocks that share prefixes.
 
 use super::{
     TextIndex,
@@ -93,7 +93,7 @@ impl TextIndex {
         mark(&self.bytes[self.layout.blocks.clone()], block)
     }
 
-    /// The lists of an entry, which start at these places.
+    /// The lists of an entry, which start at these offsets.
     pub(super) fn rows_at(&self, starts: [u64; 2], entry: &Entry<'_>) -> Option<Rows<'_>> {
         let parts = [&self.layout.lists, &self.layout.positions];
         let list = |i: usize| {

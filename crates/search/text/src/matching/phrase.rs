@@ -1,7 +1,8 @@
 //! What a phrase consists of.
 //!
-//! Most phrases are a row of words, each with one term or with alternatives. The parts of compounds and synonyms of
-//! several words make a graph of it: `nyc pizza` can be read as two pieces, or as `new`, `york` and `pizza`.
+//! Most phrases are a sequence of words, each with one term or with alternatives. The parts of
+//! compounds and synonyms of several words make a graph of it: `nyc pizza` can be read as two
+//! pieces, or as `new`, `york` and `pizza`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,8 @@ use crate::{
 pub(crate) struct Phrase {
     /// A piece comes after those that it can follow.
     pub(super) pieces: Vec<Piece>,
-    /// The phrase as a row of words: with the shortest pieces, and with the longest if that differs.
+    /// The phrase as a sequence of words: with the shortest pieces, and with the longest if that
+    /// differs.
     pub(super) readings: Vec<Vec<Place>>,
     pub(super) numbering: Numbering,
     /// Whether one word of a text may serve for several of the phrase, as in the first version.
@@ -27,7 +29,7 @@ pub(crate) struct Phrase {
 pub(super) struct Piece {
     /// Any of them will do.
     pub(super) terms: Vec<usize>,
-    /// The terms of the punctuation that has to stand before it, and after it.
+    /// The terms of the punctuation that has to come before it, and after it.
     pub(super) before: Vec<usize>,
     pub(super) after: Vec<usize>,
     /// The pieces that can come right before it. Without any, it begins the phrase.
@@ -173,7 +175,8 @@ impl Found {
         }
     }
 
-    /// Makes a piece of the first token of a phrase that has no words. Punctuation has to stand where it does.
+    /// Makes a piece of the first token of a phrase that has no words. Punctuation must be at the
+    /// same position.
     fn add_without_words(&mut self, token: &Token, terms: &mut Terms) {
         if self.terms.is_empty() {
             self.add_term(token, terms);
@@ -233,7 +236,7 @@ fn next(extents: &[Extent], after: Option<usize>) -> Vec<usize> {
     next.collect()
 }
 
-/// Notes which pieces follow each other, and which overlap.
+/// Records which pieces follow each other, and which overlap.
 fn link(extents: &[Extent], pieces: &mut [Piece]) {
     for (at, extent) in extents.iter().enumerate() {
         for follower in next(extents, Some(at)) {
@@ -258,7 +261,7 @@ fn link(extents: &[Extent], pieces: &mut [Piece]) {
     }
 }
 
-/// The phrase as a row of words. A piece of several words takes one place.
+/// The phrase as a sequence of words. A piece of several words takes one position.
 fn reading(extents: &[Extent], longest: bool) -> Vec<Place> {
     let mut places: Vec<Place> = Vec::new();
     let mut last = None;

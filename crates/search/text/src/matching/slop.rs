@@ -146,7 +146,8 @@ pub(super) type Slot<'a> = (&'a [u32], u32);
 /// Whether each slot has a position such that their shifts, from the place in the phrase to the position, differ by at
 /// most `slop`. With `distinct`, two slots cannot have the same position.
 pub(super) fn fits(slots: &[Slot<'_>], slop: u32, distinct: bool, stop: &Stop) -> bool {
-    // The smallest shift goes forward through all that there are. Each slot is at its first position from there on.
+    // The smallest shift goes forward through all possible ones. Each slot is at its first position
+    // from there on.
     let mut window = Window {
         slots: slots.to_vec(),
         owners: HashMap::default(),

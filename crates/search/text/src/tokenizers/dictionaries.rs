@@ -90,7 +90,7 @@ impl Tokenizer for Chinese {
                 let is_cut = is_within_word(text, within.byte_start)
                     || is_within_word(text, within.byte_end);
                 if self.traits().has_extents && to - from < end - start && !is_cut {
-                    // Nothing stands between the halves of `well-known`.
+                    // Nothing lies between the halves of `well-known`.
                     let connector =
                         text[within.byte_end..word.bytes.end].starts_with(['-', '.', '_']);
                     let to = to + usize::from(connector);
@@ -141,8 +141,8 @@ fn words(text: &str, found: &[jieba_rs::Token<'_>]) -> Vec<Word> {
     words
 }
 
-/// Whether jieba should not have cut at this offset. It knows no alphabet but that of English, and makes a word of each
-/// other letter and each mark.
+/// Whether jieba should not have cut at this offset. It knows no alphabet but the English one, and
+/// makes a word of each other letter and each mark.
 fn is_within_word(text: &str, at: usize) -> bool {
     let (Some(before), Some(after)) = (text[..at].chars().next_back(), text[at..].chars().next())
     else {
@@ -173,7 +173,7 @@ impl Tokenizer for AnyLanguage {
         let mut output = Output::new(text, self.rules, each);
         let (mut start, mut characters) = (0, 0..0);
         for end in segmenter.segment_str(text).filter(|&end| end > 0) {
-            // ICU takes time with the square of the words between two spaces.
+            // ICU takes time quadratic in the words between two spaces.
             if stop.is_set() {
                 return;
             }

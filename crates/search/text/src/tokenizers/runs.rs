@@ -12,7 +12,7 @@ use crate::{
     version::Rules,
 };
 
-/// Characters that stand together and of which the function holds.
+/// Runs of characters for which the function holds.
 pub(super) struct Runs<F>(pub(super) F, pub(super) Rules);
 
 impl<F: Fn(char) -> bool + Send + Sync> Tokenizer for Runs<F> {
@@ -28,7 +28,7 @@ impl<F: Fn(char) -> bool + Send + Sync> Tokenizer for Runs<F> {
     }
 }
 
-/// Letters and digits that stand together, with their marks and the joiners between them.
+/// Runs of letters and digits, with their marks and the joiners between them.
 pub(super) struct Words(pub(super) Rules);
 
 impl Tokenizer for Words {

@@ -475,7 +475,7 @@ fn a_field_for_releases_without_versions_has_the_clients_text_and_names_none() {
     }
 }
 
-/// Chains in which filters drop, divide and replace what others made.
+/// Chains in which filters drop, split and replace what others produced.
 fn awkward_chains() -> Vec<Analyzer> {
     let stop = json!({"type": "stop", "stop_words": ["c", "北京大学"]});
     let parts = json!({"type": "decompounder", "word_list": ["a", "b", "c"]});

@@ -2,14 +2,14 @@
 //!
 //! Baeza-Yates, Gonnet, *A new approach to text searching*, CACM 35(10), 1992.
 
-/// A piece of a pattern, as bits for its places.
+/// A piece of a pattern, as bits for its positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ShiftAnd {
     chars: usize,
-    /// The places that take any character.
+    /// The positions that match any character.
     any: Vec<u64>,
-    /// The places of each character: the number of a word, and its bits. Sorted. Words without a bit are
-    /// left out, so that this grows with the piece and not with its alphabet.
+    /// The positions of each character: the number of a word, and its bits. Sorted. Words without a
+    /// bit are left out, so that this grows with the piece and not with its alphabet.
     places: Vec<(char, usize, u64)>,
 }
 

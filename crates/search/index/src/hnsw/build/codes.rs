@@ -151,7 +151,7 @@ impl RowDistances for CodeDistances<'_> {
 }
 
 impl CodeDistances<'_> {
-    /// The loop is compiled for each kernel, so that the kernel becomes a part of it.
+    /// The loop is compiled for each kernel, so that the kernel is inlined into it.
     #[inline(always)]
     fn distances_by(
         &self,
@@ -165,7 +165,7 @@ impl CodeDistances<'_> {
         }
         let (codes, sums) = (self.codes.padded(from), self.codes.sums[from as usize]);
         out.resize(to.len(), 0.0);
-        // A plain loop, because the kernel can't become a part of an iterator's code.
+        // A plain loop, because the kernel can't be inlined into an iterator's code.
         for (i, out) in out.iter_mut().enumerate() {
             if let Some(&ahead) = to.get(i + PREFETCH_AHEAD) {
                 self.prefetch(ahead);

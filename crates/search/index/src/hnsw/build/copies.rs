@@ -30,7 +30,7 @@ pub(super) struct Copies {
 
 impl Copies {
     /// Rows are equal if `distances` cannot tell them apart. At least one row is inserted.
-    /// `quantizer` has made the codes, if `distances` are by codes.
+    /// `quantizer` has produced the codes, if `distances` are by codes.
     pub(super) fn find<D: RowDistances>(
         distances: &D,
         rows: &FloatRows<'_>,

@@ -26,7 +26,7 @@ pub(super) const PREFETCH_AHEAD: usize = 6;
 /// How much nearer a neighbour must be to another one, by squared distance, to need no link. With more than 1, rows have
 /// more links, as in Vamana (DiskANN). Inner products can't be compared like this.
 pub(super) const DIVERSITY: f32 = 1.05;
-/// A batch has at most this part of the rows that are in the graph.
+/// A batch has at most this fraction of the rows that are in the graph.
 const BATCH_SHARE: usize = 32;
 /// Maximum rows of a batch. Their links are kept until all have been found.
 const BATCH_MAX: usize = 4096;
@@ -73,7 +73,7 @@ pub(super) struct Graph<'a, D> {
     inserted: usize,
     /// Rows in the order in which they are inserted.
     order: Vec<u32>,
-    /// The place of each row in `order`. Past its end for rows that are not inserted.
+    /// The position of each row in `order`. Past its end for rows that are not inserted.
     place: Vec<u32>,
     /// The levels from the base up.
     levels: Vec<Level>,
@@ -245,7 +245,7 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         Ok(())
     }
 
-    /// Inserts the rows with these places in the order.
+    /// Inserts the rows with these positions in the order.
     fn insert(&mut self, batch: std::ops::Range<usize>, cancel: &Cancel) -> Result<(), BuildError> {
         let graph = &*self;
         let approach = |searcher: &mut Searcher, at: usize| {
@@ -284,7 +284,7 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         Ok(())
     }
 
-    /// Stores the links of new rows, and links back to them. A full list is chosen anew.
+    /// Stores the links of new rows, and links back to them. A full list is selected again.
     fn connect(
         &mut self,
         level: usize,

@@ -9,11 +9,11 @@ use crate::{
     },
 };
 
-/// Bytes of a list on the heap, beside its elements: its header, and what the allocator adds.
+/// Bytes of a list on the heap, besides its elements: its header, and what the allocator adds.
 const LIST: u64 = 40;
 /// What does not depend on the rows.
 const FIXED: u64 = 1 << 20;
-/// What `hnsw_rs` keeps of a row beside its links: above all, a list for each of 16 possible levels.
+/// What `hnsw_rs` keeps of a row besides its links: mainly, a list for each of 16 possible levels.
 const POINT: u64 = 640;
 /// A link in `hnsw_rs`: an allocation with a distance, and a pointer to it in a list that has space for more.
 const LINK: u64 = 60;

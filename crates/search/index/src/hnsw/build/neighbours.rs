@@ -19,8 +19,8 @@ impl Link {
     }
 }
 
-/// Maximum part of the links that lead to equal rows. Many rows may be equal. With more links to each other, they would
-/// have none that lead away.
+/// Maximum fraction of the links that lead to equal rows. Many rows may be equal. With more links
+/// to each other, they would have none that lead away.
 const EQUAL_SHARE: usize = 4;
 
 /// While links are chosen, this bit of a row's number is set if an earlier choice found it diverse.
@@ -68,9 +68,9 @@ impl Chooser {
 
     /// At most `max` of the candidates, nearest first.
     ///
-    /// A candidate is passed over if it is nearer to a chosen one than to the row: it can be reached through that one. So
-    /// links lead in different directions, and far ones remain. If fewer than `min` are left, the nearest of those that
-    /// were passed over are added.
+    /// A candidate is skipped if it is nearer to a chosen one than to the row: it can be reached
+    /// through that one. So links lead in different directions, and far ones remain. If fewer than
+    /// `min` are left, the nearest of those that were skipped are added.
     ///
     /// The first `known` candidates are the diverse ones of an earlier choice, and are not compared with each other again.
     pub(super) fn choose_diverse<D: RowDistances>(

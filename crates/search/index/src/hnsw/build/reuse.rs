@@ -10,7 +10,8 @@ use crate::hnsw::HnswIndex;
 
 /// Stands for a row that is not in the new index.
 const GONE: u32 = u32::MAX;
-/// The rows of the largest index keep their links if at most this part of them is gone. With more, too many links are.
+/// The rows of the largest index keep their links if at most this fraction of them is gone. With
+/// more, too many links are.
 const GONE_SHARE: usize = 4;
 
 /// An index over some of the rows, for [`super::HnswBuild::merged`].

@@ -21,14 +21,14 @@ pub(super) struct Searcher {
 /// Rows are expanded until this number of their neighbours wait to be compared, so that the memory of
 /// most can be prefetched in time.
 const COMPARED_TOGETHER: usize = 20;
-/// The links of the row this number of places further in the pool are prefetched.
+/// The links of the row this number of positions further in the pool are prefetched.
 const LINKS_AHEAD: usize = 3;
-/// For this nearest part of the pool, all neighbours are compared. For the rest, only those that two
-/// expanded rows link to: most rows are seen just once, and few of those are near.
+/// For this nearest fraction of the pool, all neighbours are compared. For the rest, only those
+/// that two expanded rows link to: most rows are seen just once, and few of those are near.
 const STRONG_SHARE: usize = 6;
 /// Minimum size of that part.
 const STRONG_MIN: usize = 32;
-/// If old neighbours of a row are in the graph, this part of `efConstruction` is enough.
+/// If old neighbours of a row are in the graph, this fraction of `efConstruction` is enough.
 const KNOWN_PLACE_SHARE: usize = 4;
 
 impl Searcher {

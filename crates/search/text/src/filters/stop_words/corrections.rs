@@ -1,6 +1,6 @@
-//! What the second version changes in the lists of the crate `stop-words`, which are those of NLTK and, for Thai, of
-//! stopwords-iso. A text is looked for by its nouns, adjectives and full verbs, so these are no stop words. Some words
-//! were also misspelt, or read in a wrong encoding.
+//! What the second version changes in the lists of the crate `stop-words`, which are those of NLTK
+//! and, for Thai, of stopwords-iso. A text is searched by its nouns, adjectives and full verbs, so
+//! these are not stop words. Some words were also misspelt, or read in the wrong encoding.
 
 /// The Arabic list has particles and pronouns up to this word. Months, currencies, numbers and verbs follow.
 const ARABIC_LAST: &str = "يا";
