@@ -4,9 +4,9 @@
 //! page and later a search for pages to free, all for nothing. Direct writes need an eighth of the
 //! CPU time for a batch of 4 MiB.
 //!
-//! On virtual disks, for example, each request has a price, so large requests matter. A request can
-//! only have a limited number of separate pieces of memory. Large batches are therefore laid out in
-//! huge pages: one piece each.
+//! On virtual disks, for example, each request has a fixed cost, so large requests matter. A
+//! request can only have a limited number of separate pieces of memory. Large batches are therefore
+//! laid out in huge pages: one piece each.
 
 use std::{fs::File, io, mem::MaybeUninit, os::unix::fs::FileExt};
 

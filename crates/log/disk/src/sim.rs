@@ -1,6 +1,6 @@
 //! A simulated disk in memory that fails on demand: short writes, a full disk, failed reads, writes
 //! and syncs, misdirected and lost writes, damaged bytes. Its power can fail after any operation,
-//! and any part of what was not synced is then lost, sector by sector. Everything follows from a
+//! and any part of what was not synced is then lost, sector by sector. Everything is derived from a
 //! seed; there is no clock and no thread.
 
 mod inode;

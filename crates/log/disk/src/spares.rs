@@ -51,7 +51,7 @@ pub struct Spares {
     /// Maximum number of spare files to keep.
     kept_max: usize,
     stock: Mutex<Stock>,
-    /// Held while a file is being made, so that a writer that needs one waits for it.
+    /// Held while a file is being created, so that a writer that needs one waits for it.
     making: Mutex<()>,
     /// A writer needs the next file soon.
     hurried: AtomicBool,
@@ -125,8 +125,8 @@ impl Spares {
         self.stock().spares.len()
     }
 
-    /// Returns a file of `capacity` bytes from the stock, or makes one. At least `leave` files stay
-    /// in stock.
+    /// Returns a file of `capacity` bytes from the stock, or creates one. At least `leave` files
+    /// stay in stock.
     ///
     /// # Errors
     /// The disk's own; see [`crate::is_full`]. Nothing has changed then.
@@ -153,7 +153,7 @@ impl Spares {
         }
         let _waiting = self.announce_waiting_writer();
         let _making = self.lock_making_urgently();
-        // The other thread may have made one.
+        // The other thread may have created one.
         match from_stock() {
             Some(spare) => Ok(spare),
             None => self.make(capacity, reserve, FillSpeed::Fast),
@@ -191,7 +191,7 @@ impl Spares {
         self.stock().spares.push(spare);
     }
 
-    /// Makes files until `wanted` are in stock.
+    /// Creates files until `wanted` are in stock.
     ///
     /// # Errors
     /// The disk's own.
@@ -218,14 +218,14 @@ impl Spares {
         self.stock_up(wanted, FillSpeed::Gentle)
     }
 
-    /// Announces that a writer needs the next file soon: it is made without pauses.
+    /// Announces that a writer needs the next file soon: it is created without pauses.
     pub fn hurry(&self) {
         self.hurried.store(true, Ordering::Relaxed);
     }
 
     fn stock_up(&self, wanted: usize, speed: FillSpeed) -> io::Result<()> {
         loop {
-            // Locked anew for each file, so that a writer does not have to wait for all of them.
+            // Locked again for each file, so that a writer does not have to wait for all of them.
             let _making = match speed {
                 FillSpeed::Fast => self.lock_making_urgently(),
                 FillSpeed::Gentle => lock(&self.making),
@@ -333,7 +333,7 @@ mod tests {
     use super::*;
     use crate::SimDisk;
 
-    /// Filling a file with zeros takes seconds. A log-node must not stand still that long.
+    /// Filling a file with zeros takes seconds. A log-node must not stall that long.
     #[test]
     fn a_waiting_writer_gets_a_file_that_is_not_filled() {
         let sizes = FileSizes {

@@ -1,6 +1,6 @@
 //! Measures appends to a journal against what the disk can do, in one run: first raw writes of 4
 //! KiB and 4 MiB, each with an `fdatasync`, then appends of several sizes with 1, 16 and 256 in
-//! flight. At last it measures a start and a verification of all bytes.
+//! flight. Finally it measures a start and a verification of all bytes.
 //!
 //! `cargo run --release -p holdfast-journal --example append_rate -- DIRECTORY [SECONDS]` measures
 //! the disk that DIRECTORY is on. To compare machines, compare their raw lines as well.

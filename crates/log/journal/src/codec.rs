@@ -74,7 +74,7 @@ impl Stored {
     }
 }
 
-/// What was found in the place of a record.
+/// What was found at the position of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     /// An intact record.

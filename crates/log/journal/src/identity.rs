@@ -53,13 +53,13 @@ pub struct Identity {
     pub cluster: ClusterId,
     /// Id of the disk, created with its first journal and never reused.
     pub storage: StorageId,
-    /// Id of the journal. It prevents that bytes of another journal are taken for its own.
+    /// Id of the journal. It keeps bytes of another journal from being mistaken for its own.
     pub journal: [u8; 16],
     /// Counts the starts, and the raises in between. If a disk comes back with a lower generation
     /// than the cluster remembers, it is an old copy.
     pub generation: u64,
     /// Damage may have destroyed promises at some time. They cannot be restored, and soon nothing
-    /// else shows the damage, so this stays set for ever. The cluster does not rely on such a disk
+    /// else shows the damage, so this stays set forever. The cluster does not rely on such a disk
     /// until it is emptied and gets a new identity.
     pub may_lack_promises: bool,
 }

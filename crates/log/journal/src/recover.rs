@@ -310,7 +310,7 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Applies the promises in these batches beyond the end, and returns whether any of them is
-    /// new. A promise that was never acknowledged does no harm: the node only keeps to what it was
+    /// new. A promise that was never acknowledged does no harm: the node only honours what it was
     /// asked for.
     fn promises(&mut self, beyond: &[(u64, BatchHeader)]) -> Result<bool, JournalError> {
         let mut news = false;

@@ -142,7 +142,7 @@ impl JournalThread {
                 if let Err(e) = &prepared
                     && !failed
                 {
-                    // Nothing is lost yet: the writer tries again when it needs the file. On a full
+                    // Nothing is lost yet: the writer retries when it needs the file. On a full
                     // disk every group asks for a file, so only the first failure is logged.
                     tracing::warn!(
                         error = %e,
@@ -245,7 +245,7 @@ impl Drop for JournalThread {
     }
 }
 
-/// Closes the queue when the thread ends. After a panic, nobody then waits for it for ever.
+/// Closes the queue when the thread ends. After a panic, nobody then waits for it forever.
 struct CloseOnDrop<'a>(&'a SharedQueue);
 
 impl Drop for CloseOnDrop<'_> {
@@ -302,7 +302,7 @@ impl SharedQueue {
                 }
                 queue.submissions.is_empty()
             };
-            // When the queue is empty, and now and then under constant load.
+            // When the queue is empty, and periodically under constant load.
             if idle || groups.is_multiple_of(GROUPS_BETWEEN_MOVES) {
                 self.compact(&mut journal);
             }

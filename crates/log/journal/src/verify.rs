@@ -43,7 +43,7 @@ pub(crate) fn verify(shared: &Shared, identity: &IdentityFile) -> Result<Report,
             });
         }
     }
-    // References to the files prevent that one is recycled during the check.
+    // References to the files keep them from being recycled during the check.
     let (files, tail): (Vec<Arc<JournalFile>>, _) = {
         let state = shared.state();
         let files = state.files.values().map(|f| Arc::clone(&f.file));

@@ -10,7 +10,7 @@ use crate::{error::LogStoreError, store::LogStore};
 
 impl LogStore {
     /// All segments that were uploaded completely. A log manifest is written last, so an upload
-    /// without one, or with a damaged one, is passed over.
+    /// without one, or with a damaged one, is skipped.
     ///
     /// # Errors
     /// [`LogStoreError::Unavailable`].

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The names begin with the cluster, so that a process that was given another cluster's metadata by
-//! mistake does not take these objects for garbage. They include the generation of the uploader's
-//! disk and the attempt's number, so that no two attempts share a folder.
+//! mistake does not mistake these objects for garbage. They include the generation of the
+//! uploader's disk and the attempt's number, so that no two attempts share a folder.
 
 use std::fmt;
 

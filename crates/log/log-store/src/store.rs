@@ -25,8 +25,8 @@ use crate::{
     options::Options,
 };
 
-/// A put may take the time limit of one call for each of these many bytes, so that it succeeds on
-/// slow links.
+/// A put may take the time limit of one call per this many bytes, so that it succeeds on slow
+/// links.
 const BYTES_PER_TIME_LIMIT: usize = 4 << 20;
 
 /// Object storage for a cluster's sealed log segments. Clones share the same store.
@@ -145,7 +145,7 @@ impl LogStore {
                 };
             }
             match done {
-                // A client that gets no answer repeats the put, and finds the object that it wrote
+                // A client that gets no answer retries the put, and finds the object that it wrote
                 // itself.
                 Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
                 Err(error) => Err(error),
@@ -213,7 +213,7 @@ impl LogStore {
         Ok(listed)
     }
 
-    /// Deletes an object. It is no error if the object does not exist.
+    /// Deletes an object. It is not an error if the object does not exist.
     ///
     /// # Errors
     /// [`LogStoreError::Unavailable`].

@@ -207,8 +207,8 @@ fn unknown_names_are_ignored() {
     }
 }
 
-/// A client that loses the answer to a put repeats it, and finds its own object. The upload must go
-/// on then, and object storage must not count as unavailable.
+/// A client that loses the answer to a put retries it, and finds its own object. The upload must
+/// continue then, and object storage must not count as unavailable.
 #[tokio::test]
 async fn a_put_that_finds_what_it_wrote_is_done() {
     let objects: Arc<dyn ObjectStore> = Arc::new(InMemory::new());

@@ -80,7 +80,7 @@ impl Upload {
     /// there are enough.
     ///
     /// # Errors
-    /// [`LogStoreError`]. The attempt has then failed for good.
+    /// [`LogStoreError`]. The attempt has then failed permanently.
     pub async fn push(&mut self, entries: Vec<Entry>) -> Result<(), LogStoreError> {
         let last = self.segment.last;
         for entry in entries.into_iter().filter(|entry| entry.lsn <= last) {

@@ -265,7 +265,7 @@ impl Registry {
             Ok::<_, MetaError>(futures::stream::select(registered, lost))
         };
         let watched = tokio::select! {
-            // If there are no receivers left, a result is of no use.
+            // If there are no receivers left, a result is useless.
             biased;
             () = seen.closed() => return,
             watched = watching => watched,

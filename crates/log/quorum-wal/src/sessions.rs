@@ -1,7 +1,7 @@
 //! Sessions with log-nodes. Each node has two bidirectional streams, one of them for heartbeats. A
 //! stream is opened when it is first needed, and again after it broke.
 //!
-//! Messages may get lost with a session. The state machines repeat requests that are not answered,
+//! Messages may get lost with a session. The state machines retry requests that are not answered,
 //! so nothing is retried here.
 
 use std::{

@@ -311,7 +311,7 @@ impl Shared {
         }
     }
 
-    /// Carries out the actions of the state machine. Called under the lock, so it never waits.
+    /// Executes the actions of the state machine. Called under the lock, so it never waits.
     fn perform(&self, state: &mut State, actions: Vec<WriterAction>) {
         let mut round = None;
         for action in actions {

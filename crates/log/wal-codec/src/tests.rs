@@ -307,7 +307,7 @@ fn an_entry_without_its_checksum_is_refused() {
     );
 }
 
-/// A writer or reader that continued from there would overflow and end its process.
+/// A writer or reader that continued from there would overflow and crash its process.
 #[test]
 fn positions_that_no_log_reaches_are_refused() {
     let (log, segment, epoch, lsn) = (LOG, SEGMENT, EPOCH, Lsn(u64::MAX));

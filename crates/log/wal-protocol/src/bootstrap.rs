@@ -5,9 +5,9 @@
 //! thing, which segment is the last, and must not miss an entry that was acknowledged.
 //!
 //! A log-node does not know whether a segment that has no end on record belongs to the log: its
-//! writer may have been rolling to it, or may have given that up. But as long as that was undecided,
-//! an entry was acknowledged only when the earlier segment had it too. So of several such segments
-//! the one with the longest tail has every acknowledged entry.
+//! writer may have been rolling to it, or may have abandoned that. But as long as that was
+//! undecided, an entry was acknowledged only when the earlier segment had it too. So of several
+//! such segments the one with the longest tail has every acknowledged entry.
 
 use std::collections::BTreeMap;
 
@@ -48,8 +48,8 @@ pub struct Remains<'r> {
 pub struct Continuation {
     /// An epoch that nobody has used.
     pub epoch: Epoch,
-    /// The last position of which objects have the rows. The log goes on behind it, even if its disks
-    /// are older.
+    /// The last position of which objects have the rows. The log continues after it, even if its
+    /// disks are older.
     pub covered: Lsn,
     /// The holders of the segment that begins there.
     pub copies: Copies,
@@ -306,7 +306,7 @@ mod tests {
             &images,
             &[(segment(1), 1, Some(10)), (segment(2), 11, None)],
         );
-        // The writer had given up rolling to segment 2.
+        // The writer had abandoned the roll to segment 2.
         let images = [image(&[(1, 1, 30, None), (2, 11, 14, None)])];
         check(&images, &[(segment(1), 1, None)]);
         let images = [image(&[

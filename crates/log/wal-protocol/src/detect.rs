@@ -57,7 +57,7 @@ pub enum DetectEvent {
         /// Its epoch.
         epoch: Epoch,
     },
-    /// The connection to the writer was refused or reset, so its process has probably ended.
+    /// The connection to the writer was refused or reset, so its process has probably exited.
     Reset,
     /// A log-node answers, to this detector or to the code that asks on its behalf.
     Reply {

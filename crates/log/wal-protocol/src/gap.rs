@@ -1,7 +1,7 @@
 //! Gaps in a log: positions at which there is no entry and never will be.
 //!
 //! A log begins where it was trimmed. In addition, after operators have given up disks that held
-//! its end, it continues at a position far behind the entries that are left. So no position ever
+//! its end, it continues at a position far beyond the entries that are left. So no position ever
 //! has two values, and a reader that had already read lost entries finds nothing at its next
 //! position.
 

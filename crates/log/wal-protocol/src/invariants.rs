@@ -293,7 +293,7 @@ impl Invariants {
         self.logs.get(&log).map_or(Lsn(0), LogFacts::committed)
     }
 
-    /// An append with this payload was rejected for good.
+    /// An append with this payload was rejected permanently.
     ///
     /// # Errors
     /// [`Violation`] of 2 if it is in the log.

@@ -424,7 +424,7 @@ mod tests {
         check_plan(|h| (0..3).for_each(|n| short(h, n)), "lost");
     }
 
-    /// A failed disk cannot complete its copy, and a disk that lost promises is no holder. Both
+    /// A failed disk cannot complete its copy, and a disk that lost promises is not a holder. Both
     /// must be replaced by another node.
     #[test]
     fn a_disk_that_failed_or_is_not_trusted_is_replaced() {

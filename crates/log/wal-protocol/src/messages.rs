@@ -433,7 +433,7 @@ pub struct LastHeartbeat {
     /// How long ago.
     pub ago: Duration,
     /// The connection that it came over has ended since, so the writer's process has probably
-    /// ended.
+    /// exited.
     pub left: bool,
 }
 
@@ -489,7 +489,7 @@ pub enum Reject {
         /// The last entry that the node has.
         len: Lsn,
     },
-    /// Too many bytes are in flight. Try again later.
+    /// Too many bytes are in flight. Retry later.
     #[error("too many bytes are in flight")]
     Busy,
     /// The disk is full. The node still answers other requests.
@@ -529,7 +529,7 @@ pub enum Reject {
         ours: u32,
     },
     /// An entry does not match its checksum, or the request contradicts what is known about the
-    /// segment: the message was damaged or forged on its way.
+    /// segment: the message was damaged or forged in transit.
     #[error("the request is damaged")]
     Damaged,
     /// An entry is larger than the node accepts. It must not be sent again.

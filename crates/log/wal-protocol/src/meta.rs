@@ -164,7 +164,7 @@ pub struct LostDisk {
     pub storage: StorageId,
     /// An operator gives up the entries that only this disk had. Once all other holders have
     /// answered, recoveries treat the disk as an empty one. Without this, they wait for another
-    /// copy, possibly for ever.
+    /// copy, possibly forever.
     pub forfeit: bool,
     /// Who decided this, and why.
     pub reason: Arc<str>,

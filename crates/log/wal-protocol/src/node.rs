@@ -3,7 +3,7 @@
 //!
 //! [`Node::step`] handles an event and returns what to do. The caller owns the journal. It writes
 //! what [`NodeAction::Persist`] contains, in that order, with any number of tickets per sync, and
-//! reports the last durable ticket. If the process ends, records that were not reported may or may
+//! reports the last durable ticket. If the process exits, records that were not reported may or may
 //! not be in the image that the next run starts with.
 
 mod answer;
@@ -71,7 +71,8 @@ pub enum NodeEvent {
         /// The request.
         request: Request,
     },
-    /// A connection ended. A writer that used it has ended too, or will come back over another one.
+    /// A connection ended. A writer that used it has exited too, or will come back over another
+    /// one.
     Disconnected {
         /// The connection.
         caller: Caller,

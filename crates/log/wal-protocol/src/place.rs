@@ -19,8 +19,8 @@ pub struct CopyRule {
     pub quorum: usize,
     /// Zones that those copies must span.
     pub zones: usize,
-    /// With how many other nodes a node shares segments, if there is a choice. The smaller the
-    /// number, the less likely is it that the failure of a few nodes takes all copies of some
+    /// How many other nodes a node shares segments with, if there is a choice. The smaller the
+    /// number, the less likely it is that the failure of a few nodes takes all copies of some
     /// segment.
     pub scatter: usize,
 }
@@ -70,9 +70,9 @@ const ACCEPTED_FREE_PERCENT: u64 = 10;
 /// The result depends only on the arguments, so all processes make the same choice.
 ///
 /// # Errors
-/// [`TooFewNodes`] if nothing could be acknowledged. Fewer than `rule.copies` holders are no error
-/// if they are enough for an acknowledgement: the log continues, and re-replication adds a copy
-/// later.
+/// [`TooFewNodes`] if nothing could be acknowledged. Fewer than `rule.copies` holders are not an
+/// error if they are enough for an acknowledgement: the log continues, and re-replication adds a
+/// copy later.
 pub fn place(
     log: ChannelId,
     nodes: &[NodeRegistration],

@@ -7,7 +7,7 @@
 //!
 //! Entries that are lost for good, because operators gave up the disks that had them, are a gap.
 //! The reader reports it and continues after it. But a reader that has already read beyond the end
-//! that the log got then is told that nothing follows what it has.
+//! that the log was then given is told that nothing follows what it has.
 //!
 //! The reader works with the last metadata that it has seen. If the metadata store does not answer,
 //! it continues in its present segment.
@@ -138,7 +138,7 @@ pub enum ReaderAction {
     },
 }
 
-/// After this many answers in a row without new entries, the metadata is read again and another
+/// After this many consecutive answers without new entries, the metadata is read again and another
 /// copy is asked.
 const REFRESH_EVERY: u32 = 4;
 /// After this many pauses, each one becomes longer, up to [`PAUSE_FACTOR_MAX`] times the first.
@@ -169,11 +169,11 @@ pub struct Reader {
     /// The list of old segments, and the object that it was read from.
     list: Option<(ManifestRef, SegmentList)>,
     asked: Option<Duration>,
-    /// The log-node that was asked, and when its time to answer is over.
+    /// The log-node that was asked, and when its request times out.
     asked_node: Option<(Arc<str>, Duration)>,
     /// Which copy is read. Increases when one does not answer or lacks the entry.
     turn: usize,
-    /// Answers in a row without new entries.
+    /// Consecutive answers without new entries.
     empty_answers: u32,
     idle_until: Duration,
     given_up: BTreeSet<StorageId>,
@@ -435,7 +435,7 @@ impl Reader {
     }
 
     /// Whether this answers the outstanding request. Late answers to earlier requests are dropped.
-    /// Each answer leads to one more request, so a second one would add requests for ever.
+    /// Each answer leads to one more request, so a second one would add requests forever.
     fn is_awaited(&self, from: &Arc<str>, answer: &Answer) -> bool {
         let Some((asked, _)) = &self.asked_node else {
             return false;

@@ -5,7 +5,7 @@
 //! claim ──► seal ──► decide ──► repair ──► finish
 //! ```
 //!
-//! Any process may run it, any number of times, also at the same time as others. Nothing becomes
+//! Any process may run it, any number of times, even concurrently with others. Nothing becomes
 //! visible before the finish, which is one compare-and-set, and a higher epoch supersedes a lower
 //! one at every step. It never gives up after a timeout, but reports what it is waiting for.
 
@@ -108,7 +108,7 @@ pub enum RecoverAction {
     Broken(String),
 }
 
-/// How far a recovery is.
+/// The progress of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// The epoch is being claimed.

@@ -112,8 +112,8 @@ pub struct LocalWal {
     root: PathBuf,
     options: Options,
     channels: Mutex<HashMap<ChannelId, Arc<OnceCell<OpenChannel>>>>,
-    /// Prevents that a second process writes here. Blocking work holds the lock too, because it may
-    /// outlive its caller.
+    /// Prevents a second process from writing here. Blocking work holds the lock too, because it
+    /// may outlive its caller.
     lock: Option<Arc<DirLock>>,
 }
 

@@ -218,7 +218,7 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
             partition,
             rows,
             deletes,
-            // No server has ever written or heeded it: a delete concerns all of the shard.
+            // No server has ever written or honoured it: a delete concerns all of the shard.
             delete_partition: _,
         } = part;
         Ok(WritePart {

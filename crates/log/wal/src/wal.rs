@@ -58,8 +58,8 @@ pub trait Wal: Send + Sync {
     async fn trim(&self, channel: ChannelId, upto: Lsn) -> Result<(), WalError>;
 
     /// Resolves when the channel's writer counts as dead, and returns its epoch: a good moment to
-    /// take the channel over. This is only a hint: the writer may still live, and another process
-    /// may be faster. Never resolves if no other process can write the log.
+    /// take the channel over. This is only a hint: the writer may still be alive, and another
+    /// process may be faster. Never resolves if no other process can write the log.
     ///
     /// # Cancel safety
     /// Cancel safe. The next call reports the same writer again, after a pause.
@@ -82,8 +82,9 @@ pub trait WalWriter: Send + Sync {
     async fn ready(&self);
 
     /// Confirms that this is still the channel's writer. `Ok` means that it was at some moment
-    /// after the call began: no other writer's append had been acknowledged by then, so whoever has
-    /// applied all records of this writer is up to date. Concurrent calls share their cost.
+    /// after the call began: no other writer's append had been acknowledged by then, so a caller
+    /// that has applied all records of this writer is up to date. Concurrent calls share their
+    /// cost.
     ///
     /// # Errors
     /// [`AppendError::Fenced`] if there is a newer writer; [`AppendError::Unreachable`] if the
@@ -209,8 +210,8 @@ pub enum AppendError {
         /// Its size in bytes.
         bytes: usize,
     },
-    /// Too few log-nodes answer to tell whether this is still the writer. Nothing was written. Try
-    /// again later.
+    /// Too few log-nodes answer to tell whether this is still the writer. Nothing was written.
+    /// Retry later.
     #[error("too few log-nodes answer")]
     Unreachable,
     /// The log is closed.
@@ -295,7 +296,7 @@ pub enum WalError {
     /// The log is closed.
     #[error("the log is closed")]
     Closed,
-    /// The metadata store or the log-nodes do not answer. Try again later.
+    /// The metadata store or the log-nodes do not answer. Retry later.
     #[error("the log is unavailable: {problem}")]
     Unavailable {
         /// What does not answer.

@@ -126,7 +126,7 @@ impl Journal {
             None => disk.remove(&file.path)?,
         }
         // One file per sync: otherwise a crash could leave an index without its file, and that
-        // index could be taken for another file's.
+        // index could be mistaken for another file's.
         disk.sync_dir(dir)?;
         match disk.remove(&dir.join(file_index::name(file.header.file_seq))) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
@@ -140,7 +140,7 @@ impl Journal {
     }
 }
 
-/// Puts a file to use. It is no part of the journal until its name is durable.
+/// Puts a file to use. It is not part of the journal until its name is durable.
 pub(super) fn start_file(
     shared: &Shared,
     spares: &Spares,

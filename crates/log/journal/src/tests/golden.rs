@@ -1,4 +1,4 @@
-//! Sample files of format version 1. They are kept for ever: the same records must produce the same
+//! Sample files of format version 1. They are kept forever: the same records must produce the same
 //! bytes, and the bytes must stay readable.
 
 use std::{

@@ -24,7 +24,7 @@ struct Run {
     seen: Seen,
 }
 
-/// Counts events, to prove that the runs met the faults they are meant to meet.
+/// Counts events, to prove that the runs hit the faults they are meant to hit.
 #[derive(Default, Debug)]
 struct Seen {
     appended: u64,

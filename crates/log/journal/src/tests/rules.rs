@@ -631,7 +631,7 @@ fn a_fresh_disk_need_not_be_empty() {
     drop(opened(&disk));
 }
 
-/// A submission after the thread's panic must not wait for ever.
+/// A submission after the thread's panic must not wait forever.
 #[test]
 fn submissions_fail_after_the_thread_has_panicked() {
     let disk = SimDisk::new(1);

@@ -1,4 +1,4 @@
-//! A bucket that refuses conditional puts takes the log all the same.
+//! A bucket that refuses conditional puts still takes the log.
 
 use std::fmt;
 

@@ -41,7 +41,7 @@ pub(crate) async fn expect_all(wal: &dyn Wal, channel: ChannelId, expected: &[&s
 }
 
 /// If `ready` used another condition than the state machine that accepts appends, callers could be
-/// told to append and be refused for ever, in a busy loop.
+/// told to append and be refused forever, in a busy loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ready_means_that_the_next_append_is_accepted() {
     let cluster = Cluster::start(3).await;
@@ -50,7 +50,7 @@ async fn ready_means_that_the_next_append_is_accepted() {
     let mut under_way = Vec::new();
     for i in 0..100_u64 {
         with_timeout(writer.ready()).await;
-        // The window is no multiple of this size.
+        // The window is not a multiple of this size.
         let (lsn, done) = writer.append(Bytes::from(vec![7; 3_000]));
         assert_eq!(lsn, Lsn(i + 1));
         under_way.push(done);

@@ -380,7 +380,7 @@ async fn an_idle_log_gets_its_copies_back() {
 }
 
 /// A node whose disk failed must not stay registered as usable: other nodes would not take over its
-/// copies, and it would get new segments again and again.
+/// copies, and it would keep getting new segments.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_disk_failed_is_replaced() {
     for stored in [false, true] {

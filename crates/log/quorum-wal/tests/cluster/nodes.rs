@@ -181,7 +181,7 @@ impl Cluster {
         cluster
     }
 
-    /// Stops a node as if its process had ended.
+    /// Stops a node as if its process had exited.
     pub(crate) async fn stop(&mut self, i: usize) {
         if let Some(running) = self.nodes[i].running.take() {
             let Running {

@@ -1,5 +1,5 @@
-//! Which node carries out a maintenance task. There are no locks: if two nodes both think that it
-//! is their turn, the compare-and-set in the metadata decides.
+//! Which node runs a maintenance task. There are no locks: if two nodes both think that it is their
+//! turn, the compare-and-set in the metadata decides.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,8 +15,8 @@ pub struct TaskAssignment {
 }
 
 impl TaskAssignment {
-    /// The tasks that the node with this disk must carry out now. For every `patience` that a task
-    /// stays in the plan, the next node in line takes over.
+    /// The tasks that the node with this disk must run now. For every `patience` that a task stays
+    /// in the plan, the next node in line takes over.
     pub fn mine(
         &mut self,
         plan: Vec<SegmentTask>,
@@ -76,7 +76,7 @@ mod tests {
         };
         let seen: Vec<_> = [100, 119, 120, 139, 140, 160].map(&mut whose).into();
         assert_eq!(seen, [[0], [0], [1], [1], [2], [0]].map(Vec::from));
-        // Without anything to do for a while, the time starts again.
+        // Without anything to do for a while, the timer restarts.
         let empty = turns[0].mine(Vec::new(), disk(0), patience, Duration::ZERO);
         assert_eq!(empty, Vec::new());
         assert!(turns[0].since.is_empty());

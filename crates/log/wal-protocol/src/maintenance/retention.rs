@@ -89,7 +89,7 @@ pub fn droppable(
     through
 }
 
-/// Whether the objects of one upload of a segment are garbage for good. They are if the metadata
+/// Whether the objects of one upload of a segment are garbage permanently. They are if the metadata
 /// names another upload of the segment, or if the segment was trimmed. Neither can be undone, so an
 /// upload that is still running cannot be recorded any more. The objects must be listed before the
 /// metadata is read.

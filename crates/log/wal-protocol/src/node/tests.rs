@@ -176,7 +176,7 @@ fn only_records_that_no_journal_can_store_are_refused() {
     assert!(given.is_some(), "it continues");
 }
 
-/// The second promise is below the first. Recording it would end the node, for all logs.
+/// The second promise is below the first. Recording it would stop the node, for all logs.
 #[test]
 fn a_log_may_be_sealed_twice_in_one_request() {
     let mut node = node();

@@ -1,5 +1,5 @@
 //! Reads that wait until there is something to return, so that readers that follow a log need not
-//! ask again and again.
+//! poll.
 
 use std::collections::{BTreeMap, BTreeSet};
 

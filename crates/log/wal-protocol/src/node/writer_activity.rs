@@ -63,7 +63,8 @@ impl WriterActivity {
         }
     }
 
-    /// A connection ended. A writer that used it has ended too, or will come back over another one.
+    /// A connection ended. A writer that used it has exited too, or will come back over another
+    /// one.
     pub(super) fn mark_disconnected(&mut self, caller: Caller) {
         let all = (caller, ChannelId(0))..=(caller, ChannelId(u32::MAX));
         for (_, log) in self.callers.range(all) {

@@ -149,7 +149,7 @@ fn wait(reader: &mut Reader, now: &mut Duration, seconds: u32) -> Vec<ReaderActi
     did
 }
 
-/// Readers of a segment without a copy must not wait silently for ever.
+/// Readers of a segment without a copy must not wait silently forever.
 #[test]
 fn a_reader_reports_an_entry_that_stays_unreadable() {
     let (mut reader, mut now) = (reader(41), SECOND);

@@ -1,5 +1,5 @@
-//! The segment whose end a recovery determines: what its holders have answered, and how far its
-//! copies are.
+//! The segment whose end a recovery determines: what its holders have answered, and the progress of
+//! its copies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -9,7 +9,7 @@ use crate::copies::{CopyHolder, StorageId};
 /// The avoided disks. They still get heartbeats. A disk that was unavailable may be used again as
 /// soon as it answers, because a log with two copies stops when it loses another one. The same
 /// holds for a disk that was full and has free space again. A disk that answered all the time has
-/// to wait; otherwise a slow one would be added and dropped again and again.
+/// to wait; otherwise a slow one would be added and dropped repeatedly.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AvoidedDisks(BTreeMap<StorageId, AvoidedDisk>);
 
@@ -54,7 +54,7 @@ impl AvoidedDisks {
         was_unavailable
     }
 
-    /// Drops disks whose time is over.
+    /// Drops disks whose time has expired.
     pub(super) fn expire(&mut self, now: Duration) {
         self.0.retain(|_, one| one.until > now);
     }

@@ -61,8 +61,8 @@ pub struct Writer {
     pub(super) heartbeats: u64,
     pub(super) heartbeat_at: Duration,
     ticked_at: Duration,
-    /// An entry that a log-node refuses for good. It is not sent any more. Once all entries before
-    /// it are committed, the log is truncated before it.
+    /// An entry that a log-node refuses permanently. It is not sent any more. Once all entries
+    /// before it are committed, the log is truncated before it.
     pub(super) refused_entry: Option<Lsn>,
     /// Since when nothing can be committed because log-nodes lack free space.
     pub(super) full_since: Option<Duration>,

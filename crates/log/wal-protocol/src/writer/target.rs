@@ -81,13 +81,13 @@ impl HolderState {
         self.lost = true;
     }
 
-    /// Sends everything again that it has not acknowledged.
+    /// Resends everything that it has not acknowledged.
     pub(super) fn rewind(&mut self) {
         self.sent = self.durable;
         self.resent_after = None;
     }
 
-    /// Sends everything after `len` again, because something was lost there. Each later message in
+    /// Resends everything after `len`, because something was lost there. Each later message in
     /// flight reports the same gap, and only the first report counts.
     pub(super) fn resend_after_gap(&mut self, len: Lsn) {
         let from = self.durable.max(len);

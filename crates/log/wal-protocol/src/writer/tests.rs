@@ -118,8 +118,8 @@ fn fates(actions: &[WriterAction]) -> Vec<(u64, AppendOutcome)> {
     done.collect()
 }
 
-/// If such an entry were sent again and again, from one log-node to the next, each would give up
-/// its disk over it.
+/// If such an entry were resent repeatedly, from one log-node to the next, each would give up its
+/// disk over it.
 #[test]
 fn an_entry_that_log_nodes_refuse_for_good_is_answered_with_an_error() {
     let mut writer = writer();
@@ -360,7 +360,7 @@ fn a_gap_is_filled_once() {
     assert!(!appends(&actions).is_empty(), "this is a new gap");
 }
 
-/// The numbers of an epoch's segments are limited, and the process must not end when they run out.
+/// The numbers of an epoch's segments are limited, and the process must not exit when they run out.
 #[test]
 fn a_writer_that_runs_out_of_segment_numbers_steps_down() {
     let mut writer = writer();
@@ -443,8 +443,7 @@ fn a_log_node_that_was_unavailable_is_used_again_at_once() {
     // It is left out of the next segment, or of the rest of this one.
     check(1 << 20, 2, 3);
     check(1 << 30, 2, 3);
-    // A node that is only slow has to wait. Otherwise it would be added and dropped again and
-    // again.
+    // A node that is only slow has to wait. Otherwise it would be added and dropped repeatedly.
     check(1 << 20, 3, 2);
     check(1 << 30, 3, 2);
 }

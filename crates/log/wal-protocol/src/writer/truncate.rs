@@ -1,5 +1,5 @@
 //! Truncates entries that log-nodes do not accept: all uncommitted ones if there is no free space,
-//! or one that is refused for good and all after it.
+//! or one that is refused permanently and all after it.
 //!
 //! They may be on some disk already, where a recovery would find them. So the transaction of a roll
 //! seals the segment before them; then they are certainly not in the log. The next segment has the
@@ -41,8 +41,8 @@ impl Writer {
         }
     }
 
-    /// Truncates the log before an entry that a log-node refuses for good, once all entries before
-    /// it are committed.
+    /// Truncates the log before an entry that a log-node refuses permanently, once all entries
+    /// before it are committed.
     pub(super) fn truncate_refused(&mut self, now: Duration, actions: &mut Vec<WriterAction>) {
         let Some(refused_entry) = self.refused_entry else {
             return;

@@ -1,5 +1,5 @@
-//! A channel's log at work: a queue, a thread that writes batches, a thread that prepares files,
-//! and the state that readers need.
+//! A channel's log at run time: a queue, a thread that writes batches, a thread that prepares
+//! files, and the state that readers need.
 
 use std::{
     collections::VecDeque,
@@ -469,7 +469,7 @@ impl Channel {
                 SpareWork::Wanted => {
                     drop(work);
                     if let Err(e) = self.files.prepare_spare() {
-                        // Nothing is lost yet: the writer tries again when it needs the file.
+                        // Nothing is lost yet: the writer retries when it needs the file.
                         tracing::warn!(
                             error = %e,
                             "cannot prepare the next file of the log: the next write that needs it \

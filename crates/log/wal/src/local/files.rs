@@ -225,7 +225,7 @@ impl Files {
         self.disk.sync_dir(&self.dir).map_err(WriteError::Fatal)
     }
 
-    /// Whether the next file would have to be made when it is needed.
+    /// Whether the next file would have to be created when it is needed.
     pub(super) fn wants_spare(&self) -> bool {
         self.spares.count() == 0
     }

@@ -26,7 +26,7 @@ const CRC_AT: usize = BLOCK_LEN - 4;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FileHeader {
     pub(super) channel: ChannelId,
-    /// Created anew for each use of a file, so that bytes of an earlier use are not taken for new
+    /// Regenerated for each use of a file, so that bytes of an earlier use are not mistaken for new
     /// ones.
     pub(super) uuid: [u8; 16],
     pub(super) first: Lsn,
@@ -137,7 +137,7 @@ fn header_crc(seed: u32, offset: u64, header: &[u8; BATCH_HEADER_LEN]) -> u32 {
 }
 
 /// Encodes a record's length and checksum. The checksum covers epoch, LSN and file as well, so that
-/// a record of another place is not taken for this one.
+/// a record from another position is not mistaken for this one.
 pub(super) fn record_header(
     seed: u32,
     epoch: Epoch,

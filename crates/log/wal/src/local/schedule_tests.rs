@@ -38,7 +38,7 @@ struct Run {
     seen: Seen,
 }
 
-/// Counts events, to prove that the runs met the faults they are meant to meet.
+/// Counts events, to prove that the runs hit the faults they are meant to hit.
 #[derive(Default, Debug)]
 struct Seen {
     full: u64,
@@ -135,7 +135,7 @@ impl Run {
         let len = match self.rng.random_range(0..20) {
             0 => self.rng.random_range(60_000..150_000),
             1..5 => self.rng.random_range(0..20_000),
-            // Records of equal length, so that remains of one could be taken for another.
+            // Records of equal length, so that remains of one could be mistaken for another.
             5..10 => 9_000,
             _ => self.rng.random_range(0..600),
         };

@@ -537,7 +537,7 @@ fn a_torn_batch_with_nothing_behind_it_is_cut_off() {
 }
 
 /// After a crash, remains of a torn batch stay in the file. If a later batch begins with the same
-/// record and is torn as well, its header followed by the old remains must not be taken for an
+/// record and is torn as well, its header followed by the old remains must not be mistaken for an
 /// intact batch.
 #[test]
 fn remains_of_a_batch_that_was_cut_off_do_not_pass_as_a_later_one() {

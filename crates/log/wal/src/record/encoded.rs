@@ -1,4 +1,4 @@
-//! A record that is ready for the log, but for its timestamp.
+//! A record that is ready for the log, except for its timestamp.
 
 use bytes::Bytes;
 use holdfast_proto::persisted::record as pb;

@@ -9,7 +9,7 @@ use holdfast_proto::batch::{self, BatchError};
 
 /// Rows together with their encoding, an Arrow IPC stream of one batch.
 ///
-/// Whoever makes the rows encodes them. From then on they are sent and logged as these bytes.
+/// The producer of the rows encodes them. From then on they are sent and logged as these bytes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EncodedRows {
     batch: RecordBatch,
