@@ -9,14 +9,14 @@ use holdfast_types::{Code, Failure, backup::BackupJob};
 
 use crate::Executor;
 
-/// A job that fails for the moment goes on after pauses that grow up to this one.
+/// A job with a transient failure is retried with a backoff that grows up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Maximum consecutive transient failures without progress.
 const FAILURES_MAX: u32 = 20;
-/// Maximum consecutive processes that end while they run a job that makes no lasting progress.
+/// Maximum consecutive processes that exit while they run a job that makes no lasting progress.
 const STARTS_MAX: u32 = 3;
-/// How long the end of a process waits for the metadata store.
+/// How long an exiting process waits for the metadata store.
 const STOP_MAX: Duration = Duration::from_secs(2);
 /// Maximum length of the reason of a failure, in bytes. It may quote a file.
 const REASON_BYTES_MAX: usize = 4 << 10;
@@ -190,7 +190,7 @@ impl Claim {
         let state = match outcome {
             Ok(_) => JobState::Completed,
             Err(mut failure) => {
-                // Whoever has lost the job must not clean up after its successor.
+                // A process that has lost the job must not clean up after its successor.
                 let job = self.save_patiently(|_| {}).await?;
                 let message = &mut failure.message;
                 message.truncate(message.floor_char_boundary(REASON_BYTES_MAX));
@@ -218,7 +218,7 @@ impl Claim {
     }
 }
 
-/// Repeats a request while the metadata store is down.
+/// Retries a request while the metadata store is down.
 async fn patiently<T, F>(request: impl Fn() -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,
@@ -249,8 +249,8 @@ pub fn is_temporary(code: Code) -> bool {
     )
 }
 
-/// What the log may say of a failure. The reason why a file is refused quotes its rows, and so may the
-/// complaint of a model server. Those are for whoever may ask for the state of the job.
+/// What the log may say of a failure. The reason why a file is refused quotes its rows, and so may
+/// the error text of a model server. Those are only for users who may read the state of the job.
 #[must_use]
 pub fn logged(failure: &Failure) -> &str {
     match is_temporary(failure.code) || [Code::Internal, Code::Corrupt].contains(&failure.code) {

@@ -15,9 +15,9 @@ use tokio::task::JoinSet;
 
 use crate::claim::{Claim, PAUSE_MIN};
 
-/// Jobs of one kind that run at the same time. The others wait.
+/// Maximum concurrent jobs of one kind. The others wait.
 const RUNNING_MAX: usize = 4;
-/// Jobs of one kind that are listed after their end.
+/// Maximum finished jobs of one kind that are listed.
 const ENDED_MAX: usize = 1_000;
 /// How often to look for jobs that can be forgotten.
 const LOOK_PERIOD: Duration = Duration::from_secs(60);
@@ -28,12 +28,12 @@ pub trait Executor: Send + Sync {
     /// Whether it does this work.
     fn executes(&self, work: &Work) -> bool;
 
-    /// Whether the work needs a model server. While that is down, others of its kind go on.
+    /// Whether the work needs a model server. While that is down, others of its kind continue.
     fn needs_model(&self, _: &Work) -> bool {
         false
     }
 
-    /// How long a job is listed after its end.
+    /// How long a finished job stays listed.
     fn keep(&self) -> Duration {
         Duration::from_secs(24 * 3_600)
     }
@@ -44,14 +44,14 @@ pub trait Executor: Send + Sync {
     /// The job fails with any.
     ///
     /// # Cancel safety
-    /// It is dropped when the job is cancelled or the process ends.
+    /// It is dropped when the job is cancelled or the process exits.
     async fn execute(&self, claim: &Claim) -> Result<Option<BackupJob>, Failure>;
 
     /// Cleans up after a job that has failed or is cancelled. Returns the reason for its record.
     async fn give_up(&self, job: &Job, failure: &Failure) -> String;
 }
 
-/// Runs jobs until `shutdown`. Those that run then go on in the next process that calls this.
+/// Runs jobs until `shutdown`. Those still running then resume in the next process that calls this.
 pub async fn run(
     catalog: Arc<Catalog>,
     clock: Arc<dyn Clock>,
@@ -80,7 +80,7 @@ pub async fn run(
     runner.count(&BTreeMap::new());
 }
 
-/// Something that only so many jobs may have or be at the same time.
+/// A concurrency limit that a job counts against.
 type Limit = (&'static str, usize);
 
 struct Runner {
@@ -145,7 +145,7 @@ impl Runner {
                 .needs_model(&job.work)
                 .then_some(("model", RUNNING_MAX - 1)),
         );
-        // If processes have ended again and again, the job that ends them is found by itself.
+        // Jobs whose processes died repeatedly run one at a time, which isolates the culprit.
         limits.extend((job.starts > 1).then_some(("suspect", 1)));
         let is_reached = |limit: &Limit| {
             let running = self.running.values();

@@ -17,7 +17,7 @@ pub const COORDINATOR: &str = "coordinator/active";
 pub struct ActiveCoordinator {
     /// Its name as a member.
     pub node: Arc<str>,
-    /// Its incarnation as a member: tells one start of the process from the next.
+    /// Its incarnation as a member: distinguishes one start of the process from the next.
     pub incarnation: u64,
 }
 

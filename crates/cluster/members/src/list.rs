@@ -25,7 +25,7 @@ impl Members {
         Ok(Self(follow(store, PREFIX, parse, shutdown).await?))
     }
 
-    /// Reads the list once. It is in order of names.
+    /// Reads the list once. It is sorted by name.
     ///
     /// # Errors
     /// The store is unreachable.
@@ -39,7 +39,7 @@ impl Members {
         Self(list)
     }
 
-    /// All members, in order of names.
+    /// All members, sorted by name.
     #[must_use]
     pub fn now(&self) -> Arc<[Member]> {
         Arc::clone(&self.0.borrow())

@@ -14,7 +14,7 @@ pub(crate) const PREFIX: &str = keys::MEMBERS;
 pub enum MemberRole {
     /// Serves the public API.
     Proxy,
-    /// Carries out definitions, and schedules background jobs.
+    /// Executes DDL, and schedules background jobs.
     Coordinator,
     /// Owns channels.
     StreamNode,
@@ -29,7 +29,7 @@ pub enum MemberRole {
 pub struct Member {
     /// Its name: unique in the cluster, and the same at every start.
     pub node: Arc<str>,
-    /// Tells one start of the process from the next.
+    /// Distinguishes one start of the process from the next.
     pub incarnation: u64,
     /// Failure domain: the rack, room or provider's zone that the process runs in.
     pub zone: Arc<str>,
@@ -43,8 +43,8 @@ pub struct Member {
     pub http_address: Arc<str>,
     /// Its share of the work, relative to that of other members with the same role; above 0.
     pub weight: f64,
-    /// Whether it is about to stop: it is given nothing new, and other members take over what it
-    /// has.
+    /// Whether it is about to stop: it gets no new work, and other members take over its existing
+    /// work.
     pub leaving: bool,
     /// Version of the server program.
     pub version: Arc<str>,

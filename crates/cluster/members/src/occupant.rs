@@ -13,7 +13,7 @@ use tokio::{
 
 use crate::{Member, NameError, wait_for_free_name};
 
-/// Timeout for a connection: for making it, and for its arrival at our own listener.
+/// Timeout for a connection: for establishing it, and for its arrival at our own listener.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The entry of a dead process may outlast its session by this time.
 const ENTRY_GRACE: Duration = Duration::from_secs(3);
@@ -72,7 +72,7 @@ pub async fn take_name(
     listener: &TcpListener,
 ) -> Result<Option<u64>, NameError> {
     let has_ended = async |other: &Member| {
-        // If this process has the address now, the previous one has ended.
+        // If this process has the address now, the previous one has exited.
         let occupant = who_listens(&other.address, listener).await;
         matches!(occupant, Occupant::Nobody | Occupant::ThisProcess)
     };

@@ -1,4 +1,4 @@
-//! What an operator set at run time. An override stays until the operator removes it, also when
+//! What an operator set at run time. An override stays until the operator removes it, even when
 //! nodes restart.
 
 use std::{
@@ -20,8 +20,8 @@ const DRAIN: &str = "wish/drain/";
 /// Chosen owners of channels.
 const OWNER: &str = "wish/owner/";
 
-/// Key of the override that drains a node: it is given nothing new, and what it has moves to other
-/// nodes. The value is empty.
+/// Key of the override that drains a node: it gets no new work, and its existing work moves to
+/// other nodes. The value is empty.
 #[must_use]
 pub fn drain_key(node: &str) -> String {
     format!("{DRAIN}{node}")
@@ -36,7 +36,7 @@ pub fn owner_key(channel: ChannelId) -> String {
 /// All operator overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OperatorOverrides {
-    /// Nodes that are given nothing new, and whose work moves elsewhere.
+    /// Nodes that get no new work, and whose work moves elsewhere.
     pub drained: BTreeSet<Arc<str>>,
     /// The node that is to own a channel, whenever it is available.
     pub owners: BTreeMap<ChannelId, Arc<str>>,

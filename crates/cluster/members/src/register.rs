@@ -164,7 +164,7 @@ impl<S: Sessions + 'static> RegistrationTask<S> {
     }
 
     /// Writes the latest version of the entry, and retries until that succeeds. Opens a new session
-    /// if the last one has ended.
+    /// if the last one has expired.
     async fn register(&mut self, mut ended: bool, session: &mut Box<dyn Session>) {
         loop {
             if ended {

@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 
 use crate::retry::{Retries, RetryTimeout};
 
-/// A coordinator that is there and fails a call again after this time lacks something that it needs.
-/// No take-over helps then, and the client should learn the cause before it gives up.
+/// A coordinator that is reachable and fails a call again after this time lacks something that it
+/// needs. No take-over helps then, and the client should learn the cause before it gives up.
 const REFUSED_FOR_MAX: Duration = Duration::from_secs(2);
-/// Time for a coordinator to show that it is there.
+/// Time for a coordinator to show that it is reachable.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 /// The coordinator of this process, while it is the active one. Otherwise every call fails with
@@ -102,7 +102,8 @@ where
     async fn handle(&self, request: C::Request) -> Result<C::Answer, Failure> {
         let mut retries = Retries::new(self.retry_timeout);
         let (mut members, mut active) = (self.members.clone(), self.active.clone());
-        // The coordinator that failed the last try although it was there, and when its first try began.
+        // The coordinator that failed the last attempt although it was reachable, and when its
+        // first attempt began.
         let mut refusing = None;
         loop {
             members.mark_seen();

@@ -16,7 +16,7 @@ use holdfast_types::{Code, Failure};
 
 use crate::LocalCoordinator;
 
-/// Time before a failed request to etcd is repeated.
+/// Time before a failed request to etcd is retried.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
 /// Time between two checks of whether the active coordinator answers.
 const CHECK_EVERY: Duration = Duration::from_millis(150);
@@ -201,7 +201,7 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
         }
     }
 
-    /// Whether it answers. `None` if that process has certainly ended.
+    /// Whether it answers. `None` if that process has certainly exited.
     async fn is_alive(&self, active: &ActiveCoordinator) -> Option<bool> {
         let Some(member) = self.members.named(&active.node) else {
             return Some(false);

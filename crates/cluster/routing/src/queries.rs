@@ -49,9 +49,9 @@ mod node_states;
 
 /// Pause between two polls of what nodes serve.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// How long a node may take to say what it serves, or to take note of a load.
+/// How long a node may take to say what it serves, or to acknowledge a load.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Once one node has said which versions it serves, how long the others are waited for.
+/// Once one node has said which versions it serves, how long to wait for the others.
 const OTHERS_WAIT_MAX: Duration = Duration::from_millis(50);
 /// Nodes are no longer polled about a collection that was not read for this long.
 const POLL_AFTER_READ_MAX: Duration = Duration::from_secs(60);
@@ -150,8 +150,7 @@ impl RouterState {
             let names: HashSet<&Arc<str>> = nodes.iter().map(|node| &node.node).collect();
             self.health.lock().retain(|node, _| names.contains(node));
             let polls = nodes.iter().map(|node| async {
-                // One collection after the other, so that a node that does not answer delays only
-                // itself.
+                // One collection at a time, so that a node that does not answer delays only itself.
                 for collection in &read {
                     let polled = timeout(NODE_TIMEOUT, self.poll_node(*collection, node)).await;
                     // A node that can't serve one collection can still report on the next.
@@ -560,7 +559,7 @@ fn node_timed_out(node: &Member) -> Failure {
     )
 }
 
-/// The failure that says most. A damaged file says more than an unavailable node, and that says
+/// The most informative failure. A damaged file says more than an unavailable node, and that says
 /// more than a node that has not heard of the collection.
 fn most_telling(failures: Vec<Failure>) -> Failure {
     let rank = |failure: &Failure| match failure.code {

@@ -6,9 +6,9 @@ use holdfast_types::{Code, Failure};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// First pause between two tries.
+/// Initial backoff between two attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-/// Longest pause between two tries.
+/// Maximum backoff between two attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// A call that has failed for this long is logged: its client may give up before it gets an answer.
@@ -35,7 +35,7 @@ pub(crate) struct Retries {
     is_logged: bool,
     deadline: Instant,
     pause: Duration,
-    /// Whether an earlier try may have had an effect.
+    /// Whether an earlier attempt may have had an effect.
     unknown: bool,
 }
 
@@ -51,10 +51,10 @@ impl Retries {
         }
     }
 
-    /// Waits until the next try is due, or until `change` completes.
+    /// Waits until the next attempt is due, or until `change` completes.
     ///
     /// # Errors
-    /// The last failure, when the time is up; as `OutcomeUnknown` if any try may have had an
+    /// The last failure, when the time is up; as `OutcomeUnknown` if any attempt may have had an
     /// effect.
     pub(crate) async fn wait(
         &mut self,

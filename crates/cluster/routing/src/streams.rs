@@ -36,7 +36,7 @@ use holdfast_types::{ChannelId, Code, CollectionId, Failure, PartitionId, Timest
 use crate::retry::{Retries, RetryTimeout};
 
 /// How long a former owner may still take to answer earlier calls: it decides the writes that are
-/// under way.
+/// in flight.
 const FORMER_OWNER_MAX: Duration = Duration::from_millis(100);
 
 /// All stream-nodes, behind the interface of one.
@@ -93,7 +93,7 @@ impl StreamRouter {
         Ok(member.address)
     }
 
-    /// Returns once one of the channels has another owner than the node at this address, and that
+    /// Returns once one of the channels has an owner other than the node at this address, and that
     /// node has had time to answer earlier calls.
     async fn taken_over(&self, channels: &[ChannelId], address: &str) {
         let (mut members, mut owners) = (self.members.clone(), self.owners.clone());

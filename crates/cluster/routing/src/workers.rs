@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 pub struct WorkerRouter {
     members: Members,
     clients: Arc<dyn NodeClients>,
-    /// Jobs under way by the name of their node: one `Weak` per job.
+    /// Jobs in progress by the name of their node: one `Weak` per job.
     running: Mutex<HashMap<Arc<str>, Vec<Weak<()>>>>,
 }
 

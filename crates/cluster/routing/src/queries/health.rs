@@ -122,7 +122,7 @@ impl HedgeBudget {
         self.0 = (self.0 + Self::EARNED).min(Self::SAVED_MAX);
     }
 
-    /// Whether a request may be sent twice. If so, it is paid for.
+    /// Whether a request may be sent twice. If so, it is deducted from the budget.
     pub(crate) fn spend(&mut self) -> bool {
         let enough = self.0 >= 1.0;
         if enough {
