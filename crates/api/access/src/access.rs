@@ -1,7 +1,7 @@
-//! The directory as it follows the store, and changes to it.
+//! The directory, kept in sync with the store, and changes to it.
 //!
-//! Any process may change it: each change is one transaction that fails if another process was
-//! faster, and is then tried again. It returns once this process has it in its own directory.
+//! Any process may change it: each change is one transaction that fails if another process got
+//! there first, and is then retried. It returns once this process has it in its own directory.
 //!
 //! | module   | what it changes                                                  |
 //! |----------|------------------------------------------------------------------|
@@ -81,7 +81,7 @@ impl Access {
     }
 
     /// Prepares the first start with authentication: gives `root` this password unless it has one,
-    /// and makes the secret of operators. Returns whether `root` got the password.
+    /// and creates the operator secret. Returns whether `root` got the password.
     ///
     /// # Errors
     /// Any error of the store.
@@ -102,8 +102,8 @@ impl Access {
         Ok(is_set)
     }
 
-    /// Whether clients have ever had to log in for these data: here, or at the server that they were
-    /// restored from. The secret of operators exists from then on.
+    /// Whether clients have ever had to log in for this data: here, or at the server that it was
+    /// restored from. The operator secret exists from then on.
     #[must_use]
     pub fn had_logins(&self) -> bool {
         self.directory().operator_secret().is_some()
@@ -139,7 +139,7 @@ impl Access {
         Ok(if self.commit(txn).await? { count } else { 0 })
     }
 
-    /// Changes the value of this name as `f` says, which gets the stored one.
+    /// Updates the value of this name by applying `f` to the stored one.
     async fn change<T: Stored + Send + Sync>(
         &self,
         name: &str,

@@ -21,7 +21,7 @@ pub(crate) trait Stored: Sized {
     type Wire: Message + Default;
     fn name(&self) -> &str;
     fn to_wire(&self) -> Self::Wire;
-    /// `None` if a field can't be understood.
+    /// `None` if a field can't be decoded.
     fn from_wire(wire: Self::Wire) -> Result<Self, String>;
 
     fn key(name: &str) -> String {
@@ -29,7 +29,7 @@ pub(crate) trait Stored: Sized {
     }
 }
 
-/// The error that the value stored at `key` can't be understood.
+/// The error for a value at `key` that can't be decoded.
 pub(crate) fn damaged(key: &str, problem: impl Into<String>) -> MetaError {
     MetaError::Damaged {
         what: key.to_owned(),
@@ -56,7 +56,7 @@ pub(crate) fn decode<T: Stored>(key: &str, value: &Bytes) -> Result<T, MetaError
     }
 }
 
-/// Wraps the secret of operators.
+/// Wraps the operator secret.
 pub(crate) fn encode_secret(secret: [u8; 32]) -> Bytes {
     let wire = pb::OperatorSecret {
         secret: secret.to_vec().into(),
@@ -64,7 +64,7 @@ pub(crate) fn encode_secret(secret: [u8; 32]) -> Bytes {
     envelope::seal(OPERATORS, &wire.encode_to_vec())
 }
 
-/// The secret of operators.
+/// The operator secret.
 pub(crate) fn decode_secret(value: &Bytes) -> Result<[u8; 32], MetaError> {
     let wire = pb::OperatorSecret::decode(envelope::open(OPERATORS, value)?)
         .map_err(|_| damaged(OPERATORS, "not a valid message"))?;
@@ -73,7 +73,7 @@ pub(crate) fn decode_secret(value: &Bytes) -> Result<[u8; 32], MetaError> {
 }
 
 impl Export {
-    /// The bytes that a backup has.
+    /// The bytes stored in a backup.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let Self {
@@ -358,7 +358,7 @@ mod tests {
         assert_eq!(decode_secret(&encode_secret([9; 32])).unwrap(), [9; 32]);
     }
 
-    /// The first version of these bytes must be read for ever.
+    /// The first version of these bytes must stay readable forever.
     #[test]
     fn the_bytes_of_the_first_version_stay_the_same() {
         let hex = |bytes: &Bytes| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();

@@ -1,4 +1,4 @@
-//! What a client sends to say who it is: the `authorization` of a call.
+//! What a client sends to identify itself: the `authorization` of a call.
 //!
 //! Milvus clients send base64 of `user:password`, or of a token alone. A token without base64 works
 //! too, and so do the schemes of HTTP, `Basic` and `Bearer`.
@@ -14,7 +14,7 @@ use holdfast_runtime::Secret;
 /// never mistaken for something encoded.
 pub const KEY_PREFIX: &str = "hf_";
 
-/// Longest `authorization` that is looked at, in bytes.
+/// Longest `authorization` that is examined, in bytes.
 const BYTES_MAX: usize = 4_096;
 
 /// Base64 with or without padding.
@@ -23,7 +23,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// What a client says about itself. Nothing of it is verified.
+/// The identity that a client claims. None of it is verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credentials {
     /// Name and password of a user.
@@ -38,7 +38,7 @@ pub enum Credentials {
 }
 
 impl Credentials {
-    /// Reads an `authorization`. `None` if it can't be anybody's.
+    /// Parses an `authorization`. `None` if it is malformed.
     #[must_use]
     pub fn parse(authorization: &str) -> Option<Self> {
         if authorization.len() > BYTES_MAX {

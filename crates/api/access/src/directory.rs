@@ -1,8 +1,8 @@
-//! All users, roles and groups at one moment, and the decision who may do what.
+//! A snapshot of all users, roles and groups, and the authorization decisions based on it.
 //!
-//! A privilege holds for the places that its grant names. Whoever has any privilege in a collection
-//! may also know that it exists, and see its schema and indexes: clients need them for every read
-//! and write. For everybody else it is as if the collection did not exist.
+//! A privilege applies to the scopes that its grant names. A user with any privilege on a
+//! collection may also know that it exists, and see its schema and indexes: clients need them for
+//! every read and write. For everybody else it is as if the collection did not exist.
 
 mod rights;
 
@@ -42,7 +42,7 @@ pub enum Place<'a> {
     User(&'a str),
 }
 
-/// A user with everything that follows from its roles.
+/// A user with the privileges of all its roles.
 #[derive(Debug)]
 pub struct Account {
     /// The user.
@@ -58,7 +58,7 @@ impl Account {
         self.is_admin
     }
 
-    /// Whether it may do this there.
+    /// Whether it has this privilege in this scope.
     #[must_use]
     pub fn allows(&self, privilege: Privilege, place: Place<'_>) -> bool {
         use Privilege::{
@@ -158,7 +158,8 @@ impl Directory {
         self.groups.values()
     }
 
-    /// The level of a group's privileges; `None` for an empty group, and for what is no group.
+    /// The level of a group's privileges; `None` for an empty group, and for a name that is not a
+    /// group.
     #[must_use]
     pub fn group_level(&self, name: &str) -> Option<Level> {
         let privileges: PrivilegeSet = rights::group(name, &self.groups);

@@ -1,7 +1,7 @@
-//! Verifies credentials, and slows down whoever sends many wrong ones.
+//! Verifies credentials, and throttles clients that send many wrong ones.
 //!
-//! To verify a password takes tens of milliseconds. So the last right one of each user is
-//! remembered, as a keyed hash, until the user changes; every further call costs microseconds.
+//! Verifying a password takes tens of milliseconds. So the last correct one of each user is cached,
+//! as a keyed hash, until the user changes; every further call costs microseconds.
 
 mod refusals;
 mod throttle;
@@ -21,10 +21,10 @@ use crate::{
 use refusals::RefusalLog;
 use throttle::LoginThrottle;
 
-/// Passwords that are verified at the same time, each with 19 MiB of memory.
+/// Maximum concurrent password verifications, each with 19 MiB of memory.
 const VERIFIED_AT_ONCE: usize = 2;
 
-/// Somebody whose credentials were verified.
+/// A caller whose credentials were verified.
 #[derive(Clone, Debug)]
 pub enum Principal {
     /// Nobody has to log in, and everybody may do everything.
@@ -49,7 +49,7 @@ impl Principal {
         }
     }
 
-    /// Whether it may do this there.
+    /// Whether it has this privilege in this scope.
     #[must_use]
     pub fn allows(&self, privilege: Privilege, place: Place<'_>) -> bool {
         self.account().is_none_or(|a| a.allows(privilege, place))
@@ -69,7 +69,7 @@ impl Principal {
     }
 }
 
-/// Why somebody was not let in. The texts are those of Milvus, and do not tell whether the user
+/// Why a login was refused. The messages are those of Milvus, and do not reveal whether the user
 /// exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
@@ -92,7 +92,7 @@ pub enum Refused {
     Stopping,
 }
 
-/// A password that was right.
+/// A password that was verified.
 struct Verified {
     /// Keyed hash of the password.
     digest: blake3::Hash,
@@ -106,7 +106,7 @@ pub struct Gate {
     requires_login: bool,
     clock: Arc<dyn Clock>,
     pool: Arc<CpuPool>,
-    /// Chosen at random, so that the remembered hashes are of no use elsewhere.
+    /// Chosen at random, so that the cached hashes are useless elsewhere.
     key: [u8; 32],
     /// By name of the user. It has no entries of users who never existed.
     verified: Mutex<HashMap<String, Verified>>,
@@ -127,8 +127,8 @@ pub enum OpenError {
 }
 
 impl Gate {
-    /// Reads users and roles from the store, and follows them. Passwords are verified by a thread
-    /// of its own, so that wrong ones never delay searches.
+    /// Reads users and roles from the store, and follows them. Passwords are verified on a
+    /// dedicated thread, so that wrong ones never delay searches.
     ///
     /// # Errors
     /// The store is unreachable, or no thread can be started.
@@ -206,10 +206,10 @@ impl Gate {
             .map_err(|_| Failure::internal("a password was not hashed: the process is stopping"))?
     }
 
-    /// Finds out who sends a call, by its `authorization` and the address that it comes from.
+    /// Authenticates a call by its `authorization` and its source address.
     ///
     /// # Errors
-    /// Whoever it is may not come in.
+    /// The caller is refused.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -258,7 +258,7 @@ impl Gate {
     #[must_use]
     pub fn is_operator(&self, authorization: &str) -> bool {
         let secret = self.access.directory().operator_secret();
-        // `ctl` goes by the clock of its machine, which is often this one.
+        // `ctl` uses the clock of its machine, which is often this one.
         let mut times = [self.clock.unix_ms(), self.clock.machine_ms()].into_iter();
         secret.is_some_and(|secret| times.any(|now| operator::verify(secret, authorization, now)))
     }
@@ -309,8 +309,8 @@ impl Gate {
         let account = self.access.directory().account(user).cloned();
         let hash = account.as_ref().map(|a| a.user.password_hash.clone());
         let (compared, clock) = (hash.clone(), Arc::clone(&self.clock));
-        // A job that has started runs to its end even if the client disconnects. So the job itself
-        // holds the turn and notes a wrong password, or disconnecting would avoid both.
+        // A job that has started runs to completion even if the client disconnects. So the job
+        // itself holds the turn and records a wrong password, or disconnecting would avoid both.
         let verify = move || {
             let _verifying = verifying;
             let is_right = password::verify(password.reveal(), compared.as_deref());
@@ -319,7 +319,7 @@ impl Gate {
             }
             (is_right, turn)
         };
-        // The turn ends once a right password is remembered.
+        // The turn ends once a correct password is cached.
         let (is_right, _turn) = self.pool.run(verify).await.map_err(|_| Refused::Stopping)?;
         let (Some(account), Some(password_hash), true) = (account, hash, is_right) else {
             return Err(Refused::WrongPassword);

@@ -9,16 +9,16 @@ pub const ADMIN: &str = "admin";
 /// The role that every user has.
 pub const PUBLIC: &str = "public";
 
-/// Distinguishes a role from an earlier one of the same name, so that nobody inherits what a dropped
-/// role was given to.
+/// Distinguishes a role from an earlier one of the same name, so that nobody gets the new role
+/// because they had the dropped one.
 pub type RoleId = u64;
 
-/// Somebody who can log in.
+/// An account that can log in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
     /// The name.
     pub name: String,
-    /// The password as [`crate::password::hash`] returned it. Empty: no password is right.
+    /// The password as [`crate::password::hash`] returned it. Empty: no password matches.
     pub password_hash: String,
     /// The roles by name. One that was dropped since has no effect.
     pub roles: BTreeMap<String, RoleId>,
@@ -31,7 +31,7 @@ pub struct User {
 /// A key that logs in as its user until it expires. Only its hash is kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiKey {
-    /// Names the key, and says nothing about it.
+    /// Identifies the key without revealing it.
     pub id: String,
     /// BLAKE3 of the key.
     pub hash: [u8; 32],
@@ -87,7 +87,7 @@ impl ObjectType {
     }
 }
 
-/// A privilege, or a group of them, and where it holds. `*` stands for any name.
+/// A privilege, or a group of them, and where it applies. `*` stands for any name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// Name of a privilege or a group.
@@ -103,7 +103,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Whether both allow the same, whoever granted it.
+    /// Whether both allow the same, regardless of the grantor.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         let Self {

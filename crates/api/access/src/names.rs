@@ -65,7 +65,7 @@ pub fn check_name(what: &str, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a password that is too short or too long. Never repeats it.
+/// Refuses a password that is too short or too long. Never echoes it.
 ///
 /// # Errors
 /// `InvalidArgument`.

@@ -1,5 +1,6 @@
-//! Tokens for operators. Whoever can read the metadata store may see the status of every process, so
-//! `holdfast ctl` needs no password: it proves that it knows a secret that is stored there.
+//! Tokens for operators. Anyone who can read the metadata store may see the status of every
+//! process, so `holdfast ctl` needs no password: it proves that it knows a secret that is stored
+//! there.
 
 use holdfast_meta::{MetaError, MetaStore};
 
@@ -30,7 +31,7 @@ fn token_until(secret: [u8; 32], until: u64) -> String {
     format!("Bearer {PREFIX}{until}_{}", proof.to_hex())
 }
 
-/// Whether a token was made with this secret, and is still valid.
+/// Whether a token was created with this secret, and is still valid.
 pub(crate) fn verify(secret: [u8; 32], authorization: &str, now_ms: u64) -> bool {
     let parts = authorization
         .strip_prefix("Bearer ")

@@ -7,8 +7,8 @@ use argon2::{
 };
 use holdfast_types::Failure;
 
-/// The hash of no password. It is compared with when a user does not exist, so that this takes as
-/// long as a wrong password.
+/// A dummy hash that matches no password. It is checked when a user does not exist, so that this
+/// takes as long as a wrong password.
 const NOBODY: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5aGFzdGhpcw$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
@@ -23,8 +23,8 @@ pub fn hash(password: &str) -> Result<String, Failure> {
     Ok(hash.map_err(failed)?.to_string())
 }
 
-/// Whether the password is the one that was hashed. `None`, and a text that is no hash, are never
-/// right, and take as long as a wrong password.
+/// Whether the password is the one that was hashed. `None`, and text that is not a hash, never
+/// match, and take as long as a wrong password.
 #[must_use]
 pub fn verify(password: &str, hash: Option<&str>) -> bool {
     let parsed = hash.and_then(|hash| PasswordHash::new(hash).ok());
@@ -37,8 +37,8 @@ pub fn verify(password: &str, hash: Option<&str>) -> bool {
     is_known && is_right
 }
 
-/// Whether this is a hash that [`verify`] can compare with, and costs no more than one of
-/// [`hash`] by much.
+/// Whether this is a hash that [`verify`] can compare with, and costs not much more than one from
+/// [`hash`].
 #[must_use]
 pub fn is_hash(text: &str) -> bool {
     const COST_MAX: u64 = 4 * 19_456 * 2;

@@ -120,7 +120,7 @@ impl Privilege {
         }
     }
 
-    /// What somebody may do as well who has this privilege.
+    /// The privileges that this one implies.
     fn implied(self) -> &'static [Self] {
         match self {
             Self::Load => &[Self::GetLoadState, Self::GetLoadingProgress],

@@ -1,4 +1,4 @@
-//! Divides the texts of a request among calls, and makes these until each text has its answer.
+//! Divides the texts of a request among calls, and sends them until every text has a result.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::retry::{Attempts, Patience, Refusal};
 /// takes 300,000 in a call.
 const BYTES_MAX: usize = 256 << 10;
 
-/// The numbers of the texts of each call, from the number and the size of each text.
+/// The indexes of the texts of each call, given the index and the size of each text.
 pub(crate) fn divide(
     texts: impl Iterator<Item = (usize, usize)>,
     texts_max: usize,
@@ -41,11 +41,12 @@ struct Progress<'a, T> {
     failure: Option<Failure>,
 }
 
-/// Makes `calls_max` calls at a time. `call` returns an answer for each text that it is given, which is
-/// put at the number of the text.
+/// Makes `calls_max` calls at a time. `call` returns an answer for each text that it is given,
+/// which is stored at the text's index.
 ///
 /// # Errors
-/// The first failure. Calls that are under way then are awaited, and their answers kept: they are paid for.
+/// The first failure. Calls that are in flight at that point are awaited, and their answers kept:
+/// they are paid for.
 pub(crate) async fn answer_all<T, F>(
     batches: VecDeque<Vec<usize>>,
     calls_max: usize,
@@ -78,7 +79,7 @@ where
     progress.into_inner().failure.map_or(Ok(()), Err)
 }
 
-/// Calls for a batch until it is answered. What is divided off waits with the other batches.
+/// Retries a batch until it is answered. A part that is split off is queued with the other batches.
 async fn answer<T, F>(
     mut batch: Vec<usize>,
     patience: Patience,

@@ -26,13 +26,13 @@ pub(crate) enum Protocol {
         user: Option<String>,
     },
     Tei {
-        /// Stands before each text that is stored.
+        /// Prepended to each text that is stored.
         stored_prompt: String,
-        /// Stands before each text that is searched for.
+        /// Prepended to each text that is searched for.
         query_prompt: String,
-        /// Whether texts that are too long for the model are cut.
+        /// Whether texts that are too long for the model are truncated.
         truncate: bool,
-        /// The end at which they are cut.
+        /// The end at which they are truncated.
         direction: Option<String>,
     },
 }
@@ -50,7 +50,7 @@ pub enum Purpose {
 const BATCH_MAX: usize = 1_024;
 /// Maximum length of a prompt, which is sent with every text.
 const PROMPT_BYTES_MAX: usize = 4_096;
-/// Parameters by which Milvus is told which of its keys to use.
+/// Parameters that tell Milvus which of its keys to use.
 const KEYS: [&str; 3] = ["credential", "api_key", "integration_id"];
 
 impl EmbeddingModel {
@@ -121,19 +121,20 @@ impl EmbeddingModel {
         })
     }
 
-    /// Maximum memory that the calls for this many texts take beside the texts: for prompts and answers.
+    /// Maximum memory that the calls for this many texts take besides the texts: for prompts and
+    /// answers.
     #[must_use]
     pub fn call_bytes(&self, texts: usize) -> u64 {
         /// A number as text, with a comma, and the same as f32.
         const NUMBER: usize = 24 + 4;
-        /// A prompt stands before a text, and in the JSON of the request.
+        /// A prompt is prepended to a text, and appears again in the JSON of the request.
         const COPIES: usize = 2;
         let prompt = self.prompt_bytes();
         let at_once = texts.min(self.batch_max * CALLS_MAX);
         (at_once as u64).saturating_mul((self.dim * NUMBER + prompt * COPIES) as u64)
     }
 
-    /// Maximum length of what stands before each text.
+    /// Maximum length of the prefix of each text.
     pub(crate) fn prompt_bytes(&self) -> usize {
         match &self.protocol {
             Protocol::OpenAi { .. } => 0,
@@ -146,7 +147,7 @@ impl EmbeddingModel {
     }
 }
 
-/// Calls for one request that run at the same time.
+/// Concurrent calls per request.
 pub(crate) const CALLS_MAX: usize = 4;
 
 /// Reads `dim`: 0 leaves it to the model.

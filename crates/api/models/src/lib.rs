@@ -1,5 +1,5 @@
-//! Calls model servers over HTTP: they turn texts into vectors, and tell how relevant texts are for a
-//! query.
+//! Calls model servers over HTTP: they turn texts into vectors, and score the relevance of texts to
+//! a query.
 //!
 //! Only the addresses in the settings are called: redirects are not followed, proxies of the
 //! environment are not used, and nothing that a client sends can change an address. Keys come from the

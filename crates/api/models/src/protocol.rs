@@ -1,4 +1,4 @@
-//! What model servers are sent, and what they answer. Problems are sentences about the server.
+//! Requests to model servers, and their responses. Errors are sentences about the server.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -8,7 +8,7 @@ use crate::{
     embedding::{EmbeddingModel, Protocol, Purpose},
 };
 
-/// The path that tells how relevant texts are.
+/// The path of the rerank endpoint.
 pub(crate) const RERANK: &str = "/rerank";
 
 /// Maximum number of texts in one call. Servers refuse more than they are set up for: 32 unless an

@@ -1,6 +1,6 @@
-//! When a call that a model server has refused is made again.
+//! When to retry a call that a model server has refused.
 //!
-//! Only calls that the server says it did not carry out are repeated, so none is paid for twice.
+//! Only calls that the server says it did not execute are retried, so none is paid for twice.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use holdfast_types::{Code, Failure};
 use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
 use tokio::time::Instant;
 
-/// Pauses double from the first to the longest if the server names none.
+/// The backoff doubles from the first to the longest if the server specifies none.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 /// Maximum retries of a call that gets a server error.
 const REPEATS_MAX: u32 = 2;
 /// Rate limits are mostly for a minute. A call that is refused for longer may never fit into one.
 const LIMIT_PERIOD: Duration = Duration::from_secs(60);
-/// The same holds after so many pauses of the length that the server has asked for.
+/// The same holds after this many pauses of the length that the server has asked for.
 const ASKED_PAUSES_MAX: u32 = 2;
 
 /// A call without an answer that can be used.
@@ -30,7 +30,7 @@ pub(crate) struct Refusal {
 pub(crate) enum Cause {
     /// A rate limit. The server may have said for how long.
     RateLimit(Option<Duration>),
-    /// The server is out of order, or starts.
+    /// The server is failing, or starting up.
     OutOfOrder,
     /// The call has too much text.
     TooLarge,
@@ -50,7 +50,7 @@ impl From<Failure> for Refusal {
 pub struct Patience {
     /// For this time after the last answer that the request got.
     pub wait_max: Duration,
-    /// And no longer than until then.
+    /// And no later than this deadline.
     pub deadline: Option<Instant>,
 }
 
@@ -58,7 +58,7 @@ pub struct Patience {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Retry {
     pub(crate) at: Instant,
-    /// Whether to send each half of the texts by itself.
+    /// Whether to send each half of the texts separately.
     pub(crate) divides: bool,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Retry {
 pub(crate) struct Attempts {
     patience: Patience,
     can_divide: bool,
-    /// Since then the call is refused, and no other one of its request was answered.
+    /// Since when the call has been refused with no other call of its request answered.
     since: Instant,
     refused: u32,
     out_of_order: u32,

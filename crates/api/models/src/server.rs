@@ -13,7 +13,7 @@ use crate::retry::{Cause, Refusal, asked_pause};
 
 /// Maximum size of an answer in bytes.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
-/// Maximum length of a server's complaint in a message, in characters.
+/// Maximum length of a server's error text in a message, in characters.
 const EXCERPT: usize = 200;
 
 /// A configured server.
@@ -103,7 +103,7 @@ impl Server {
             true => Code::Unavailable,
             false => Code::InvalidArgument,
         };
-        // Some servers repeat the key in their complaint.
+        // Some servers echo the key in their error text.
         let is_secret = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let text = String::from_utf8_lossy(body);
         let text = match &self.key {
@@ -132,7 +132,7 @@ impl Server {
     }
 }
 
-/// Why a server answers so. OpenAI tells some causes only in the body.
+/// Classifies an error response. OpenAI gives some causes only in the body.
 fn cause(status: StatusCode, pause: Option<Duration>, body: &[u8]) -> Cause {
     let says = |words: &str| String::from_utf8_lossy(body).contains(words);
     match status {

@@ -96,7 +96,7 @@ impl ModelServers {
         Ok(scores.into_iter().flatten().collect())
     }
 
-    /// The vector of each text. Several calls run at the same time, each with a part of the texts.
+    /// The vector of each text. Several calls run concurrently, each with a part of the texts.
     ///
     /// # Errors
     /// As for [`Self::rerank`], and `InvalidArgument` if the vectors do not fit the field.
@@ -179,8 +179,8 @@ fn pick(texts: &[String], numbers: &[usize]) -> Vec<String> {
     numbers.iter().map(|at| texts[*at].clone()).collect()
 }
 
-/// Clients repeat a request by themselves that fails as `RateLimited`, and would pay again for the texts
-/// that were answered.
+/// Clients automatically retry a request that fails as `RateLimited`, and would pay again for the
+/// texts that were answered.
 fn for_client(failure: Failure) -> Failure {
     match failure.code {
         Code::RateLimited => Failure::new(Code::Unavailable, failure.message),

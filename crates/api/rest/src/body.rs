@@ -11,7 +11,7 @@ use crate::{memory::Memory, refusal::Refusal};
 
 /// The text grows by doubling, so up to half of its buffer may be empty while it is read.
 const BUFFER: usize = 2;
-/// How long a client may pause within its request. HTTP/1.1 has nothing else that shows that a client
+/// How long a client may pause within its request. HTTP/1.1 has no other way to show that a client
 /// is gone, and the memory of what it has sent would stay reserved.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 

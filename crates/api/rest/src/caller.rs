@@ -1,4 +1,4 @@
-//! What the headers of a request say: who asks, and how the answer shall look.
+//! What the headers of a request say: who the caller is, and how to format the response.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const DATABASE: &str = "db-name";
 /// Seconds after which the client no longer waits.
 const TIMEOUT: &str = "request-timeout";
 
-/// How integers of 64 bits are written.
+/// How 64-bit integers are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Int64 {
     /// As numbers.
@@ -97,8 +97,8 @@ fn metadata(credentials: &str) -> Result<HeaderValue, Refusal> {
     Ok(value)
 }
 
-/// Refuses what a page of some other site sends from a browser on this machine or network. Browsers
-/// add `Origin` to it, and let pages add no credentials.
+/// Refuses cross-origin requests from a browser on this machine or network. Browsers add `Origin`
+/// to them, and do not let pages add credentials.
 fn check_origin(headers: &HeaderMap) -> Result<(), Refusal> {
     match headers.get(header::ORIGIN) {
         Some(origin) if !headers.contains_key(header::AUTHORIZATION) => Err(Refusal::http(

@@ -29,7 +29,7 @@ use crate::{
 const TTL: &str = "collection.ttl.seconds";
 const SHORT_TTL: &str = "ttl.seconds";
 
-/// The properties of a collection, as gRPC requests have them.
+/// The properties of a collection, in gRPC form.
 fn properties(given: &Raw) -> Result<Vec<KeyValuePair>, Refusal> {
     let mut properties = json::pairs("properties", given)?;
     for property in properties.iter_mut().filter(|p| p.key == SHORT_TTL) {
@@ -171,7 +171,7 @@ pub(crate) struct CompactionJob {
     job_id: i64,
 }
 
-/// How far a compaction is.
+/// The progress of a compaction.
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct CompactionState {

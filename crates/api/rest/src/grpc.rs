@@ -141,7 +141,7 @@ pub(crate) fn decode<A: Answer>(pieces: Pieces) -> Result<A, Refusal> {
     Ok(answer)
 }
 
-/// The status of the call itself, in the head or the end of an answer.
+/// The status of the call itself, in the headers or the trailers of a response.
 fn check(headers: &http::HeaderMap) -> Result<(), Refusal> {
     match Status::from_header_map(headers) {
         Some(status) if status.code() != tonic::Code::Ok => Err(Refusal::of_grpc(&status)),

@@ -56,7 +56,7 @@ impl Index {
         Ok(())
     }
 
-    /// Refuses what is wrong whatever the type of the index, before anything is created.
+    /// Refuses what is invalid for any index type, before anything is created.
     pub(crate) fn check(&self, field: &FieldSchema) -> Result<(), Refusal> {
         json::pairs("params", &self.params)?;
         let vectors = VectorType::from_wire(field.data_type);
@@ -212,7 +212,7 @@ pub(crate) struct Name {
     timestamp: u64,
 }
 
-/// An index, and how far it is built.
+/// An index, and its build progress.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "IndexDescription")]
 #[serde(rename_all = "camelCase")]

@@ -45,8 +45,8 @@ pub(crate) fn each_member<'a>(
     read::each_member(text, each)
 }
 
-/// The most memory that the parameters of a request take, as its type and as gRPC requests. Rows and
-/// vectors are not among them.
+/// The maximum memory that the parameters of a request take, as its type and as gRPC requests. Rows
+/// and vectors are not among them.
 pub(crate) fn parsed_bytes(request: &str) -> Result<usize, Refusal> {
     if request.len() <= SMALL_BYTES {
         return Ok(PARAMETER_FACTOR * request.len());
@@ -74,8 +74,8 @@ pub(crate) fn parsed_bytes(request: &str) -> Result<usize, Refusal> {
     Ok(bytes)
 }
 
-/// The most memory that a value takes if its parts are short: `1,` may become a `String` in a list that
-/// is half empty, and lists and tables begin with room for four.
+/// The maximum memory that a value takes if its parts are short: `1,` may become a `String` in a
+/// list that is half empty, and lists and tables begin with room for four.
 fn tree_bytes(value: &str) -> usize {
     let (mut bytes, mut is_quoted, mut is_escaped) = (0, false, false);
     for byte in value.bytes() {
@@ -112,8 +112,8 @@ struct Listed {
     value: Box<RawValue>,
 }
 
-/// An object as key-value pairs, as gRPC requests have them. Nulls are left out. The list of keys and
-/// values that answers have is taken too.
+/// An object as key-value pairs, in gRPC form. Nulls are left out. The list of keys and values that
+/// responses use is accepted too.
 pub(crate) fn pairs(name: &str, object: &Raw) -> Result<Vec<KeyValuePair>, Refusal> {
     let mut pairs = Vec::new();
     let read = match object.as_deref().map(RawValue::get) {

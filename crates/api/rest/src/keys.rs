@@ -1,7 +1,7 @@
 //! What a key of a request means if its object does not have it.
 //!
-//! Clients add keys of their own, which Milvus skips. But a key of the API in the wrong place or with a
-//! typing mistake asks for something: a delete with `partitionNames` is not meant for all partitions.
+//! Clients add keys of their own, which Milvus skips. But a key of the API in the wrong place or
+//! with a typo asks for something: a delete with `partitionNames` is not meant for all partitions.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -67,7 +67,7 @@ const HARMLESS: &[&str] = &[
 
 /// No key of the API is longer.
 const KEY_BYTES_MAX: usize = 64;
-/// A shorter key is too similar to other words to be taken for a typing mistake.
+/// A shorter key is too similar to other words to be treated as a typo.
 const MISTYPED_BYTES_MIN: usize = 6;
 
 /// The keys of all requests that ask for something, squashed.
@@ -131,8 +131,8 @@ pub(crate) fn asks_for_nothing(value: &str) -> bool {
         || inside.is_some_and(|inside| inside.trim_ascii_start().len() == 1)
 }
 
-/// Whether `key` is `known`, but for one letter that is added, left out, replaced or swapped with the
-/// next.
+/// Whether `key` is `known`, except for one letter that is added, left out, replaced or swapped
+/// with the next.
 fn is_similar(known: &[u8], key: &[u8]) -> bool {
     if known.len() < MISTYPED_BYTES_MIN || known.len().abs_diff(key.len()) > 1 {
         return known == key;

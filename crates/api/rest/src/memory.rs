@@ -28,7 +28,7 @@ impl Memory {
         }
     }
 
-    /// Reserves more. Waits until there is memory, but not for long.
+    /// Reserves more. Waits a limited time for memory.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<(), Refusal> {
         let more = self.budget.reserve(self.kind, bytes as u64, self.wait_max);
         let more = more.await.map_err(refusal)?;
@@ -36,7 +36,7 @@ impl Memory {
         Ok(())
     }
 
-    /// Makes sure that `bytes` are reserved in all, without waiting.
+    /// Makes sure that `bytes` are reserved in total, without waiting.
     pub(crate) fn cover(&self, bytes: usize) -> Result<(), Refusal> {
         let mut held = self.held.lock();
         let more = (bytes as u64).saturating_sub(held.bytes());

@@ -1,5 +1,5 @@
-//! The description of all routes for programs: an OpenAPI document, made from the types of their
-//! requests and answers.
+//! The description of all routes for programs: an OpenAPI document, generated from the types of
+//! their requests and answers.
 
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};

@@ -58,7 +58,7 @@ impl<'de> Deserializer<'de> for Text<'de> {
             let Some(field) = fields.iter().find(|field| keys::is_same(field, &key)) else {
                 return keys::check_unused(&key, value, fields);
             };
-            // The type refuses a key that comes again with another value.
+            // The type refuses a key that is repeated with a different value.
             let member = (Cow::Borrowed(*field), value);
             if !members.contains(&member) {
                 members.push(member);
@@ -213,8 +213,8 @@ mod tests {
         assert_eq!(read.params.unwrap().get(), r#"{"Key": null}"#);
     }
 
-    /// Every text that differs from a request by a cut, or by one character that means something in
-    /// JSON. Nothing may panic, and what is not JSON is never accepted.
+    /// Every text that differs from a request by truncation, or by one character that means
+    /// something in JSON. Nothing may panic, and what is not JSON is never accepted.
     #[test]
     fn damaged_requests_are_refused_or_read() {
         let text = r#"{"CollectionName":"é\n","partitionNames":["p"],"search":[{"limit":-1},{"x":[null]}],"params":{"a":{}}}"#;

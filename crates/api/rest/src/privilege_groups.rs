@@ -27,7 +27,7 @@ pub(crate) struct PrivilegeGroup {
 #[serde(untagged)]
 enum Privileges {
     Listed(Vec<String>),
-    /// Separated by commas, as answers have them.
+    /// Separated by commas, as in responses.
     Joined(String),
 }
 

@@ -40,7 +40,7 @@ impl Refusal {
         }
     }
 
-    /// A request that is wrong as HTTP, before its JSON is read.
+    /// A request that is invalid at the HTTP level, before its JSON is read.
     pub(crate) fn http(http: StatusCode, message: impl Into<String>) -> Self {
         Self {
             http,
@@ -121,7 +121,7 @@ impl Refusal {
         }
     }
 
-    /// The same refusal, with a place before its message.
+    /// The same refusal, with a path prefixed to its message.
     #[must_use]
     pub(crate) fn within(mut self, place: impl std::fmt::Display) -> Self {
         self.message = format!("{place}: {}", self.message);

@@ -23,7 +23,7 @@ type Run = dyn Fn(Call) -> BoxFuture<'static, Result<Response, Refusal>> + Send 
 
 /// A route.
 pub(crate) struct Route {
-    /// The path behind the common prefix.
+    /// The path after the common prefix.
     pub(crate) path: &'static str,
     pub(crate) summary: &'static str,
     pub(crate) run: Box<Run>,

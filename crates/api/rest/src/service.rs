@@ -29,7 +29,7 @@ pub(crate) const PREFIX: &str = "/v2/vectordb/";
 /// The description of all routes.
 pub(crate) const OPENAPI: &str = "openapi.json";
 
-/// Larger requests are read only from those who may log in.
+/// Larger requests are read only from authenticated callers.
 const STRANGERS_BYTES_MAX: u64 = 64 << 10;
 
 /// What the API shares with the gRPC API, and its limits.

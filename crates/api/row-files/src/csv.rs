@@ -147,8 +147,8 @@ fn needs_value(target: Target<'_>) -> bool {
         if field.is_primary || !(can_be_null(field) || field.data_type.is_text()))
 }
 
-/// A column without a name is left out if nothing is lost by that: it is empty, or it stands first and
-/// numbers the rows, as pandas and R write it.
+/// A column without a name is left out if nothing is lost by that: it is empty, or it comes first
+/// and numbers the rows, as pandas and R write it.
 fn check_unnamed(text: &str, column: usize, is_first: bool) -> Result<(), String> {
     match text.is_empty() || (is_first && text.parse::<u64>().is_ok()) {
         true => Ok(()),
@@ -165,7 +165,7 @@ fn is_field(name: &str, schema: &CollectionSchema) -> bool {
     fields.any(|field| field.name.eq_ignore_ascii_case(name.trim()))
 }
 
-/// What separates the values of a text. Leaves it at its header.
+/// The separator of a text. Leaves the text positioned at its header.
 fn separator(text: &mut impl BufRead, given: u8, schema: &CollectionSchema) -> io::Result<u8> {
     let begin = text.fill_buf()?;
     // A line such as `sep=;` tells Excel the separator.
@@ -196,10 +196,10 @@ fn separator(text: &mut impl BufRead, given: u8, schema: &CollectionSchema) -> i
     Ok(found)
 }
 
-/// Whether a file that begins so writes null without quotes: its header has none, or one of its first
-/// rows shows it. A program that puts quotes around everything may do so for null too.
+/// Whether a file that begins like this writes null without quotes: its header has none, or one of
+/// its first rows shows it. A program that puts quotes around everything may do so for null too.
 fn has_bare_nulls(begin: &[u8], separator: u8, key: &str) -> io::Result<bool> {
-    // The last line may go on.
+    // The last line may be incomplete.
     let end = begin.iter().rposition(|byte| b"\r\n".contains(byte));
     let mut records = Records::new(&begin[..end.unwrap_or(0)], separator);
     let (mut first, mut record) = (Record::default(), Record::default());

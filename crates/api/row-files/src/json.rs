@@ -30,7 +30,7 @@ use crate::{
     text::Converted,
 };
 
-/// Ends the message for an object at the top of a `.json` file that is no row.
+/// Ends the message for an object at the top of a `.json` file that is not a row.
 const LAYOUTS: &str = "The file must have a list of rows, an object with that list under \"rows\", or a row on each line: in pandas, to_json(orient=\"records\")";
 
 /// Reads the rows of a file: see [`crate::read`].
@@ -83,8 +83,8 @@ pub(crate) fn read(
     }
 }
 
-/// Whether a text that begins so has one row after the other, and no list of them. Programs write
-/// both under either name.
+/// Whether a text that begins like this is a sequence of rows rather than a list of them. Programs
+/// write both under either extension.
 fn has_lines(begin: &[u8], form: Form) -> bool {
     fn after<'t>(text: &'t [u8], word: &str) -> Option<&'t [u8]> {
         text.trim_ascii_start().strip_prefix(word.as_bytes())
@@ -108,8 +108,8 @@ fn names_a_field(row: &str, schema: &CollectionSchema) -> bool {
     read.is_ok() && is_named
 }
 
-/// Writes `null` for each `NaN` outside of strings. Python writes the gaps of a data frame so, although
-/// it is no JSON.
+/// Writes `null` for each `NaN` outside of strings. Python writes missing values of a data frame
+/// that way, although it is not JSON.
 fn nan_as_null() -> impl FnMut(&[u8], &mut Vec<u8>) -> io::Result<()> {
     #[derive(Clone, Copy)]
     enum After {
@@ -134,7 +134,7 @@ fn nan_as_null() -> impl FnMut(&[u8], &mut Vec<u8>) -> io::Result<()> {
                     out.push(b'l');
                     (After::Other, b'l')
                 }
-                // Any other word is as wrong as it was.
+                // Any other word stays invalid.
                 (After::N | After::Na, _) => (After::Other, b'N'),
             };
             out.push(written);
@@ -322,7 +322,7 @@ impl<'de> DeserializeSeed<'de> for List<'_> {
     }
 }
 
-/// Keeps a failure beside the error that ends the reading, which has only a text.
+/// Keeps a failure alongside the error that aborts the read, which carries only a message.
 fn keep<E: Error>(refused: &mut Option<Failure>, done: Result<(), Failure>) -> Result<(), E> {
     done.map_err(|failure| {
         *refused = Some(failure);

@@ -21,7 +21,7 @@
 //! | [`numpy`]   | NumPy files                                                       |
 //! | [`mod@write`] | writes Parquet and JSON Lines                                   |
 //!
-//! Everything here blocks, so call it on a thread that may wait.
+//! Everything here blocks, so call it on a thread that may block.
 
 mod csv;
 mod files;

@@ -34,7 +34,8 @@ impl Memory {
         std::mem::replace(self, nothing)
     }
 
-    /// Makes sure that memory is reserved for the pieces and for `bytes` beside them. Waits for it.
+    /// Makes sure that memory is reserved for the pieces and for `bytes` besides them. Waits for
+    /// it.
     pub(crate) fn cover(&mut self, bytes: u64) -> io::Result<()> {
         let needed = PIECES_BYTES.saturating_add(bytes);
         let Some(more) = needed.checked_sub(self.held.bytes()) else {
@@ -72,7 +73,7 @@ mod tests {
     fn what_can_never_fit_is_refused_at_once() {
         let mut memory = Memory::new(&MemoryBudget::new(1 << 30));
         let refused = memory.cover(1 << 30).unwrap_err();
-        // Not the kind that is tried again.
+        // Not a retriable kind.
         assert_eq!(refused.kind(), io::ErrorKind::Other);
         assert!(refused.to_string().contains("raise memory_budget"));
     }

@@ -16,7 +16,7 @@ pub(crate) enum Target<'s> {
     Nothing,
 }
 
-/// The target of each column. `is_index` tells the names that are no part of the rows.
+/// The target of each column. `is_index` identifies the names that are not part of the rows.
 ///
 /// # Errors
 /// The end of an error message, with the columns that the file has.

@@ -27,13 +27,13 @@ use crate::{
 };
 use header::{Element, Header};
 
-/// About so much of all files is read at a time.
+/// Approximate bytes that are read from all files at a time.
 const BATCH_BYTES: u64 = 4 << 20;
 /// Maximum rows that are read at a time. A short text takes more memory than it has bytes.
 const BATCH_ROWS_MAX: u64 = 16_384;
 /// A batch is in memory as it was read, in the order of its rows, and as a column.
 const BATCH_COPIES: u64 = 3;
-/// What a text takes beside its characters.
+/// The overhead of a text beyond its characters.
 const TEXT_BYTES: u64 = 16;
 
 /// The name of the field that a file is for.
@@ -143,7 +143,7 @@ fn column(source: &Source, header: &Header, rows: Range<u64>) -> io::Result<Arra
     })
 }
 
-/// The elements in these bytes, or the place of one that is no text.
+/// The elements in these bytes, or the position of one that is not valid text.
 fn elements(header: &Header, bytes: &[u8]) -> Result<ArrayRef, usize> {
     fn numbers<T: ArrowPrimitiveType>(bytes: &[u8]) -> ArrayRef {
         let aligned = Buffer::from_slice_ref(bytes);
@@ -151,7 +151,7 @@ fn elements(header: &Header, bytes: &[u8]) -> Result<ArrayRef, usize> {
     }
     let texts = |decode: fn(&[u8]) -> Option<String>| {
         let all = bytes.chunks_exact(header.element_bytes).enumerate();
-        // Texts are filled up with zeros to the length of the longest.
+        // Texts are padded with zeros to the length of the longest.
         let texts = all.map(|(at, bytes)| {
             let mut text = decode(bytes).ok_or(at)?;
             text.truncate(text.trim_end_matches('\0').len());

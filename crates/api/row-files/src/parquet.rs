@@ -69,7 +69,7 @@ pub(crate) fn read(
     let fixed = fixed_bytes(described, &columns).map_err(|problem| damaged(&problem))?;
     let mut cover = |more| pages.cover_beside(fixed * BATCH_ROWS as u64 + more);
     cover(0).map_err(|error| place::failure(source.name(), &error))?;
-    // Types that other programs noted are ignored, so that there are few to convert.
+    // Type hints that other programs recorded are ignored, so that there are few to convert.
     let plain = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), plain.clone());
     let found = found.map_err(|error| damaged(&error))?;
@@ -88,7 +88,7 @@ pub(crate) fn read(
     let mut next = from - from % BATCH_ROWS as u64;
     let builder = builder.with_batch_size(BATCH_ROWS);
     let reader = match usize::try_from(next).map_err(|_| damaged(&"it has too many rows"))? {
-        // With an offset, rows beyond the number in the description would not be noticed.
+        // With an offset, rows beyond the number in the footer would not be noticed.
         0 => builder.build(),
         offset => builder.with_offset(offset).build(),
     };
@@ -200,8 +200,8 @@ fn with_views(schema: &Schema, columns: &[Column]) -> Schema {
     Schema::new(fields.collect::<Vec<_>>())
 }
 
-/// Refuses bytes that are no text. The decoder looks only at columns that the file calls UTF-8, and
-/// trusts all others.
+/// Refuses bytes that are not valid text. The decoder checks only columns that the file declares as
+/// UTF-8, and trusts all others.
 fn check_text(column: &dyn Array) -> Result<(), ArrowError> {
     let all = |columns: &[ArrayRef]| columns.iter().try_for_each(|column| check_text(column));
     match column.data_type() {

@@ -1,4 +1,4 @@
-//! The forms of files, and the pieces that their rows come in.
+//! File formats, and the pieces that their rows come in.
 
 use std::{collections::HashSet, ops::Range};
 
@@ -38,7 +38,7 @@ pub struct Piece {
     pub columns: Vec<FieldData>,
 }
 
-/// The form of a file. Its name says which it is.
+/// The format of a file, as given by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// `.parquet`.
@@ -54,7 +54,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// The form of the file of this name, which may end with that of a compression.
+    /// The format of the file of this name, which may end with a compression suffix.
     ///
     /// # Errors
     /// `Unsupported` for any other name.
@@ -66,7 +66,7 @@ impl Form {
             end => (end, false),
         };
         Ok(match end.unwrap_or_default() {
-            // The manual of pandas calls a file with pages of gzip `df.parquet.gzip`.
+            // The pandas manual calls a file with gzip pages `df.parquet.gzip`.
             "parquet" => Self::Parquet,
             "json" => Self::Json,
             "jsonl" | "ndjson" => Self::JsonLines,
@@ -121,16 +121,16 @@ pub fn name_of(group: &[Source]) -> String {
     }
 }
 
-/// Takes pieces one after the other. It ends the reading by returning a failure.
+/// Receives pieces in order. It aborts the read by returning a failure.
 pub(crate) type Each<'e> = &'e mut dyn FnMut(Piece) -> Result<(), Failure>;
 
 /// Reads the rows of one of the [`groups`] from row `from` on, and calls `each` with all pieces in
-/// order. Returns how many rows there are. Pieces have the same limits each time, if `from` is the end
-/// of one.
+/// order. Returns how many rows there are. Pieces have the same boundaries each time, if `from` is
+/// the end of one.
 ///
 /// # Errors
-/// Those of `each`; `InvalidArgument` with the place for what can't be read; `Unavailable` or
-/// `QuotaExceeded` if it may be possible later.
+/// Those of `each`; `InvalidArgument` with the position of what can't be read; `Unavailable` or
+/// `QuotaExceeded` if a retry may succeed.
 pub fn read(
     group: &[Source],
     options: &CsvOptions,

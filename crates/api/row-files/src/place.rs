@@ -29,7 +29,7 @@ pub enum Place {
         objects: Arc<dyn ObjectStore>,
         /// Name of the bucket.
         bucket: String,
-        /// The prefix, without a slash at its end. Empty for all objects.
+        /// The prefix, without a trailing slash. Empty for all objects.
         prefix: String,
     },
 }

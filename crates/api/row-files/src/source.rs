@@ -13,7 +13,7 @@ use object_store::{
 };
 use tokio::runtime::Handle;
 
-/// An open file of the place that imports may read. Copies share it.
+/// An open file of the place that imports may read. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Source {
     /// The name that the client gave.
@@ -105,7 +105,7 @@ impl Source {
         self.bytes
     }
 
-    /// A text that is another one after a change of the file.
+    /// A fingerprint that changes when the file does.
     #[must_use]
     pub fn version(&self) -> &str {
         &self.version
@@ -146,7 +146,7 @@ impl Source {
     }
 }
 
-/// Tells what is wrong with an object from a bucket that can't be reached at the moment.
+/// Distinguishes a problem with an object from a bucket that is temporarily unreachable.
 fn explain(error: Error) -> io::Error {
     let kind = match &error {
         Error::NotFound { .. } => io::ErrorKind::NotFound,

@@ -1,5 +1,5 @@
-//! The text of a file from its beginning. No row may be larger than a limit, so that damaged files end
-//! with an error and not with the memory.
+//! The text of a file from its beginning. No row may be larger than a limit, so that damaged files
+//! cause an error instead of exhausting memory.
 
 use std::{
     cell::Cell,
@@ -14,8 +14,8 @@ use crate::{
     text::{CHUNK_BYTES, Text},
 };
 
-/// A row that is longer is most likely the rest of a damaged file. If there is no memory for it, the
-/// import is not tried again.
+/// A row that is longer is most likely the rest of a damaged file. If there is no memory for it,
+/// the import is not retried.
 const LONG_ROW_BYTES: u64 = 16 << 20;
 
 /// What a reader of rows tells the stream: that a row has ended.

@@ -1,7 +1,7 @@
 //! Columns with types of their own, as Parquet and NumPy files have them, as pieces.
 //!
-//! A column whose type is that of its field is copied. All others are written as JSON and read as the
-//! rows of a JSON file are, so a value means the same in every form of file.
+//! A column whose type is that of its field is copied. All others are written as JSON and read as
+//! the rows of a JSON file are, so a value means the same in every file format.
 //!
 //! | module    | what it knows                                   |
 //! |-----------|-------------------------------------------------|
@@ -39,7 +39,8 @@ pub(crate) struct Column<'s> {
     pub(crate) is_json: bool,
 }
 
-/// Reserves this much memory beside that of the file's reader, in place of what it was given before.
+/// Reserves this much memory besides that of the file's reader, in place of what it was given
+/// before.
 pub(crate) type Cover<'c> = &'c mut dyn FnMut(u64) -> io::Result<()>;
 
 /// The columns of a file.

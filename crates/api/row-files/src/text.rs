@@ -12,7 +12,7 @@ pub(crate) const CHUNK_BYTES: u64 = 1 << 20;
 /// Zstandard keeps as much of the text as the file asks for, up to this power of two. That is enough
 /// for all levels but those of `--ultra` and `--long`.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
-/// Number of bytes that tell what a file is.
+/// Number of bytes that identify a file's type.
 const MARK_BYTES: u64 = 5;
 
 /// The text of a file.
@@ -60,7 +60,7 @@ fn peek(mut reader: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
     Ok((mark.clone(), Box::new(Cursor::new(mark).chain(reader))))
 }
 
-/// The text without its byte order mark. UTF-16 without one is known by its first character.
+/// The text without its byte order mark. UTF-16 without one is recognised by its first character.
 fn as_utf8(file: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     let (mark, mut file) = peek(file)?;
     let refused = |problem: &str| Err(io::Error::other(problem.to_owned()));
@@ -91,12 +91,12 @@ fn as_utf8(file: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     })
 }
 
-/// Reads a unit of UTF-16 in one order of bytes.
+/// Reads a UTF-16 code unit in one byte order.
 type Unit = fn([u8; 2]) -> u16;
 
 fn from_utf16(unit: Unit) -> impl FnMut(&[u8], &mut Vec<u8>) -> io::Result<()> {
     let damaged = || io::Error::other("it begins as UTF-16, but is damaged or cut off");
-    // The bytes of a character that goes on in the next piece.
+    // The bytes of a character that continues in the next piece.
     let mut rest = Vec::new();
     move |piece: &[u8], out: &mut Vec<u8>| {
         if piece.is_empty() && !rest.is_empty() {
@@ -119,7 +119,7 @@ fn from_utf16(unit: Unit) -> impl FnMut(&[u8], &mut Vec<u8>) -> io::Result<()> {
     }
 }
 
-/// Bytes that a function makes of others, piece by piece. An empty piece is the end.
+/// Bytes that a function derives from others, piece by piece. An empty piece is the end.
 pub(crate) struct Converted<R, F> {
     input: R,
     convert: F,
@@ -184,7 +184,7 @@ struct Unpacked {
 
 impl Read for Unpacked {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        // The kind stays: it tells a bucket that does not answer from a damaged file.
+        // The kind is preserved: it distinguishes an unresponsive bucket from a damaged file.
         let length = self.decoder.read(out).map_err(|error| {
             let problem = format!("it can't be decompressed: {error}");
             io::Error::new(error.kind(), problem)
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn compression_and_encoding_change_no_row() {
-        // Pairs of surrogates lie across the ends of pieces.
+        // Surrogate pairs straddle the boundaries of pieces.
         let lines = (0..400).map(|id| format!("{id},é{}\n", "🦀".repeat(20)));
         let text = format!("id,text\n{}", lines.collect::<String>());
         let marked = format!("\u{feff}{text}");

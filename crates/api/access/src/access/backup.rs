@@ -1,4 +1,4 @@
-//! Many users, roles and groups at once, as a backup has them.
+//! Many users, roles and groups at once, as stored in a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,8 +31,8 @@ pub struct Backup {
 }
 
 impl Access {
-    /// Creates everything in a backup, or nothing if anything of it exists or is wrong. More
-    /// than one transaction takes is created in several, groups and roles before their users.
+    /// Creates everything in a backup, or nothing if any of it exists or is invalid. What exceeds
+    /// one transaction is split over several, groups and roles before their users.
     ///
     /// # Errors
     /// `InvalidArgument` with the first problem; any error of the store.

@@ -1,7 +1,7 @@
-//! All users, roles, groups and API keys, as a backup of the server has them.
+//! All users, roles, groups and API keys, as stored in a server backup.
 //!
-//! A restore brings back what a server lacks, and leaves what it has as it is. So it locks nobody
-//! out, and undoes no change of a password and no revocation of a user or role that still exists.
+//! A restore brings back what a server lacks, and leaves what it has unchanged. So it locks nobody
+//! out, and undoes no password change and no revocation of a user or role that still exists.
 
 use std::sync::Arc;
 
@@ -18,14 +18,14 @@ use crate::{
     password::is_hash,
 };
 
-/// Everything that says who may do what, at one moment. It has hashes of passwords and API keys.
-/// Each list is in order of names.
+/// A snapshot of all access control data. It contains hashes of passwords and API keys. Each list
+/// is sorted by name.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Export {
     pub(crate) users: Vec<User>,
     pub(crate) roles: Vec<Role>,
     pub(crate) groups: Vec<PrivilegeGroup>,
-    /// Tells the server from others. Empty if it never asked for logins.
+    /// Identifies the server. Empty if it never required logins.
     pub(crate) origin: Bytes,
 }
 
@@ -34,9 +34,9 @@ pub struct Export {
 pub struct Restored {
     /// How much came back.
     pub counts: UserCounts,
-    /// The users that came back, other than `root`.
+    /// The users that were restored, other than `root`.
     pub users: Vec<String>,
-    /// What the server has in another state than the backup, and keeps, such as `role reader`.
+    /// What differs between the server and the backup and is kept as it is, such as `role reader`.
     pub differing: Vec<String>,
     /// Whether `root` had no password, and got that of the backup.
     pub sets_root_password: bool,
@@ -56,8 +56,8 @@ impl Export {
         }
     }
 
-    /// Restores it into an empty store in memory, which has the limits of every store. Returns whether
-    /// that has all of it then.
+    /// Restores it into an empty store in memory, which has the limits of every store. Returns
+    /// whether all of it was stored.
     ///
     /// # Errors
     /// Those of [`Access::restore_export`].
@@ -95,7 +95,7 @@ impl Export {
 }
 
 impl Restored {
-    /// Sentences for whoever has asked for the restore.
+    /// Messages for the user who requested the restore.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
@@ -153,7 +153,7 @@ impl Access {
     }
 
     /// Creates what the store lacks of an export, groups and roles before their users. If that is
-    /// interrupted, the same call goes on with the rest.
+    /// interrupted, the same call resumes it.
     ///
     /// # Errors
     /// `Corrupt` if a stored value can't be read; any error of the store.
@@ -262,7 +262,7 @@ fn is_in_order<T: Stored>(values: &[T]) -> bool {
     values.is_sorted_by(|a, b| a.name() < b.name())
 }
 
-/// The value of this name, among values in order of names.
+/// The value of this name, in a list sorted by name.
 fn find<'v, T: Stored>(values: &'v [T], name: &str) -> Option<&'v T> {
     let at = values.binary_search_by(|value| value.name().cmp(name));
     at.ok().map(|at| &values[at])
@@ -284,7 +284,7 @@ fn with_roles_of(present: &Export, user: &User) -> User {
     user
 }
 
-/// What a server has in another state than a backup.
+/// What differs between a server and a backup.
 fn differing(export: &Export, present: &Export) -> Vec<String> {
     let mut found = Vec::new();
     for user in &export.users {

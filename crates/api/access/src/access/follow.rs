@@ -35,7 +35,7 @@ async fn list(store: &dyn MetaStore) -> Result<Arc<Directory>, MetaError> {
     Ok(Arc::new(Directory::of(&store.range(PREFIX).await?)))
 }
 
-/// Returns when the store was closed. While it is unreachable, the last known directory stays in
+/// Returns when the store is closed. While it is unreachable, the last known directory stays in
 /// use.
 async fn follow(store: &dyn MetaStore, latest: &watch::Sender<Arc<Directory>>, mut revision: u64) {
     loop {

@@ -65,7 +65,7 @@ impl Access {
         .await
     }
 
-    /// Adds privileges to a group. All of a group have the same level.
+    /// Adds privileges to a group. All privileges of a group have the same level.
     ///
     /// # Errors
     /// `InvalidArgument` if the group or a privilege does not exist, or the levels differ; any

@@ -99,7 +99,7 @@ impl Access {
             let key = Role::key(role);
             let mut txn = Txn::new().expect_unchanged(&key, version.as_ref());
             txn = txn.put(&key, codec::encode(&changed));
-            // The group is written again, so that nobody drops it at the same time.
+            // The group is written again, so that nobody drops it concurrently.
             if let (Some(group), version) = self.read::<PrivilegeGroup>(&grant.privilege).await? {
                 let key = PrivilegeGroup::key(&group.name);
                 txn = txn.expect_unchanged(&key, version.as_ref());

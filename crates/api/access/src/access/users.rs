@@ -19,7 +19,7 @@ pub(super) const USERS_MAX: usize = 10_000;
 /// Maximum number of API keys of a user that have not expired.
 const KEYS_MAX: usize = 100;
 
-/// An API key that was just made. This is the only time that it can be seen.
+/// A newly created API key. This is the only time that it is visible.
 #[derive(Clone, Debug)]
 pub struct NewKey {
     /// Names the key.
@@ -109,7 +109,7 @@ impl Access {
         .await
     }
 
-    /// Gives a user a role. Giving it again changes nothing.
+    /// Grants a role to a user. Granting it again changes nothing.
     ///
     /// # Errors
     /// `InvalidArgument` if one of them does not exist; any error of the store.
@@ -130,20 +130,20 @@ impl Access {
     }
 
     /// The dropped roles that a user still names, once it names more than can exist. They have no
-    /// effect, and would fill its value in the end.
+    /// effect, and would eventually fill its value.
     async fn dropped_roles(&self, user: &str) -> Result<BTreeMap<String, RoleId>, Failure> {
         let (found, _) = self.read::<User>(user).await?;
         let mut named = found.map(|user| user.roles).unwrap_or_default();
         if named.len() <= ROLES_MAX {
             return Ok(BTreeMap::new());
         }
-        // Read after the user, so it has every role that was given and not dropped.
+        // Read after the user, so it has every role that was granted and not dropped.
         let directory = Directory::of(&self.store.range(PREFIX).await?);
         named.retain(|name, id| directory.role(name).is_none_or(|role| role.id != *id));
         Ok(named)
     }
 
-    /// Takes a role from a user. Succeeds if the user does not have it.
+    /// Revokes a role from a user. Succeeds if the user does not have it.
     ///
     /// # Errors
     /// `InvalidArgument` if the role does not exist; any error of the store.
@@ -171,9 +171,9 @@ impl Access {
         found.map(|role| role.id).ok_or_else(|| no_role(role))
     }
 
-    /// Makes an API key that logs in as this user until it `expires`, in Unix milliseconds. Removes
-    /// the user's expired ones only to make room, because the clock that calls them expired may be
-    /// wrong.
+    /// Creates an API key that logs in as this user until it `expires`, in Unix milliseconds.
+    /// Removes the user's expired ones only to make room, because the clock that considers them
+    /// expired may be wrong.
     ///
     /// # Errors
     /// `InvalidArgument` if the user does not exist, `QuotaExceeded` if it has many keys; any error

@@ -16,7 +16,7 @@ pub(super) struct Right {
     privileges: PrivilegeSet,
     database: Scope,
     object: Scope,
-    /// Whether it is about a database or its collections, and so tells that they exist.
+    /// Whether it is about a database or its collections, and so reveals that they exist.
     is_local: bool,
 }
 
@@ -54,7 +54,7 @@ impl Right {
             None => group(&grant.privilege, groups),
         };
         let is_single = Privilege::of(&grant.privilege).is_some();
-        // Its place is a user, and users are in no database.
+        // Its scope is a user, and users are in no database.
         let is_for_user = grant.privilege == ANY && grant.object_type == ObjectType::User;
         // Of a group that is granted for one database or collection, the privileges that are about
         // the whole server do not count.

@@ -96,7 +96,7 @@ fn a_privilege_holds_where_it_was_granted() {
         in_collection("a", "x"),
         true,
     );
-    // A privilege of the whole server has no smaller place, so every grant of it counts.
+    // A privilege of the whole server has no narrower scope, so every grant of it counts.
     check(
         ("CreateDatabase", "default", "*"),
         CreateDatabase,

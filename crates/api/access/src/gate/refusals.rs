@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::Refused;
 
-/// Shortest time between two lines, so that strangers cannot fill the log.
+/// Minimum time between two lines, so that unauthenticated clients cannot fill the log.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Logs a refused login, unless one was logged a moment ago.
@@ -31,7 +31,7 @@ impl RefusalLog {
         tracing::warn!(user, from, skipped, reason = %why, "a login was refused");
     }
 
-    /// If a line is due, the number of refusals that got none since the last.
+    /// If a line is due, the number of refusals that were not logged since the previous one.
     fn is_due(&self, now: Duration) -> Option<u64> {
         let mut state = self.0.lock();
         if state.logged.is_some_and(|logged| now < logged + INTERVAL) {

@@ -30,7 +30,7 @@ const WAITING_MAX_WHEN_SLOWED: usize = 16;
 /// Addresses that are remembered.
 const CLIENTS_MAX: usize = 10_000;
 
-/// All addresses that sent a password lately.
+/// All addresses that sent a password recently.
 #[derive(Default)]
 pub(super) struct LoginThrottle(Mutex<HashMap<IpAddr, Arc<Client>>>);
 
@@ -38,7 +38,7 @@ pub(super) struct LoginThrottle(Mutex<HashMap<IpAddr, Arc<Client>>>);
 #[derive(Default)]
 pub(super) struct Client {
     waiting: AtomicUsize,
-    /// A copy of [`Failures::count`] that can be read by those who wait.
+    /// A copy of [`Failures::count`] that can be read by waiting calls.
     wrong: AtomicUsize,
     turn: Arc<AsyncMutex<Failures>>,
 }
@@ -71,7 +71,7 @@ impl LoginThrottle {
         if clients.len() >= CLIENTS_MAX && !clients.contains_key(&address) {
             clients.retain(|_, client| !client.is_forgotten(now));
             if clients.len() >= CLIENTS_MAX {
-                // Whoever has so many addresses is not slowed down by remembering them.
+                // An attacker with this many addresses is not slowed down by tracking them.
                 clients.retain(|_, client| Arc::strong_count(client) > 1);
             }
         }
@@ -119,7 +119,7 @@ impl Turn {
         (last + pause).saturating_sub(now)
     }
 
-    /// Notes that the password was wrong.
+    /// Records that the password was wrong.
     pub(super) fn note_wrong(&mut self, now: Duration) {
         let count = self.wrong.count.saturating_add(1);
         self.set(Failures { count, last: now });

@@ -49,7 +49,7 @@ pub(crate) struct Create {
     /// Without a schema: `Int64` or `VarChar`.
     #[serde(default)]
     id_type: String,
-    /// Without a schema: whether the server makes the primary keys.
+    /// Without a schema: whether the server generates the primary keys.
     #[serde(default, rename = "autoID", alias = "autoId")]
     auto_id: bool,
     /// Without a schema: `COSINE`, `L2` or `IP`.
@@ -85,7 +85,7 @@ pub(crate) struct Create {
     partitions_num: Raw,
 }
 
-/// Settings of a new collection. Numbers and truth values may also be written as text.
+/// Settings of a new collection. Numbers and booleans may also be written as text.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[schemars(rename = "CollectionSettings")]
 #[serde(rename_all = "camelCase")]
@@ -93,7 +93,7 @@ struct Settings {
     /// `Strong`, `Session`, `Bounded` or `Eventually`.
     #[serde(default)]
     consistency_level: Raw,
-    /// Whether rows may have keys beside the fields.
+    /// Whether rows may have dynamic keys besides the fields.
     #[serde(default)]
     enable_dynamic_field: Raw,
     #[serde(default)]
@@ -160,10 +160,10 @@ struct Schema {
     fields: Vec<Field>,
     #[serde(default)]
     functions: Vec<Function>,
-    /// Whether the server makes the primary keys.
+    /// Whether the server generates the primary keys.
     #[serde(default, rename = "autoID", alias = "autoId")]
     auto_id: bool,
-    /// Whether rows may have keys beside the fields.
+    /// Whether rows may have dynamic keys besides the fields.
     #[serde(default, alias = "enabledDynamicField")]
     enable_dynamic_field: bool,
     /// Not built.
@@ -191,7 +191,8 @@ impl Schema {
     }
 }
 
-/// Creates a collection, its indexes, and loads it. If one of these is refused, nothing stays.
+/// Creates a collection, its indexes, and loads it. If one of these is refused, nothing is left
+/// behind.
 pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothing>, Refusal> {
     let mut indexes = std::mem::take(&mut request.index_params);
     let schema = match request.schema.fields.is_empty() {

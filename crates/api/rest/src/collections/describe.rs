@@ -26,7 +26,7 @@ pub(crate) struct Description {
     #[serde(rename = "collectionID")]
     collection_id: i64,
     description: String,
-    /// Whether the server makes the primary keys.
+    /// Whether the server generates the primary keys.
     auto_id: bool,
     fields: Vec<Field>,
     functions: Vec<Function>,

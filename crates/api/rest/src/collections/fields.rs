@@ -22,7 +22,7 @@ use crate::{
     scalar,
 };
 
-/// A field. The keys that a description has for it are taken too.
+/// A field. The keys that a description uses for it are accepted too.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Field {
@@ -38,7 +38,7 @@ pub(crate) struct Field {
     element_data_type: String,
     #[serde(default, alias = "primaryKey")]
     pub(super) is_primary: bool,
-    /// Of the primary key: whether the server makes the keys.
+    /// Of the primary key: whether the server generates the keys.
     #[serde(default)]
     pub(super) auto_id: bool,
     #[serde(default, alias = "partitionKey")]
@@ -64,7 +64,7 @@ fn data_type(name: &str) -> Result<DataType, Refusal> {
 }
 
 impl Field {
-    /// The field as gRPC requests have it.
+    /// The field in gRPC form.
     pub(super) fn to_schema(&self) -> Result<FieldSchema, Refusal> {
         self.convert()
             .map_err(|refusal| refusal.within(format_args!("field {}", self.field_name)))

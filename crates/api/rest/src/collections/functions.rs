@@ -45,7 +45,7 @@ pub(crate) struct FunctionScore {
     params: Raw,
 }
 
-/// A function as gRPC requests have it.
+/// A function in gRPC form.
 pub(super) fn function(function: &Function) -> Result<schema::FunctionSchema, Refusal> {
     let name = json::plain(function.function_type.get())?;
     let by_number = || FunctionType::try_from(name.parse::<i32>().ok()?).ok();
@@ -69,7 +69,7 @@ pub(super) fn function(function: &Function) -> Result<schema::FunctionSchema, Re
     })
 }
 
-/// Ranking functions as gRPC requests have them.
+/// Ranking functions in gRPC form.
 pub(crate) fn function_score(score: &FunctionScore) -> Result<schema::FunctionScore, Refusal> {
     Ok(schema::FunctionScore {
         functions: score

@@ -50,7 +50,7 @@ pub(crate) struct Partitions {
     partition_names: Vec<String>,
 }
 
-/// How far something is loaded.
+/// The progress of a load.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "LoadState")]
 #[serde(rename_all = "camelCase")]

@@ -94,7 +94,7 @@ impl Cells {
             DataType::Float => put(out, payload::floats(values)?.get(at)?),
             DataType::Double => put(out, payload::doubles(values)?.get(at)?),
             DataType::VarChar => put(out, payload::strings(values)?.get(at)?),
-            // Milvus sends JSON fields as text, and lists as its messages have them.
+            // Milvus sends JSON fields as text, and lists in the shape of its protobuf messages.
             DataType::Json => put(out, str::from_utf8(payload::jsons(values)?.get(at)?).ok()?),
             DataType::Array(element) => {
                 let list = payload::lists(values)?.get(at)?;

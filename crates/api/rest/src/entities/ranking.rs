@@ -70,7 +70,7 @@ struct Arg {
     literal: Raw,
 }
 
-/// Chains as gRPC requests have them.
+/// Chains in gRPC form.
 pub(super) fn chains(chains: &[FunctionChain]) -> Result<Vec<schema::FunctionChain>, Refusal> {
     let chains = chains.iter().enumerate().map(|(i, chain)| {
         let chain = chain_to_grpc(chain);
@@ -134,7 +134,7 @@ fn expr_to_grpc(expr: &Expr) -> Result<schema::FunctionChainExpr, Refusal> {
     })
 }
 
-/// Parameters as gRPC requests have them. Nulls are left out.
+/// Parameters in gRPC form. Nulls are left out.
 fn params_to_grpc(params: &Raw) -> Result<HashMap<String, FunctionParamValue>, Refusal> {
     let mut values = HashMap::new();
     if let Some(params) = params {
@@ -149,7 +149,7 @@ fn params_to_grpc(params: &Raw) -> Result<HashMap<String, FunctionParamValue>, R
     Ok(values)
 }
 
-/// A value as gRPC requests have it.
+/// A value in gRPC form.
 fn value(text: &str, depth: usize) -> Result<FunctionParamValue, Refusal> {
     if depth > DEPTH_MAX {
         return Err(Refusal::invalid(format!(
@@ -196,7 +196,7 @@ pub(crate) struct Highlighter {
     params: Raw,
 }
 
-/// A highlighter as gRPC requests have it.
+/// A highlighter in gRPC form.
 pub(super) fn highlighter(highlighter: &Highlighter) -> Result<common::Highlighter, Refusal> {
     let kind = match highlighter.kind.as_deref() {
         None => HighlightType::Lexical,

@@ -1,5 +1,5 @@
-//! The rows of an answer as JSON. They are written while they are sent: in memory is the answer of the
-//! gRPC service, and a piece of text.
+//! The rows of an answer as JSON. They are written while they are sent: only the gRPC response and
+//! one piece of text are in memory.
 
 use std::{collections::HashSet, io, sync::Arc};
 
@@ -34,8 +34,8 @@ const HIGHLIGHT: &str = "highlight";
 const PRIMARY: &str = "id";
 /// Text is sent in pieces of about this many bytes.
 const PIECE_BYTES: usize = 256 << 10;
-/// About what a value takes beside its bytes in the gRPC answer: numbers are shorter there, and text has
-/// no allocation of its own.
+/// Approximate overhead of a value over its bytes in the gRPC answer: numbers are shorter there,
+/// and text has no allocation of its own.
 const VALUE_BYTES: usize = 24;
 
 /// An answer with rows.
@@ -73,7 +73,7 @@ impl RowsReply {
             rows.ids = Some((key(&primary), found.ids.unwrap_or_default()));
             rows.names.insert(primary);
         }
-        // The score takes the place of a field with this name.
+        // The score replaces a field with this name.
         let score = key(DISTANCE);
         rows.columns.retain(|(name, _)| *name != score);
         rows.names.insert(DISTANCE.to_owned());
@@ -112,7 +112,7 @@ impl Reply for RowsReply {
                 let rows = rest?;
                 Some(match pool.run(move || rows.piece()).await {
                     Ok((piece, rest)) => (Ok(piece), rest),
-                    // The client sees that the answer ends too early.
+                    // The client sees a truncated response.
                     Err(cancelled) => (Err(io::Error::other(cancelled)), None),
                 })
             }

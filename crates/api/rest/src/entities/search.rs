@@ -33,7 +33,7 @@ use crate::{
     scalar, vector,
 };
 
-/// What a query vector takes beside its bytes.
+/// The overhead of a query vector beyond its bytes.
 const ENTRY_BYTES: usize = 64;
 /// A query vector is in memory twice: by itself, and in the request that has all of them.
 const COPIES: usize = 2;
@@ -94,7 +94,7 @@ pub(crate) struct Search {
     /// Parameters of the search, like `{"params": {"ef": 100}}`.
     #[serde(default)]
     search_params: Raw,
-    /// The earlier place of `radius` and `range_filter`.
+    /// The legacy location of `radius` and `range_filter`.
     #[serde(default)]
     params: Raw,
     /// Must be that of the index.
@@ -121,7 +121,7 @@ pub(crate) struct Search {
     /// Steps that rank the hits, in place of `functionScore`.
     #[serde(default)]
     function_chains: Option<Vec<FunctionChain>>,
-    /// Adds the places where the texts of the hits have some words, as `highlight`.
+    /// Adds the fragments of the hits' texts that contain given words, as `highlight`.
     #[serde(default)]
     highlighter: Option<Highlighter>,
 }
@@ -412,8 +412,8 @@ fn options(metric: &str, ignore_growing: bool) -> impl Iterator<Item = KeyValueP
     metric.into_iter().chain(growing)
 }
 
-/// Repeats the offset of one search of a hybrid search in the object among its parameters. Otherwise the
-/// server may take it for a copy of the offset of the ranked result.
+/// Repeats the offset of one search of a hybrid search in the object among its parameters.
+/// Otherwise the server may mistake it for a copy of the offset of the ranked result.
 fn mark_offset(params: &mut Vec<KeyValuePair>) {
     let Some(offset) = get(params, "offset").map(serde_json::Value::from) else {
         return;
@@ -466,7 +466,7 @@ fn vector_field<'s>(schema: &'s CollectionSchema, name: &str) -> Result<&'s Fiel
 enum Queries {
     Texts,
     Vectors(VectorType),
-    /// Vectors of this type, or texts that a model turns into such.
+    /// Vectors of this type, or texts that a model turns into them.
     VectorsOrTexts(VectorType),
 }
 
@@ -513,8 +513,8 @@ fn part_vectors(
     Ok(vectors)
 }
 
-/// Query vectors as a gRPC request has them. Adds their size to `used`, as far as the memory of the
-/// request allows.
+/// Query vectors in gRPC form. Adds their size to `used`, as far as the memory of the request
+/// allows.
 fn placeholders(
     queries: Queries,
     data: &str,

@@ -45,7 +45,7 @@ pub(crate) struct Rows {
     /// An insert reads no rows, so this changes nothing. Upserts refuse it.
     #[serde(default)]
     filter: String,
-    /// A write is durable when it is answered, whatever the level.
+    /// A write is durable when it is acknowledged, whatever the level.
     #[serde(default, rename = "consistencyLevel")]
     _consistency_level: String,
 }
@@ -135,7 +135,7 @@ fn field_op(op: &FieldOp) -> Result<FieldPartialUpdateOp, Refusal> {
     })
 }
 
-/// Makes a gRPC request of the rows in the text of the call, and sends it.
+/// Builds a gRPC request from the rows in the text of the call, and sends it.
 async fn write<C: Rpc<Answer = milvus::MutationResult> + 'static>(
     call: &Call,
     rows: Rows,

@@ -1,7 +1,7 @@
-//! Divides text into records and their values, by RFC 4180.
+//! Splits text into records and their values, by RFC 4180.
 //!
-//! Readers of libraries take whatever follows a quote that is not closed for a part of its value, and
-//! do not tell which values had quotes. This one refuses the first, and tells the second.
+//! Library readers treat whatever follows an unclosed quote as part of its value, and do not report
+//! which values were quoted. This one refuses the first, and reports the second.
 
 use std::io::{self, BufRead};
 
@@ -75,7 +75,7 @@ enum State {
 pub(super) struct Records<R> {
     input: R,
     separator: u8,
-    /// Whether spaces before a value are no part of it.
+    /// Whether spaces before a value are not part of it.
     pub(super) skips_spaces: bool,
     line: u64,
     is_after_return: bool,

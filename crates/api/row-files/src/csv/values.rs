@@ -13,8 +13,8 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Null<'k> {
     pub(super) key: &'k str,
-    /// Whether the file writes null without quotes. Then quotes around the key say that it
-    /// is text: polars, DuckDB and Postgres write an empty text so.
+    /// Whether the file writes null without quotes. Then quotes around the key say that it is text:
+    /// polars, DuckDB and Postgres write an empty string that way.
     pub(super) quotes_make_text: bool,
 }
 
@@ -56,7 +56,7 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Refuses the forms that numbers have in some languages only.
+/// Refuses locale-specific number formats.
 fn check_number(field: &FieldSchema, text: &str) -> Result<(), String> {
     if text.parse::<f64>().is_err() {
         return Err(format!(

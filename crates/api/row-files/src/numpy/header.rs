@@ -1,4 +1,4 @@
-//! The beginning of a NumPy file: a mark, a version, a length, and a Python dictionary such as
+//! The header of a NumPy file: a magic string, a version, a length, and a Python dictionary such as
 //! `{'descr': '<f4', 'fortran_order': False, 'shape': (1000, 768), }`.
 
 use std::io;
@@ -8,7 +8,7 @@ use bytes::Buf;
 use crate::{names::shown, pieces::ROW_BYTES_MAX, source::Source};
 
 const MARK: &[u8] = b"\x93NUMPY";
-/// The mark, the version, and the length in its longer form.
+/// The magic string, the version, and the length in its longer form.
 const BEGIN_BYTES: usize = 12;
 /// Maximum length of the dictionary. It has about a hundred bytes.
 const DICTIONARY_BYTES_MAX: u32 = 1 << 16;

@@ -15,7 +15,7 @@ use super::header::PageHeader;
 /// The first bits of a Brotli stream whose window may have a gigabyte. Parquet has none of these.
 const LARGE_WINDOW: u8 = 0x11;
 
-/// A compression that is undone here.
+/// A codec that is decompressed here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Codec {
     Gzip,
@@ -26,7 +26,7 @@ pub(super) enum Codec {
 }
 
 impl Codec {
-    /// `None` for those that the decoder undoes, into a buffer of the size in the header.
+    /// `None` for those that the decoder decompresses, into a buffer of the size in the header.
     pub(super) fn of(compression: Compression) -> Result<Option<Self>, String> {
         Ok(Some(match compression {
             Compression::UNCOMPRESSED | Compression::SNAPPY | Compression::ZSTD(_) => {
@@ -42,7 +42,7 @@ impl Codec {
         }))
     }
 
-    /// The memory that it needs beside the page.
+    /// The memory that it needs besides the page.
     pub(super) fn window_bytes(self) -> u64 {
         match self {
             Self::Brotli => 16 << 20,
@@ -50,7 +50,7 @@ impl Codec {
         }
     }
 
-    /// The page as it was before its compression.
+    /// The decompressed page.
     pub(super) fn decompress(self, header: &PageHeader, page: Bytes) -> io::Result<Bytes> {
         if !header.is_compressed {
             return Ok(page);

@@ -1,4 +1,4 @@
-//! The end of a Parquet file, which describes the rest.
+//! The footer of a Parquet file, which describes the rest.
 
 use std::io;
 
@@ -9,14 +9,14 @@ use holdfast_types::Failure;
 use super::schema;
 use crate::{memory::Memory, place, source::Source};
 
-/// Maximum size of the description.
+/// Maximum size of the footer.
 const DESCRIPTION_BYTES_MAX: u32 = 32 << 20;
 /// The description of a column takes more memory than it has bytes.
 const MEMORY_FACTOR: u64 = 8;
-/// The length of the description and the mark of the format are the last bytes of a file.
+/// The length of the footer and the magic number are the last bytes of a file.
 const TAIL_BYTES: u32 = 8;
 
-/// Reads the description of a file, and reserves memory for it.
+/// Reads the footer of a file, and reserves memory for it.
 pub(super) fn read(source: &Source, memory: &mut Memory) -> Result<ParquetMetaData, Failure> {
     let description = description(source, memory);
     let description = description.map_err(|error| place::failure(source.name(), &error))?;
@@ -30,7 +30,7 @@ pub(super) fn read(source: &Source, memory: &mut Memory) -> Result<ParquetMetaDa
     Ok(metadata)
 }
 
-/// Refuses a description whose numbers of rows differ. The decoder would go by the smallest.
+/// Refuses a footer whose row counts disagree. The decoder would use the smallest.
 fn check_rows(metadata: &ParquetMetaData) -> Result<(), String> {
     let mut in_groups = 0;
     for (number, group) in metadata.row_groups().iter().enumerate() {

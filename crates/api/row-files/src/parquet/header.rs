@@ -1,8 +1,9 @@
 //! The header of a page. Its sizes are known before the page is read, so that a damaged file can't ask
 //! for more memory than there is.
 //!
-//! A header is a Thrift message in the compact protocol. It begins with the type of the page, its sizes
-//! and its checksum, and goes on with a message for that type, which begins with the number of values.
+//! A header is a Thrift message in the compact protocol. It begins with the type of the page, its
+//! sizes and its checksum, and continues with a message for that type, which begins with the number
+//! of values.
 
 /// Types in the compact protocol.
 pub(super) const TRUE: u8 = 1;
@@ -20,7 +21,7 @@ const DATA_PAGE_V2: u8 = 8;
 const DEFINITION_BYTES: u8 = 5;
 const REPETITION_BYTES: u8 = 6;
 const IS_COMPRESSED: u8 = 7;
-/// For a value, the decoder needs a number, or the place of a text, and its level in lists.
+/// For a value, the decoder needs a number, or the offset of a text, and its level in lists.
 const VALUE_BYTES: u64 = 16;
 
 /// What a header says.
@@ -29,7 +30,7 @@ pub(super) struct PageHeader {
     pub(super) is_dictionary: bool,
     pub(super) uncompressed_bytes: usize,
     pub(super) compressed_bytes: usize,
-    /// The CRC-32 of the page as it is stored, if the writer has noted it.
+    /// The CRC-32 of the page as it is stored, if the writer recorded it.
     pub(super) checksum: Option<u32>,
     pub(super) values: u64,
     /// Number of bytes at the beginning of the page that are not compressed.
@@ -104,7 +105,7 @@ fn length(rest: &mut impl Iterator<Item = u8>) -> Option<usize> {
     usize::try_from(size(int32(rest)?)?).ok()
 }
 
-/// A number as it is written: odd ones stand for negative numbers.
+/// A zigzag-encoded number: odd ones stand for negative numbers.
 pub(super) fn int32(rest: &mut impl Iterator<Item = u8>) -> Option<u64> {
     const BYTES_MAX: u32 = 5;
     let mut number = 0_u64;
@@ -118,7 +119,7 @@ pub(super) fn int32(rest: &mut impl Iterator<Item = u8>) -> Option<u64> {
     None
 }
 
-/// A size from a number as it is written.
+/// A size from a zigzag-encoded number.
 pub(super) fn size(number: u64) -> Option<u64> {
     (number & 1 == 0).then_some(number >> 1)
 }

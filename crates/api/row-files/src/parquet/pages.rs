@@ -34,7 +34,7 @@ fn note<T>(first: &FirstFailure, source: &Source, done: io::Result<T>) -> io::Re
     })
 }
 
-/// The pages of a file. Copies share their memory.
+/// The pages of a file. Clones share their memory.
 #[derive(Clone)]
 pub(super) struct Pages {
     source: Source,
@@ -44,7 +44,7 @@ pub(super) struct Pages {
     failure: FirstFailure,
 }
 
-/// The pages of a column in one group of rows.
+/// The pages of a column in one row group.
 #[derive(Clone, Copy, Default)]
 struct Chunk {
     start: u64,
@@ -115,8 +115,8 @@ impl ColumnNeeds {
 }
 
 impl Pages {
-    /// Takes over the memory of the reader. Returns the description that the decoder needs for these
-    /// pages: there, columns are not compressed whose pages are decompressed here.
+    /// Takes over the memory of the reader. Returns the metadata that the decoder needs for these
+    /// pages: in it, columns whose pages are decompressed here are marked as uncompressed.
     pub(super) fn new(
         source: &Source,
         metadata: ParquetMetaData,
@@ -159,7 +159,7 @@ impl Pages {
         Ok((pages, metadata.set_row_groups(groups).build()))
     }
 
-    /// Reserves this much beside the pages.
+    /// Reserves this much besides the pages.
     pub(super) fn cover_beside(&self, bytes: u64) -> io::Result<()> {
         let mut needs = self.needs.lock();
         needs.beside = bytes;
@@ -195,7 +195,7 @@ impl Pages {
         Ok(())
     }
 
-    /// Reads the page that begins at `start`, behind its header.
+    /// Reads the page that begins at `start`, after its header.
     fn read_page(&self, start: u64, length: usize) -> io::Result<Bytes> {
         // An empty page at the end of a column begins where the next column does.
         let chunk = self.chunk_at(start.saturating_sub(1));

@@ -14,8 +14,8 @@ pub(super) fn is_unnamed_index(name: &str) -> bool {
     level.is_some_and(|level| level.parse::<u32>().is_ok())
 }
 
-/// An index with a name whose numbers have equal steps. It is no column: only the description of the
-/// file has it.
+/// A named index whose values are evenly spaced. It is not a column: only the file's metadata has
+/// it.
 #[derive(Debug, Deserialize)]
 pub(super) struct RangeIndex {
     pub(super) name: String,
@@ -26,7 +26,7 @@ pub(super) struct RangeIndex {
 
 impl RangeIndex {
     /// The one of a file, if it has a number for each row. A program that rewrote the file may have
-    /// kept the description of other rows.
+    /// kept the metadata of other rows.
     pub(super) fn of(file: &FileMetaData) -> Option<Self> {
         #[derive(Deserialize)]
         struct Frame<'a> {

@@ -1,9 +1,10 @@
 //! The schema of a Parquet file.
 //!
-//! The decoder calls itself for each level of a schema, and a file can have a level in a few bytes. So
-//! the columns are walked here first, in a loop, and a schema that is too deep or too large is refused.
-//! The decoder reads the fields of a message whatever types the file gives them. Therefore only those
-//! fields pass that the format has, with their types: what is counted here is what the decoder finds.
+//! The decoder recurses for each level of a schema, and a file can have a level in a few bytes. So
+//! the columns are walked here first, in a loop, and a schema that is too deep or too large is
+//! refused. The decoder reads the fields of a message whatever types the file gives them. Therefore
+//! only the fields that the format defines are accepted, with their types: what is counted here is
+//! what the decoder finds.
 
 use std::{iter::Copied, slice::Iter};
 
@@ -70,7 +71,7 @@ const LOGICAL_TYPE: &[Known] = &[
     (13, EMPTY),
     (14, EMPTY),
     (15, EMPTY),
-    // A variant, and two kinds of shapes on a map.
+    // A variant, and two kinds of geospatial types.
     (16, Kind::Struct(&[(1, Kind::Byte)])),
     (17, Kind::Struct(&[(1, Kind::Binary)])),
     (18, Kind::Struct(&[(1, Kind::Binary), (2, Kind::Int32)])),
@@ -83,7 +84,7 @@ const TIME: &[Known] = &[
     (2, Kind::Struct(&[(1, EMPTY), (2, EMPTY), (3, EMPTY)])),
 ];
 
-/// Reads the schema in the description of a file.
+/// Reads the schema in the footer of a file.
 pub(super) fn read(description: &[u8]) -> Result<SchemaDescPtr, String> {
     check(description)?;
     let read = ParquetMetaDataReader::decode_schema(description);
@@ -120,8 +121,8 @@ fn check(description: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads up to the first column. Returns the number of columns and groups. A description begins with
-/// the version of the format, and the schema follows.
+/// Reads up to the first column. Returns the number of columns and groups. A footer begins with the
+/// version of the format, and the schema follows.
 fn length(rest: &mut Copied<Iter<'_, u8>>) -> Option<u64> {
     if rest.next()? != FIRST_INT32 {
         return None;
@@ -138,8 +139,8 @@ fn length(rest: &mut Copied<Iter<'_, u8>>) -> Option<u64> {
     }
 }
 
-/// Reads a struct that may have these fields. Returns the number of children, for a column. `None` if
-/// it has other fields. It calls itself as deep as the constants above are nested.
+/// Reads a struct that may have these fields. Returns the number of children, for a column. `None`
+/// if it has other fields. It recurses as deep as the constants above are nested.
 fn read_struct(rest: &mut Copied<Iter<'_, u8>>, fields: &[Known]) -> Option<u64> {
     let (mut number, mut children) = (0, 0);
     loop {
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
     use crate::testing::check_refused;
 
-    /// A description with a schema of this many columns, and nothing else.
+    /// A footer with a schema of this many columns, and nothing else.
     fn description(columns: u32, schema: &[u8]) -> Vec<u8> {
         let mut bytes = vec![FIRST_INT32, 2, NEXT_LIST, (LENGTH_FOLLOWS << 4) | STRUCT];
         let digit = |at: u32| u8::try_from((columns >> (7 * at)) & 0x7f).unwrap();

@@ -114,7 +114,7 @@ fn a_wrong_column_is_refused_with_its_place() {
 #[test]
 fn numbers_of_rows_that_differ_are_refused() {
     let whole = file(vec![("id", ids(37))], snappy());
-    // As numbers of 64 bits, the rows stand in the description of the file, of its column, and of its
+    // The row count is a 64-bit number in the metadata of the file, of its column, and of its row
     // group.
     let places = (0..whole.len() - 1).filter(|at| whole[*at..at + 2] == [0x16, 2 * 37]);
     let places: Vec<usize> = places.collect();
@@ -125,7 +125,7 @@ fn numbers_of_rows_that_differ_are_refused() {
             for at in changed {
                 damaged[at + 1] = 2 * rows;
             }
-            // A description that agrees with itself on no rows names no page.
+            // A footer that consistently has zero rows names no page.
             if rows > 0 || changed.len() == 1 {
                 check_refused("a.parquet", &damaged, "it is damaged: ");
             }

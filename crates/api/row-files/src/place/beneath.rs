@@ -1,8 +1,9 @@
 //! Opens a path that must not lead out of a folder.
 //!
-//! Linux can do that in one call, `openat2`, but the filters of systemd and of older container
-//! runtimes refuse it. So each name is opened by itself in the folder before it, and the kernel never
-//! follows a link or `..`: nothing that is renamed or replaced meanwhile can lead elsewhere.
+//! Linux can do that in one call, `openat2`, but the system call filters of systemd and of older
+//! container runtimes refuse it. So each component is opened separately, relative to its parent,
+//! and the kernel never follows a link or `..`: nothing that is renamed or replaced meanwhile can
+//! lead elsewhere.
 
 use std::{
     ffi::OsStr,
@@ -24,7 +25,7 @@ const LINKS_MAX: usize = 40;
 /// Maximum number of folders on the way, each of which is kept open.
 const DEPTH_MAX: usize = 256;
 
-/// How a folder is opened: that needs no right to list it.
+/// How a folder is opened: that needs no permission to list it.
 pub(super) const FOLDER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// Opens `path` in `root`. Links are followed as long as they are relative and stay in `root`.

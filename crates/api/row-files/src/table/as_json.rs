@@ -23,7 +23,7 @@ pub(super) enum Nulls {
     LeftOut,
 }
 
-/// Adds a value to `out`. NaN is null, and dates are text by ISO 8601. It calls itself as deep as the
+/// Adds a value to `out`. NaN is null, and dates are ISO 8601 text. It recurses as deep as the
 /// column is nested, which the reader of the file has limited.
 ///
 /// # Errors
@@ -160,7 +160,7 @@ fn time<T: ArrowTimestampType>(
     )
 }
 
-/// Dates and times show themselves by ISO 8601 for debugging.
+/// The `Debug` output of dates and times is ISO 8601.
 fn date(date: Option<impl Debug>, zone: &str) -> Result<String, String> {
     let date = date.ok_or("the date is out of range")?;
     Ok(format!("\"{date:?}{zone}\""))

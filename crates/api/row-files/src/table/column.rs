@@ -217,7 +217,7 @@ fn floats(column: &dyn Array, rows: &[usize]) -> Option<Vec<f32>> {
     Some(pick(values, rows, narrow))
 }
 
-/// The nearest number of 32 bits. One that is too large becomes infinite, and is refused as such.
+/// The nearest 32-bit number. One that is too large becomes infinite, and is refused as such.
 #[expect(clippy::cast_possible_truncation, reason = "the field has 32 bits")]
 fn narrow(number: f64) -> f32 {
     number as f32
@@ -234,7 +234,7 @@ fn all_floats(items: &dyn Array) -> Option<Vec<f32>> {
     Some(items.iter().copied().map(narrow).collect())
 }
 
-/// Whole numbers from a column of any width.
+/// Integers from a column of any width.
 fn whole<N: TryFrom<i128>>(
     data_type: &DataType,
     column: &dyn Array,
@@ -259,7 +259,7 @@ fn whole<N: TryFrom<i128>>(
     narrowed.collect()
 }
 
-/// Whole numbers from a column of floats. pandas makes one of whole numbers with a gap among them.
+/// Integers from a column of floats, which pandas creates for integers with missing values.
 fn whole_floats(
     data_type: &DataType,
     column: &dyn Array,

@@ -1,4 +1,4 @@
-//! Users and roles on their way through a backup, and more of them than one transaction takes.
+//! Users and roles passing through a backup, and more of them than one transaction takes.
 
 use super::*;
 use crate::{
