@@ -51,7 +51,7 @@ impl CoordinatorService {
     }
 
     pub(crate) async fn drop_database(&self, name: &str) -> Result<(), Failure> {
-        // A missing database is no error.
+        // A missing database is not an error.
         self.parts.catalog.drop_database(name).await.map(drop)
     }
 
@@ -360,7 +360,7 @@ fn check_change(meta: &CollectionMeta, set: &[(String, String)]) -> Result<(), F
     Ok(())
 }
 
-/// Removes keys and sets others. Existing keys keep their place.
+/// Removes keys and sets others. Existing keys keep their position.
 pub(crate) fn alter(params: &mut Params, change: &AlterParams) {
     params.retain(|(key, _)| !change.remove.contains(key));
     for Pair { key, value } in &change.set {

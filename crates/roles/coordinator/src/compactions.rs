@@ -45,7 +45,7 @@ impl Compaction {
 /// Who requested a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
-    /// A client, which waits for it: a failed merge is tried again.
+    /// A client, which waits for it: a failed merge is retried.
     Client,
     /// The coordinator. Nobody waits, so a failed merge is planned again only when it is
     /// worthwhile.
@@ -146,7 +146,7 @@ impl Compactions {
         self.set_state(merge, MergeState::Done(Done {}), None);
     }
 
-    /// The running merge has failed for good.
+    /// The running merge has failed permanently.
     pub(crate) fn failed(&mut self, merge: &QueuedMerge, why: &Failure) {
         self.running.clear();
         self.set_state(merge, MergeState::Failed(why.message.clone()), None);
@@ -160,7 +160,7 @@ impl Compactions {
         self.queue.push_back(merge);
     }
 
-    /// Takes the merges of a compaction out of the queue. One that is running goes on.
+    /// Takes the merges of a compaction out of the queue. One that is running continues.
     pub(crate) fn cancel(&mut self, id: i64) {
         let queue = std::mem::take(&mut self.queue).into_iter();
         let (its, others): (VecDeque<_>, _) = queue.partition(|merge| merge.plan.0 == id);

@@ -4,7 +4,7 @@
 //! Changed and deleted rows are kept for [`Options::dead_rows_retention`], and for as long as an
 //! iterator that sees them is in use. An iterator counts as abandoned when the pause between two
 //! pages exceeds [`Options::iterator_pause_max`]. No iterator keeps rows for longer than
-//! [`Options::iterator_age_max`]. A backup that is being made counts as one.
+//! [`Options::iterator_age_max`]. A backup that is being created counts as one.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -103,7 +103,7 @@ mod tests {
     const NOW: u64 = 480_000 * HOUR;
 
     /// `reads` are pairs of (read at, last renewed), in minutes before now. Returns the age in
-    /// minutes from which on dead rows may be dropped, and the number of abandoned notes.
+    /// minutes beyond which dead rows may be dropped, and the number of abandoned notes.
     async fn droppable(options: &Options, reads: &[(u64, u64)]) -> (u64, usize) {
         let catalog = Catalog::open(Arc::new(MemoryStore::new()), Timestamp(1))
             .await

@@ -1,4 +1,4 @@
-//! Remembers what failed, and when to try it again.
+//! Remembers what failed, and when to retry it.
 
 use std::{collections::HashMap, hash::Hash, time::Duration};
 
@@ -15,7 +15,7 @@ pub(crate) struct Failures<K> {
 #[derive(Debug)]
 struct FailureRecord {
     attempts: u32,
-    /// `None` if it must not be tried again.
+    /// `None` if it must not be retried.
     retry_at: Option<Duration>,
     /// Whether it stays until somebody acts: it is final, or the workers are too small.
     needs_action: bool,
@@ -31,8 +31,8 @@ impl<K: Copy + Eq + Hash> Failures<K> {
         }
     }
 
-    /// Notes a failure. The pause before the next attempt doubles each time. Returns whether the
-    /// failure is final, because the same input would fail again.
+    /// Records a failure. The backoff before the next attempt doubles each time. Returns whether
+    /// the failure is final, because the same input would fail again.
     pub(crate) fn note_failure(&mut self, key: K, failure: &Failure, now: Duration) -> bool {
         let is_final = matches!(
             failure.code,
@@ -70,7 +70,7 @@ impl<K: Copy + Eq + Hash> Failures<K> {
         record.needs_action.then_some(&*record.message)
     }
 
-    /// Time until the first key may be tried again.
+    /// Time until the first key may be retried.
     pub(crate) fn next_retry(&self, now: Duration) -> Option<Duration> {
         let times = self.by_key.values().filter_map(|f| f.retry_at);
         times.min().map(|at| at.saturating_sub(now))

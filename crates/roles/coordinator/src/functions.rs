@@ -1,9 +1,8 @@
-//! DDL of functions. A BM25 function comes with the field that it fills and an index on it, and leaves
-//! with them. A function that calls a model is attached to a field that exists, and detached from it:
-//! vectors that rows have stay as they are.
+//! DDL of functions. A BM25 function comes with the field that it fills and an index on it, and is
+//! dropped with them. A function that calls a model is attached to a field that exists, and
+//! detached from it: existing vectors are unchanged.
 //!
-//! Rows that were written before are written again in the background, with their output: see
-//! `merge_plans`.
+//! Existing rows are rewritten in the background, with their output: see `merge_plans`.
 
 use std::sync::Arc;
 
@@ -129,7 +128,7 @@ fn apply(schema: &mut CollectionSchema, change: &FunctionChange) -> Result<(), F
 }
 
 /// Checks a function against the schema as it is: its fields may have been dropped since the caller
-/// looked. `replaced` is the place of the function that it replaces.
+/// looked. `replaced` is the position of the function that it replaces.
 fn check_fields(
     schema: &CollectionSchema,
     function: &FunctionSchema,
@@ -159,7 +158,7 @@ fn next_function(schema: &CollectionSchema) -> FunctionId {
     last.map_or(FIRST_FUNCTION, |last| FunctionId(last + 1))
 }
 
-/// The output as it is added: until a segment is written again, its rows have none.
+/// The output as it is added: until a segment is rewritten, its rows have none.
 fn as_added(output: &FieldSchema) -> FieldSchema {
     FieldSchema {
         nullable: true,

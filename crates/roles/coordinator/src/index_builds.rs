@@ -15,7 +15,7 @@ use holdfast_types::{Code, CollectionId, Failure, IndexId, SegmentId, Timestamp}
 
 use crate::{CoordinatorService, index_jobs, metrics::Job};
 
-/// The missing indexes of each collection that lacks some, as of the last look at it.
+/// The missing indexes of each collection that lacks some, as of its last check.
 type MissingIndexes = BTreeMap<CollectionId, Vec<MissingIndex>>;
 
 /// An index over this many rows takes seconds. One such build may run beside the others, so that
@@ -27,7 +27,7 @@ struct MissingIndex {
     is_small: bool,
 }
 
-/// The builds under way, and whether each is small.
+/// The builds in progress, and whether each is small.
 type RunningJobs = HashMap<(SegmentId, IndexId), bool>;
 
 impl CoordinatorService {
@@ -161,9 +161,9 @@ impl CoordinatorService {
         match self.parts.worker.build_index(job.clone()).await {
             Ok(JobOutcome::Done) => self.index_failures.lock().note_success(key),
             Ok(JobOutcome::Obsolete) => {
-                // The segment or index is gone, and the next look drops this entry. If it is still
-                // missing then, it has to wait like a failure, or the same job would be started
-                // again and again.
+                // The segment or index is gone, and the next check drops this entry. If it is still
+                // missing then, it has to wait like a failure, or the same job would be restarted
+                // endlessly.
                 let gone = Failure::new(Code::Conflict, "the worker finds nothing to do");
                 let now = self.parts.clock.monotonic();
                 self.index_failures.lock().note_failure(key, &gone, now);

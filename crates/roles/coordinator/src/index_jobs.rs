@@ -62,7 +62,7 @@ pub(crate) fn missing(
 }
 
 /// The progress of an index. Unflushed rows count as indexed, because searches compare them one by
-/// one. Of flushed segments, only those count that have a row written at or before `until`.
+/// one. Of flushed segments, only those with a row written at or before `until` count.
 pub(crate) fn progress(
     index: &IndexMeta,
     manifests: &[Arc<Manifest>],

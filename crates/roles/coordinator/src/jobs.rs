@@ -19,7 +19,7 @@ const UNFINISHED_MAX: usize = 16;
 const READS_KEPT: usize = 16;
 /// How often the progress of a task is saved if it has changed.
 const SAVE_PERIOD: Duration = Duration::from_millis(500);
-/// After so many periods it is saved anyway, to show that the task is alive.
+/// After this many periods it is saved anyway, to show that the task is alive.
 const PERIODS_UNSAVED_MAX: u32 = 120;
 
 impl CoordinatorService {
@@ -121,8 +121,8 @@ impl Executor for CoordinatorService {
                 Work::Import(_) => Err(Failure::internal("the coordinator imports nothing")),
             }
         };
-        // Whoever has just asked wants to know of an outage at once. But after a crash, other nodes
-        // may need a moment too.
+        // A client that has just asked wants to know of an outage at once. But after a crash, other
+        // nodes may need a moment too.
         match claim.is_resumed() {
             true => claim.retry(work).await,
             false => work(claim.job().clone()).await,

@@ -1,10 +1,9 @@
 //! Decides which segments are worth merging. Does no I/O and reads no clock.
 //!
 //! A segment is rewritten for one of two reasons: it **must** be, because too many of its rows are
-//! dead or expired or because it is older than a function of the collection, or it is **small**, and
-//! so are others of its shard and partition. A plan never
-//! leaves work that would make the same plan again: dead rows count only once they are old enough
-//! to be dropped for good.
+//! dead or expired or because it is older than a function of the collection, or it is **small**,
+//! and so are others of its shard and partition. A plan never leaves work that would produce the
+//! same plan again: dead rows count only once they are old enough to be dropped for good.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -53,7 +52,7 @@ pub(crate) struct Limits {
 /// The fields of a collection that matter for its merges.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fields {
-    /// Those that BM25 functions fill. A segment that lacks one is written again, which adds it.
+    /// Those that BM25 functions fill. A segment that lacks one is rewritten, which adds it.
     pub(crate) outputs: Vec<FieldId>,
     /// Sparse vectors, the outputs among them.
     pub(crate) sparse: Vec<FieldId>,
@@ -210,8 +209,8 @@ fn pack(
     groups
 }
 
-/// The bytes of each field with sparse vectors. A segment that lacks the output of a function gets it when
-/// it is written again.
+/// The bytes of each field with sparse vectors. A segment that lacks the output of a function gets
+/// it when it is rewritten.
 fn sparse_bytes(entry: &SegmentEntry, fields: &Fields) -> Vec<u64> {
     let file = |role: FileRole| {
         let mut files = entry.files.iter();

@@ -249,8 +249,8 @@ impl CoordinatorService {
         }
     }
 
-    /// Notes a failure of the segments, so that they are left alone for a while. Returns whether it
-    /// is final.
+    /// Records a failure of the segments, so that they are left alone for a while. Returns whether
+    /// it is final.
     fn note_failure(&self, job: &CompactionJob, failure: &Failure, now: Duration) -> bool {
         let mut failures = self.merge_failures.lock();
         let mut is_final = false;

@@ -28,7 +28,7 @@ impl Job {
         gauge!("holdfast_coordinator_running_jobs", "job" => self.name()).set(running as f64);
     }
 
-    /// Counts a failed job. It is tried again unless the failure is final.
+    /// Counts a failed job. It is retried unless the failure is final.
     pub(crate) fn failed(self) {
         counter!("holdfast_coordinator_job_failures_total", "job" => self.name()).increment(1);
     }

@@ -1,5 +1,5 @@
-//! Moves flushed segments between nodes by hand. The new place is stored in the catalog, and the
-//! nodes follow it.
+//! Moves flushed segments between nodes by hand. The new placement is stored in the catalog, and
+//! the nodes follow it.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -14,8 +14,7 @@ use tokio::time::timeout;
 
 use crate::{CoordinatorService, collections::with_client_name};
 
-/// Maximum segments per collection with a place that was chosen by hand. The list is part of every
-/// read.
+/// Maximum segments per collection that are placed by hand. The list is part of every read.
 const PLACED_MAX: usize = 256;
 /// Pause between two checks whether the new nodes have opened the segments.
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
@@ -124,8 +123,8 @@ impl CoordinatorService {
         Ok(progress.loaded >= progress.total)
     }
 
-    /// Removes the chosen place of segments that do not exist any more. `manifests` must have been
-    /// read after `meta`.
+    /// Removes the manual placement of segments that do not exist any more. `manifests` must have
+    /// been read after `meta`.
     pub(crate) async fn forget_stale_placements(
         &self,
         meta: &CollectionMeta,

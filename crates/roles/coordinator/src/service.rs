@@ -45,7 +45,7 @@ pub struct Components {
     pub queries: Arc<dyn QueryNode>,
     /// The workers, as one service.
     pub worker: Arc<dyn Worker>,
-    /// The memory budget of this process. That of the workers is taken to be the same.
+    /// The memory budget of this process. That of the workers is assumed to be the same.
     pub budget: Arc<MemoryBudget>,
     /// What builds graphs on the workers.
     pub graph_builder: GraphBuilder,
@@ -96,7 +96,7 @@ pub struct CoordinatorService {
     pub(crate) restore_lock: tokio::sync::Mutex<()>,
     /// Shared while a branch is unfinished. So it need not wait for a restore that copies for hours.
     pub(crate) branch_lock: tokio::sync::RwLock<()>,
-    /// Shared while a snapshot is being made, which has a backup before it has a name.
+    /// Shared while a snapshot is being created, which has a backup before it has a name.
     pub(crate) snapshot_lock: tokio::sync::RwLock<()>,
 }
 
@@ -153,8 +153,8 @@ impl CoordinatorService {
     /// Schedules index builds and merges, finishes undone work, deletes unreachable objects, and
     /// runs jobs other than imports, until `shutdown`.
     ///
-    /// A running build or merge is then abandoned. It has either committed, or left only objects that
-    /// no manifest names. Jobs go on under the next coordinator.
+    /// A running build or merge is then abandoned. It has either committed, or left only objects
+    /// that no manifest names. Jobs resume under the next coordinator.
     pub async fn run(self: Arc<Self>, shutdown: Shutdown) {
         self.run_with(Vec::new(), shutdown).await;
     }

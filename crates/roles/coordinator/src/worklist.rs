@@ -69,7 +69,7 @@ impl Worklist {
         }
     }
 
-    /// Adds the next collections in turn, in order of ids.
+    /// Adds the next collections in turn, sorted by id.
     pub(crate) fn add_in_turn(&self, catalog: &CatalogSnapshot) {
         let ids = catalog.collections().map(|meta| meta.id).collect();
         let mut waiting = self.waiting.lock();
@@ -78,7 +78,7 @@ impl Worklist {
         waiting.changed.extend(next);
     }
 
-    /// Takes the collections to look at, in order of ids. Those that do not exist any more are left
+    /// Takes the collections to look at, sorted by id. Those that do not exist any more are left
     /// out.
     pub(crate) fn take(&self, catalog: &CatalogSnapshot) -> Vec<Arc<CollectionMeta>> {
         let Waiting { changed, all, .. } = &mut *self.waiting.lock();

@@ -54,7 +54,7 @@ impl Maintenance {
         }
     }
 
-    /// Notes which segments on this disk can be read from object storage.
+    /// Records which segments on this disk can be read from object storage.
     async fn note_uploaded(
         &self,
         memory: &mut Memory,

@@ -1,4 +1,5 @@
-//! The state of the cluster at one moment: the metadata, and what each log-node reports to hold.
+//! The state of the cluster at one moment: the metadata, and what each log-node reports that it
+//! holds.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

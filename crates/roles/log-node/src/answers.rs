@@ -1,7 +1,7 @@
 //! Answers that wait for a peer to read them.
 //!
 //! A peer that requests entries and never reads them must not fill the node's memory. A peer that
-//! is only slow must get all its answers in the end. So once too many bytes are waiting, further
+//! is only slow must get all its answers eventually. So once too many bytes are waiting, further
 //! requests are answered with "busy".
 
 use std::{

@@ -376,7 +376,7 @@ impl Task {
                 | AppendError::TooLarge(_)),
             ) => {
                 // The state machine checks the same conditions before it relies on a request, so
-                // this should not happen. It is no reason to give up the disk with all its logs.
+                // this should not happen. It is no reason to abandon the disk with all its logs.
                 tracing::error!(%error, "the journal refused the records of a request");
                 self.step(NodeEvent::PersistRefused { ticket });
                 self.reopen_with.get_or_insert(self.free_space);
@@ -417,8 +417,8 @@ impl Task {
         metrics::gauge!("holdfast_log_node_disk_unusable").set(f64::from(u8::from(unusable)));
         metrics::gauge!("holdfast_log_node_pending_bytes").set(self.node.pending_bytes() as f64);
         let below = |percent: u8| space.free < space.total / 100 * u64::from(percent);
-        // Writers return as soon as there is space. The margin prevents that they come and go when
-        // the disk is at the limit.
+        // Writers return as soon as there is space. The margin keeps them from flapping when the
+        // disk is at the limit.
         let margin = u8::from(self.free_space == FreeSpace::Full);
         let free_space = if below(self.options.free_percent_min + margin) {
             FreeSpace::Full

@@ -87,7 +87,7 @@ impl Device for ThreadDevice {
         let reader = self.journal.reader();
         let dir = self.dir.clone();
         Box::pin(async move {
-            // The semaphore is never closed, so this always succeeds in the end.
+            // The semaphore is never closed, so this always succeeds eventually.
             let _permit = reads.acquire_owned().await;
             let work = move || read_now(&reader, &read);
             match tokio::task::spawn_blocking(work).await {

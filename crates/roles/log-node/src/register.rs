@@ -276,7 +276,7 @@ async fn register_failure(store: &dyn MetaStore, node: &str, storage: StorageId)
 }
 
 /// Changes the registration of a disk if `change` returns a new one. Reads only the records of this
-/// node and disk, because a running node does this again and again.
+/// node and disk, because a running node does this repeatedly.
 async fn update(
     store: &dyn MetaStore,
     node: &str,

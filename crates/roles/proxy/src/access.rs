@@ -1,5 +1,5 @@
-//! Who may do what: lets callers in, checks each call, and answers the calls that change users, roles
-//! and privileges.
+//! Access control: authenticates callers, authorizes each call, and answers the calls that change
+//! users, roles and privileges.
 //!
 //! | module    | what it knows                                                |
 //! |-----------|--------------------------------------------------------------|
@@ -45,7 +45,7 @@ pub(crate) fn client_address(extensions: &Extensions) -> Option<SocketAddr> {
     extensions.get::<TcpConnectInfo>()?.remote_addr()
 }
 
-/// The entrance of the public API.
+/// The entry point of the public API.
 #[derive(Clone)]
 pub(crate) struct Entrance {
     pub(crate) gate: Arc<Gate>,
@@ -53,8 +53,8 @@ pub(crate) struct Entrance {
 }
 
 impl Entrance {
-    /// Finds out who makes a call. This needs only its headers, so it is done before the request is
-    /// read, and again for requests that come another way. The second time costs microseconds.
+    /// Authenticates a call. This needs only its headers, so it is done before the request is read,
+    /// and again for requests that come another way. The second time costs microseconds.
     pub(crate) async fn sign_in(
         &self,
         call: &'static str,
@@ -89,8 +89,8 @@ impl Entrance {
     }
 }
 
-/// Lets a call in: its caller is known and has the privilege that the call needs. Returns the caller,
-/// the request, and the event for the audit log.
+/// Admits a call: its caller is known and has the privilege that the call needs. Returns the
+/// caller, the request, and the event for the audit log.
 ///
 /// Nobody reads the message of a request that was `cut_off` for lack of memory, so only its sender
 /// is checked.
@@ -122,8 +122,8 @@ pub(crate) async fn admit<T: Needs>(
     Ok((caller, request, pending))
 }
 
-/// Lets in a call that reads or replaces everything, so its caller must be an administrator.
-/// Returns the request, and the event for the audit log with the `names` that the request has.
+/// Admits a call that reads or replaces everything, so its caller must be an administrator. Returns
+/// the request, and the event for the audit log with the `names` that the request has.
 pub(crate) async fn admit_admin<T: Send + Sync>(
     proxy: &Proxy,
     call: &'static str,
@@ -197,7 +197,7 @@ pub(crate) fn may_restore(proxy: &Proxy, caller: &Caller, database: &str, name: 
     target.allows(proxy, caller, Privilege::RestoreSnapshot)
 }
 
-/// Lets a call in that is not built, and so needs no privilege.
+/// Admits a call that is not built, and so needs no privilege.
 pub(crate) async fn admit_any(
     proxy: &Proxy,
     call: &'static str,
@@ -208,7 +208,7 @@ pub(crate) async fn admit_any(
     signed_in.await.map(drop)
 }
 
-/// Finds out who makes a call whose request was read.
+/// Authenticates a call whose request was read.
 async fn sign_in(
     proxy: &Proxy,
     call: &'static str,

@@ -26,8 +26,8 @@ impl CanFail for milvus::AlterCollectionSchemaResponse {
     }
 }
 
-/// Clients from before numbered error codes use this call to find out whether a collection exists.
-/// They take the code `UnexpectedError` with the text "can't find collection" for a no.
+/// Clients that predate numbered error codes use this call to find out whether a collection exists.
+/// They read the code `UnexpectedError` with the text "can't find collection" as a no.
 impl CanFail for milvus::DescribeCollectionResponse {
     fn failed(mut status: Status) -> Self {
         if status.error_code() == ErrorCode::CollectionNotExists {

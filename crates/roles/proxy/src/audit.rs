@@ -58,7 +58,7 @@ pub trait Sink: Send + Sync {
     /// Whether events of this class are recorded.
     fn wants(&self, class: Class) -> bool;
 
-    /// Records an event. Must not wait.
+    /// Records an event. Must not block.
     fn record(&self, event: &Event);
 }
 
@@ -97,8 +97,8 @@ impl fmt::Debug for AuditLog {
     }
 }
 
-/// A call under way. It is recorded when this is dropped: when the call is done, or when its client
-/// has disconnected.
+/// A call in progress. It is recorded when this is dropped: when the call is done, or when its
+/// client has disconnected.
 #[derive(Debug)]
 pub(crate) struct Pending {
     log: AuditLog,
@@ -147,7 +147,7 @@ impl Pending {
         })
     }
 
-    /// Notes the result, and records the call.
+    /// Sets the result, and records the call.
     pub(crate) fn done(mut self, result: &'static str) {
         self.event.result = result;
     }

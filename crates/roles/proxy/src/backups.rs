@@ -1,4 +1,4 @@
-//! Calls of administrators about backups. The coordinator carries them out.
+//! Administrators' backup calls. The coordinator executes them.
 
 use holdfast_proto::{
     admin::{

@@ -53,8 +53,8 @@ async fn answer_call<T: CanFail + Message + Default, R: Into<Reply<T>>>(
     call: impl Future<Output = Result<R, Failure>> + Send,
 ) -> Answer<T> {
     let timer = metrics::Call::start(rpc, &*proxy.clock);
-    // A panic fails its own call only. Without an answer the client would repeat the call, and
-    // panic again here.
+    // A panic fails its own call only. Without an answer the client would retry the call, and panic
+    // again here.
     let done = AssertUnwindSafe(call).catch_unwind().await;
     let result = done.unwrap_or_else(|_| Err(Failure::internal(format!("{rpc} panicked"))));
     let bytes_max = proxy.options.answer_bytes_max;

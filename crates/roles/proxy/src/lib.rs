@@ -1,8 +1,8 @@
 //! The public gRPC API: validation, routing, merging of results.
 //!
 //! One function answers each call. What it needs to know about collections comes from the catalog's
-//! snapshot. What it changes goes to the coordinator, or to the owner of a channel. A proxy keeps
-//! nothing that it could not lose.
+//! snapshot. What it changes goes to the coordinator, or to the owner of a channel. A proxy holds
+//! no state that it cannot afford to lose.
 //!
 //! | module      | what it knows                                                                  |
 //! |-------------|--------------------------------------------------------------------------------|

@@ -55,7 +55,7 @@ pub(crate) fn refused<T>(request: &tonic::Request<T>) -> Option<Failure> {
 pub struct Metered<S> {
     inner: S,
     reader: RequestReader,
-    /// Lets callers in before their requests are read.
+    /// Authenticates callers before their requests are read.
     entrance: Entrance,
 }
 
@@ -108,7 +108,7 @@ impl<S> Metered<S>
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
 {
-    /// Lets the sender of a request in, reads the request and hands it to the service.
+    /// Authenticates the sender of a request, reads the request and hands it to the service.
     async fn serve(self, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
         let Self {
             inner,

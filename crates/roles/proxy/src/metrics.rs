@@ -9,7 +9,7 @@ use metrics::{counter, gauge, histogram};
 /// Outcome of a call whose client disconnected.
 pub(crate) const ABANDONED: &str = "abandoned";
 
-/// A call under way. If it is dropped before it is done, it counts as abandoned: its client
+/// A call in progress. If it is dropped before it is done, it counts as abandoned: its client
 /// disconnected.
 pub(crate) struct Call {
     rpc: &'static str,

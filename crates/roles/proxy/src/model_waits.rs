@@ -1,7 +1,7 @@
 //! Limits the memory of calls that wait for a model server.
 //!
-//! They keep their memory while they wait. If the server is slow or silent, they would take all that
-//! there is, and calls that need no model would be refused. So they get only half of it.
+//! They keep their memory while they wait. If the server is slow or silent, they would take all of
+//! it, and calls that need no model would be refused. So they get only half of it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -26,8 +26,8 @@ impl Drop for Waiting<'_> {
 }
 
 impl ModelWaits {
-    /// Lets a call wait that has reserved its memory of this kind. The first one always may, whatever
-    /// its size.
+    /// Admits a waiting call that has reserved its memory of this kind. The first one is always
+    /// admitted, whatever its size.
     ///
     /// # Errors
     /// `RateLimited`: others wait already, and more than half of the memory is in use.

@@ -51,7 +51,7 @@ pub(crate) fn collection(
             now.to_utc()
         )));
     }
-    // Earlier releases do not note when a partition is dropped.
+    // Earlier releases do not record when a partition is dropped.
     proxy
         .snapshot()
         .require_level(FormatLevel::V2, "going back to a moment")?;
@@ -59,7 +59,7 @@ pub(crate) fn collection(
     Ok((meta, at.0))
 }
 
-/// Refuses a name of the past in a call that is no read.
+/// Refuses a name of the past in a call that is not a read.
 pub(crate) fn refuse(name: &str) -> Result<(), Failure> {
     match split(name) {
         (_, None) => Ok(()),

@@ -1,5 +1,5 @@
 //! Failures of requests that never reach their call. They are sent as gRPC statuses, and clients
-//! repeat a call for minutes on most of those. So each failure here gets a status that clients take
+//! retry a call for minutes on most of those. So each failure here gets a status that clients treat
 //! as final.
 
 use std::time::Duration;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use http::HeaderMap;
 use tonic::{Code, Status, body::Body};
 
-/// How much before a client's deadline a call fails here. At the deadline the gRPC library would
-/// fail it, with a status on which clients repeat the call.
+/// How long before a client's deadline a call fails here. At the deadline the gRPC library would
+/// fail it, with a status on which clients retry the call.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(2);
 /// Digits that the protocol allows in a timeout.
 const DIGITS_MAX: usize = 8;
@@ -46,11 +46,11 @@ pub(crate) fn client_timeout(headers: &HeaderMap) -> Option<Duration> {
     Some(time.saturating_sub(DEADLINE_MARGIN))
 }
 
-/// Makes a failure that the gRPC library answers with final. The library refuses what it can't
-/// read, and trying again does not change that.
+/// Turns a failure from the gRPC library into a final one. The library refuses what it can't read,
+/// and retrying does not change that.
 ///
-/// Calls report their failures within their answers, so a status in the head of an answer is always
-/// about the request itself.
+/// Calls report their failures within their answers, so a status in the headers of an answer is
+/// always about the request itself.
 pub(crate) fn make_final(answer: http::Response<Body>) -> http::Response<Body> {
     let Some(status) = Status::from_header_map(answer.headers()) else {
         return answer;
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn clients_repeat_no_call_that_the_library_refuses() {
-        // pymilvus and the SDKs for Java and Node repeat a call on every status except these.
+        // pymilvus and the SDKs for Java and Node retry a call on every status except these.
         let final_codes = [
             Code::DeadlineExceeded,
             Code::PermissionDenied,

@@ -64,10 +64,10 @@ impl AsRef<[u8]> for Accounted {
 #[derive(Clone, Debug)]
 struct Pieces(VecDeque<Bytes>);
 
-/// Encodes an answer. An answer that is too large is refused here, by its own call. The gRPC library
-/// would refuse it with a status on which clients repeat the call.
+/// Encodes an answer. An answer that is too large is refused here, by its own call. The gRPC
+/// library would refuse it with a status on which clients retry the call.
 ///
-/// [`send`] puts the bytes in the place of the message.
+/// [`send`] replaces the message with the bytes.
 pub(crate) fn encode<T: Message + Default>(
     budget: &Arc<MemoryBudget>,
     bytes_max: usize,
@@ -107,7 +107,7 @@ pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Failure {
     ))
 }
 
-/// Puts the encoded answer, if there is one, in the place of the message.
+/// Replaces the message with the encoded answer, if there is one.
 pub(crate) fn send(mut answer: http::Response<Body>) -> http::Response<Body> {
     match answer.extensions_mut().remove::<Pieces>() {
         None => answer,

@@ -19,7 +19,7 @@ pub(crate) const DEFAULT_PARTITION: &str = "_default";
 const TTL_PROPERTY: &str = "collection.ttl.seconds";
 
 /// The full name of a collection in a request, whether the collection exists or not. Refuses names
-/// that no collection can have, so that later messages never repeat a name of unlimited length.
+/// that no collection can have, so that later messages never echo a name of unlimited length.
 pub(crate) fn target(
     caller: &Caller,
     database: &str,
@@ -165,9 +165,9 @@ pub(crate) fn expired_before(proxy: &Proxy, meta: &CollectionMeta) -> Option<Tim
 }
 
 /// The same at the timestamp of a view, so that it is the same for every read of that view. `None`
-/// also if the timestamp is ahead of the time, because rows that live would count as expired.
+/// also if the timestamp is ahead of the time, because live rows would count as expired.
 pub(crate) fn expired_at(proxy: &Proxy, ts: Timestamp, meta: &CollectionMeta) -> Option<Timestamp> {
-    /// Timestamps are this far ahead although all clocks are right.
+    /// Timestamps can be this far ahead even when all clocks are correct.
     const LEAD_MS: u64 = 10_000;
     let ttl = ttl(meta)?;
     let ms = ts

@@ -1,5 +1,5 @@
-//! Milvus's calls about snapshots. The catalog has their names and pins; the coordinator makes and
-//! restores them, as jobs.
+//! Milvus's calls about snapshots. The catalog has their names and pins; the coordinator creates
+//! and restores them, as jobs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,11 +21,11 @@ use crate::{Proxy, access, resolve, session::Caller};
 const DESCRIPTION_BYTES_MAX: usize = 4 << 10;
 /// The longest time for which a pin lasts, and the time if the client gives none.
 const PIN_SECONDS_MAX: u64 = 30 * 24 * 3_600;
-/// The first and the longest pause between two looks at whether a snapshot is made.
+/// The initial and the maximum pause between two polls for a snapshot's completion.
 const POLL_MIN: Duration = Duration::from_millis(5);
 const POLL_MAX: Duration = Duration::from_millis(500);
 
-/// Makes a snapshot, and returns once it exists.
+/// Creates a snapshot, and returns once it exists.
 pub(crate) async fn create(
     proxy: &Proxy,
     caller: &Caller,
@@ -206,7 +206,7 @@ pub(crate) async fn restore(
     })
 }
 
-/// How far the restore of a snapshot is. One that the caller could not have started is not found.
+/// The progress of a snapshot's restore. One that the caller could not have started is not found.
 pub(crate) async fn restore_state(
     proxy: &Proxy,
     caller: &Caller,

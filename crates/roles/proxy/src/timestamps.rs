@@ -1,7 +1,7 @@
 //! The timestamps that this cluster has issued.
 //!
 //! Timestamps never go back, so after a clock was ahead they stay ahead of all clocks for a while.
-//! Clients bring them back in later calls. Only the other roles can tell these from made-up ones.
+//! Clients send them back in later calls. Only the other roles can tell these from made-up ones.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,12 +10,12 @@ use holdfast_types::{ChannelId, Timestamp};
 
 use crate::Proxy;
 
-/// How long roles that do not answer are waited for.
+/// How long to wait for roles that do not answer.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Whether `ts` is at or before the present, or a timestamp of this cluster.
 pub(crate) async fn is_issued(proxy: &Proxy, ts: Timestamp) -> bool {
-    // A client that goes by its own clock need not wait until a corrected one is believed here.
+    // A client that uses its own clock need not wait until a corrected one is trusted here.
     let present = proxy.clock.unix_ms().max(proxy.clock.machine_ms());
     ts.unix_ms() <= present || newest(proxy, ts).await >= ts
 }

@@ -40,7 +40,7 @@ impl AppliedLog {
                 // The follower has ended with its node, so nothing more comes.
                 std::future::pending::<()>().await;
             }
-            // Positions that the log lost are skipped, but only after every shard was told.
+            // Positions that the log lost are skipped, but only after every shard was notified.
             if self.has_caught_up() {
                 return;
             }

@@ -12,8 +12,8 @@ use tokio::sync::{oneshot, watch};
 
 use crate::shard::ServedShard;
 
-/// How long reading waits for shards that are still being opened. Whoever comes later needs the log
-/// to be read again.
+/// How long reading waits for shards that are still being opened. For a shard that arrives later,
+/// the log is read again.
 const GATHER_MAX: Duration = Duration::from_secs(1);
 
 /// How reading the log ended.
@@ -58,12 +58,12 @@ impl Drop for Arrival<'_> {
 pub(crate) enum Turn<'b> {
     /// Another one has read the records.
     Done(Result<ReadOutcome, Failure>),
-    /// The caller must read for all who wait, and [report](Reader::finish) the outcome. Then it
+    /// The caller must read for all waiters, and [report](Reader::finish) the outcome. Then it
     /// waits again, and gets the outcome as well.
     Read(Reader<'b>),
 }
 
-/// The right to read for all who wait. When dropped, it passes to another one.
+/// The right to read for all waiters. When dropped, it passes to another one.
 pub(crate) struct Reader<'b> {
     pub(crate) missing: Vec<Missing>,
     _reading: tokio::sync::MutexGuard<'b, ()>,
@@ -75,7 +75,7 @@ pub(crate) struct Waiting<'b> {
     shard: Arc<ServedShard>,
     next: Lsn,
     upto: Lsn,
-    /// Ends when this shard is in the list of those who wait.
+    /// Ends when this shard is among the waiters.
     arrival: Option<Arrival<'b>>,
     outcome: Option<oneshot::Receiver<Result<ReadOutcome, Failure>>>,
 }
@@ -105,7 +105,7 @@ impl Backlog {
         }
     }
 
-    /// Waits until every announced shard waits, but not for long.
+    /// Waits until every announced shard waits, for a limited time.
     async fn gather(&self) {
         let mut arriving = self.arriving.subscribe();
         let all_here = arriving.wait_for(|arriving| *arriving == 0);
@@ -113,8 +113,8 @@ impl Backlog {
         drop(tokio::time::timeout(GATHER_MAX, all_here).await);
     }
 
-    /// Takes those who wait. If a collection was loaded again, there may be several with one shard
-    /// id; all but the first go on waiting.
+    /// Takes the waiters. If a collection was loaded again, there may be several with one shard id;
+    /// all but the first keep waiting.
     fn take(&self) -> Vec<Missing> {
         let mut waiting = self.waiting.lock();
         waiting.retain(|missing| !missing.done.is_closed());
@@ -164,7 +164,7 @@ impl<'b> Waiting<'b> {
 }
 
 impl Reader<'_> {
-    /// Reports the outcome to all who waited.
+    /// Reports the outcome to all waiters.
     pub(crate) fn finish(self, outcome: &Result<ReadOutcome, Failure>) {
         for missing in self.missing {
             missing.report(outcome);

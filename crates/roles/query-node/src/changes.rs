@@ -117,7 +117,7 @@ impl Node {
             }
             let unsettled = self.unsettled.take();
             let shards = match closes_spares {
-                // Any shard may have a segment that was not read for long.
+                // Any shard may have a segment that was not read for a long time.
                 true => self.all_shards(),
                 false => unsettled
                     .into_iter()

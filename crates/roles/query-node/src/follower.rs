@@ -81,7 +81,7 @@ struct Lacking {
 pub(crate) enum CaughtUp {
     /// It has every delete after this position.
     From(Lsn),
-    /// It has not. The log no longer has some records that it lacks, and a newer manifest covers
+    /// It does not. The log no longer has some records that it lacks, and a newer manifest covers
     /// them.
     NewerManifest,
 }
@@ -120,7 +120,7 @@ impl Follower {
     }
 
     /// Delivers new records to the shard, and returns the position before them. The record at that
-    /// position may still be on its way to other shards, so it counts as missed.
+    /// position may still be in flight to other shards, so it counts as missed.
     pub(crate) fn attach(&self, shard: &Arc<ServedShard>) -> Lsn {
         self.state.lock().attach(shard)
     }
@@ -131,7 +131,7 @@ impl Follower {
     }
 
     /// Delivers the records after `from` up to `upto` to the shard, and reports that it has caught
-    /// up. If the log does not have all of them any more, those after `covers` must be there.
+    /// up. If the log does not have all of them any more, those after `covers` must still exist.
     pub(crate) async fn catch_up(
         self: &Arc<Self>,
         shard: &Arc<ServedShard>,
@@ -165,8 +165,8 @@ impl Follower {
     }
 
     /// Delivers the records after `from` up to `upto` to the shard. If the log does not have all of
-    /// them any more, those after `covers` must be there. Returns the position after which the shard
-    /// has everything; `None` if a newer manifest covers what it lacks.
+    /// them any more, those after `covers` must still exist. Returns the position after which the
+    /// shard has everything; `None` if a newer manifest covers what it lacks.
     async fn deliver_missed(
         self: &Arc<Self>,
         shard: &Arc<ServedShard>,
@@ -389,8 +389,8 @@ impl State {
 
     fn detach(&mut self, shard: &ServedShard) {
         shard.applied.lost();
-        // If the collection was loaded again, a new shard may have taken the place of this one. It
-        // stays attached.
+        // If the collection was loaded again, a new shard may have replaced this one. It stays
+        // attached.
         let own = |attached: &Weak<ServedShard>| std::ptr::eq(attached.as_ptr(), shard);
         if self.shards.get(&shard.id).is_some_and(own) {
             self.shards.remove(&shard.id);
@@ -407,7 +407,7 @@ impl State {
         records::named(records, &self.shards, Weak::upgrade)
     }
 
-    /// Takes records up to `last` if no shard is attached. Returns whether that is so.
+    /// Takes records up to `last` if no shard is attached. Returns whether it did.
     fn take_for_nobody(&mut self, last: Lsn) -> bool {
         let is_empty = self.shards.is_empty();
         if is_empty {
@@ -435,7 +435,7 @@ impl State {
             shard.applied.lost();
             shard.reload.notify_one();
         }
-        // After the shards were told, because reads wait for it.
+        // After the shards were notified, because reads wait for it.
         self.position.send_replace(position);
     }
 }

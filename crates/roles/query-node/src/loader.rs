@@ -11,7 +11,7 @@ use holdfast_types::{Failure, IndexId};
 
 use crate::view::OpenSegment;
 
-/// Number of segments whose files are fetched at the same time.
+/// Number of segments whose files are fetched concurrently.
 const AT_ONCE: usize = 16;
 
 /// Opens segments.

@@ -22,7 +22,7 @@ use crate::{
 /// Minimum time between two log lines that say what reads wait for.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
-/// Maximum number of shards whose newest version is opened at the same time after a start.
+/// Maximum number of shards whose newest version is opened concurrently after a start.
 const OPENING_MAX: usize = 64;
 
 pub(crate) struct Node {

@@ -22,8 +22,8 @@ use crate::{
     view::{OpenSegment, View},
 };
 
-/// How often opening segments is tried for one read or one version. Another attempt may have
-/// failed, or may have opened them with the indexes of an older version.
+/// Maximum attempts to open segments for one read or one version. Another attempt may have failed,
+/// or may have opened them with the indexes of an older version.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// An attempt to open segments; everyone who waits for one of them has a clone.
@@ -43,12 +43,12 @@ pub(crate) struct NotOpen {
 /// Segments that must be opened now, because reads may wait for them already.
 struct ToOpen {
     entries: Vec<SegmentEntry>,
-    /// Reports the outcome to everyone who waits.
+    /// Reports the outcome to all waiters.
     done: oneshot::Sender<Result<(), Failure>>,
 }
 
 impl Openings {
-    /// Has segments opened that no task opens yet, and returns what to wait for.
+    /// Starts opening the segments that no task is opening yet, and returns what to wait for.
     pub(crate) fn request(&mut self, entries: Vec<&SegmentEntry>) -> NotOpen {
         let mut openings: Vec<Opening> = Vec::new();
         let mut fresh = Vec::new();
@@ -127,7 +127,7 @@ impl Node {
     ) -> Result<(), Failure> {
         let assignment = self.assignment(meta);
         let is_assigned = assignment.predicate();
-        // Segments of earlier versions may be missing because other nodes came or went. They are
+        // Segments of earlier versions may be missing because other nodes joined or left. They are
         // opened in the background.
         let before = before.into_iter().flat_map(|view| view.entries());
         let known: HashSet<SegmentId> = before.map(|entry| entry.id).collect();

@@ -54,7 +54,7 @@ pub struct Components {
     pub manifests: Arc<Manifests>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// Threads for computing.
+    /// The CPU pool.
     pub pool: Arc<CpuPool>,
     /// Limits memory.
     pub budget: Arc<MemoryBudget>,
@@ -103,14 +103,14 @@ impl QueryNodeService {
     }
 
     /// What this node still has to open, or to read of logs, before it can answer for the
-    /// collections that were loaded when it started. `None` for ever once that is done. A log that
-    /// can't be read does not delay this without end.
+    /// collections that were loaded when it started. `None` forever once that is done. A log that
+    /// can't be read does not delay this indefinitely.
     #[must_use]
     pub fn startup_work_left(&self) -> Option<String> {
         self.0.startup_work_left()
     }
 
-    /// The logs that could not be read when this node started, so that it went on without them.
+    /// The logs that could not be read when this node started, so that it continued without them.
     #[must_use]
     pub fn unreadable_logs(&self) -> Vec<ChannelId> {
         self.0.unreadable_logs()

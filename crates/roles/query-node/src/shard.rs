@@ -216,15 +216,15 @@ impl ServedShard {
         state.account();
     }
 
-    /// Notes that every delete after `from` has reached this shard, up to the position that the log
-    /// reports from now on.
+    /// Records that every delete after `from` has reached this shard, up to the position that the
+    /// log reports from now on.
     pub(crate) fn caught_up(&self, from: Lsn, position: watch::Receiver<Lsn>) {
         self.state.lock().deletes_after = Some(from);
         self.applied.follow(position);
     }
 
-    /// Notes that the deletes after `from` have reached this shard as well, in the generation in
-    /// which they were requested. Returns whether it still lasts.
+    /// Records that the deletes after `from` have reached this shard as well, in the generation in
+    /// which they were requested. Returns whether that generation is still current.
     pub(crate) fn extend_deletes(&self, generation: u64, from: Lsn) -> bool {
         let mut state = self.state.lock();
         let after = state
@@ -259,7 +259,7 @@ impl ServedShard {
         self.state.lock().truncated.filter(|&ts| ts <= at)
     }
 
-    /// Makes a view whose segments may be opened from now on. The deletes that it does not cover
+    /// Creates a view whose segments may be opened from now on. The deletes that it does not cover
     /// are kept while it exists.
     pub(crate) fn new_view(
         &self,
@@ -298,7 +298,7 @@ impl ServedShard {
         self.unsettled.add(self.id);
     }
 
-    /// Makes and serves a version that is newer than the newest here, for a read at `now` that
+    /// Creates and serves a version that is newer than the newest here, for a read at `now` that
     /// started in this generation.
     ///
     /// # Errors
@@ -372,8 +372,8 @@ impl ServedShard {
     }
 
     /// Closes segments that are assigned to other nodes: those not read for `linger`, and, while
-    /// the rest takes more than `bytes_max`, those not read for the longest time. A segment that
-    /// was read a moment ago is never closed.
+    /// the rest takes more than `bytes_max`, the least recently read. A segment that was read a
+    /// moment ago is never closed.
     pub(crate) fn close_spares(
         &self,
         assignment: impl Fn(SegmentId) -> bool,
@@ -381,7 +381,7 @@ impl ServedShard {
         linger: Duration,
         bytes_max: u64,
     ) {
-        /// Consecutive reads must not open the same segments again and again.
+        /// Consecutive reads must not keep reopening the same segments.
         const JUST_NOW: Duration = Duration::from_secs(5);
         let mut state = self.state.lock();
         let open = state.open.iter();
@@ -406,7 +406,7 @@ impl ServedShard {
     }
 
     /// The view of a version, if it is served. This extends the time for which it is served,
-    /// because other nodes that are behind may need it for long.
+    /// because other nodes that are behind may need it for a long time.
     pub(crate) fn view(&self, version: ManifestVersion, now: Duration) -> Option<Arc<View>> {
         let state = &mut *self.state.lock();
         let views = state.views.iter_mut().rev();
@@ -468,7 +468,7 @@ impl ServedShard {
         Ok(Lookup::NotOpen(state.opening.request(closed)))
     }
 
-    /// Has segments opened, or opened again.
+    /// Schedules segments to be opened, or reopened.
     pub(crate) fn request_opening(&self, entries: Vec<&SegmentEntry>) -> NotOpen {
         self.state.lock().opening.request(entries)
     }

@@ -48,7 +48,7 @@ impl StartingShard {
             return WaitsFor::Nothing;
         }
         match &*self.shard.phase.borrow() {
-            // It stays so until an operator repairs it, and it is reported as damage.
+            // It stays in this state until an operator repairs it, and it is reported as damage.
             Phase::Failed(failure) if failure.code == Code::Corrupt => WaitsFor::Nothing,
             Phase::Loading | Phase::Failed(_) => WaitsFor::Segments,
             Phase::Serving if self.shard.applied.has_caught_up() => WaitsFor::Nothing,
@@ -81,7 +81,7 @@ impl Startup {
 }
 
 impl Node {
-    /// Describes what is left to load. `None` for ever once everything was loaded.
+    /// Describes what is left to load. `None` forever once everything was loaded.
     pub(crate) fn startup_work_left(&self) -> Option<String> {
         let now = self.components.clock.monotonic();
         let mut left = self.startup.0.lock();

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 pub(crate) struct Unsettled(Arc<Mutex<BTreeSet<ShardId>>>);
 
 impl Unsettled {
-    /// Has the next round of maintenance look at a shard.
+    /// Schedules a shard for the next round of maintenance.
     pub(crate) fn add(&self, shard: ShardId) {
         self.0.lock().insert(shard);
     }

@@ -174,7 +174,7 @@ impl Node {
         self.prepare(shard, &view, served.as_deref(), &meta).await?;
         let now = self.components.clock.monotonic();
         shard.publish(Arc::clone(&view), now);
-        // Nodes may have come or gone while its segments were opened.
+        // Nodes may have joined or left while its segments were opened.
         shard.check_at(now);
         tracing::info!(
             shard = %shard.id, version = %version, segments = view.entries().len(),
@@ -183,7 +183,7 @@ impl Node {
         Ok(view)
     }
 
-    /// Has the deletes delivered that the segments of a new view need and this shard did not need
+    /// Requests the deletes that the segments of a new view need and this shard did not need
     /// before. Returns false if the log does not have them any more.
     async fn complete_deletes(
         &self,

@@ -39,7 +39,7 @@ pub(crate) use restore::restore_log;
 /// Pause after the first failure; it doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
-/// After this time, a put is given up if the store is found to be down.
+/// After this time, a put is abandoned if the store is found to be down.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for the last records to be archived.
 const FINISH_MAX: Duration = Duration::from_secs(2);
@@ -132,7 +132,8 @@ impl Archiver {
     /// Archives all records that were acknowledged before the call.
     ///
     /// # Errors
-    /// The object store, the log or the metadata store fails, or the archive has another history.
+    /// The object store, the log or the metadata store fails, or the archive has a different
+    /// history.
     ///
     /// # Cancel safety
     /// Cancel safe: the next call puts the records again.
@@ -197,7 +198,7 @@ impl Archiver {
         Ok(archive)
     }
 
-    /// The next file's records, from the log. Records that it no longer has are passed over, and then
+    /// The next file's records, from the log. Records that it no longer has are skipped, and then
     /// there may be none.
     async fn read_log(&self) -> Result<Vec<ArchivedRecord>, Failure> {
         let (from, upto) = (self.backlog.archived().next(), self.backlog.last());

@@ -64,7 +64,7 @@ pub(crate) struct Applied {
 pub(crate) enum StopReason {
     /// Another owner took it over.
     Fenced,
-    /// The log failed. Records that were under way may be in it or not.
+    /// The log failed. Records that were in flight may or may not be in it.
     LogFailed(Failure),
     /// A record in the log could not be applied, so the state in memory can't be used.
     Broken(Failure),
@@ -88,9 +88,10 @@ pub(crate) struct Channel {
     turn: tokio::sync::Mutex<()>,
     /// Set when nothing is applied any more: reads at newer points would miss a durable record.
     broken: OnceLock<Failure>,
-    /// Set when a record may be in the log or not: reads above the applied position may miss it.
+    /// Set when a record may or may not be in the log: reads above the applied position may miss
+    /// it.
     undecided: OnceLock<Failure>,
-    /// Why the channel takes no more writes, once that is so.
+    /// Why the channel takes no more writes, once it has stopped.
     stopped: watch::Sender<Option<StopReason>>,
     inflight: Arc<Semaphore>,
     applied: watch::Sender<Applied>,
@@ -128,8 +129,8 @@ impl Channel {
             .unwrap_or(Semaphore::MAX_PERMITS)
             .min(Semaphore::MAX_PERMITS);
         // Track keys from the start. Otherwise the first delete by filter would be refused as a
-        // possible conflict, and again while writes with earlier timestamps are under way. In the
-        // end it would be split.
+        // possible conflict, and again while writes with earlier timestamps are in flight.
+        // Eventually it would be split.
         let mut recent = RecentKeys::idle(&node.components.budget);
         recent.track_after(ts);
         let channel = Arc::new(Self {
@@ -236,7 +237,7 @@ impl Channel {
         self.attempts.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Takes no more writes, and waits until those under way have an outcome. False if `deadline`
+    /// Takes no more writes, and waits until those in flight have an outcome. False if `deadline`
     /// came first.
     pub(crate) async fn close(&self, deadline: Duration) -> bool {
         let barrier = {

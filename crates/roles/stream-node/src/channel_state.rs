@@ -1,8 +1,8 @@
 //! A channel's log applied in memory: the same for its owner and its standby.
 //!
 //! The state depends only on the manifests and on the log up to some position. So it can be passed
-//! from one role to the other: a standby takes over with it, and an owner that was replaced goes on
-//! with it as standby.
+//! from one role to the other: a standby takes over with it, and an owner that was replaced
+//! continues with it as standby.
 //!
 //! | module      | what it knows                                        |
 //! |-------------|------------------------------------------------------|
@@ -99,8 +99,8 @@ impl ChannelState {
     pub(crate) fn not_needed_for_retries(&self, applied: Lsn) -> Lsn {
         let now = self.node.components.clock.monotonic();
         let first = self.requests().first_retryable(now);
-        // If more of the log than this would be needed, its last part has to do: requests that are
-        // repeated soon are in there.
+        // If more of the log than this would be needed, its last part has to suffice: requests that
+        // are retried soon are in there.
         let last = self.log_bytes().last(RETRY_LOG_BYTES);
         match (first, last) {
             (Some(first), Some(last)) => Lsn(first.max(last).0 - 1),

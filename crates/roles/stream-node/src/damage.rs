@@ -1,4 +1,4 @@
-//! Shards whose manifest can't be read. Their collections are refused, and nothing of them is
+//! Shards whose manifest can't be read. Their collections are refused, and none of their data is
 //! deleted.
 //!
 //! Only the manifest says which segments such a shard has and from which position it needs the log.

@@ -90,8 +90,8 @@ impl Flusher {
             if failure.code == Code::NotOwner {
                 return Err(failure);
             }
-            // Flush all the same: that frees space in the log, and saves what is in memory if the
-            // log has failed.
+            // Flush anyway: that frees space in the log, and saves what is in memory if the log has
+            // failed.
             tracing::warn!(
                 shard = %shard.id, error = %failure,
                 "could not write the end of the flush to the log; flushing what is in memory all \
@@ -166,7 +166,7 @@ impl Flusher {
             };
             key_files.push((file.object.clone(), self.store().map(&file.object).await?));
         }
-        // The keys that are found, the same keys sorted, and the log made of them: at most all
+        // The keys that are found, the same keys sorted, and the log built from them: at most all
         // keys.
         let most = cut.deletes.iter().map(|d| d.keys.len()).sum::<usize>()
             + cut.segments.iter().map(|s| s.rows.len()).sum::<usize>();

@@ -23,7 +23,7 @@ use crate::{
 /// Follows a channel until `stop` completes. It starts from the state in `held`, and leaves its
 /// state there.
 ///
-/// `reached` gets the last applied position now and then. `caught_up` is called once everything is
+/// `reached` gets the last applied position periodically. `caught_up` is called once everything is
 /// applied that was in the log at the start.
 ///
 /// # Errors
@@ -69,7 +69,7 @@ pub(crate) async fn follow(
             is_behind = false;
             caught_up();
         }
-        // Nothing is left half done: a branch that was chosen runs to its end before `stop` is
+        // Nothing is left half done: a branch that was chosen runs to completion before `stop` is
         // checked again. The exception is reading a manifest, which is applied completely or not at
         // all.
         tokio::select! {

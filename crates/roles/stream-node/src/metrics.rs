@@ -25,7 +25,7 @@ pub(crate) fn flush_done(rows: u64, bytes: u64, seconds: f64) {
     histogram!("holdfast_stream_flush_seconds").record(seconds);
 }
 
-/// Counts a flush that failed and will be tried again.
+/// Counts a flush that failed and will be retried.
 pub(crate) fn flush_failed() {
     counter!("holdfast_stream_flush_failures_total").increment(1);
 }
@@ -36,7 +36,7 @@ pub(crate) fn archived(bytes: u64) {
     counter!("holdfast_stream_archived_bytes_total").increment(bytes);
 }
 
-/// Counts an attempt to archive records that failed and will be repeated.
+/// Counts an attempt to archive records that failed and will be retried.
 pub(crate) fn archive_failed() {
     counter!("holdfast_stream_archive_failures_total").increment(1);
 }

@@ -68,7 +68,7 @@ pub(crate) struct StoreProbe {
 impl StoreProbe {
     /// How long an answer counts.
     const FRESH: Duration = Duration::from_secs(2);
-    /// How long an answer is waited for.
+    /// How long to wait for an answer.
     const WAIT_MAX: Duration = Duration::from_secs(2);
 
     /// Whether the store answered recently. If that is not known, this starts a request, and a

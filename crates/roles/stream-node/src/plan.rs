@@ -13,7 +13,7 @@ pub(crate) enum Assignment {
     /// Own it. This node is the first choice and there is no live owner, or it is the owner
     /// already.
     Own,
-    /// Take it over from another owner, once that takes no time. This node is the first choice.
+    /// Take it over from another owner, once that is instantaneous. This node is the first choice.
     /// `is_urgent` if the owner is leaving.
     TakeOver { is_urgent: bool },
     /// Be its standby: this node is the second choice.

@@ -5,7 +5,7 @@
 //! is older, the key counts as changed, and the writer reads again.
 //!
 //! Nothing is tracked while no write needs the check. The first write that needs it finds its keys
-//! counted as changed. Tracking goes on until two generations pass without a check.
+//! counted as changed. Tracking continues until two generations pass without a check.
 
 use std::{collections::HashMap, sync::Arc};
 

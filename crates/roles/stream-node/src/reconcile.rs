@@ -1,4 +1,4 @@
-//! Carries the [plan](crate::plan) out as members and owners change.
+//! Executes the [plan](crate::plan) as members and owners change.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// nodes that start together each take their own. A standby does not wait for this when the
 /// log-nodes report that the owner has failed.
 const SETTLED_AFTER: Duration = Duration::from_secs(1);
-/// Minimum time between two take-overs from owners that work well.
+/// Minimum time between two take-overs from healthy owners.
 const REBALANCE_EVERY: Duration = Duration::from_secs(3);
 
 impl StreamNodeService {
@@ -66,8 +66,8 @@ impl StreamNodeService {
         }
     }
 
-    /// Compares the plan with the present state once. Returns whether a channel is taken from an
-    /// owner that works well.
+    /// Compares the plan with the present state once. Returns whether a channel is taken from a
+    /// healthy owner.
     fn reconcile(
         &self,
         members: &Members,
@@ -90,7 +90,7 @@ impl StreamNodeService {
                 owned.channel.stop_writes(StopReason::Fenced);
             }
             supervisor.may_take_over(assignment != Assignment::Nothing);
-            // An owner continues until another node takes over, and a take-over under way is not
+            // An owner continues until another node takes over, and a take-over in progress is not
             // stopped.
             if supervisor.target() == Target::Owner {
                 continue;

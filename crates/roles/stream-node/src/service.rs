@@ -37,7 +37,7 @@ pub struct Components {
     pub manifests: Arc<Manifests>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// Threads for computing.
+    /// The CPU pool.
     pub pool: Arc<CpuPool>,
     /// Limits memory.
     pub budget: Arc<MemoryBudget>,
@@ -55,7 +55,8 @@ pub struct StreamNodeService {
 }
 
 impl StreamNodeService {
-    /// Makes a node without channels. `owner` is the name of this process in the channels' epochs.
+    /// Creates a node without channels. `owner` is the name of this process in the channels'
+    /// epochs.
     #[must_use]
     pub fn new(
         owner: &str,
@@ -196,7 +197,7 @@ impl StreamNodeService {
         self.replayed
     }
 
-    /// Takes no more writes, and waits until those under way are decided and archived. False if
+    /// Takes no more writes, and waits until those in flight are decided and archived. False if
     /// `deadline` came before they were decided.
     pub async fn close(&self, deadline: Duration) -> bool {
         let owned = self.owned();

@@ -105,8 +105,7 @@ struct State {
     truncated: Option<(Lsn, Timestamp)>,
     /// The last truncation whose rows are no longer in memory: reads before it can't be answered.
     forgotten_truncation: Option<Timestamp>,
-    /// Partitions that were dropped since the start. Rows that were on their way to them are not
-    /// kept.
+    /// Partitions that were dropped since the start. Rows that were in flight to them are not kept.
     dropped: HashSet<PartitionId>,
     oldest: ManifestVersion,
     newest: ManifestVersion,
@@ -206,7 +205,7 @@ impl Shard {
     /// Access for a change that maintenance has to look at.
     fn change(&self) -> RwLockWriteGuard<'_, State> {
         let state = self.state.write();
-        // With the lock held, so that whoever looks at the shard next sees the change.
+        // With the lock held, so that the next check of the shard sees the change.
         self.changed.add(self.id);
         state
     }
@@ -219,8 +218,8 @@ impl Shard {
     /// segments that have to be started, at most one per part.
     ///
     /// # Errors
-    /// A defect, because the record was checked before it was logged. Nothing more must be written
-    /// to the shard then.
+    /// A bug, because the record was checked before it was logged. Nothing more must be written to
+    /// the shard then.
     pub(crate) fn apply(
         &self,
         change: Change<'_>,
@@ -320,7 +319,7 @@ impl Shard {
     /// replaced, in any partition, stay deleted.
     ///
     /// # Errors
-    /// A defect: a segment without keys.
+    /// A bug: a segment without keys.
     pub(crate) fn drop_partition(&self, partition: PartitionId) -> Result<(), Failure> {
         let state = &mut *self.change();
         state.dropped.insert(partition);

@@ -7,8 +7,8 @@
 //!      '----------------------'
 //! ```
 //! The state in memory is passed on from one role to the next. After a channel was taken away, or a
-//! take-over failed, this node does not try again unless it is told to. One exception: the owner
-//! has failed, and this node is ready to replace it.
+//! take-over failed, this node does not retry unless it is told to. One exception: the owner has
+//! failed, and this node is ready to replace it.
 
 use std::{
     sync::{
@@ -40,7 +40,7 @@ use crate::{
 /// Pause after a failure; it doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// How long to wait for the outcome of pending writes when this node gives a channel up.
+/// How long to wait for the outcome of pending writes when this node releases a channel.
 const DECIDE_MAX: Duration = Duration::from_secs(10);
 
 /// The role that a node should have for a channel.
@@ -63,7 +63,7 @@ pub(crate) enum Status {
     Hot,
     /// This node owns the channel.
     Owner,
-    /// This node should own the channel and failed to; it tries again.
+    /// This node should own the channel and failed to; it retries.
     Failed(Failure),
 }
 

@@ -57,8 +57,8 @@ impl From<Failure> for TakeOverFailure {
 /// Takes the channel over, starting from the state in `held`, or else from the checkpoint.
 ///
 /// # Errors
-/// The log or a manifest is damaged, or a store is unavailable. `held` is kept if it is still of
-/// use.
+/// The log or a manifest is damaged, or a store is unavailable. `held` is kept if it is still
+/// usable.
 ///
 /// # Cancel safety
 /// Not cancel safe: the channel may be left without an owner until it is taken over again.
@@ -183,7 +183,7 @@ async fn catch_up(node: &Node, state_at: StateAt, last: Lsn) -> Option<(StateAt,
 }
 
 /// Merges two readers of the same log: each record after `position` once. An error of the first
-/// reader is ignored, because the second one meets it too.
+/// reader is ignored, because the second one hits it too.
 fn merge_readers(
     position: Lsn,
     open_reader: impl Stream<Item = Result<WalEntry, WalError>>,
@@ -216,8 +216,8 @@ async fn replay(
     let mut records = 0;
     while let Some(chunk) = chunks.next().await {
         let mut chunk = chunk.into_iter().collect::<Result<Vec<_>, _>>()?;
-        // Another node may have taken over and written since. This one then goes on as its standby
-        // from `last`, and would apply later records twice.
+        // Another node may have taken over and written since. This one then continues as its
+        // standby from `last`, and would apply later records twice.
         chunk.retain(|entry| entry.lsn <= last);
         records += chunk.len() as u64;
         let reached = chunk.last().map_or(Lsn(0), |entry| entry.lsn);

@@ -14,7 +14,7 @@ const SPARSE_ENTRY: u64 = 8;
 /// Bytes for each band of a signature: its hash and its row, in all these copies.
 const MINHASH_BAND: u64 = COPIES * 16;
 
-/// Bytes that building this index over a segment needs, beside the mapped files.
+/// Bytes that building this index over a segment needs, besides the mapped files.
 pub(crate) fn of_index_build(
     build: &IndexBuild,
     builder: GraphBuilder,
@@ -62,8 +62,8 @@ fn file_bytes(segment: &SegmentEntry, role: FileRole) -> u64 {
     files.map(|file| file.object.size).sum()
 }
 
-/// The failure of a job that gets no memory. One that can never get it says what to change: the coordinator reports
-/// that to whoever waits for the index. Other jobs are tried again.
+/// The failure of a job that gets no memory. One that can never get it says what to change: the
+/// coordinator reports that to clients that wait for the index. Other jobs are retried.
 pub(crate) fn failure(over: OverBudget) -> Failure {
     if over.bytes <= over.limit {
         return Failure::new(Code::Unavailable, over.to_string());

@@ -24,7 +24,7 @@ const URGENT_DELETES_DIVISOR: u64 = 4;
 /// An urgent merge may exceed the memory budget if it needs no more than the budget divided by
 /// this.
 const URGENT_MERGE_DIVISOR: u64 = 2;
-/// Bytes for each row that tell where it went.
+/// Bytes per row that record its new position.
 const NEW_ROW_BYTES: u64 = 8;
 
 /// A segment that is not stored yet.
@@ -101,7 +101,7 @@ impl WorkerService {
             .iter()
             .map(|s| memory::of_missing_outputs(&meta.schema, s))
             .sum();
-        // Each column is gathered before its file is made of it.
+        // Each column is gathered before its file is built from it.
         memory.resize(2 * output + deletes as u64 + rows * NEW_ROW_BYTES + computed);
         let (schema, drop_before, expired) = (
             Arc::clone(&meta.schema),
@@ -304,8 +304,8 @@ impl WorkerService {
     }
 }
 
-/// The next manifest, with `target` in place of `sources`. It is without the rows that were deleted
-/// up to `dropped`, and without delete logs that every segment has absorbed.
+/// The next manifest, with `target` in place of `sources`. It omits the rows that were deleted up
+/// to `dropped`, and the delete logs that every segment has absorbed.
 fn with_merged_segment(
     current: Option<&Manifest>,
     sources: &[SegmentId],

@@ -1,4 +1,4 @@
-//! Tells the operator how far a long index build is.
+//! Reports the progress of a long index build to the operator.
 
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ use metrics::{counter, histogram};
 
 use crate::{Options, memory, progress};
 
-/// How long a job waits for memory before it is put off.
+/// How long a job waits for memory before it is deferred.
 const MEMORY_WAIT: Duration = Duration::from_secs(10);
 /// What a worker is built on.
 #[derive(Clone)]
@@ -227,7 +227,7 @@ pub(crate) const OBSOLETE: Compacted = Compacted {
     target: None,
 };
 
-/// A conflict means that what the job was about no longer exists. That is no failure.
+/// A conflict means that what the job was about no longer exists. That is not a failure.
 pub(crate) fn obsolete_or(failure: Failure) -> Result<(), Failure> {
     if failure.code == Code::Conflict {
         Ok(())

@@ -56,7 +56,7 @@ fn promise(log: u32) -> Request {
     }
 }
 
-/// Others must learn that the task panicked, or they wait for an answer for ever.
+/// Others must learn that the task panicked, or they wait for an answer forever.
 #[tokio::test]
 async fn a_task_that_panicked_is_known_to_have_ended() {
     let device = Arc::new(ScriptedDevice::default());

@@ -1,6 +1,6 @@
-//! All users, roles, grants and privilege groups as one message, to take them to another cluster.
+//! All users, roles, grants and privilege groups as one message, to move them to another cluster.
 //!
-//! Passwords are in it as Argon2id hashes. API keys, `root`, and the built-in roles are not.
+//! Passwords are included as Argon2id hashes. API keys, `root`, and the built-in roles are not.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ pub(crate) async fn back_up(
     })
 }
 
-/// Creates everything that a backup has, or nothing if anything of it exists.
+/// Creates everything that a backup has, or nothing if any of it exists.
 pub(crate) async fn restore(
     proxy: &Proxy,
     _: &Caller,

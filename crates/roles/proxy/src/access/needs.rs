@@ -1,8 +1,8 @@
 //! The privilege that each call needs, and for what. The service asks every request, so a call that
 //! is missing here does not compile.
 //!
-//! Privileges are those that Milvus asks for. Where it asks for none, the call either is about
-//! nothing, or shows only what its caller may know, or needs the privilege to know the collection.
+//! Privileges are those that Milvus requires. Where it requires none, the call either has no
+//! target, or shows only what its caller may know, or needs the privilege to know the collection.
 
 use holdfast_access::Privilege;
 use holdfast_proto::milvus::milvus;
@@ -207,7 +207,7 @@ fn both_collections(request: &milvus::AlterAliasRequest) -> Target<'_> {
     ])
 }
 
-/// Who renames a collection must be allowed to do so with the next name too, because grants are for
+/// A user who renames a collection needs the privilege for the new name too, because grants are for
 /// names.
 fn both_names(request: &milvus::RenameCollectionRequest) -> Target<'_> {
     let database = match &*request.new_db_name {
@@ -220,7 +220,7 @@ fn both_names(request: &milvus::RenameCollectionRequest) -> Target<'_> {
     ])
 }
 
-/// A restore gives the rows of one collection to whoever has grants for the name of another.
+/// A restore gives the rows of one collection to any user with grants for the name of another.
 fn source_and_target(request: &milvus::RestoreSnapshotRequest) -> Target<'_> {
     Target::Each(vec![
         Target::collection(&request.db_name, &request.collection_name),

@@ -50,7 +50,7 @@ pub(crate) async fn drop(
     Ok(status::ok())
 }
 
-/// Gives a user a role, or takes it away.
+/// Grants a role to a user, or revokes it.
 pub(crate) async fn operate(
     proxy: &Proxy,
     _: &Caller,
@@ -71,7 +71,7 @@ pub(crate) async fn operate(
     Ok(status::ok())
 }
 
-/// One role or all, with their users if asked for. Without a result if the role does not exist.
+/// One role or all, with their users if requested. No result if the role does not exist.
 pub(crate) async fn select(
     proxy: &Proxy,
     _: &Caller,

@@ -50,8 +50,8 @@ impl<'r> Target<'r> {
         }
     }
 
-    /// Whether the caller has this privilege there. The answer does not depend on whether a
-    /// collection exists that the caller may not know.
+    /// Whether the caller has this privilege there. The answer does not depend on the existence of
+    /// a collection that is hidden from the caller.
     pub(super) fn allows(&self, proxy: &Proxy, caller: &Caller, privilege: Privilege) -> bool {
         let principal = caller.principal();
         let Some(account) = principal.account() else {
@@ -98,7 +98,7 @@ impl<'r> Target<'r> {
         }
     }
 
-    /// The refusal of a call, with the text of Milvus. It repeats no name of a collection.
+    /// The refusal of a call, with Milvus's message. It echoes no collection name.
     pub(super) fn denied(&self, caller: &Caller, privilege: Privilege) -> Status {
         let database = match (privilege.level(), self) {
             (Level::Cluster, _) => "*",
@@ -107,7 +107,7 @@ impl<'r> Target<'r> {
             }
             _ => caller.database(""),
         };
-        // A name that no database can have is not repeated.
+        // A name that no database can have is not echoed.
         let database = match holdfast_meta::check_name(holdfast_meta::NameOf::Database, database) {
             Ok(()) => database,
             Err(_) => "*",

@@ -1,4 +1,4 @@
-//! Every call, made by somebody who is nobody, has a wrong password, may only read, belongs to
+//! Every call, made by a caller who is anonymous, has a wrong password, may only read, belongs to
 //! another database, or may do everything.
 
 use std::{

@@ -111,7 +111,7 @@ pub(crate) async fn list(
     })
 }
 
-/// One user or all, with their roles if asked for. Without a result if the user does not exist.
+/// One user or all, with their roles if requested. No result if the user does not exist.
 pub(crate) async fn select(
     proxy: &Proxy,
     _: &Caller,

@@ -30,7 +30,8 @@ use super::{Class, Event, Sink};
 
 /// Maximum number of lines that wait to be written.
 const QUEUE: usize = 1 << 16;
-/// Maximum length of a name in a line, in characters. Longer ones are invalid, but may be asked for.
+/// Maximum length of a name in a line, in characters. Longer ones are invalid, but requests may
+/// contain them.
 const NAME_MAX: usize = 256;
 /// Time limit for writing the last lines when the process stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -106,8 +107,8 @@ struct Shared {
 }
 
 impl AuditFile {
-    /// Opens the file and continues it. `None` if the settings name none. `node` is the name of this
-    /// process in its cluster.
+    /// Opens the file and appends to it. `None` if the settings name none. `node` is the name of
+    /// this process in its cluster.
     ///
     /// # Errors
     /// The file can't be opened.

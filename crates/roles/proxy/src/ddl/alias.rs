@@ -25,8 +25,8 @@ pub(crate) async fn create(
     Ok(status::ok())
 }
 
-/// The failure to report. That of an alias which exists names its collection, and the caller may not
-/// know that one.
+/// The failure to report. The one for an existing alias names its collection, which may be hidden
+/// from the caller.
 fn without_owner(
     proxy: &Proxy,
     caller: &Caller,

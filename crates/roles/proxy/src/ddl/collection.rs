@@ -55,7 +55,7 @@ pub(crate) async fn create(
         Err(refused) if refused.code == Code::InvalidArgument => refused,
         created => return created,
     };
-    // The same definitions may be there with an earlier version of their analyzers.
+    // The same definitions may already exist with an earlier version of their analyzers.
     let existing = proxy
         .snapshot()
         .resolve(&name.database, &name.collection)
@@ -77,7 +77,7 @@ pub(crate) async fn create(
     create_with(proxy, name, schema, &request).await
 }
 
-/// Whether a schema has analyzers, and was made of the fields that a client sends.
+/// Whether a schema has analyzers, and was built from the fields that a client sends.
 fn has_fields_of(stored: &CollectionSchema, sent: &CollectionSchema) -> bool {
     sent.fields.iter().any(|field| field.enables_analyzer())
         && as_sent(stored).fields.starts_with(&sent.fields)
@@ -318,7 +318,7 @@ pub(crate) async fn show(
     Ok(answer)
 }
 
-/// The collections of a database that the caller may know, in order of names.
+/// The collections of a database that the caller may know, sorted by name.
 pub(crate) fn known_collections(
     proxy: &Proxy,
     caller: &Caller,

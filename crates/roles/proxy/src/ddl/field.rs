@@ -128,7 +128,7 @@ fn function_to_add(add: AddRequest) -> Result<(wire::FunctionSchema, FieldInfo),
     let AddRequest {
         field_infos,
         func_schema,
-        // Rows that exist always get the output.
+        // Existing rows always get the output.
         do_physical_backfill: _,
     } = add;
     let one = |what: &str, found: usize| match found {

@@ -1,8 +1,8 @@
 //! Functions of an existing collection.
 //!
-//! A BM25 function is added together with the field that it fills, and dropped with it. A TextEmbedding
-//! function is added to a field that exists, changed and dropped alone: the vectors that rows have stay.
-//! Each kind refuses the calls of the other, and says which call to use.
+//! A BM25 function is added together with the field that it fills, and dropped with it. A
+//! TextEmbedding function is added to a field that exists, changed and dropped alone: existing
+//! vectors are kept. Each kind refuses the calls of the other, and says which call to use.
 
 use std::sync::Arc;
 

@@ -130,7 +130,7 @@ pub(crate) async fn list(
     })
 }
 
-/// The size of a group, its nodes, and which collections they serve that the caller may know.
+/// The size of a group, its nodes, and the collections that they serve and the caller may know.
 pub(crate) async fn describe(
     proxy: &Proxy,
     caller: &Caller,

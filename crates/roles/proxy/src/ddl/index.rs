@@ -199,7 +199,7 @@ fn field_name(meta: &CollectionMeta, index: &IndexMeta) -> String {
         .unwrap_or_default()
 }
 
-/// Clients wait until this is `Finished` or `CanFail`. An index that no row lacks is finished.
+/// Clients wait until this is `Finished` or `CanFail`. An index that covers all rows is finished.
 fn state_of(progress: &IndexProgress) -> IndexState {
     match progress {
         IndexProgress {

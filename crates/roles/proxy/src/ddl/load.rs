@@ -36,10 +36,10 @@ pub(crate) async fn collection(
     caller: &Caller,
     request: milvus::LoadCollectionRequest,
 ) -> Result<Status, Failure> {
-    // Three fields need nothing done. `refresh` asks for imported segments, which a loaded
-    // collection picks up automatically. `skip_load_dynamic_field` saves memory in Milvus; here
-    // files are mapped, and a column that is never read costs nothing. `load_params` are priorities
-    // among loads.
+    // Three fields need no action. `refresh` asks for imported segments, which a loaded collection
+    // picks up automatically. `skip_load_dynamic_field` saves memory in Milvus; here files are
+    // mapped, and a column that is never read costs nothing. `load_params` are priorities among
+    // loads.
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     let load = load(
         name,
@@ -262,8 +262,7 @@ pub(crate) async fn progress(
     })
 }
 
-/// Whether a collection, or some partitions of it, are loaded. That they do not exist is a state
-/// too.
+/// Whether a collection, or some partitions of it, are loaded. Not existing is a state too.
 pub(crate) async fn state(
     proxy: &Proxy,
     caller: &Caller,

@@ -11,7 +11,8 @@ use holdfast_types::Failure;
 use super::collection::only_loaded;
 use crate::{Proxy, resolve, session::Caller};
 
-/// The failure to report: where a partition key makes the partitions, a refusal is due to that.
+/// The failure to report: where a partition key determines the partitions, a refusal is due to
+/// that.
 fn with_partition_key(proxy: &Proxy, name: &CollectionName, failure: Failure) -> Failure {
     resolve::as_schema_failure(proxy, name, failure, |schema| {
         schema.partition_key().is_some()

@@ -1,4 +1,4 @@
-//! What analyzers make of texts: `RunAnalyzer` and `ComputePhraseMatchSlop`.
+//! The output of analyzers: `RunAnalyzer` and `ComputePhraseMatchSlop`.
 
 use holdfast_proto::{milvus::milvus, status};
 use holdfast_runtime::MemoryKind;
@@ -12,14 +12,15 @@ use crate::{Proxy, resolve, session::Caller};
 /// Maximum size of all texts of a request, in bytes. These calls are for trying out analyzers, and
 /// their answers are many times as large as the texts.
 const TEXTS_BYTES_MAX: usize = 1 << 20;
-/// Memory per byte of a text: at worst, each second byte is a term.
+/// Memory per byte of a text: at worst, every other byte is a term.
 const BYTES_PER_BYTE: u64 = 64;
-/// Memory of a term while its answer is made, beside its text.
+/// Memory of a term while its answer is built, besides its text.
 const TERM_BYTES: u64 = 120;
-/// Maximum memory of all terms of a request. Some filters, such as synonyms, make many terms of a word.
+/// Maximum memory of all terms of a request. Some filters, such as synonyms, produce many terms
+/// from one word.
 const TERMS_BYTES_MAX: u64 = TEXTS_BYTES_MAX as u64 * BYTES_PER_BYTE;
 
-/// Divides texts into terms.
+/// Splits texts into terms.
 pub(crate) async fn run(
     proxy: &Proxy,
     caller: &Caller,
@@ -41,7 +42,7 @@ pub(crate) async fn run(
     let memory = proxy.budget.try_reserve(MemoryKind::Query, size);
     let _memory = memory.map_err(|over| over.to_failure().within("placeholder"))?;
     let (with_detail, with_hash) = (request.with_detail, request.with_hash);
-    // The flag is set only when nobody takes the results any more.
+    // The flag is set only when nobody is waiting for the results.
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();
     let results = proxy.pool.run(move || -> Result<Vec<_>, Failure> {
@@ -66,7 +67,7 @@ pub(crate) async fn run(
     })
 }
 
-/// Parameters beside a field, which ask whether it has this version.
+/// Parameters sent along with a field, to check whether it has this version.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct AskedVersion {
@@ -147,7 +148,7 @@ impl Analyzers {
     }
 }
 
-/// The analyzer of a definition, which can take long to make.
+/// The analyzer of a definition, which can take long to build.
 async fn analyzer(proxy: &Proxy, params: String) -> Result<Analyzer, Failure> {
     let made = proxy.pool.run(move || Analyzer::new(&params)).await?;
     made.map_err(|e| Failure::invalid(format!("analyzer_params: {e}")))

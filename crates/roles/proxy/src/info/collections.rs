@@ -7,7 +7,7 @@ use prost::Message;
 
 use crate::{Proxy, answer::CanFail, ddl, session::Caller};
 
-/// What a description takes at least in memory, in bytes.
+/// Minimum memory of a description, in bytes.
 const DESCRIPTION_BYTES: usize = 4 << 10;
 
 /// Describes several collections. Each has its own answer, so a missing one does not fail the
@@ -34,7 +34,7 @@ pub(crate) async fn describe(
         };
         let described = ddl::collection::describe(proxy, caller, request).await;
         let response = described.unwrap_or_else(|f| CanFail::failed(status::from_failure(&f)));
-        // An id takes one byte of the request, and may be there millions of times.
+        // An id takes one byte of the request, and may be repeated millions of times.
         bytes += response.encoded_len().max(DESCRIPTION_BYTES);
         if bytes > proxy.options.answer_bytes_max {
             return Err(Failure::invalid(

@@ -42,9 +42,9 @@ pub(crate) async fn compact(
 
 /// Whether all segments are to be merged. Refuses requests with an option that is not built.
 fn is_forced(request: &milvus::ManualCompactionRequest) -> Result<bool, Failure> {
-    // Two options need nothing done. Clients may send any `timetravel`, which once selected old
-    // states to read. And there are no segments of deletes (L0): every merge applies deletes, so
-    // any compaction does what `l0_compaction` asks for.
+    // Two options need no action. Clients may send any `timetravel`, which once selected old states
+    // to read. And there are no segments of deletes (L0): every merge applies deletes, so any
+    // compaction does what `l0_compaction` asks for.
     let options = [
         (
             request.major_compaction,
@@ -129,7 +129,7 @@ pub(crate) async fn state_with_plans(
         proxy.coordinator.compaction_progress(compaction_id).await?
     };
     let catalog = proxy.snapshot();
-    // The number of a compaction does not tell whose it is, so other collections are left out.
+    // A compaction's id does not identify its collection, so other collections are left out.
     let is_known = |plan: &&MergePlan| {
         let meta = catalog.collection(CollectionId(plan.collection));
         let database = meta.and_then(|meta| catalog.database_by_id(meta.database));

@@ -110,8 +110,8 @@ impl GraphNode {
     fn node(&self, proxy: &Proxy, detail: Detail, edges: &[Value], error: &str) -> Value {
         let is_here = self.id == node_number(proxy.node());
         let known = |number: u64| (is_here && detail == Detail::Full).then_some(number);
-        // Tools take the uptime from a coordinator. Which process that is can change at any time, so
-        // they get that of this one.
+        // Tools take the uptime from a coordinator. Which process that is can change at any time,
+        // so they get this process's uptime.
         let started = match is_here || self.id == NODE {
             true => proxy.started.to_utc(),
             false => String::new(),

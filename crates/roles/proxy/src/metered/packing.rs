@@ -21,7 +21,7 @@ impl Packing {
         }
     }
 
-    /// Reads the message that was compressed to these bytes.
+    /// Decompresses the message in these bytes.
     pub(super) fn reader(self, packed: &[u8]) -> io::Result<Box<dyn Read + Send + '_>> {
         Ok(match self {
             Self::Gzip => Box::new(flate2::bufread::GzDecoder::new(packed)),

@@ -22,13 +22,14 @@ use tonic::{Status, body::Body};
 use super::packing::Packing;
 use crate::refusal;
 
-/// A message is in memory twice: as received and decoded, then decoded and as the rows made of it.
+/// A message is in memory twice: as received and decoded, then decoded and as the rows built from
+/// it.
 const COPIES: u64 = 2;
 /// Bytes that may follow the largest message: its frame, and the end of the stream.
 const FRAMING_BYTES: usize = 1 << 10;
 /// Bytes before a message: whether it is compressed, and its length.
 const HEAD_BYTES: usize = 5;
-/// How much of a compressed message is unpacked at a time.
+/// How much of a compressed message is decompressed at a time.
 const UNPACKED_AT_ONCE: usize = 256 << 10;
 
 /// Why a request was not read.
@@ -79,7 +80,7 @@ impl RequestReader {
         Ok((body, memory))
     }
 
-    /// Reads the body of a request. If it goes on after a message of the largest size, only its
+    /// Reads the body of a request. If it continues past a message of the maximum size, only its
     /// beginning is read.
     async fn receive(
         &self,
@@ -119,7 +120,8 @@ impl RequestReader {
         }
     }
 
-    /// Unpacks a compressed message, piece by piece, and each piece only when there is memory for it.
+    /// Decompresses a compressed message, piece by piece, and each piece only when there is memory
+    /// for it.
     async fn unpack(
         &self,
         kind: MemoryKind,

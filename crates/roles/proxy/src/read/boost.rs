@@ -82,7 +82,7 @@ struct Boost {
 struct Part {
     /// Whether each boost applies to them; `None` if that differs from row to row.
     applies: Vec<Option<bool>>,
-    /// For each query, the least distance of those that were not found yet; `None` if all were.
+    /// For each query, the minimum distance of those that were not found yet; `None` if all were.
     unseen_from: Vec<Option<f32>>,
 }
 
@@ -222,7 +222,7 @@ impl Boosts {
         })
     }
 
-    /// The least that boosts can make of this distance for a row of a part.
+    /// The smallest value that boosts can turn this distance into, for a row of a part.
     fn least_distance(&self, part: &Part, metric: Metric, distance: f32) -> f32 {
         // The extremes of the weight so far. Those of a sum or a product come from those of its terms.
         let (mut extremes, mut may_have_none) = (Vec::<f32>::new(), true);
@@ -346,7 +346,7 @@ impl Boost {
     }
 }
 
-/// A number from 0 to 1 that follows from the seed and the key.
+/// A number from 0 to 1 derived from the seed and the key.
 fn random(seed: u64, key: &Pk) -> f32 {
     // The finalizer of SplitMix64 spreads the bits of similar keys.
     let mut bits = key.stable_hash() ^ seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);

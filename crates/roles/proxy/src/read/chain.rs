@@ -40,7 +40,8 @@ pub(crate) struct Chain {
 struct Column(usize);
 
 const SCORE: Column = Column(0);
-/// With more hits each step is a job of its own, so that a chain ends soon after its caller has left.
+/// With more hits each step is a job of its own, so that a chain stops soon after its caller
+/// disconnects.
 const FEW_HITS: usize = 4_096;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -103,7 +104,7 @@ impl Chain {
     /// [`Self::fields`]. Steps that compute run on the CPU pool.
     ///
     /// # Errors
-    /// `InvalidArgument` if a hit has no score in the end; those of model servers.
+    /// `InvalidArgument` if a hit ends up without a score; those of model servers.
     pub(crate) async fn run(
         self: &Arc<Self>,
         pool: &CpuPool,

@@ -16,7 +16,7 @@ mod level {
     pub(super) const EVENTUALLY: i32 = 3;
 }
 
-/// A smaller number is no timestamp: clients use it to name a consistency level.
+/// A smaller number is not a timestamp: clients use it to name a consistency level.
 const TIMESTAMP_MIN: u64 = 1 << 18;
 
 /// What a request says about the time that it reads at.
@@ -63,7 +63,7 @@ fn guarantee_at(
     let bounded = Timestamp::from_unix_ms(now_ms.saturating_sub(BOUNDED_LAG_MS));
     let level = match requested.use_default_consistency {
         true => default,
-        // Clients from before there were levels use the timestamp instead: 1 for anything, 2 for
+        // Clients that predate consistency levels use the timestamp instead: 1 for anything, 2 for
         // bounded staleness, or a time.
         false if requested.consistency_level == level::STRONG && timestamp > 0 => {
             return Ok(Guarantee::AtLeast(match timestamp {

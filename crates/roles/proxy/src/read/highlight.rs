@@ -33,9 +33,9 @@ use crate::{
 const TAG_BYTES_MAX: usize = 1_024;
 /// Maximum number of tags, and of texts to look for.
 const ITEMS_MAX: usize = 64;
-/// Maximum fragments of a text. Each may be as long as the text.
+/// Maximum fragments per text. Each may be as long as the text.
 const FRAGMENTS_MAX: usize = 1_024;
-/// What a fragment takes beside its text.
+/// The overhead of a fragment beyond its text.
 const FRAGMENT_BYTES: usize = 32;
 
 /// What to mark in the hits of a search, and how.
@@ -142,8 +142,8 @@ impl Highlighter {
                     (Arc::clone(&proxy.budget), proxy.options.answer_bytes_max);
                 let cancel = waiting.flag();
                 let marked = proxy.pool.run(move || {
-                    // Tags and overlapping fragments can make a row much longer than its text, so each
-                    // fragment is counted before it is made.
+                    // Tags and overlapping fragments can make a row much longer than its text, so
+                    // each fragment is counted before it is built.
                     let count = |bytes: usize| -> Result<(), Failure> {
                         memory.merge(budget.try_reserve(MemoryKind::Query, bytes as u64)?);
                         let bytes = usize::try_from(memory.bytes()).unwrap_or(usize::MAX);
@@ -238,8 +238,8 @@ fn style(params: &Params) -> Result<HighlightStyle, Failure> {
 }
 
 impl Highlighted {
-    /// The fragments of each row. `queries` has the number of the query that found it. `count` is told
-    /// the size of each fragment, and may refuse it.
+    /// The fragments of each row. `queries` has the number of the query that found it. `count`
+    /// receives the size of each fragment, and may refuse it.
     fn mark(
         &self,
         batch: &RecordBatch,

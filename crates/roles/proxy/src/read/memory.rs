@@ -5,7 +5,8 @@ use std::sync::Arc;
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::{Coded, Failure};
 
-/// So much is counted even if the budget is used up: a short filter is no reason to refuse a call.
+/// This much is counted even if the budget is used up: a short filter is no reason to refuse a
+/// call.
 const ALWAYS_BYTES: u64 = 256 << 10;
 
 /// What a read has reserved. Dropping it releases that.

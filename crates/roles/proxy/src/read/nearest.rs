@@ -48,7 +48,7 @@ pub(crate) struct Compared {
 }
 
 impl Compared {
-    /// Reads the vectors of keys, and weighs the terms of texts.
+    /// Reads the vectors of keys, and weights the terms of texts.
     pub(crate) async fn of(proxy: &Proxy, view: &View, search: &Search) -> Result<Self, Failure> {
         let mut memory = ReadMemory::new(&proxy.budget);
         let (queries, places) = match &search.input {

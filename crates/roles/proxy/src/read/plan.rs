@@ -326,7 +326,7 @@ fn search_params(
         Some(_) => SparseScoring::Bm25 {
             k1,
             b,
-            // Known when the terms are weighed.
+            // Known when the terms are weighted.
             average_length: 0.0,
         },
     };
@@ -342,8 +342,8 @@ fn search_params(
     })
 }
 
-/// The beam width for index types that a graph serves, from their own parameter for the effort of a
-/// search. That never makes it narrower than the default.
+/// The beam width for index types that a graph serves, from their own parameter for search effort.
+/// That never makes it narrower than the default.
 fn ef_of_other_types(
     meta: &CollectionMeta,
     field: &FieldSchema,

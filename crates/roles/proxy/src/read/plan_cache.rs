@@ -1,5 +1,5 @@
-//! The plans and filters of recent searches. Applications send the same parameters again and again,
-//! with other vectors.
+//! The plans and filters of recent searches. Applications send the same parameters repeatedly, with
+//! different vectors.
 
 use std::{
     hash::{BuildHasher, Hash, Hasher, RandomState},
@@ -16,11 +16,11 @@ use crate::read::plan::SearchPlan;
 
 /// Number of plans. Each search has one slot, chosen by a hash, and replaces what is there.
 const SLOTS: usize = 64;
-/// Searches whose filter and parameters are longer are not kept. Parsed, a filter takes up to about
-/// 50 times the size of its text, so all slots take at most 13 MB.
+/// Searches whose filter and parameters are longer are not cached. Parsed, a filter takes up to
+/// about 50 times the size of its text, so all slots take at most 13 MB.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// What follows from the collection, the parameters and the filter of a search.
+/// What is derived from the collection, the parameters and the filter of a search.
 #[derive(Clone, Debug)]
 pub(crate) struct Planned {
     pub(crate) plan: SearchPlan,
@@ -28,7 +28,7 @@ pub(crate) struct Planned {
 }
 
 struct Entry {
-    /// Every change of a collection makes a new one. This keeps its address from being used again.
+    /// Every change of a collection creates a new one. This keeps its address from being reused.
     meta: Weak<CollectionMeta>,
     params: Vec<KeyValuePair>,
     filter: String,
@@ -71,7 +71,7 @@ impl PlanCache {
             return Ok(entry.planned.clone());
         }
         let planned = plan(request)?;
-        // These have state of their own: a token, and the place for what the segments did.
+        // These have state of their own: a token, and the collector for the segments' work.
         if !planned.plan.is_iterator && planned.plan.explain.is_none() {
             *slot.lock() = Some(Arc::new(Entry {
                 meta: Arc::downgrade(meta),
@@ -83,7 +83,7 @@ impl PlanCache {
         Ok(planned)
     }
 
-    /// `None` for a search that is not kept.
+    /// `None` for a search that is not cached.
     fn slot(
         &self,
         meta: &CollectionMeta,
@@ -123,7 +123,7 @@ mod tests {
         }
     }
 
-    /// The plan of a request, and whether it was made anew.
+    /// The plan of a request, and whether it was newly built.
     fn planned(
         cache: &PlanCache,
         meta: &Arc<CollectionMeta>,

@@ -33,11 +33,11 @@ use crate::{
     write::request::check_namespace,
 };
 
-/// From this size on, rows are encoded before more are read.
+/// At this size and above, rows are encoded before more are read.
 const PIECE_BYTES: u64 = 8 << 20;
 /// The same when memory is short.
 const PIECE_BYTES_MIN: u64 = 256 << 10;
-/// Copies of a piece on its way: from each kind of node, and merged.
+/// Copies of a piece in flight: from each kind of node, and merged.
 const PIECE_COPIES: u64 = 3;
 /// Number of `QueryResults.fields_data`.
 const FIELDS_DATA: u32 = 2;
@@ -285,8 +285,8 @@ async fn rows(
 }
 
 /// The size of the next piece of an answer with at most `bytes_max`, and the memory for it. Pieces
-/// get smaller as more are on their way, so together they never take more than half of what reads
-/// may have.
+/// get smaller as more are in flight, so together they never take more than half of what reads may
+/// have.
 fn next_piece(budget: &Arc<MemoryBudget>, bytes_max: u64) -> (u64, Reservation) {
     let kind = MemoryKind::Query;
     let free = (budget.available(kind) / 2).saturating_sub(budget.used(kind));

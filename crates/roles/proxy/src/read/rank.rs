@@ -1,4 +1,4 @@
-//! Ranks several lists of hits together by their places or scores.
+//! Ranks several lists of hits together by their ranks or scores.
 //!
 //! RRF: Cormack, Clarke, Büttcher, *Reciprocal Rank Fusion outperforms Condorcet and individual
 //! rank learning methods*, SIGIR 2009.

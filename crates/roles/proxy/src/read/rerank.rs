@@ -31,7 +31,7 @@ const RERANK: i32 = 3;
 /// What ranks the hits of a search, or those of several searches together.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Rerank {
-    /// By the places or scores of the hits, and by a field if there is a decay.
+    /// By the ranks or scores of the hits, and by a field if there is a decay.
     Scores {
         ranker: Ranker,
         decay: Option<(FieldId, Decay)>,
@@ -237,7 +237,7 @@ async fn by_model(
     field: FieldId,
     ranker: &ModelRanker,
 ) -> Result<Vec<Vec<Ranked>>, Failure> {
-    // This only makes one list of the hits of all searches.
+    // This only merges the hits of all searches into one list.
     let all = Ranker::Combined {
         mode: ScoreMode::Largest,
         normalize: false,

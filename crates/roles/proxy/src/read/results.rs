@@ -85,7 +85,7 @@ impl Results {
     }
 }
 
-/// Makes the answer: keys, scores and fields of the hits.
+/// Builds the answer: keys, scores and fields of the hits.
 pub(crate) async fn answer(
     proxy: &Proxy,
     view: &View,

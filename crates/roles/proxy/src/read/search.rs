@@ -264,7 +264,7 @@ fn distinct(keys: PkList) -> Result<PkList, Failure> {
     }
 }
 
-/// Runs a search on a view, and makes the answer.
+/// Runs a search on a view, and builds the answer.
 async fn run(
     proxy: &Proxy,
     view: &View,
@@ -313,7 +313,7 @@ async fn highlight(
     Ok(())
 }
 
-/// Ends a page of an iterator, for which one hit more than the limit was searched. The client sends
+/// Ends a page of an iterator, for which one hit more than the limit was fetched. The client sends
 /// only the last score of this page, and the next page begins beyond it. So all rows with the same
 /// score must be on one page. The page ends before the rows that tie with the extra hit. If it has
 /// no other rows, it holds all of them, and may be longer than requested.

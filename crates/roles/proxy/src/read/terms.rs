@@ -1,10 +1,10 @@
 //! Searches by text: the terms of the queries, and their weights.
 //!
 //! The weight of a term is its inverse document frequency, ln(1 + (N - n + 0.5) / (n + 0.5)), times
-//! how often the query has it. N is the number of rows and n the number of those that have the term.
-//! Both count the rows of the whole collection that are visible at the timestamp of the read, in
-//! all shards. So a score does not depend on which node answers, on where a row is stored, or on the
-//! filter.
+//! its frequency in the query. N is the number of rows and n the number of those that have the
+//! term. Both count the rows of the whole collection that are visible at the timestamp of the read,
+//! in all shards. So a score does not depend on which node answers, on where a row is stored, or on
+//! the filter.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,7 +25,7 @@ pub(crate) struct Texts {
     pub(crate) analyzer: Option<String>,
 }
 
-/// The terms of each text, and how often it has them.
+/// The terms of each text, with their frequencies.
 ///
 /// # Errors
 /// The field is not the output of a BM25 function any more.
@@ -40,7 +40,7 @@ pub(crate) async fn analyze(
     let input = input
         .ok_or_else(|| Failure::internal(format!("field {}: no function fills it", field.name)))?;
     let (input, name, texts) = (input.clone(), analyzer.clone(), Arc::clone(texts));
-    // The flag is set only when nobody takes the terms any more.
+    // The flag is set only when nobody is waiting for the terms.
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();
     let terms = move || {

@@ -20,7 +20,7 @@ const PARAMETERS: [Parameter; 4] = [
     ("order_by_fields", "ordering search results by fields"),
 ];
 
-/// Among those of the ranking of a hybrid search, beside [`PARAMETERS`].
+/// Among those of the ranking of a hybrid search, besides [`PARAMETERS`].
 const OF_HYBRID_SEARCH: [Parameter; 2] = [
     ("group_by_field", "grouping in a hybrid search"),
     ("group_by_fields", "grouping in a hybrid search"),

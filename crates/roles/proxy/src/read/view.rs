@@ -156,7 +156,7 @@ pub(crate) async fn choose(
 }
 
 /// A point that satisfies `guarantee`. An owner refuses a timestamp that is ahead of its own and of
-/// its clock, until it is told that another role has issued it.
+/// its clock, until it learns that another role has issued it.
 async fn read_point(
     proxy: &Proxy,
     meta: &CollectionMeta,
@@ -277,7 +277,7 @@ impl View {
         self.query_piece(proxy, spec, ignore_growing, None).await
     }
 
-    /// Like [`Self::query`], but the result may be cut when it reaches `bytes_max`.
+    /// Like [`Self::query`], but the result may be truncated when it reaches `bytes_max`.
     pub(crate) async fn query_piece(
         &self,
         proxy: &Proxy,

@@ -125,8 +125,8 @@ async fn current_timestamp(proxy: &Proxy, meta: &CollectionMeta) -> Result<Times
         .ts)
 }
 
-/// How often all rows found on a channel are tried as one record, which survives a crash as a whole
-/// or not at all. After that they are split, so that a key under constant writes delays only
+/// How many times all rows found on a channel are tried as one record, which survives a crash as a
+/// whole or not at all. After that they are split, so that a key under constant writes delays only
 /// itself.
 const WHOLE_TRIES: u32 = 8;
 
@@ -155,8 +155,8 @@ struct DeleteProgress {
 }
 
 impl DeleteByFilter<'_> {
-    /// Deletes all rows that the filter matches. Returns their number, and the timestamp from which
-    /// on all of them are deleted.
+    /// Deletes all rows that the filter matches. Returns their number, and the timestamp as of
+    /// which all of them are deleted.
     pub(crate) async fn run(&self) -> Result<(u64, Timestamp), Failure> {
         let row_bytes = Output {
             fields: vec![self.meta.schema.primary().id],

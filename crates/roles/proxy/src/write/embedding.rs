@@ -1,6 +1,6 @@
 //! Vectors of texts, from a model server: for the rows of a write, and for the queries of a search.
 //!
-//! All vectors are there before anything is written. So no row is stored without its vector, and a
+//! All vectors arrive before anything is written. So no row is stored without its vector, and a
 //! server that does not answer leaves nothing behind.
 
 use std::{collections::HashMap, sync::Arc};
@@ -21,7 +21,7 @@ use crate::{
     write::{insert::Effort, rows::RequestColumns},
 };
 
-/// Copies of a vector that are in memory while a column is made of them.
+/// Copies of a vector that are in memory while a column is built from them.
 const COPIES: u64 = 2;
 
 /// What a write brings.
@@ -33,7 +33,7 @@ pub(crate) enum Extent {
     Fields,
 }
 
-/// The vectors that models have answered for the latest rows of an import. If these rows can't be
+/// The vectors that models have returned for the latest rows of an import. If these rows can't be
 /// completed or stored at once, the next attempt asks only for those that are missing.
 #[derive(Debug)]
 pub(crate) struct Paid {
@@ -91,7 +91,7 @@ impl Paid {
         let vectors = done.map(|()| answers.vectors.iter().flatten().cloned().collect());
         self.answers.lock().insert(function.id, answers);
         vectors.map_err(|mut failure| {
-            // The import has waited as long as it may, so this is its end.
+            // The import has waited as long as it may, so it fails.
             if failure.code == Code::RateLimited {
                 failure.code = Code::InvalidArgument;
             }
@@ -265,7 +265,7 @@ fn output<'s>(
 #[derive(Debug, PartialEq)]
 struct Distinct {
     texts: Vec<String>,
-    /// For each row, the place of its text.
+    /// For each row, the index of its text.
     places: Vec<usize>,
 }
 
@@ -294,7 +294,7 @@ fn empty(function: &str, what: &str, number: usize) -> Failure {
     ))
 }
 
-/// The vectors at these places, as a column of the field.
+/// The vectors at these indexes, as a column of the field.
 fn column(
     field: &FieldSchema,
     vectors: &[Vec<f32>],

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// Collection property: rows may bring their own keys although the server generates them.
+/// Collection property: rows may supply their own keys although the server generates them.
 const ALLOW_GIVEN_KEYS: &str = "allow_insert_auto_id";
 
 /// Stores rows. A new row replaces an existing one with the same key.

@@ -3,7 +3,7 @@
 //! The text of each value is copied unchanged. Parsing and printing it could change a number.
 
 /// One object with the members of `base` and `over`. A key that is in both gets the value of
-/// `over`, and keeps its place in `base`. `None` unless both are objects.
+/// `over`, and keeps its position in `base`. `None` unless both are objects.
 ///
 /// The texts must be valid JSON. For any other text the result is wrong, but there is no panic.
 pub(crate) fn merge(base: &str, over: &str) -> Option<String> {

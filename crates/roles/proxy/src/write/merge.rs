@@ -35,7 +35,7 @@ pub(crate) struct Changes<'a> {
 #[derive(Debug)]
 pub(crate) struct MergedRows {
     pub(crate) rows: RecordBatch,
-    /// For each row, the stored row that it was made from.
+    /// For each row, the stored row that it was built from.
     pub(crate) old: Vec<Option<usize>>,
 }
 

@@ -1,8 +1,8 @@
-//! An upsert of some fields: read, merge, write, and retry on a conflict.
+//! A partial upsert: read, merge, write, and retry on a conflict.
 //!
 //! The write is stored only if none of its keys was written since they were read. So no change of
-//! another client gets lost in between. The rows of each channel are written, and retried, by
-//! themselves.
+//! another client gets lost in between. The rows of each channel are written, and retried,
+//! separately.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -43,7 +43,7 @@ use crate::{
     },
 };
 
-/// Maximum pause before a retry. The pause doubles with every conflict.
+/// Maximum backoff before a retry. It doubles with every conflict.
 const PAUSE_MAX: Duration = Duration::from_millis(64);
 
 /// Rows are changed in whatever partition they are.
@@ -103,7 +103,7 @@ pub(crate) async fn upsert(
 ) -> Result<milvus::MutationResult, Failure> {
     check_all_loaded(meta)?;
     let fields = meta.schema.fields.iter().map(|f| f.id);
-    // BM25 functions compute theirs anew.
+    // BM25 functions recompute theirs.
     let fields = fields.filter(|id| meta.schema.bm25_of(*id).is_none());
     let fields: Vec<FieldId> = fields.collect();
     let every = Output {
@@ -154,7 +154,7 @@ pub(crate) async fn upsert(
     })
 }
 
-/// A write that is right if none of its keys was written since they were read.
+/// A write that is valid if none of its keys was written since they were read.
 struct Attempt {
     parts: Vec<WritePart>,
     read_at: Timestamp,
@@ -210,7 +210,7 @@ async fn write(
     }
 }
 
-/// A random pause, so that writers that collided once do not collide again and again.
+/// Jitter, so that writers that collided once do not keep colliding.
 fn pause(tries: u32) -> Duration {
     let longest = PAUSE_MAX.min(Duration::from_millis(1 << tries.min(16)));
     let (_, random) = uuid::Uuid::new_v4().as_u64_pair();

@@ -1,4 +1,4 @@
-//! The columns of a request, and the whole rows made from them.
+//! The columns of a request, and the whole rows built from them.
 
 use std::collections::HashMap;
 
@@ -92,7 +92,7 @@ impl RequestColumns {
         (given as u64).saturating_add(absent_rows_bytes(&schema.fields, rows as usize))
     }
 
-    /// An upper estimate of the bytes that making and encoding whole rows writes. With a function
+    /// An upper estimate of the bytes that building and encoding whole rows writes. With a function
     /// that analyzes texts, bytes say nothing about the time, and there is no limit.
     pub(crate) fn batch_bytes(&self, schema: &CollectionSchema) -> u64 {
         match schema.functions_of(FunctionKind::Bm25).next() {

@@ -11,7 +11,7 @@ use tracing::Instrument;
 
 use crate::Proxy;
 
-/// Makes the changes durable and visible. Returns the timestamp from which on all of them are
+/// Makes the changes durable and visible. Returns the timestamp as of which all of them are
 /// visible.
 ///
 /// The changes on one channel are one event. With `unchanged_since`, that event happens only if
@@ -29,8 +29,8 @@ pub(crate) async fn send(
     send_as(proxy, meta, parts, unchanged_since, || proxy.next_request()).await
 }
 
-/// The same for a write that may be sent again. `request` identifies it: of two writes with the same
-/// number, channels ignore the second one for some minutes.
+/// The same for a write that may be sent again. `request` identifies it: of two writes with the
+/// same id, channels ignore the second one for some minutes.
 pub(crate) async fn send_as(
     proxy: &Proxy,
     meta: &CollectionMeta,
@@ -63,7 +63,7 @@ pub(crate) async fn send_as(
     outcome(acks.map(|ack| ack.map(|ack| ack.ts)))
 }
 
-/// The outcome of a request from that on each of its channels.
+/// The outcome of a request, from its outcome on each channel.
 pub(crate) fn outcome(
     channels: impl Iterator<Item = Result<Timestamp, Failure>>,
 ) -> Result<Timestamp, Failure> {

@@ -10,13 +10,13 @@ use tokio::sync::Notify;
 
 use crate::node::Node;
 
-/// A file takes this part of the memory budget, within the following limits.
+/// A file takes this fraction of the memory budget, within the following limits.
 const FILE_SHARE: u64 = 256;
 const FILE_BYTES_MIN: u64 = 256 << 10;
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Files whose records are kept in memory: the one that is being put, and the next.
 const FILES_KEPT: u64 = 2;
-/// The lag is too high by at most this part of what it was when a record arrived.
+/// The lag is too high by at most this fraction of what it was when a record arrived.
 const LAG_PRECISION: u32 = 16;
 
 /// The records that are not archived yet.
@@ -119,7 +119,7 @@ impl Backlog {
         records.cloned().collect()
     }
 
-    /// Notes that the archive needs no record up to `upto` any more.
+    /// Records that the archive needs no record up to `upto` any more.
     pub(super) fn advance(&self, upto: Lsn) {
         let state = &mut *self.state.lock();
         state.archived = upto;
@@ -147,7 +147,7 @@ impl Backlog {
         self.gap_noted.notify_one();
     }
 
-    /// Notes that a flush mark vouches for everything up to `marked`.
+    /// Records that a flush mark vouches for everything up to `marked`.
     pub(super) fn close_gap(&self, marked: Lsn) {
         self.state.lock().gap.take_if(|gap| *gap <= marked);
     }

@@ -60,7 +60,7 @@ impl Archiver {
             return Ok(());
         };
         let channel = &self.channel;
-        // A drop frees records too, and so does the end of the time for repeated requests.
+        // A drop frees records too, and so does the end of the retry window.
         let position = channel.checkpoint_position();
         channel.checkpoint.advance(position).await?;
         self.mark().await?;

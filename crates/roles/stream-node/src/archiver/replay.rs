@@ -2,7 +2,7 @@
 //!
 //! The archive may come from a copy of the object store that was made while files were written and
 //! deleted. So every file is verified, and the records end before a gap: those after it would be
-//! applied to a state that never was.
+//! applied to a state that never existed.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ const PADDING_MAX: u64 = 10_000_000;
 /// Empty records of one batch.
 const PADDING_BATCH: usize = 4_096;
 
-/// A log that is made from the archive.
+/// A log that is built from the archive.
 #[derive(Debug)]
 pub struct Replay {
     /// The position before its first record.
@@ -36,7 +36,7 @@ pub struct Replay {
     pub shared: Lsn,
     /// What is known about the log that was lost.
     pub remains: LogRemains,
-    /// Whether the records go on from the last flush of every shard.
+    /// Whether the records continue from the last flush of every shard.
     is_connected: bool,
     archive: Archive,
 }

@@ -69,7 +69,7 @@ pub(super) async fn differ_at(
     };
     match archive.read(lsn).try_next().await {
         Ok(found) => Ok(found.is_some_and(|records| records[0].payload != logged)),
-        // A gap or a damaged file, which is named to whoever needs it.
+        // A gap or a damaged file, which is reported to any reader that needs it.
         Err(error) if error.code() == Code::Corrupt => Ok(false),
         Err(error) => Err(error.into()),
     }

@@ -55,7 +55,7 @@ impl Channel {
             if let Ok((lsn, _)) = &result {
                 metrics::applied(self.id.0, lsn.0);
             }
-            // The client may have gone away. The write is done all the same.
+            // The client may have gone away. The write takes effect anyway.
             drop(reply.send(result.map(|(_, ts)| WriteAck { ts })));
         }
     }

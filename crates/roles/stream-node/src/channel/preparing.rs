@@ -1,6 +1,6 @@
 //! What is appended to the log: writes of proxies, truncations, and ends of segments.
 //!
-//! Everything that takes longer for a larger write happens here, before the write waits for its
+//! Everything that scales with the size of a write happens here, before the write waits for its
 //! turn.
 
 use std::sync::Arc;
@@ -87,7 +87,7 @@ impl Channel {
     /// Makes a write durable and visible.
     ///
     /// # Cancel safety
-    /// Once the write has its timestamp, it goes on even if the caller has stopped waiting.
+    /// Once the write has its timestamp, it proceeds even if the caller has stopped waiting.
     pub(crate) async fn write(
         self: &Arc<Self>,
         request: WriteRequest,
@@ -166,7 +166,7 @@ impl Channel {
         }
     }
 
-    /// Waits until another write of this size may be on its way to the log.
+    /// Waits until another write of this size may be in flight to the log.
     async fn permit(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Failure> {
         let max = self.node.options.inflight_bytes_max / PERMIT_BYTES;
         let permits = u32::try_from((bytes / PERMIT_BYTES).clamp(1, max)).unwrap_or(u32::MAX);

@@ -13,8 +13,8 @@ use holdfast_wal::AppendError;
 
 use super::{Applied, Channel, StopReason};
 
-/// The year 3084. Timestamps must be able to rise for good, so this node never continues from a
-/// later one.
+/// The year 3084. Timestamps must be able to keep rising indefinitely, so this node never continues
+/// from a later one.
 const ISSUED_MAX: Timestamp = Timestamp(u64::MAX / 2);
 
 impl Channel {

@@ -65,14 +65,14 @@ enum Sequenced {
     Queued,
     /// The same request was logged before, with this timestamp.
     Answered(Timestamp),
-    /// The same request is under way. It has its outcome when this many records have one.
+    /// The same request is in flight. It has its outcome when this many records have one.
     Underway(u64, Box<NewWrite>),
 }
 
 impl Channel {
     /// Gives a record its timestamp, appends it to the log and waits until it is applied.
     ///
-    /// A request that was logged before gets the same answer again. If it is still under way, this
+    /// A request that was logged before gets the same answer again. If it is still in flight, this
     /// waits for it.
     pub(super) async fn append(self: &Arc<Self>, mut write: NewWrite) -> Result<WriteAck, Failure> {
         // Records are later than their definitions, whatever the coordinator's clock shows.
@@ -124,7 +124,7 @@ impl Channel {
     ) -> Result<Sequenced, Failure> {
         let request = write.prepared.record.request();
         let sequencer = &mut *self.lock_sequencer();
-        // The order matters: an answer is remembered before its request stops being under way.
+        // The order matters: an answer is remembered before its request stops being in flight.
         let underway = request.and_then(|request| sequencer.underway.get(&request));
         if let Some(&sequence) = underway {
             return Ok(Sequenced::Underway(sequence, Box::new(write)));
@@ -163,7 +163,7 @@ impl Channel {
         since: Timestamp,
     ) -> Result<(), Failure> {
         let applied = self.applied();
-        // Every later write that already has an outcome was refused, so nothing of it is stored.
+        // Every later write that already has an outcome was refused, so none of it is stored.
         let settled = (applied.sequence == sequencer.issued).then_some(applied.ts);
         sequencer.recent.track_after(self.node.hlc.last());
         let mut keys = write.written_keys().flat_map(PkList::iter);

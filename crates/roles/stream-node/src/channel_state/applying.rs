@@ -34,10 +34,10 @@ impl ChannelState {
     ///
     /// # Errors
     /// `Unavailable`: nothing was applied, and the same records can be applied later. Any other
-    /// error is a defect or damage, and the state can't be used any more.
+    /// error is a bug or damage, and the state can't be used any more.
     ///
     /// # Cancel safety
-    /// Not cancel safe: the records may be applied or not.
+    /// Not cancel safe: the records may or may not be applied.
     pub(crate) async fn replay(self: &Arc<Self>, entries: Vec<WalEntry>) -> Result<(), Failure> {
         let state = Arc::clone(self);
         let pool = &self.node.components.pool;
@@ -85,7 +85,8 @@ impl ChannelState {
         let catalog = self.node.components.catalog.snapshot();
         let mut records = Vec::with_capacity(entries.len());
         let mut changed = BTreeSet::new();
-        // A record that is lost for good was given up by an operator. The shards go on without it.
+        // A record that is lost for good was given up by an operator. The shards continue without
+        // it.
         let left = entries.into_iter().filter(|entry| !entry.is_lost());
         for WalEntry { lsn, payload, .. } in left {
             self.logged(lsn, payload.len() as u64);
@@ -119,8 +120,8 @@ impl ChannelState {
     /// Applies one durable record and returns its timestamp.
     ///
     /// # Errors
-    /// The record was checked before it was logged, so a failure is a defect. The state can't be
-    /// used any more, because it misses an acknowledged row.
+    /// The record was checked before it was logged, so a failure is a bug. The state can't be used
+    /// any more, because it misses an acknowledged row.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         lsn: Lsn,
@@ -207,7 +208,7 @@ impl ChannelState {
     ) -> Result<Timestamp, Failure> {
         let ts = write.ts;
         let Some(meta) = catalog.collection(write.collection) else {
-            // The collection was dropped while the write was under way. There is nothing to apply
+            // The collection was dropped while the write was in flight. There is nothing to apply
             // it to.
             return Ok(ts);
         };

@@ -13,9 +13,9 @@ use parking_lot::RwLock;
 use super::{ChangedShards, ChannelState, LogBytes, RecentRequests, StateAt, Upkeep};
 use crate::{checkpoint::CheckpointPosition, damage::Damage, node::Node, shard::Shard};
 
-/// Manifests that are read at the same time.
+/// Manifests that are read concurrently.
 const READS: usize = 16;
-/// Maximum times that the log may be trimmed while the state is loaded.
+/// Maximum number of times that the log may be trimmed while the state is loaded.
 const TRIMS_MAX: usize = 8;
 
 /// The state at the checkpoint, and the log from there on.
@@ -125,8 +125,8 @@ impl ChannelState {
     }
 
     /// Checks that the log reaches as far as what was flushed from it. A shorter log is not the one
-    /// that was written: its positions would be used again, and a replay would take new records for
-    /// flushed ones.
+    /// that was written: its positions would be used again, and a replay would mistake new records
+    /// for flushed ones.
     ///
     /// # Errors
     /// The log ends at `last`, and a later record was flushed.

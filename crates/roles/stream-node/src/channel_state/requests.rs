@@ -1,6 +1,6 @@
 //! Answers to recent requests: a request that is sent again gets the same answer as before.
 //!
-//! The answers follow from the log, so a later owner has them too. An owner that starts from a
+//! The answers are derived from the log, so a later owner has them too. An owner that starts from a
 //! checkpoint reads them from the log: the checkpoint and the trimming of the log stay behind for
 //! [`RETRY_MAX`], but never by more than [`RETRY_LOG_BYTES`].
 //!
@@ -22,11 +22,11 @@ pub(crate) type RequestId = (u64, u64);
 /// How long an answer is remembered while there are few of them.
 const REMEMBER: Duration = Duration::from_secs(600);
 /// How long a request may be sent again, even if all owners of its channel stopped meanwhile. This
-/// is longer than any caller goes on trying (`RetryTimeout` in the crate `routing`).
+/// is longer than any caller keeps retrying (`RetryTimeout` in the crate `routing`).
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Maximum bytes of log that a start reads only to recognise repeated requests.
 pub(crate) const RETRY_LOG_BYTES: u64 = 64 << 20;
-/// With more answers than this, only those are kept whose requests may be sent again: see
+/// With more answers than this, only those whose requests may still be retried are kept: see
 /// [`RETRY_MAX`].
 const FEW: usize = 100_000;
 /// Maximum number of answers. It is enough for 35,000 requests per second during [`RETRY_MAX`], and
@@ -39,7 +39,7 @@ const ANSWER_BYTES: usize = 80;
 #[derive(Debug)]
 pub(crate) struct RecentRequests {
     answers: HashMap<RequestId, Timestamp>,
-    /// The same in log order, with the monotonic time at which each was noted, in milliseconds.
+    /// The same in log order, with the monotonic time at which each was recorded, in milliseconds.
     order: VecDeque<(Lsn, u64, RequestId)>,
     memory: Reservation,
 }

@@ -1,7 +1,7 @@
 //! Which shards need maintenance. Its cost follows what changed, so idle shards cost nothing.
 //!
 //! A shard reports each change to [`ChangedShards`]. The next round of maintenance looks at it, and
-//! notes what has to happen later: its place in the log, and whether something lingers.
+//! records what has to happen later: its position in the log, and whether something lingers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use crate::shard::Shard;
 /// new rows take.
 const DEAD_BYTES_MAX: u64 = 32 << 20;
 
-/// The shards that changed since the last look at them.
+/// The shards that changed since they were last checked.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ChangedShards(Arc<Mutex<BTreeSet<ShardId>>>);
 
@@ -35,7 +35,7 @@ impl ChangedShards {
     }
 }
 
-/// What the shards of a channel need, as of the last look at each.
+/// What the shards of a channel need, as of the last check of each.
 pub(super) struct Upkeep {
     /// The catalog up to which changes were looked at.
     catalog: Arc<CatalogSnapshot>,
@@ -43,7 +43,7 @@ pub(super) struct Upkeep {
     unflushed: BTreeMap<ShardId, Lsn>,
     /// The same in log order.
     by_position: BTreeSet<(Lsn, ShardId)>,
-    /// Shards whose new rows take as much memory as a flush is due for.
+    /// Shards whose new rows take enough memory for a flush to be due.
     full: BTreeSet<ShardId>,
     /// Shards that keep rows, or records of the log, for a limited time.
     lingering: BTreeSet<ShardId>,
@@ -63,7 +63,7 @@ impl Upkeep {
         }
     }
 
-    /// Notes what a shard needs; `None` if it does not exist any more.
+    /// Records what a shard needs; `None` if it does not exist any more.
     fn note(&mut self, id: ShardId, shard: Option<&Shard>, segment_bytes_max: u64) {
         let first = shard.and_then(Shard::first_unflushed);
         let before = match first {
@@ -100,7 +100,7 @@ impl ChannelState {
     fn upkeep(&self) -> MutexGuard<'_, Upkeep> {
         let mut upkeep = self.upkeep.lock();
         // Before the catalog is read: otherwise a collection that is created and dropped in between
-        // would never be looked at again, and keep the log for ever.
+        // would never be looked at again, and keep the log forever.
         let mut changed = self.changed.take();
         let catalog = self.node.components.catalog.snapshot();
         if catalog.revision() != upkeep.catalog.revision() {
@@ -126,7 +126,7 @@ impl ChannelState {
     }
 
     /// Forgets those of the shards whose collection was dropped. One that was dropped during a
-    /// write is never flushed, and would keep the log for ever.
+    /// write is never flushed, and would keep the log forever.
     fn forget_dropped_collections(&self, changed: &BTreeSet<ShardId>) {
         let mut shards = self.shards.write();
         // Take the snapshot while the lock keeps new shards out. An older one may lack a new
@@ -185,7 +185,7 @@ impl ChannelState {
     /// standby checks regularly, and before it takes over.
     ///
     /// # Errors
-    /// A defect: a segment without keys.
+    /// A bug: a segment without keys.
     pub(crate) fn forget_dropped_partitions(&self) -> Result<(), Failure> {
         let changed = std::mem::take(&mut self.upkeep().partitions_changed);
         let catalog = self.node.components.catalog.snapshot();

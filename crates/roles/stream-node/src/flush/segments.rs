@@ -11,10 +11,10 @@ use holdfast_types::{Failure, Lsn, SegmentId, ShardId, Timestamp};
 use super::Flusher;
 use crate::shard::{Cut, MemorySegment};
 
-/// How long a flush waits for memory. After that it goes on without, because flushing is what frees
-/// memory.
+/// How long a flush waits for memory. After that it proceeds without it, because flushing is what
+/// frees memory.
 const MEMORY_WAIT: Duration = Duration::from_secs(5);
-/// Copies of the rows while a segment is written: sorted columns, and the files made of them.
+/// Copies of the rows while a segment is written: sorted columns, and the files built from them.
 const COPIES: u64 = 2;
 /// These copies may take the memory budget divided by this.
 const BUDGET_DIVISOR: u64 = 8;

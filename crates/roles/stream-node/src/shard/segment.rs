@@ -92,7 +92,7 @@ impl Readable for MemorySegment {
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure> {
         let (hits, work) = Readable::search(&self.rows, spec, cancel)?;
         if work.method == Method::CodeScan {
-            // The search may have made the codes.
+            // The search may have built the codes.
             self.memory.lock().resize(self.bytes());
         }
         Ok((hits, work))

@@ -18,7 +18,7 @@ pub(super) fn rotate(file: &Path, kept: u32) -> io::Result<()> {
     rename(file, &numbered(file, 1))
 }
 
-/// Replaces `to`. A file that is not there is no error.
+/// Replaces `to`. A missing file is not an error.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

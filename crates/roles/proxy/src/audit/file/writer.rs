@@ -17,9 +17,9 @@ use serde_json::json;
 
 use super::{Options, Shared, rotation::rotate};
 
-/// Lines are on the disk after this time at the latest.
+/// Maximum time until a line is on disk.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between attempts to write to a file that refuses it.
+/// Time between attempts to write to a file after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Approximate maximum that is written at once, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -100,7 +100,7 @@ impl Writer {
         )
     }
 
-    /// Tries again until the lines are written, or the process stops.
+    /// Retries until the lines are written, or the process stops.
     fn write_with_retries(&mut self, lines: &str) {
         while let Err(error) = self.write(lines) {
             if !self.is_failing {

@@ -1,4 +1,4 @@
-//! Requests are read, unpacked and accounted for.
+//! Requests are read, decompressed and accounted for.
 
 use std::io::Write;
 

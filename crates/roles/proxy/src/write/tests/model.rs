@@ -14,7 +14,7 @@ use super::{
 
 const PARTITIONS: [&str; 3] = ["", "red", "blue"];
 
-/// A write by a client. There are few keys, so that writes meet.
+/// A write by a client. There are few keys, so that writes collide.
 #[derive(Clone, Debug)]
 enum Write {
     Insert {

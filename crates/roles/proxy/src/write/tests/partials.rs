@@ -1,4 +1,4 @@
-//! Upserts of some fields.
+//! Partial upserts.
 
 use holdfast_node_api::write::WritePart;
 use holdfast_proto::milvus::milvus;

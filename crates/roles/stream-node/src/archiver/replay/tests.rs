@@ -1,4 +1,4 @@
-//! The log that is made from the archive, and what is said about each collection.
+//! The log that is built from the archive, and what is said about each collection.
 
 use std::sync::Arc;
 
