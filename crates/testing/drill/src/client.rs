@@ -146,7 +146,7 @@ impl Client {
         }
     }
 
-    /// Sends a request. If nothing was changed, it is repeated at the next address, once for each
+    /// Sends a request. If nothing was changed, it is retried at the next address, once for each
     /// address.
     async fn call<A: Answer, F>(&mut self, rpc: impl Fn(Service) -> F) -> Result<A, ClientError>
     where
@@ -293,7 +293,7 @@ impl Client {
         .map(drop)
     }
 
-    /// Takes an alias from its collection, which can't be dropped while it has one.
+    /// Removes an alias from its collection, which can't be dropped while it has one.
     ///
     /// # Errors
     /// The server's error.

@@ -21,7 +21,7 @@ pub struct ClientStats {
     pub unknown: u64,
     /// Longest time without an acknowledged write in any one shard.
     pub write_gap: Duration,
-    /// Number of reads that failed, and failed again when they were repeated.
+    /// Number of reads that failed, and failed again when they were retried.
     pub failed_reads: u64,
     /// Latencies of all other reads, including a retry.
     pub reads: Latencies,

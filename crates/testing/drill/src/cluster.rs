@@ -85,7 +85,7 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// Addresses and settings that the processes need.
     env: ClusterEnv,
-    /// Exit messages of processes that ended by themselves and were started again.
+    /// Exit messages of processes that exited on their own and were restarted.
     ended: Vec<String>,
     /// Processes that were removed for good.
     removed: Vec<Member>,
@@ -148,7 +148,7 @@ fn cluster_env(
     Ok(env)
 }
 
-/// Makes certificates for the hosts of these processes, and lets this program connect to them.
+/// Generates certificates for the hosts of these processes, and lets this program connect to them.
 fn secure(members: &mut [Member], dir: &Path) -> anyhow::Result<Security> {
     let host = |m: &Member| {
         m.address(Port::Http)
@@ -259,7 +259,7 @@ impl Cluster {
         })
     }
 
-    /// Starts processes again that ended by themselves, as a supervisor does in production.
+    /// Restarts processes that exited on their own, as a supervisor does in production.
     ///
     /// # Errors
     /// A program is missing.
@@ -274,7 +274,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Exit messages of processes that ended by themselves and were started again.
+    /// Exit messages of processes that exited on their own and were restarted.
     #[must_use]
     pub fn ended(&self) -> &[String] {
         &self.ended
@@ -288,7 +288,7 @@ impl Cluster {
     /// Waits until these processes are ready.
     ///
     /// # Errors
-    /// One of them ended, or they are not ready in time.
+    /// One of them exited, or they are not ready in time.
     pub async fn ready(
         &mut self,
         patience: Duration,
@@ -351,7 +351,7 @@ impl Cluster {
         programs::ctl(&self.env.etcd, &self.env.settings, words).await
     }
 
-    /// Runs commands as whoever operates this cluster does.
+    /// Runs commands as an operator of this cluster would.
     ///
     /// # Errors
     /// The certificates or the disk can't be used.

@@ -40,7 +40,7 @@ impl SmallDisk {
     /// Fills the disk except for `spare_bytes` bytes.
     ///
     /// # Errors
-    /// Writing fails for another reason than a full disk.
+    /// Writing fails for a reason other than a full disk.
     pub fn fill(&self, spare_bytes: u64) -> anyhow::Result<()> {
         let file = File::create(self.0.join(FILLER))?;
         let chunk = vec![0x55; 64 << 10];
@@ -77,7 +77,7 @@ impl Drop for SmallDisk {
 /// change when a file is renamed.
 ///
 /// # Errors
-/// The disk fails. Files that are removed meanwhile are no error.
+/// The disk fails. Files that are removed meanwhile are not an error.
 pub fn inodes(dir: &Path, len: u64) -> io::Result<BTreeSet<u64>> {
     let mut found = BTreeSet::new();
     for entry in fs::read_dir(dir)? {

@@ -53,7 +53,7 @@ pub enum Event {
         /// Its changes: all take effect, or none does.
         changes: Vec<Change>,
     },
-    /// A write was answered or given up.
+    /// A write was answered or abandoned.
     WriteEnded {
         /// Its number.
         write: usize,
@@ -62,7 +62,7 @@ pub enum Event {
     },
     /// A strong read is about to be sent.
     ReadBegan,
-    /// A read was answered, or given up after one retry.
+    /// A read was answered, or abandoned after one retry.
     ReadEnded {
         /// Its number.
         read: usize,

@@ -28,7 +28,7 @@ impl HttpPort {
     pub(crate) async fn get(&self, address: &str, path: &str) -> anyhow::Result<String> {
         let idle = self.idle.lock().take();
         if let Some(mut connection) = idle {
-            // The process may have ended meanwhile, and another one may be there.
+            // The process may have exited meanwhile, and another one may be there.
             if let Ok(page) = fetch(&mut connection, address, path).await {
                 *self.idle.lock() = Some(connection);
                 return Ok(page);

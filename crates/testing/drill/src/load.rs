@@ -35,7 +35,7 @@ const GIVEN: &str = "given";
 const MADE: &str = "made";
 /// Timeout for a read.
 const READ_MAX: Duration = Duration::from_secs(10);
-/// Time before a failed read is repeated.
+/// Time before a failed read is retried.
 const RETRY: Duration = Duration::from_millis(50);
 /// Number of rows per read in the final check.
 const PAGE: usize = 1_000;
@@ -184,7 +184,7 @@ async fn read_all(
     Ok(key_by_serial(name, rows))
 }
 
-/// Repeats a read until it succeeds, for a limited time.
+/// Retries a read until it succeeds, for a limited time.
 pub(crate) async fn retry<T>(
     client: &mut Client,
     mut ask: impl AsyncFnMut(&mut Client) -> Result<T, ClientError>,

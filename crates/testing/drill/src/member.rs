@@ -172,7 +172,7 @@ impl Member {
         let scheme = env.etcd_scheme();
         let client = format!("{scheme}://{}", self.address(Port::Api));
         let peer = format!("http://{}", self.address(Port::Peer));
-        // Whoever asks for its health needs no certificate there.
+        // Health checks need no certificate there.
         let health = format!("http://{}", self.address(Port::Http));
         command
             .args(["--name", &self.spec.name])

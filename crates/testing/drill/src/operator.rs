@@ -1,4 +1,4 @@
-//! Runs `holdfast` commands as whoever operates a cluster does.
+//! Runs `holdfast` commands as a cluster's operator would.
 
 use std::{fs, path::Path};
 
@@ -48,7 +48,7 @@ impl Operator {
         run(&[&words, more].concat(), &self.variables).await
     }
 
-    /// Has a server carry out a command about backups, and returns its report.
+    /// Has a server run a backup command, and returns its report.
     pub(crate) async fn ask(&self, words: &[&str]) -> anyhow::Result<Value> {
         let remote = self.remote.iter().map(String::as_str);
         let words: Vec<&str> = words

@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-/// Number of log lines that are shown for a process that ended.
+/// Number of log lines that are shown for a process that exited.
 const LOG_TAIL_LINES: usize = 5;
 
 /// Runs one process at a time, with one log for all of them. The process is killed on drop.
@@ -87,7 +87,7 @@ impl Process {
         lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 
-    /// Kills it with `kill -9` and waits for its end.
+    /// Kills it with `kill -9` and waits for it to exit.
     ///
     /// # Errors
     /// The operating system reports an error.
@@ -98,11 +98,11 @@ impl Process {
         Ok(())
     }
 
-    /// Stops it with SIGTERM and waits for its end. Returns its exit status, or `None` if it was
+    /// Stops it with SIGTERM and waits for it to exit. Returns its exit status, or `None` if it was
     /// not running.
     ///
     /// # Errors
-    /// It does not end within `patience` and is killed, or the operating system reports an error.
+    /// It does not exit within `patience` and is killed, or the operating system reports an error.
     pub async fn stop(&mut self, patience: Duration) -> anyhow::Result<Option<ExitStatus>> {
         if !self.is_started() || self.unexpected_exit()?.is_some() {
             return Ok(None);
@@ -117,7 +117,7 @@ impl Process {
         Ok(Some(ended?))
     }
 
-    /// How it ended, if it ended without being stopped by this program.
+    /// How it exited, if it did so without being stopped by this program.
     ///
     /// # Errors
     /// The operating system reports an error.

@@ -101,7 +101,7 @@ async fn bootstrap(testbed: &mut Testbed, flags: &[&str]) -> anyhow::Result<Stri
             break said?;
         }
         testbed.cluster.restart_exited()?;
-        // Before that, new log-nodes would take the empty etcd for another cluster.
+        // Before that, new log-nodes would mistake the empty etcd for another cluster.
         if matches!(etcd.get(ERA).await, Ok(Some(_))) {
             testbed.cluster.launch_stopped()?;
         }

@@ -89,7 +89,7 @@ pub struct Outcome {
     pub violations: Violations<Anomaly>,
     /// Errors that clients received, and how often.
     pub errors: BTreeMap<String, u64>,
-    /// Exit messages of processes that ended by themselves.
+    /// Exit messages of processes that exited on their own.
     pub ended: Vec<String>,
 }
 

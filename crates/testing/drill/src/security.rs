@@ -24,7 +24,7 @@ pub struct Security {
 }
 
 impl Security {
-    /// Makes certificates for these hosts in a new folder in `dir`.
+    /// Generates certificates for these hosts in a new folder in `dir`.
     ///
     /// # Errors
     /// `holdfast certs dev` fails.

@@ -140,7 +140,7 @@ async fn attempt(drill: &Drill, plan: &Plan, outcome: &mut Outcome) -> anyhow::R
             flush_every: None,
             ..LoadProfile::gentle()
         },
-        // libfaketime makes every look at the time slow.
+        // libfaketime makes every clock read slow.
         Fault::Recovery(_) | Fault::Clock(_) => LoadProfile::gentle(),
         _ => plan.profile.clone(),
     };
@@ -282,7 +282,7 @@ impl Testbed {
         })
     }
 
-    /// Waits. Here and in all other waits, processes that ended by themselves are started again.
+    /// Waits. Here and in all other waits, processes that exited on their own are restarted.
     ///
     /// # Errors
     /// A program is missing.

@@ -1,4 +1,4 @@
-//! A log whose writer can be made to fail while a record is under way. It trims to the exact
+//! A log whose writer can be made to fail while a record is in flight. It trims to the exact
 //! record, like the quorum log.
 
 use std::{

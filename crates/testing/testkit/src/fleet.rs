@@ -68,7 +68,7 @@ impl Fleet {
 
 impl Topology for Fleet {}
 
-/// Asks one node after the other until the owner answers.
+/// Asks each node in turn until the owner answers.
 #[async_trait]
 impl<C: Call> Handle<C> for Fleet
 where

@@ -63,7 +63,7 @@ impl Default for Settings {
             stream: holdfast_stream_node::Options {
                 linger: Duration::from_millis(60),
                 maintenance_period: quick,
-                // Its puts would meet the faults that tests prepare for those of a flush.
+                // Its puts would hit the faults that tests prepare for those of a flush.
                 archive: false,
                 ..holdfast_stream_node::Options::default()
             },

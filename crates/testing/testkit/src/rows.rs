@@ -1,5 +1,5 @@
 //! The collection of the tests, and its rows: a key, a number that tells the version of the row,
-//! and a text and a vector that follow from both.
+//! and a text and a vector that are derived from both.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 

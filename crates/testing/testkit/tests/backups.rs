@@ -1,5 +1,5 @@
-//! Random histories with backups and restores, against an exact model. A coordinator runs beside,
-//! and merges segments whenever it wants.
+//! Random histories with backups and restores, against an exact model. A coordinator runs
+//! alongside, and merges segments whenever it wants.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -217,7 +217,7 @@ impl World {
         self.model.add(ts, Change::Delete(keys.to_vec()));
     }
 
-    /// Makes a backup while rows are written. It must have those that were there at its timestamp.
+    /// Creates a backup while rows are written. It must have those that existed at its timestamp.
     async fn back_up(&mut self, keys: &[i64], own: bool) {
         self.number += 1;
         let name = self.named(format!("b{}", self.number), own);

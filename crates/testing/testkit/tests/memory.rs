@@ -81,7 +81,7 @@ async fn writes_are_refused_while_all_memory_is_taken_and_accepted_afterwards() 
     let refused = rig.put(&rows_of(10..20, 1), 1, false).await.unwrap_err();
     assert_eq!(refused.code, Code::QuotaExceeded, "{refused}");
     assert_eq!(rig.strong().await.1, map(&rows_of(0..10, 1)));
-    // What frees memory must work all the same.
+    // What frees memory must still work.
     rig.flush().await.unwrap();
     rig.compact(Timestamp::ZERO).await.unwrap();
     drop(all);

@@ -160,8 +160,8 @@ async fn a_replaced_owner_answers_no_strong_read_and_no_write() {
     assert!(rig.streams.owned_channels().is_empty());
 }
 
-/// The point of a read comes from the new owner, and its rows are asked of the old one, which has
-/// had no reason to notice the take-over.
+/// The point of a read comes from the new owner, and its rows are requested from the old one, which
+/// has had no reason to notice the take-over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_owner_answers_no_read_of_records_that_it_lacks() {
     let rig = rig().await;

@@ -12,7 +12,7 @@ const ALL_ABOVE: &str = "*";
 /// Dev-dependencies are not restricted.
 pub const ARROWS: &[(&str, &[&str])] = &[
     ("holdfast-types", &[]),
-    // A separate crate, because it takes the place of a published one in the build of a dependency.
+    // A separate crate, because it replaces a published one in the build of a dependency.
     ("tonic-prost-build", &[]),
     // The protocol of the quorum log: values and state machines without I/O.
     ("holdfast-wal-protocol", &["holdfast-types"]),

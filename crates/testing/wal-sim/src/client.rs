@@ -18,9 +18,9 @@ pub(crate) struct Client {
     tokens: u64,
     /// By token: the number of the append, and the process that was asked.
     waiting: BTreeMap<u64, (u64, usize)>,
-    /// Appends that were rejected, and will be tried again.
+    /// Appends that were rejected, and will be retried.
     to_repeat: Vec<u64>,
-    /// Appends that were rejected and never tried again. They must not be in the log.
+    /// Appends that were rejected and never retried. They must not be in the log.
     abandoned: BTreeSet<u64>,
     /// Tokens of strong reads, each with the last LSN that was acknowledged before it.
     pub(crate) strong_reads: BTreeMap<u64, Lsn>,
@@ -62,7 +62,7 @@ impl World {
         if writers.is_empty() {
             return Ok(());
         }
-        // Any process that believes to be the writer.
+        // Any process that believes that it is the writer.
         let p = *self.rng.pick(&writers);
         if self.rng.chance(100_000) {
             let acknowledged = self.invariants.acknowledged_through(log);
@@ -131,7 +131,7 @@ impl World {
         }
     }
 
-    /// Checks that nothing is in the log that was rejected and not tried again.
+    /// Checks that nothing is in the log that was rejected and not retried.
     pub(crate) fn check_rejected(&self) -> Step {
         for (log, client) in &self.clients {
             for serial in &client.abandoned {

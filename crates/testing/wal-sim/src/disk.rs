@@ -188,7 +188,7 @@ impl Disk {
         }
     }
 
-    /// How full the disk reports to be. `None` if it does not measure its space.
+    /// How full the disk says it is. `None` if it does not measure its space.
     pub(crate) fn free_space(&self) -> Option<FreeSpace> {
         match &self.kind {
             Kind::Records(_) => None,

@@ -1,5 +1,5 @@
-//! The maintenance of each log-node, like the real one: it uploads sealed segments or makes missing
-//! copies again, and drops what the disk does not need any more.
+//! The maintenance of each log-node, like the real one: it uploads sealed segments or re-replicates
+//! missing copies, and drops what the disk does not need any more.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const LOSS_GRACE: Duration = Duration::from_secs(1);
 const STORE_RETRY: Duration = Duration::from_millis(500);
 const GARBAGE_GRACE: Duration = Duration::from_millis(500);
-/// An upload is given up if the metadata store does not answer for this long.
+/// An upload is abandoned if the metadata store does not answer for this long.
 const RECORDING_MAX: Duration = Duration::from_secs(4);
 const LOCAL: LocalRetention = LocalRetention {
     bytes: 24 << 10,

@@ -209,7 +209,7 @@ pub struct Counts {
     pub unknown: u64,
     /// Appends refused because disks were full.
     pub full: u64,
-    /// Appends that were tried again after a rejection.
+    /// Appends that were retried after a rejection.
     pub repeated: u64,
     /// Logs opened.
     pub opened: u64,
@@ -223,7 +223,7 @@ pub struct Counts {
     pub confirmed: u64,
     /// Segments uploaded to object storage.
     pub uploaded: u64,
-    /// Segments whose missing copies were made again.
+    /// Segments whose missing copies were re-replicated.
     pub copied: u64,
     /// Syncs that failed because the disk was full.
     pub filled: u64,

@@ -95,7 +95,7 @@ impl SimMetaStore {
         state.watch_lost = 0.0;
     }
 
-    /// Carries out abandoned transactions whose time has come.
+    /// Executes abandoned transactions whose time has come.
     pub(crate) fn run_late(&self, now: Duration) {
         let due: Vec<Txn> = {
             let state = &mut *self.0.lock();

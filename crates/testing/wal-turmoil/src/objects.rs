@@ -1,5 +1,5 @@
 //! The object storage that all hosts share. It is slow, sometimes unavailable, and sometimes loses
-//! the answer to a request that it carried out.
+//! the answer to a request that it executed.
 
 use std::{fmt, io, sync::Arc, time::Duration};
 

@@ -21,11 +21,11 @@ use crate::{
 
 /// The logs of a run.
 pub(crate) const LOGS: [ChannelId; 2] = [ChannelId(0), ChannelId(1)];
-/// Maximum records per log that are under way.
+/// Maximum records per log that are in flight.
 const WINDOW_RECORDS: usize = 64;
-/// Maximum strong reads per log that are under way.
+/// Maximum strong reads per log that are in flight.
 const STRONG_READS_MAX: usize = 4;
-/// Maximum time to wait for anything before it is tried again.
+/// Maximum time to wait for anything before it is retried.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// One run of a process, from its start to its crash.
@@ -96,7 +96,7 @@ impl Life {
         Ok(())
     }
 
-    /// A process that reads every log again and again, and trims what it has read.
+    /// A process that reads every log repeatedly, and trims what it has read.
     pub(crate) async fn read(self) -> turmoil::Result {
         let wal = self.wal().await;
         let mut tasks = JoinSet::new();
@@ -200,7 +200,7 @@ impl Log {
                         .checker
                         .note(format_args!("{node} cannot open log {log}: {error}"));
                 }
-                // The process gives up, as one does that is told to.
+                // The process gives up, as it would when told to.
                 Err(_) => {}
             }
         }

@@ -168,7 +168,7 @@ enum Phase {
     Faults,
     /// There are no more faults, and all logs must work again.
     Recovery { since: Duration },
-    /// All logs work again, and copies that were lost must be made again.
+    /// All logs work again, and copies that were lost must be re-replicated.
     ReReplication { since: Duration, next: Duration },
 }
 

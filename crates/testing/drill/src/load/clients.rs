@@ -347,7 +347,7 @@ async fn define(recorder: Arc<Recorder>, mut client: Client, every: Duration) {
             done: created.is_ok(),
         };
         recorder.definitions.lock().push(definition);
-        // It is fine if the collection was not created, or only perhaps.
+        // It is fine if the collection was not created, or the outcome is unknown.
         drop(client.drop_collection(&name).await);
     }
 }

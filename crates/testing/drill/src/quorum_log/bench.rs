@@ -244,7 +244,7 @@ impl CaseRun<'_> {
     }
 }
 
-/// Keeps `in_flight` appends under way until `time` is over.
+/// Keeps `in_flight` appends in flight until `time` is over.
 async fn load(
     writer: &Arc<dyn WalWriter>,
     bytes: usize,

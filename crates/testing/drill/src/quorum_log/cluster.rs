@@ -75,7 +75,7 @@ impl Maintenance {
     }
 }
 
-/// etcd and log-nodes. When this is dropped, all processes end and their data is removed.
+/// etcd and log-nodes. When this is dropped, all processes exit and their data is removed.
 pub struct LogCluster {
     /// The processes: etcd, then the log-nodes.
     processes: Cluster,
@@ -139,7 +139,7 @@ impl LogCluster {
     /// Starts a stopped log-node and waits until it is ready.
     ///
     /// # Errors
-    /// It ended, or is not ready in time.
+    /// It exited, or is not ready in time.
     pub async fn start_node(&mut self, node: usize) -> anyhow::Result<()> {
         let at = node + 1;
         self.processes.launch(at)?;

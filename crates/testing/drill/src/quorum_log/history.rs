@@ -32,15 +32,15 @@ pub enum Violation {
     Lost,
     /// A record is in the log twice.
     Duplicated,
-    /// A record is at another position than acknowledged, or readers disagree.
+    /// A record is at a different position than acknowledged, or readers disagree.
     Reordered,
     /// The log has a record that was refused, or that was never appended.
     Phantom,
     /// A record has other bytes than were appended.
     Damaged,
-    /// A log stands still although it could continue.
+    /// A log stalls although it could continue.
     Stalled,
-    /// A process ended unexpectedly or panicked.
+    /// A process exited unexpectedly or panicked.
     Crashed,
 }
 

@@ -26,7 +26,7 @@ use super::history::{AppendOutcome, History};
 const IN_FLIGHT: usize = 64;
 /// Smallest and largest record, in bytes.
 const SIZES: (f64, f64) = (256.0, 65_536.0);
-/// Time before a reader, or a writer that was refused, tries again.
+/// Time before a reader, or a writer that was refused, retries.
 const AGAIN: Duration = Duration::from_millis(100);
 /// Maximum number of different errors that are kept.
 const ERRORS_MAX: usize = 200;

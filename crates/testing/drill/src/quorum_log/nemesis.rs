@@ -178,7 +178,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Reports log-nodes that ended by themselves, and starts them again.
+    /// Reports log-nodes that exited on their own, and restarts them.
     async fn restart_exited(&mut self, kind: FaultKind) -> anyhow::Result<()> {
         for node in 0..self.cluster.nodes().len() {
             let ended = self.cluster.nodes_mut()[node].process.unexpected_exit()?;

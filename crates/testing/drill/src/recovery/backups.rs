@@ -26,7 +26,7 @@ use crate::{
     public_api::PublicApi,
 };
 
-/// Clients are measured for this long, before the backups and beside them.
+/// Clients are measured for this long, before the backups and during them.
 const WATCH: Duration = Duration::from_secs(15);
 /// Number of rows of the collection that is copied.
 const ROWS: i64 = 50 * PAGE;
@@ -75,8 +75,8 @@ fn latencies(noticed: &ClientStats, time: Duration) -> Value {
     })
 }
 
-/// Backs the cluster up, makes a standalone server of the backup, and compares its rows with the
-/// history: it must have everything that was acknowledged before the backup was begun.
+/// Backs the cluster up, creates a standalone server from the backup, and compares its rows with
+/// the history: it must have everything that was acknowledged before the backup was begun.
 pub(super) async fn restore_elsewhere(testbed: &mut Testbed) -> anyhow::Result<()> {
     let mut books = Books::create(testbed).await?;
     let operator = testbed.cluster.operator()?;
@@ -135,7 +135,7 @@ pub(super) async fn restore_elsewhere(testbed: &mut Testbed) -> anyhow::Result<(
     testbed.during(books.remove()).await?
 }
 
-/// Restores a collection in place after a mistake, and then takes the restore back.
+/// Restores a collection in place after a mistake, and then undoes the restore.
 pub(super) async fn restore_undo(testbed: &mut Testbed) -> anyhow::Result<()> {
     let mut books = Books::create(testbed).await?;
     let before = books.rows.clone();

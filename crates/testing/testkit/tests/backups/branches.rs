@@ -132,7 +132,7 @@ impl Family {
         format!("c{}", self.world.number)
     }
 
-    /// Runs a task that makes a collection with these rows.
+    /// Runs a task that creates a collection with these rows.
     async fn add(&mut self, task: BackupTask, rows: Rows) {
         let report = self.world.run(task).await;
         assert_eq!(report.restored[0].rows, rows.len() as u64);
@@ -198,7 +198,7 @@ impl Family {
         }
     }
 
-    /// Stops everything, so that no upload is under way that would look old to the collector.
+    /// Stops everything, so that no upload is in flight that would look old to the collector.
     async fn collect(&mut self, fault: Fault) {
         let (meta, objects) = (Arc::clone(&self.world.rig.meta), self.world.rig.objects());
         let collection = self.world.rig.meta();

@@ -34,7 +34,7 @@ const BLOCK: usize = 4 << 10;
 const BLOCKS: u64 = 4_096;
 const TIME: Duration = Duration::from_secs(3);
 
-/// Runs one of the three processes: prints its port, serves one client, and ends with it.
+/// Runs one of the three processes: prints its port, serves one client, and exits with it.
 ///
 /// # Errors
 /// The disk or the network fails.
@@ -66,7 +66,7 @@ pub fn serve(path: &Path) -> anyhow::Result<()> {
 /// Measures for a few seconds, with one message at a time.
 ///
 /// # Errors
-/// A process does not start, or ends early.
+/// A process does not start, or exits early.
 pub async fn measure(dir: &Path) -> anyhow::Result<Latencies> {
     let (answered, mut answers) = mpsc::channel(2 * NODES);
     let (mut nodes, mut readers) = (Vec::new(), JoinSet::new());
@@ -126,7 +126,7 @@ fn start(path: &Path) -> anyhow::Result<(Child, u16)> {
 
 fn stop(nodes: Vec<(Child, OwnedWriteHalf)>) -> anyhow::Result<()> {
     for (mut child, write) in nodes {
-        // The process ends when its stream ends.
+        // The process exits when its stream ends.
         drop(write);
         child.wait()?;
     }
