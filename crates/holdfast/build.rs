@@ -1,4 +1,4 @@
-//! Sets the build's name: the version, and the commit if it is given or cheap to find out.
+//! Sets the build's name: the version, and the commit if it is given or cheap to determine.
 //!
 //! Builds without the `.git` folder, such as those of an image, pass the commit in `BUILD_COMMIT`.
 //! No variable here starts with `HOLDFAST_`: cargo passes these variables on to the programs that

@@ -1,4 +1,4 @@
-//! Generates the traits of the services in proto/internal, and what goes with them.
+//! Generates the traits of the services in proto/internal, and their supporting code.
 
 #[path = "build/model.rs"]
 mod model;
@@ -158,7 +158,7 @@ fn dispatch(service: &Service) -> String {
 }
 
 /// A macro that implements the trait by inherent methods. The trait is not in scope in its module,
-/// so a missing method is an error, and not a call of itself.
+/// so a missing method is an error, rather than infinite recursion.
 fn impl_macro(service: &Service) -> String {
     let (name, module) = (&service.name, service.name.to_snake_case());
     format!(
@@ -174,7 +174,7 @@ fn impl_macro(service: &Service) -> String {
     )
 }
 
-/// A trait of which a test implements only the calls that it expects.
+/// A trait for fakes: a test implements only the calls that it expects.
 fn fake(service: &Service) -> String {
     let (name, function) = (&service.name, service.name.to_snake_case());
     let extends = service.plain_supertrait.as_deref().unwrap_or("Send + Sync");

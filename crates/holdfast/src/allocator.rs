@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use holdfast_runtime::{MemoryBudget, MemoryKind};
 use holdfast_settings::machine;
 
-/// Time between two looks at the memory of the process.
+/// Interval between checks of the process's memory usage.
 const PERIOD: Duration = Duration::from_millis(100);
 /// While the process is within its budget, freed memory is kept for this many periods. It is likely
 /// to be needed again, and new pages cost more than the rows that are written to them.
@@ -53,7 +53,7 @@ pub(crate) async fn watch(budget: Arc<MemoryBudget>) {
 /// Decides when freed memory is returned.
 #[derive(Debug, Default)]
 struct Trimming {
-    /// What the process had beyond the counted memory after the last time.
+    /// The process's memory in excess of the accounted amount after the previous run.
     overhead: u64,
     periods: u32,
 }
@@ -67,7 +67,7 @@ impl Trimming {
         let wait = match (has_grown, resident > budget) {
             (true, true) => 0,
             (true, false) => PERIODS_KEPT,
-            // Memory that was never counted is freed without a sign.
+            // Unaccounted memory is freed without notice.
             (false, _) => 6 * PERIODS_KEPT,
         };
         self.periods >= wait
@@ -78,7 +78,7 @@ impl Trimming {
     }
 }
 
-/// Returns the free pages of all heaps to the system. Gives the anonymous memory that is left.
+/// Returns the free pages of all heaps to the system. Returns the remaining anonymous memory.
 fn trim() -> Option<u64> {
     #[cfg(target_env = "gnu")]
     #[expect(unsafe_code, reason = "the allocator has no other interface")]
@@ -89,7 +89,7 @@ fn trim() -> Option<u64> {
     anonymous_bytes()
 }
 
-/// The memory of this process that the kernel can't take back.
+/// The memory of this process that the kernel can't reclaim.
 fn anonymous_bytes() -> Option<u64> {
     machine::size_in("/proc/self/status", "RssAnon:")
 }

@@ -1,4 +1,4 @@
-//! The audit log of this process, from its start to its end.
+//! Opens and closes the audit log of this process.
 
 use std::sync::Arc;
 

@@ -25,7 +25,7 @@ use crate::cli::{
     split_collection,
 };
 
-/// Time between two updates of the progress of a task that runs in this process.
+/// Interval between progress updates of a task that runs in this process.
 const SHOW_EVERY: Duration = Duration::from_millis(500);
 
 /// Runs `holdfast backup`. Returns its output, and an error if damage was found.
@@ -95,7 +95,7 @@ pub(crate) async fn restore(
         } => restore_task(source, Some(database), to, None)?,
         RestoreCommand::Cluster { source, no_users } => {
             let mut task = restore_task(source, None, None, None)?;
-            // Going back to a moment never brings back the rights of that time.
+            // Restoring to a moment never restores the privileges of that time.
             if let BackupTask::Restore(restore) = &mut task {
                 restore.with_users = !no_users;
             }
@@ -219,7 +219,7 @@ fn one_collection(scope: BackupScope) -> anyhow::Result<(String, String)> {
     }
 }
 
-/// `local` is given for tasks that may do without a server.
+/// `local` is given for tasks that can run without a server.
 async fn run(
     flags: &RemoteFlags,
     local: Option<&LocalFlags>,

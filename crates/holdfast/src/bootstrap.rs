@@ -21,7 +21,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         .flag("etcd.endpoints", flags.etcd.as_ref());
     if flags.data_dir.is_none() {
         let config = sources.load_client(Some(Kind::Node))?;
-        // The bootstrap goes on if standard error is closed.
+        // The bootstrap continues if standard error is closed.
         let say = |text: &str| drop(writeln!(std::io::stderr(), "{text}"));
         let done = bootstrap::in_etcd(from, &config, assume_dead, &say).await?;
         return Ok((in_etcd(&done), verdict(&done.summary)));

@@ -16,7 +16,7 @@ use crate::{
     cli::{ClusterFlags, CtlCommand, ProxyFlags, RemoteFlags},
 };
 
-/// Time that a proxy gets to collect the status.
+/// Timeout for a proxy to collect the status.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a command. Returns its output, and an error if the output is incomplete.

@@ -35,12 +35,12 @@ const LATENCY_BUCKETS: [f64; 16] = [
     10.0, 60.0,
 ];
 
-/// Upper bounds of the buckets for jobs, which take from a moment to a day.
+/// Upper bounds of the buckets for jobs, which take from under a second to a day.
 const JOB_BUCKETS: [f64; 9] = [
     0.1, 1.0, 10.0, 60.0, 300.0, 1_800.0, 3_600.0, 14_400.0, 86_400.0,
 ];
 
-/// Time between two runs of the metrics' upkeep.
+/// Interval between runs of the metrics upkeep.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
 /// Lists current problems, one per line.
@@ -82,7 +82,7 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
-    /// Installs the recorder of metrics, for a process with these roles.
+    /// Installs the metrics recorder, for a process with these roles.
     pub(crate) fn install(roles: &str, auth: &Options) -> anyhow::Result<Self> {
         let metrics = PrometheusBuilder::new()
             .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &LATENCY_BUCKETS)?
@@ -126,8 +126,7 @@ impl Endpoints {
         self.reporter.get_or_init(|| reporter.clone());
     }
 
-    /// Sets who decides whether somebody may log in, and where that is recorded. Only the first
-    /// call counts.
+    /// Sets the authenticator and the audit log that records logins. Only the first call counts.
     pub(crate) fn set_gate(&self, gate: &Arc<Gate>, audit: &AuditLog) {
         self.guard.set(Arc::clone(gate), audit.clone());
     }
@@ -178,10 +177,11 @@ impl Endpoints {
         let guarded = middleware::from_fn_with_state(self.guard, guard::admit);
         let reading = middleware::from_fn(read_after_refusal);
         let app = app.merge(keys).layer(guarded).layer(reading);
-        // The server of the public port, because axum's own waits for the head of a request for ever.
+        // Uses the same server as the public port, because axum's own waits forever for request
+        // headers.
         Server::builder()
             .accept_http1(true)
-            // Without it, an HTTP/2 client that is gone would keep its connection for ever.
+            // Without it, the connection of a dead HTTP/2 client would stay open forever.
             .http2_keepalive_interval(Some(Duration::from_secs(30)))
             .add_routes(app.into())
             .serve_with_incoming_shutdown(listener, async move { shutdown.triggered().await })
@@ -193,7 +193,7 @@ impl Endpoints {
 /// balancer that removed the server for one damaged collection would remove all other collections
 /// too. Neither do problems that every server has, or all of them would be removed.
 ///
-/// Whoever may not see the status learns only whether the process is ready.
+/// A caller who may not see the status learns only whether the process is ready.
 async fn ready(
     State(endpoints): State<Endpoints>,
     Extension(visitor): Extension<Visitor>,

@@ -19,7 +19,7 @@ use crate::{
     ctl::table::Table,
 };
 
-/// Time between two looks at a job that is to stop.
+/// Polling interval for a job that is being cancelled.
 const ASK_PERIOD: Duration = Duration::from_millis(100);
 /// How long `cancel` waits for that.
 const STOP_MAX: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Whether clients must log in, and what is said about it at the start.
+//! Whether clients must log in, and the startup messages about it.
 
 use std::{io, net::SocketAddr, sync::Arc};
 

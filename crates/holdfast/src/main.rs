@@ -72,7 +72,7 @@ fn main() -> ExitCode {
                 true => restart(error),
                 false => error,
             };
-            // Further lines are indented, so that none can pass for a log line.
+            // Continuation lines are indented, so that none can be mistaken for a log line.
             let error = escape::lines(&format!("{error:#}"), "\n  ");
             // Ignored: if standard error is closed, there is nowhere else to report to.
             drop(std::io::Write::write_all(
@@ -196,8 +196,8 @@ fn runtime(threads: Option<usize>) -> anyhow::Result<tokio::runtime::Runtime> {
         .context("cannot start the async runtime")
 }
 
-/// Writes to standard output, without characters that control a terminal. A reader that has closed
-/// the pipe is not an error.
+/// Writes to standard output, without terminal control characters. A reader that has closed the
+/// pipe is not an error.
 fn print(text: &str) -> anyhow::Result<()> {
     let text = escape::lines(text, "\n");
     match std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()) {

@@ -60,7 +60,7 @@ fn plain(text: &str) -> String {
     plain.replace('`', "")
 }
 
-/// Creates the counters that alerts use, with value 0, as far as their labels are known.
+/// Creates the counters that alerts use, with value 0, where their labels are known.
 pub(crate) fn create_counters(config: &Config) {
     let has = |role| config.has(role);
     let failures = [

@@ -90,7 +90,7 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes
     Ok((health, all.into()))
 }
 
-/// Answers to anything else, in the way that its client understands.
+/// Responds to any other request in a format that its client understands.
 async fn unknown(request: Request) -> Response {
     let content_type = request.headers().get(CONTENT_TYPE);
     if content_type.is_some_and(|t| t.as_bytes().starts_with(b"application/grpc")) {

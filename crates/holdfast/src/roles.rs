@@ -34,7 +34,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// contain it.
 const WORKER_EPOCH: &str = "worker/epoch";
 
-/// What a process has before it opens its log and its objects.
+/// The state of a process before it opens its log and object store.
 pub(crate) struct Process<'p> {
     pub(crate) config: &'p Config,
     pub(crate) meta: Arc<dyn MetaStore>,
@@ -42,7 +42,7 @@ pub(crate) struct Process<'p> {
     pub(crate) gate: Arc<Gate>,
     pub(crate) audit: AuditLog,
     pub(crate) endpoints: &'p Endpoints,
-    /// The address of the public API if it is open to everybody who reaches it.
+    /// The address of the public API if it requires no authentication.
     pub(crate) open_to_all: Option<SocketAddr>,
     pub(crate) shutdown: &'p Shutdown,
 }
@@ -263,7 +263,7 @@ impl Process<'_> {
                 files: config.locations().import_files(&config.import),
             },
         );
-        // The process with the active coordinator carries out imports.
+        // The process with the active coordinator runs imports.
         if let Some(service) = only_coordinator {
             drop(shutdown.spawn(service.run_with(vec![Arc::new(proxy.clone())], shutdown.clone())));
         }

@@ -43,8 +43,7 @@ use membership::Node;
 
 type Server = JoinHandle<Result<(), tonic::transport::Error>>;
 
-/// The address under which others reach a listener: the configured one, or the one that it listens
-/// on.
+/// The address at which others reach a listener: the configured one, or the one that it listens on.
 fn advertised(configured: &str, listener: Option<&TcpListener>) -> anyhow::Result<String> {
     match (configured, listener) {
         (_, None) => Ok(String::new()),
@@ -124,7 +123,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
         }
     };
     let mut serving = Serving::default();
-    // The whole start, up to where requests are answered. A signal can interrupt it at any point.
+    // The whole startup, until requests are served. A signal can interrupt it at any point.
     let opening = async {
         let etcd = Arc::clone(&etcd);
         let metadata = Metadata::open(Arc::clone(&etcd), &config, &data, problem).await?;
@@ -273,7 +272,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
                 node.leave(registration).await;
             }
         };
-        // Load balancers send clients here until they have noticed that this process is not ready.
+        // Load balancers send clients here until they notice that this process is not ready.
         let seen = async {
             tokio::select! {
                 () = tokio::time::sleep(delay) => {}

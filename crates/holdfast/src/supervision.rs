@@ -1,5 +1,5 @@
-//! The program that started this process: it is told when the process is ready, asks it to stop, and
-//! may want it to end together with itself.
+//! The program that started this process: it is notified when the process is ready, asks it to
+//! stop, and may want it to exit when the program does.
 
 use std::io;
 
@@ -35,11 +35,11 @@ pub(crate) fn stop_signal() -> anyhow::Result<impl Future<Output = &'static str>
     })
 }
 
-/// Resolves when standard input ends: the program at its other end has closed it, or has ended,
-/// however that came.
+/// Resolves when standard input ends: the program at its other end has closed it, or has exited for
+/// any reason.
 pub(crate) fn end_of_input() -> anyhow::Result<impl Future<Output = ()>> {
     let (ended, end) = oneshot::channel::<()>();
-    // A thread of its own: the runtime would wait for its threads when it stops.
+    // A dedicated thread: the runtime would wait for its threads when it stops.
     let read = move || {
         // A failure to read is an end as well.
         drop(io::copy(&mut io::stdin(), &mut io::sink()));

@@ -1,5 +1,5 @@
 //! Keeps the time of this process: compares it with the machine's clock and with other processes,
-//! reports differences, and hands it on to the next start.
+//! reports differences, and persists it for the next start.
 
 mod file;
 
@@ -22,7 +22,7 @@ use self::file::{Boot, ClockFile};
 
 /// Time between two comparisons.
 const PERIOD: Duration = Duration::from_secs(2);
-/// How long the answer of another process is waited for.
+/// Timeout for another process's response.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of processes that are asked.
 const ASKED_MAX: usize = 9;
@@ -93,7 +93,7 @@ pub(crate) async fn keep(
     drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(running)));
 }
 
-/// Says by how much the machine's clock differs from the time of this process, if it does.
+/// Reports the offset between the machine's clock and the time of this process, if there is one.
 pub(crate) fn skew_warning(clock: &dyn Clock) -> Option<String> {
     let (machine, own) = (clock.machine_ms(), clock.unix_ms());
     let skew = Duration::from_millis(machine.abs_diff(own));

@@ -1,8 +1,8 @@
-//! Reads what is left of a request that was answered before it was read whole.
+//! Drains the body of a request that was answered before it was fully read.
 //!
-//! Most HTTP/1 clients look at the answer only after they have sent everything. If the server closed
-//! the connection while they send, they would report a broken connection and not the reason of the
-//! refusal. HTTP/2 has a message that ends a request, so this is only for HTTP/1.
+//! Most HTTP/1 clients read the response only after they have sent everything. If the server closed
+//! the connection while they are sending, they would report a broken connection instead of the
+//! reason for the rejection. HTTP/2 has a message that ends a request, so this is only for HTTP/1.
 
 use std::{
     pin::Pin,
@@ -27,19 +27,18 @@ struct Limits {
     time: Duration,
 }
 
-/// Before the answer is sent. The connection then goes on.
+/// Before the response is sent. The connection then stays open.
 const BEFORE_ANSWER: Limits = Limits {
     bytes: 256 << 10,
     time: Duration::from_secs(5),
 };
-/// After an answer that ends the connection, so that the client comes to reading it.
+/// After a response that closes the connection, so that the client gets to read it.
 const AFTER_ANSWER: Limits = Limits {
     bytes: 1 << 30,
     time: Duration::from_secs(10),
 };
 
-/// Middleware that lets a client finish its request before the connection is used for anything else,
-/// or ends.
+/// Middleware that lets a client finish its request before the connection is reused or closed.
 pub(crate) async fn read_after_refusal(request: Request, next: Next) -> Response {
     if request.version() > Version::HTTP_11 {
         return next.run(request).await;
@@ -79,7 +78,7 @@ struct Unread {
 }
 
 impl Unread {
-    /// Reads to the end and forgets what comes. Returns whether the end came within the limits.
+    /// Reads to the end and discards the data. Returns whether the body ended within the limits.
     async fn read(&mut self, limits: Limits) -> bool {
         if self.body.size_hint().0 > limits.bytes {
             return false;
@@ -99,7 +98,7 @@ impl Unread {
     }
 }
 
-/// The body of a request. What its reader leaves comes back when it is dropped.
+/// The body of a request. The unread part is handed back when it is dropped.
 struct Lent {
     /// `None` after the end.
     unread: Option<Unread>,
@@ -139,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    /// A server that refuses everything unread, except at `/read`.
+    /// A server that rejects every request without reading it, except at `/read`.
     fn router() -> Router {
         let refuse = || async { StatusCode::FORBIDDEN };
         let read = |body: Bytes| async move { body.len().to_string() };

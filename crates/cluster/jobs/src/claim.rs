@@ -9,16 +9,16 @@ use holdfast_types::{Code, Failure, backup::BackupJob};
 
 use crate::Executor;
 
-/// A job with a transient failure is retried with a backoff that grows up to this.
+/// Maximum backoff between retries of a job after a transient failure.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Maximum consecutive transient failures without progress.
 const FAILURES_MAX: u32 = 20;
-/// Maximum consecutive processes that exit while they run a job that makes no lasting progress.
+/// Maximum consecutive process exits during a job that makes no durable progress.
 const STARTS_MAX: u32 = 3;
 /// How long an exiting process waits for the metadata store.
 const STOP_MAX: Duration = Duration::from_secs(2);
-/// Maximum length of the reason of a failure, in bytes. It may quote a file.
+/// Maximum length of a failure reason, in bytes. The reason may quote a file.
 const REASON_BYTES_MAX: usize = 4 << 10;
 
 /// The right to run a job, until another process claims it.
@@ -87,7 +87,7 @@ impl Claim {
         self.save(add).await.map(drop)
     }
 
-    /// Calls `work` with the record as it is then, and again after each transient failure.
+    /// Calls `work` with the current record, and again after each transient failure.
     ///
     /// # Errors
     /// A failure that is not transient, or the last of too many without progress.
@@ -119,7 +119,7 @@ impl Claim {
         patiently(|| self.save(&change)).await
     }
 
-    /// Runs the job until it has ended, or until `shutdown`. Returns its number.
+    /// Runs the job until it ends, or until `shutdown`. Returns its number.
     pub(crate) async fn run(
         mut self,
         executor: Arc<dyn Executor>,
@@ -234,7 +234,7 @@ where
     }
 }
 
-/// Whether something that failed in this way can succeed later.
+/// Whether a retry can succeed after this failure.
 #[must_use]
 pub fn is_temporary(code: Code) -> bool {
     matches!(
@@ -249,8 +249,8 @@ pub fn is_temporary(code: Code) -> bool {
     )
 }
 
-/// What the log may say of a failure. The reason why a file is refused quotes its rows, and so may
-/// the error text of a model server. Those are only for users who may read the state of the job.
+/// The part of a failure that may be logged. The reason for rejecting a file quotes its rows, and a
+/// model server's error text may too. Only users who may read the job's state see those.
 #[must_use]
 pub fn logged(failure: &Failure) -> &str {
     match is_temporary(failure.code) || [Code::Internal, Code::Corrupt].contains(&failure.code) {

@@ -5,8 +5,9 @@
 //! | `runner` | which jobs run, and when those that have ended are forgotten           |
 //! | `claim`  | one job in one process: who may save it, how it is retried, how it ends |
 //!
-//! **Invariant:** only the process that claimed a job last can save or end it. An [`Executor`] may be
-//! stopped anywhere, so it saves what a later attempt must know before it does what can't be repeated.
+//! **Invariant:** only the process that claimed a job last can save or end it. An [`Executor`] may
+//! be stopped anywhere, so it saves what a later attempt must know before any step that can't be
+//! repeated.
 
 mod claim;
 mod runner;

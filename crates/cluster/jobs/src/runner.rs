@@ -1,4 +1,4 @@
-//! Decides which jobs run, and forgets those that ended long ago.
+//! Decides which jobs run, and purges those that ended long ago.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -19,7 +19,7 @@ use crate::claim::{Claim, PAUSE_MIN};
 const RUNNING_MAX: usize = 4;
 /// Maximum finished jobs of one kind that are listed.
 const ENDED_MAX: usize = 1_000;
-/// How often to look for jobs that can be forgotten.
+/// How often to look for jobs that can be purged.
 const LOOK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Does the work of some kinds of job.
@@ -38,7 +38,7 @@ pub trait Executor: Send + Sync {
         Duration::from_secs(24 * 3_600)
     }
 
-    /// Does the work, or what earlier attempts have left of it. Returns its report, if it has one.
+    /// Does the work, or what remains after earlier attempts. Returns its report, if it has one.
     ///
     /// # Errors
     /// The job fails with any.
@@ -90,14 +90,14 @@ struct Runner {
     shutdown: Shutdown,
     /// Each returns the number of its job.
     tasks: JoinSet<i64>,
-    /// What cancels each job that runs, and the limits that it counts against.
+    /// Each running job's cancellation handle, and the limits that it counts against.
     running: HashMap<i64, (Shutdown, Vec<Limit>)>,
     /// Unfinished jobs by kind and state. Entries stay, so that their gauges return to 0.
     counts: HashMap<(&'static str, &'static str), u32>,
 }
 
 impl Runner {
-    /// Forgets old jobs, and then starts and cancels jobs for a [`LOOK_PERIOD`].
+    /// Purges old jobs, and then starts and cancels jobs for a [`LOOK_PERIOD`].
     async fn follow(&mut self) -> Result<(), Failure> {
         let (all, mut saved) = self.catalog.follow_jobs().await?;
         let (ended, unfinished): (Vec<_>, Vec<_>) = all.into_iter().partition(Job::has_ended);

@@ -43,7 +43,7 @@ pub(crate) struct Shape {
     /// The generated message that is sent.
     pub(crate) message: String,
     pub(crate) rust_type: String,
-    /// Takes the value apart into variables with the names in `values`, and also builds it of them.
+    /// Destructures the value into the variables named in `values`, and also builds it from them.
     pub(crate) pattern: String,
     /// Names, and types as a method takes them.
     values: Vec<(String, String)>,

@@ -71,7 +71,7 @@ pub trait Service {
     const NAME: &'static str;
 }
 
-/// A service that shows its calls to a visitor of type `V`.
+/// A service that exposes its calls to a visitor of type `V`.
 pub trait Calls<V>: Service {
     /// Has `visitor` visit each call.
     fn visit_all(visitor: &mut V);

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use crate::{Coordinator, QueryNode, StreamNode, Worker};
 
-/// Gives a client for the service at an address, `host:port` as its process registered it. Makes no
-/// call: if the service cannot be reached, the call through the client fails, with `Unavailable` if
-/// it certainly had no effect, otherwise with `OutcomeUnknown`.
+/// Returns a client for the service at an address, `host:port` as its process registered it. Makes
+/// no call: if the service cannot be reached, the call through the client fails, with `Unavailable`
+/// if it certainly had no effect, otherwise with `OutcomeUnknown`.
 pub trait NodeClients: Send + Sync {
     /// The stream-node at this address.
     fn stream_node(&self, address: &str) -> Arc<dyn StreamNode>;

@@ -46,7 +46,7 @@ pub struct AddFunction {
 /// A change of the functions that fill existing fields.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FunctionChange {
-    /// Adds a function. It fills its field in rows that are written from then on. Already checked; the
+    /// Adds a function, which fills its field in subsequently written rows. Already validated; the
     /// coordinator assigns the id.
     Attach(FunctionSchema),
     /// The same, in place of the function with this name.

@@ -21,7 +21,7 @@ pub struct Candidate {
     pub node: Arc<str>,
     /// Its failure domain: what fails together.
     pub zone: Arc<str>,
-    /// Its part of all segments, relative to the weights of the others; above 0.
+    /// Its share of all segments, relative to the weights of the others; above 0.
     pub weight: f64,
 }
 
@@ -39,7 +39,7 @@ pub struct Placement {
 
 impl Placement {
     /// The nodes that keep a segment open, first choice first: at most `copies`, in different zones
-    /// as far as there are enough. Indexes into `candidates`.
+    /// where possible. Indexes into `candidates`.
     #[must_use]
     pub fn holders(&self, segment: SegmentId) -> Vec<usize> {
         self.prepare().holders(segment)
@@ -51,7 +51,7 @@ impl Placement {
         self.prepare().order(item, Vec::new())
     }
 
-    /// Precomputes what is the same for every segment, for callers that ask about many.
+    /// Precomputes the segment-independent values, for callers that ask about many segments.
     #[must_use]
     pub fn prepare(&self) -> PreparedPlacement<'_> {
         let hash = |candidate: &Candidate| Pk::Str(candidate.node.as_ref().into()).stable_hash();
@@ -62,7 +62,7 @@ impl Placement {
     }
 }
 
-/// A [`Placement`] with everything precomputed that is the same for every segment.
+/// A [`Placement`] with its segment-independent values precomputed.
 #[derive(Clone, Debug)]
 pub struct PreparedPlacement<'a> {
     placement: &'a Placement,
@@ -100,7 +100,7 @@ impl<'a> PreparedPlacement<'a> {
             .map(|(candidate, node)| score(candidate.weight, *node, item))
             .zip(0..)
             .collect();
-        // Ties are broken by name, so that the order of the nodes plays no part.
+        // Ties are broken by name, so that the order of the nodes does not matter.
         order.sort_unstable_by(|(a, i), (b, j)| {
             let names = || candidates[*i].node.cmp(&candidates[*j].node);
             b.total_cmp(a).then_with(names)
@@ -123,7 +123,7 @@ impl<'a> PreparedPlacement<'a> {
     }
 }
 
-/// The logarithmic method: the probability to come first is proportional to the weight.
+/// The logarithmic method: the probability of coming first is proportional to the weight.
 fn score(weight: f64, node: u64, item: u64) -> f64 {
     let mixed = Pk::Int((node ^ item).cast_signed()).stable_hash();
     // 53 bits, in (0, 1).
@@ -145,7 +145,7 @@ pub struct Choice {
 /// The segments that one node answers for: those that go to the chosen node in every choice.
 /// Without a choice, all segments.
 ///
-/// The second and later choices divide among other nodes what a node left unanswered.
+/// Later choices redistribute the segments that a node left unanswered.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SegmentFilter {
     /// The choices.
@@ -159,7 +159,7 @@ impl SegmentFilter {
         self.prepare().contains(segment)
     }
 
-    /// Precomputes what is the same for every segment, for callers that ask about many.
+    /// Precomputes the segment-independent values, for callers that ask about many segments.
     #[must_use]
     pub fn prepare(&self) -> PreparedFilter<'_> {
         let choices = self.choices.iter();
@@ -171,7 +171,7 @@ impl SegmentFilter {
     }
 }
 
-/// A [`SegmentFilter`] with everything precomputed that is the same for every segment.
+/// A [`SegmentFilter`] with its segment-independent values precomputed.
 #[derive(Clone, Debug)]
 pub struct PreparedFilter<'a>(Vec<(&'a Choice, PreparedPlacement<'a>)>);
 

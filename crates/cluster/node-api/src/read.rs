@@ -93,8 +93,8 @@ pub struct NodeQuery {
     pub segment_filter: SegmentFilter,
     /// What to find.
     pub spec: Arc<QuerySpec>,
-    /// From this size on, the node may end its answer and say so, instead of adding more rows. A
-    /// node of an older version does not know this and returns everything.
+    /// Beyond this size, the node may end its response and mark it as partial, instead of adding
+    /// more rows. A node of an older version ignores this and returns everything.
     pub bytes_max: Option<u64>,
 }
 

@@ -53,7 +53,7 @@ pub struct ExportedShard {
     pub manifest: Option<Bytes>,
 }
 
-/// The shards of one collection that a call is about.
+/// The shards of one collection that a call applies to.
 ///
 /// A collection's shards may lie on channels of several owners. Each owner is asked for its own.
 #[derive(Clone, Debug, PartialEq, Eq)]

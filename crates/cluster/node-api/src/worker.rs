@@ -20,7 +20,7 @@ pub struct CompactionJob {
     pub shard: ShardId,
     /// The segments, all of one partition.
     pub sources: Vec<SegmentId>,
-    /// Rows that were deleted at or before this timestamp are dropped for good.
+    /// Rows that were deleted at or before this timestamp are dropped permanently.
     pub drop_deleted_before: Timestamp,
     /// Rows written at or before this timestamp have outlived the collection's TTL.
     pub expired_before: Option<Timestamp>,
@@ -31,8 +31,8 @@ pub struct CompactionJob {
 pub enum JobOutcome {
     /// The manifest has the result.
     Done,
-    /// What the job was about no longer exists (segment merged, index or collection dropped): there
-    /// is nothing to do.
+    /// The job's target no longer exists (segment merged, index or collection dropped): there is
+    /// nothing to do.
     Obsolete,
 }
 

@@ -1,10 +1,10 @@
 //! What a proxy sends to the owner of a channel to change rows.
 
 use holdfast_types::{CollectionId, Timestamp};
-/// What a write consists of. The owner logs the encoded rows as they come.
+/// What a write consists of. The owner logs the encoded rows unchanged.
 pub use holdfast_wal::record::{EncodedRows, WritePart, rows_bytes};
 
-/// A change of rows that is acknowledged, and becomes visible, as a whole.
+/// A change to rows that is acknowledged, and becomes visible, atomically.
 #[derive(Clone, Debug)]
 pub struct WriteRequest {
     /// The collection.

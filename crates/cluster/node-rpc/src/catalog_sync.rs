@@ -1,4 +1,4 @@
-//! Keeps the catalogs of two nodes in step when one calls the other: whoever learns about a
+//! Keeps the catalogs of two nodes in sync when one calls the other: whoever learns about a
 //! collection from a call finds it in its own catalog.
 //!
 //! Reads and writes of rows wait only for changes of their own collection. If etcd fails when some

@@ -1,7 +1,7 @@
 //! Client and server of the call with which processes compare their clocks.
 //!
-//! Its answer does not wait for a catalog, because the time that the call takes limits how well
-//! clocks can be compared.
+//! The response does not wait for the catalog, because the round-trip time limits the precision of
+//! the comparison.
 
 use std::sync::Arc;
 

@@ -54,17 +54,17 @@ pub(crate) trait WireMessage: Sized {
         None
     }
 
-    /// Of a request: where the work that it takes is noted, if the caller wants to know.
+    /// For a request: where to record the work that it takes, if the caller asked for that.
     fn explanation(&self) -> Option<Explanation> {
         None
     }
 
-    /// Of an answer: its message, with the work that the node has noted.
+    /// For a response: its message, with the work that the node recorded.
     fn into_answer(self, _: Option<&Explanation>) -> Result<Self::Wire, Failure> {
         self.into_wire()
     }
 
-    /// The reverse of [`Self::into_answer`]: notes the node's work at the caller.
+    /// The reverse of [`Self::into_answer`]: records the node's work on the caller's side.
     fn from_answer(wire: Self::Wire, _: Option<&Explanation>) -> Result<Self, Malformed> {
         Self::from_wire(wire)
     }

@@ -144,7 +144,7 @@ impl Connection {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
-        // The connection had ended before it took the request. The node may have restarted, so try
+        // The connection closed before it accepted the request. The node may have restarted, so try
         // again on a new connection.
         let Some(unsent) = error.take_message() else {
             return Err(ConnectionError(error_chain(&error.into_error())));
@@ -178,7 +178,8 @@ async fn connect(
     Ok(sender)
 }
 
-/// The messages of an error and all its causes. The first one alone says little in hyper.
+/// The messages of an error and all its causes. In hyper, the outermost one alone is not
+/// informative.
 fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -247,7 +248,7 @@ impl http_body::Body for TrackedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        // The message is encoded when it is first asked for.
+        // The message is encoded lazily.
         let is_long = std::mem::take(&mut self.is_large);
         let frame = ready!(run_in_place(is_long, || Pin::new(&mut self.body).poll_frame(context)));
         self.sent.store(true, Ordering::Release);

@@ -1,4 +1,4 @@
-//! Calls whose message takes long to encode and decode.
+//! Calls whose message is slow to encode and decode.
 //!
 //! A filter with a million terms takes a node a second. If its async thread did nothing else for that
 //! long, other calls would wait, and pings would go unanswered. So the caller marks such a call, and
@@ -25,7 +25,7 @@ pub(crate) fn is_marked<B>(request: &http::Request<B>) -> bool {
     request.headers().contains_key(LARGE_KEY)
 }
 
-/// A service whose marked calls hold up no others.
+/// A service whose marked calls do not block other calls.
 #[derive(Clone)]
 pub(crate) struct LargeCalls<S>(pub(crate) S);
 

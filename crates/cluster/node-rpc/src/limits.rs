@@ -13,7 +13,7 @@ pub(crate) const CONNECTION_WINDOW: u32 = 64 << 20;
 pub(crate) const FRAME_BYTES_MAX: u32 = 1 << 20;
 /// A connection that is silent for this long is sent a ping ...
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
-/// ... and closed if the answer takes longer than this.
+/// ... and closed if the reply takes longer than this.
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Maximum number of concurrent calls on one connection. Many of them only wait: for a timestamp, a
 /// flush, an index build.

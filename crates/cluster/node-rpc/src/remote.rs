@@ -39,10 +39,10 @@ const SMALL_BYTES_MAX: usize = 256 << 10;
 
 /// Calls the services of other processes.
 ///
-/// Calls have no time limit. Each may take as long as its node answers pings; a node that does not
-/// is given up after two seconds. A call fails with `Unavailable` if it certainly did not start or
-/// changes nothing, and with `OutcomeUnknown` if the connection broke after it was sent. Dropping
-/// the future of a call cancels the call on the other side.
+/// Calls have no time limit. Each may take as long as its node answers pings; the client gives up
+/// on a silent node after two seconds. A call fails with `Unavailable` if it certainly did not
+/// start or changes nothing, and with `OutcomeUnknown` if the connection broke after it was sent.
+/// Dropping the future of a call cancels the call on the other side.
 pub struct RemoteNodes {
     caller: Arc<Caller>,
     connector: Connector,
@@ -61,7 +61,7 @@ struct Caller {
 }
 
 impl RemoteNodes {
-    /// Creates the client of the process `node`. `catalog` is kept in step with the nodes that it
+    /// Creates the client of the process `node`. `catalog` is kept in sync with the nodes that it
     /// calls.
     #[must_use]
     pub fn new(cluster: ClusterId, node: impl Into<String>, catalog: Arc<Catalog>) -> Self {
@@ -242,7 +242,7 @@ impl Peer {
             Ok(response) => response.metadata(),
             Err(status) => status.metadata(),
         };
-        // The call was carried out, so its answer counts even if this catalog does not catch up.
+        // The call was executed, so its answer counts even if this catalog does not catch up.
         if let Err(behind) = catalog_sync.wait_for(handshake::revision(metadata)).await {
             tracing::debug!(node = &*self.address, %behind, "using an answer although this node's catalog is behind");
         }

@@ -37,7 +37,7 @@ pub struct Services {
     pub coordinator: Option<Arc<dyn Coordinator>>,
     /// The worker.
     pub worker: Option<Arc<dyn Worker>>,
-    /// The clock, for others to compare theirs with.
+    /// The clock, which other processes compare with their own.
     pub clock: Option<Arc<SteadyClock>>,
 }
 

@@ -1,4 +1,4 @@
-//! Sends a task to a server, shows how far it is, and waits for its end.
+//! Sends a task to a server, shows its progress, and waits for it to finish.
 
 use std::{
     error::Error,
@@ -25,14 +25,14 @@ use crate::{cli::RemoteFlags, ctl::authorization};
 
 type Client = BackupsClient<InterceptedService<Channel, Login>>;
 
-/// Time between two questions about a task: short at first, because many tasks are.
+/// Polling interval for a task: short at first, because many tasks finish quickly.
 const ASK_FIRST: Duration = Duration::from_millis(10);
 const ASK_MAX: Duration = Duration::from_millis(500);
 /// How long a server may be silent while a task runs.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The error that nothing answers at this address, so no task was started.
+/// The error for an address at which nothing answers, so no task was started.
 #[derive(Debug)]
 pub(super) struct NoServer(String);
 
@@ -83,7 +83,7 @@ pub(super) async fn run(
         }
         pause = (pause * 2).min(ASK_MAX);
         job = match ask(&mut client, id, is_cancelled).await {
-            // A coordinator of an earlier release takes its tasks with it.
+            // A coordinator of an earlier release loses its tasks when it stops.
             Err(lost) if is_unknown(&lost) && !is_cancelled && can_repeat(&task) => {
                 line.clear();
                 line.write("another coordinator has taken over, and goes on with the task\n");
@@ -104,8 +104,7 @@ fn is_unknown(lost: &Status) -> bool {
     lost.code() == Code::InvalidArgument
 }
 
-/// Whether a task that was interrupted may begin again. A restore may have given collections their
-/// names already.
+/// Whether an interrupted task may be restarted. A restore may already have published collections.
 fn can_repeat(task: &BackupTask) -> bool {
     match task {
         BackupTask::Create(_)
@@ -125,7 +124,7 @@ fn can_repeat(task: &BackupTask) -> bool {
     }
 }
 
-/// Connects to a server, with the login of the flags.
+/// Connects to a server, with the credentials from the flags.
 pub(crate) async fn open(
     flags: &RemoteFlags,
 ) -> anyhow::Result<InterceptedService<Channel, Login>> {
@@ -200,7 +199,7 @@ async fn connect(flags: &RemoteFlags) -> anyhow::Result<Channel> {
     channel.with_context(|| NoServer(server.clone()))
 }
 
-/// Asks again while the server or its coordinator is being replaced.
+/// Retries while the server or its coordinator is being replaced.
 async fn ask(client: &mut Client, id: u64, cancel: bool) -> Result<BackupJob, Status> {
     let asking = async {
         loop {
@@ -226,7 +225,7 @@ async fn ask(client: &mut Client, id: u64, cancel: bool) -> Result<BackupJob, St
     answer.map(|job| backup::job_from_wire(job.into_inner()))
 }
 
-/// A line on standard error that is written again and again, if that is a terminal.
+/// A line on standard error that is updated in place, if that is a terminal.
 #[derive(Default)]
 pub(crate) struct ProgressLine {
     width: usize,

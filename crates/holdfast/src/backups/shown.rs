@@ -1,4 +1,4 @@
-//! Progress and reports, as text for people and JSON for programs.
+//! Progress and reports, as human-readable text or JSON.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `/api-keys`: lists, makes and drops the keys with which programs log in instead of a password.
+//! `/api-keys`: lists, creates and drops the keys that programs use instead of a password.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use super::guard::{Guard, Opened, Sender, Visitor};
 
 /// Longest time until a key expires.
 const EXPIRES_IN_MAX: Duration = Duration::from_secs(3_660 * 24 * 3_600);
-/// What the audit log says of a request that its sender may not make.
+/// The audit log entry for a request that its sender is not allowed to make.
 const DENIED: &str = "permission_denied";
 
 type Refusal = (StatusCode, String);
 
-/// A key as it is shown. The key itself is shown only once, when it is made.
+/// A key as it is shown. The key itself is shown only once, when it is created.
 #[derive(Debug, Serialize)]
 pub(super) struct ShownKey {
     id: String,
@@ -37,7 +37,7 @@ pub(super) struct ShownKey {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WantedKey {
-    /// Whom it logs in; by default, the sender of the request.
+    /// The user that it authenticates as; by default, the sender of the request.
     #[serde(default)]
     user: Option<String>,
     #[serde(with = "humantime_serde")]
@@ -67,7 +67,7 @@ pub(super) async fn list(
     Ok(Json(keys.collect()))
 }
 
-/// Makes a key. Only a password can do that, so that a stolen key ends when it expires.
+/// Creates a key. This requires a password, so that a stolen key is useless once it expires.
 pub(super) async fn create(
     State(guard): State<Guard>,
     Extension(visitor): Extension<Visitor>,

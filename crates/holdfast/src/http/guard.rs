@@ -23,9 +23,9 @@ pub(super) struct Sender(pub(super) Option<SocketAddr>);
 /// Who sends a request.
 #[derive(Clone, Debug)]
 pub(super) enum Visitor {
-    /// Somebody who has not logged in, and sees only whether the process is well.
+    /// An anonymous caller, who sees only whether the process is healthy.
     Stranger,
-    /// `holdfast ctl` of somebody who can read the metadata store.
+    /// `holdfast ctl` run by someone who can read the metadata store.
     Operator,
     /// A user, or anybody without authentication.
     User(Principal),
@@ -59,7 +59,7 @@ pub(crate) struct Guard {
     opened: Arc<OnceLock<Opened>>,
 }
 
-/// What exists only once the metadata store is open.
+/// State that is available only once the metadata store is open.
 pub(super) struct Opened {
     pub(super) gate: Arc<Gate>,
     pub(super) audit: AuditLog,
@@ -74,7 +74,7 @@ impl Guard {
         }
     }
 
-    /// Sets who decides. Only the first call counts.
+    /// Sets the authenticator. Only the first call counts.
     pub(super) fn set(&self, gate: Arc<Gate>, audit: AuditLog) {
         self.opened.get_or_init(|| Opened { gate, audit });
     }
@@ -146,7 +146,7 @@ pub(super) async fn admit(
     next.run(request).await
 }
 
-/// A login that failed, as the public API records it.
+/// A failed login, as the public API records it.
 fn failed_login(claimed_user: String, peer: Option<SocketAddr>) -> Event {
     Event {
         call: "Login",

@@ -1,5 +1,5 @@
 //! Metrics that had other names in earlier releases. They are served under both, so that dashboards
-//! and alerts go on working.
+//! and alerts keep working.
 
 use std::fmt::Write;
 

@@ -31,7 +31,7 @@ use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
 /// The start waits this long for proof that the bucket belongs to the cluster. After that the check
 /// continues in the background.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time between two checks of a bucket whose cluster is not known yet.
+/// Interval between checks of a bucket whose cluster is not known yet.
 const BUCKET_RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// A log-node that runs but does not answer requests yet.
@@ -71,7 +71,7 @@ pub(super) fn serve(
     })
 }
 
-/// Resolves when a task has panicked that the log-node cannot work without.
+/// Resolves when a task that is essential to the log-node panics.
 async fn until_failed(
     node: &LogNode,
     registering: JoinHandle<()>,

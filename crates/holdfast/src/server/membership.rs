@@ -28,7 +28,7 @@ use crate::{
     timekeeping::{self, Peers},
 };
 
-/// Records on their way to the log-nodes may use one sixteenth of the memory budget, for all logs
+/// Records in flight to the log-nodes may use one sixteenth of the memory budget, for all logs
 /// together.
 const WINDOW_SHARE: u64 = 16;
 /// Time for channels to find another owner when this process stops.

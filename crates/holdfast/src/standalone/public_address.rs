@@ -1,4 +1,4 @@
-//! Where a standalone server accepts its clients: at a port, or at a Unix socket.
+//! Where a standalone server accepts its clients: on a port or a Unix socket.
 
 use std::{
     fmt, fs, io,

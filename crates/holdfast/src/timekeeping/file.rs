@@ -1,4 +1,4 @@
-//! The file with which a process hands its time on to the next start.
+//! The file in which a process persists its time for the next start.
 
 use std::{
     fs::{self, File},
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// What the checksum of the file covers besides its content.
 const NAME: &str = "clock";
 
-/// A moment by the one clock that nobody can set, and that all processes of a machine share.
+/// A reading of the one clock that can't be set and that all processes on a machine share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Boot {
     /// Changes whenever the machine starts.
@@ -67,7 +67,7 @@ impl ClockFile {
         fs::rename(new, path)
     }
 
-    /// The time since the reading, unless that was on another machine or before its last start.
+    /// The time since the reading, unless that was on another machine or before its last boot.
     pub(super) fn age(&self, now: Option<&Boot>) -> Option<Duration> {
         let (then, now) = (self.boot.as_ref()?, now?);
         let passed = now.uptime_ms.checked_sub(then.uptime_ms)?;

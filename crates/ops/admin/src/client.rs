@@ -1,4 +1,4 @@
-//! The connections through which a cluster is inspected and changed.
+//! The connections used to inspect and change a cluster.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Writes a collection as it is at one moment to a file, as an ordinary client of the public API.
+//! Writes a point-in-time view of a collection to a file, as an ordinary client of the public API.
 //!
 //! | module   | responsibility                                       |
 //! |----------|------------------------------------------------------|
@@ -63,17 +63,18 @@ pub struct Exported {
     pub at: Timestamp,
     /// Rows in the file.
     pub rows: u64,
-    /// Rows whose time to live ended before they were read.
+    /// Rows whose TTL expired before they were read.
     pub expired: u64,
     /// Fields that are left out, because functions fill them and an import refuses their values.
     pub left_out: Vec<String>,
 }
 
-/// Runs an export. It blocks its thread while it writes. No file stays if it fails or is dropped.
+/// Runs an export. It blocks its thread while it writes. No file is left behind if it fails or is
+/// dropped.
 ///
 /// # Errors
-/// The file exists or can't be written, the server refuses a read, or rows went away meanwhile. A call
-/// that fails as a whole has its [`tonic::Status`] as the cause.
+/// The file exists or can't be written, the server refuses a read, or rows disappeared meanwhile. A
+/// call that fails as a whole has its [`tonic::Status`] as the cause.
 pub async fn run<I: Interceptor>(
     server: InterceptedService<Channel, I>,
     export: &Export,

@@ -1,5 +1,5 @@
-//! A small HTTP client that asks a process whether it is ready and what it does. An image needs no
-//! other program for its health check.
+//! A small HTTP client that asks a process whether it is ready and for its status. An image needs
+//! no other program for its health check.
 
 use std::{
     io::{Read, Write},

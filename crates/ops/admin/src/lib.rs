@@ -1,4 +1,4 @@
-//! What operators ask of a running server or cluster. Functions return values and print nothing, so
+//! Administration of a running server or cluster. Functions return values and print nothing, so
 //! that the command line, the HTTP endpoints and the public port can share them.
 //!
 //! | module           | responsibility                                                 |

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 /// Number of collections whose rows are counted at the same time.
 const COUNTS_MAX: usize = 16;
-/// Counting ends when no count arrives for this long, as during an outage.
+/// Counting stops when no count arrives for this long, as during an outage.
 const COUNT_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// Counting ends after this time in any case.
 pub(crate) const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ pub struct Report {
     /// The members of the cluster that it knows. `holdfast ctl status` uses them while etcd is
     /// unavailable.
     pub(crate) members: Vec<MemberReport>,
-    /// The address of its public API if everybody who reaches it may do everything.
+    /// The address of its public API if it requires no authentication.
     pub open_to_all: Option<SocketAddr>,
 }
 
@@ -69,8 +69,8 @@ pub(crate) struct ChannelReport {
     pub(crate) epoch: u64,
     /// Position of the last log record that it has applied.
     pub(crate) applied: u64,
-    /// For how long the oldest record that is not archived has been waiting. Only an owner that
-    /// archives reports it.
+    /// How long the oldest unarchived record has been waiting. Only an owner that archives reports
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) archive_lag_ms: Option<u64>,
 }

@@ -115,7 +115,7 @@ impl Requirements {
     }
 }
 
-/// Reasons why a process that is only a log-node can't do its work. It is ready although it has
+/// Reasons why a process that is only a log-node can't do its work. It is ready even if it has
 /// never reached enough other log-nodes: when a cluster starts, one log-node must be the first.
 pub fn log_node_problems(quorum: &watch::Receiver<Option<WriteQuorum>>) -> Vec<String> {
     let quorum = quorum.borrow();

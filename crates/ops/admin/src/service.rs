@@ -1,4 +1,4 @@
-//! Answers administrators on the public port, so that they need no access to etcd.
+//! Serves admin calls on the public port, so that they need no access to etcd.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub struct AdminService {
     pub config: Arc<Config>,
     /// Its metadata store.
     pub meta: Arc<dyn MetaStore>,
-    /// Makes the tokens with which other processes are asked.
+    /// Issues the tokens for requests to other processes.
     pub gate: Arc<Gate>,
     /// Its own work, and its catalog.
     pub reporter: Reporter,

@@ -94,8 +94,8 @@ pub struct ChannelStatus {
     pub owner: Option<String>,
     /// Position of the last log record that the owner has applied.
     pub applied: Option<u64>,
-    /// For how long the oldest write that is not archived has been waiting. `None` if the channel has
-    /// no owner that archives.
+    /// How long the oldest unarchived write has been waiting. `None` if the channel has no owner
+    /// that archives.
     pub archive_lag_ms: Option<u64>,
     /// The nodes that follow its log.
     pub standbys: Vec<Standby>,

@@ -62,7 +62,7 @@ pub(crate) async fn compare(
     match found::rolled_back(store, etcd).await {
         Ok(Some(shard)) => Ok(Verdict::Outdated(format!("manifests of shard {shard}"))),
         Ok(None) => Ok(Verdict::Current),
-        // Whoever reads that pointer refuses its collection, and serves the others.
+        // A reader of that pointer refuses its collection, and serves the others.
         Err(LoadError::Meta(error)) if error.code() == Code::Corrupt => {
             tracing::warn!(%error, "a pointer is damaged, so the pointers are not compared with the manifests");
             Ok(Verdict::Current)

@@ -28,11 +28,11 @@ use holdfast_wal_protocol::{NodeImage, messages::ClusterId, meta::missing_from_m
 
 /// Name of the file, which is next to the journal.
 const NAME: &str = "etcd-seen";
-/// Bytes of each of the two copies in the file. The longest key fits.
+/// Size of each of the two copies in the file, enough for the longest key.
 const SLOT: usize = 4096;
 /// Time between writes, if there was a change.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// Time before a failed request to etcd is repeated.
+/// Backoff before a failed request to etcd is retried.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
 
 /// Checks that etcd has the last change that the disk of this log-node has seen. Does not return if
@@ -191,7 +191,7 @@ pub(super) async fn report_rollback(etcd: &EtcdStore, text: &str) {
 }
 
 /// The file of a log-node. It has its final length from the start, so a full disk does not prevent
-/// updates. It has two copies that are written in turn, so a crash leaves at least one intact.
+/// updates. It has two copies that are written alternately, so a crash leaves at least one intact.
 #[derive(Debug)]
 pub(super) struct LastChangeFile {
     file: Arc<dyn DiskFile>,

@@ -67,7 +67,7 @@ pub async fn open(
         // An earlier release wrote no mirror.
         History::NotMirrored => None,
         History::Lacks(mirrored) => {
-            // `holdfast bootstrap` makes a second server over the same objects.
+            // `holdfast bootstrap` creates a second server over the same objects.
             ensure!(
                 !config.store.is_separate() || Position::of(&meta).await?.era == mirrored.era,
                 "the metadata of this object store were bootstrapped since {} was written, so another server may use it: this one must not. If there is no other, delete that file, and the next start bootstraps it",
@@ -82,8 +82,8 @@ pub async fn open(
         History::Unknown(put) if put.has_other_changes => {
             Some("the metadata have another history than the objects".to_owned())
         }
-        // An old copy has a lower revision, because nothing raises it before this comparison. What is
-        // left is a crash between a change and its object.
+        // An old copy has a lower revision, because nothing raises it before this comparison. The
+        // remaining case is a crash between a change and its object.
         History::Unknown(_) | History::Contains => {
             let went_back = found::catch_up(store, &meta).await?;
             went_back.then(|| "manifests are newer than the metadata say".to_owned())
@@ -197,8 +197,8 @@ async fn bootstrap_in_place(
     Ok(())
 }
 
-/// Writes the metadata into a new file, which then takes the place of the old one. With `accepts_loss`,
-/// a collection that lacks objects goes back to its newest whole state.
+/// Writes the metadata into a new file, which then replaces the old one. With `accepts_loss`, a
+/// collection that lacks objects is rolled back to its newest complete state.
 pub(crate) async fn write(
     config: &Config,
     data: &DataDir,
@@ -257,7 +257,7 @@ async fn write_channels(
 }
 
 /// Finds out what is left of a log whose records up to `covered` are in manifests. One without any
-/// records is made from the archive.
+/// records is rebuilt from the archive.
 async fn open_log(
     config: &Config,
     wal: &LocalWal,
@@ -285,7 +285,7 @@ async fn open_log(
     );
     let archived = archive.list().await?.last();
     let shared = match config.stream_node.archive {
-        // What the log lacks of it is appended when the channel is opened.
+        // Records that the log lacks are appended when the channel is opened.
         true => archived,
         false => archived.min(remains.last),
     };

@@ -1,4 +1,4 @@
-//! Settings of log lines and traces, and the start of both.
+//! Logging and tracing: their settings and initialization.
 
 use anyhow::{Context, ensure};
 use holdfast_runtime::{

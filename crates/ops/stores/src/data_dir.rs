@@ -1,8 +1,8 @@
 //! The data directory of a process, and the lock that gives it to one process at a time.
 //!
 //! A new data directory is closed to other users, and so is everything that its process creates,
-//! there or elsewhere. The mode of the lock file remembers that, so a directory that has been open
-//! stays open for the programs that read it.
+//! there or elsewhere. The mode of the lock file remembers that, so a directory that was accessible
+//! stays accessible to the programs that read it.
 
 use std::{
     fs::{File, OpenOptions, Permissions, TryLockError},
@@ -21,7 +21,7 @@ const OTHERS: u32 = 0o007;
 #[derive(Debug)]
 pub struct DataDir {
     root: PathBuf,
-    /// The operating system releases the lock when the process ends, however it ends.
+    /// The operating system releases the lock when the process exits for any reason.
     _lock: File,
     /// The umask with which the process was started.
     umask: Mode,
@@ -50,7 +50,7 @@ impl DataDir {
     pub fn lock(root: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(root)
             .with_context(|| format!("cannot create the data directory {}", root.display()))?;
-        // A volume may belong to somebody else. Its files are closed nevertheless.
+        // A volume may belong to somebody else. Its files are still made private.
         if let Err(error) = close_if_empty(root) {
             tracing::debug!(%error, "the data directory itself stays open to other users");
         }
@@ -156,7 +156,7 @@ impl DataDir {
     }
 }
 
-/// Takes the permissions of other users from a directory that has nothing in it yet.
+/// Removes other users' permissions from a directory that is still empty.
 fn close_if_empty(directory: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         if entry?.file_name() != "lost+found" {
@@ -171,8 +171,8 @@ fn close_if_empty(directory: &Path) -> io::Result<()> {
     std::fs::set_permissions(directory, Permissions::from_mode(mode & !OTHERS))
 }
 
-/// If the lock file is closed to other users, closes all files that this process creates too.
-/// Returns the previous umask.
+/// If the lock file is private, makes all files that this process creates private too. Returns the
+/// previous umask.
 fn close_new_files(lock: &File) -> io::Result<Mode> {
     let is_closed = lock.metadata()?.permissions().mode() & OTHERS == 0;
     // The umask can be read only by setting it.

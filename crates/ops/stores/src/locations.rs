@@ -1,7 +1,7 @@
-//! The places that a server may use for backups, and the one that files are imported from.
+//! The locations that a server may use for backups, and the one that files are imported from.
 //!
-//! Whoever may ask for a backup names the place, so a server writes only to a place that is empty or
-//! has backups already, and never to one with its own data.
+//! The user who requests a backup chooses the location, so a server writes only to a location that
+//! is empty or already holds backups, and never to one with its own data.
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +30,7 @@ pub struct Locations {
 }
 
 impl Locations {
-    /// The places that a server with this store and data directory may use.
+    /// The locations that a server with this store and data directory may use.
     pub fn new(store: &StoreConfig, data_dir: &Path) -> Self {
         let mut own = vec![data_dir.to_owned()];
         if !store.path.as_os_str().is_empty() {
@@ -44,11 +44,11 @@ impl Locations {
         }
     }
 
-    /// Opens a place of backups for a command that runs without a server, so a relative path is
+    /// Opens a backup location for a command that runs without a server, so a relative path is
     /// accepted too.
     ///
     /// # Errors
-    /// The place is unknown, unreachable, or has no backups.
+    /// The location is unknown, unreachable, or has no backups.
     pub async fn open_here(&self, location: &str) -> Result<Location, Failure> {
         let objects = match Place::of(location)? {
             Place::Named(name) if !self.named.contains_key(name) && Path::new(name).is_dir() => {
@@ -59,7 +59,7 @@ impl Locations {
         Location::open(objects, location).await
     }
 
-    /// The settings and the credentials of a place of backups. `None` for a folder.
+    /// The settings and the credentials of a backup location. `None` for a folder.
     pub(crate) fn bucket_of(
         &self,
         location: &str,
@@ -103,14 +103,14 @@ impl Locations {
         Ok(path)
     }
 
-    /// The files that clients may import. Their place is resolved when a file is opened, so a folder
-    /// may be mounted later.
+    /// The files that clients may import. Their location is resolved when a file is opened, so a
+    /// folder may be mounted later.
     pub fn import_files(self, options: &holdfast_row_files::Options) -> Files {
         let location = options.location.clone();
         Files::new(options.clone(), move || self.for_imports(&location))
     }
 
-    /// The place that files are imported from, by `import.location`.
+    /// The location that files are imported from, by `import.location`.
     fn for_imports(&self, location: &str) -> Result<ImportPlace, Failure> {
         let place = match Place::of(location)? {
             Place::Folder(path) => {

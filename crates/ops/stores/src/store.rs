@@ -103,7 +103,7 @@ impl Default for StoreConfig {
 }
 
 impl StoreConfig {
-    /// Validates the settings of the selected kind only, and the places of backups.
+    /// Validates the settings of the selected kind only, and the backup locations.
     ///
     /// # Errors
     /// Names the setting that is wrong.
@@ -343,7 +343,7 @@ pub fn options_at(place: &str, s3: &holdfast_storage_s3::Options) -> holdfast_st
     }
 }
 
-/// The credentials for a place of backups: from its file, from variables that begin with its name
+/// The credentials for a backup location: from its file, from variables that begin with its name
 /// such as `OFFSITE_AWS_ACCESS_KEY_ID`, or those of the store.
 pub(crate) fn place_credentials(
     name: &str,
@@ -376,8 +376,8 @@ async fn rules_of_store(
 }
 
 impl StoreConfig {
-    /// Tests the configured bucket, or the place of backups that is given. Returns the name of the
-    /// bucket, and the report.
+    /// Tests the configured bucket, or the given backup location. Returns the name of the bucket,
+    /// and the report.
     ///
     /// # Errors
     /// It is a folder, or its settings or credentials are invalid.

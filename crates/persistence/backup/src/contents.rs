@@ -1,7 +1,7 @@
-//! Which objects a place has, and which of them were found damaged.
+//! Which objects a location holds, and which of them were found to be damaged.
 //!
-//! An object is found by the hash that it should have. So without a note, a damaged one would pass
-//! for a good one, and no later backup would replace it.
+//! An object is found by its expected hash. So without a note, a damaged one would pass for a good
+//! one, and no later backup would replace it.
 
 use std::collections::HashMap;
 
@@ -28,7 +28,7 @@ pub(crate) struct Contents {
 #[derive(Clone, Copy, Debug)]
 struct Stored {
     size: u64,
-    /// When it was written, by the clock of the place.
+    /// When it was written, by the location's clock.
     written_ms: i64,
 }
 
@@ -49,14 +49,14 @@ impl Contents {
         self.objects.iter().map(|(digest, o)| (*digest, o.size))
     }
 
-    /// The notes that say nothing about an object that is there.
+    /// The notes that don't apply to any existing object.
     pub(crate) fn outdated_notes(&self) -> impl Iterator<Item = Digest> {
         let notes = self.notes.keys().copied();
         notes.filter(|digest| !self.is_damaged(*digest))
     }
 
-    /// An object that was written after the note has replaced the damaged one. Some places know only
-    /// the second, so at the same time it counts as damaged, and is copied once more.
+    /// An object that was written after the note has replaced the damaged one. Some locations have
+    /// one-second timestamps, so on a tie it counts as damaged and is copied again.
     fn is_damaged(&self, digest: Digest) -> bool {
         match (self.objects.get(&digest), self.notes.get(&digest)) {
             (Some(object), Some(noted_ms)) => object.written_ms <= *noted_ms,
@@ -86,8 +86,8 @@ impl Location {
         Ok(contents)
     }
 
-    /// The objects of all backups, without those among `needed` that can't be read. A bucket goes on
-    /// listing what it has moved to an archive.
+    /// The objects of all backups, without those among `needed` that can't be read. A bucket still
+    /// lists objects that it has moved to archival storage.
     pub(crate) async fn readable_contents(&self, needed: &[Content]) -> Result<Contents, Failure> {
         let mut contents = self.contents().await?;
         let listed = needed.iter().filter(|c| c.size > 0 && contents.has(**c));

@@ -57,20 +57,20 @@ impl ExportedCollection {
     }
 }
 
-/// A backup that was begun, and is to be completed.
+/// A backup that was started and is not yet complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Begun {
     pub(crate) name: String,
     pub(crate) folder: String,
     /// Distinguishes it from other attempts to make a backup of this name.
     attempt: String,
-    /// Whether it relies on no object that the place has.
+    /// Whether it reuses none of the objects already at the location.
     is_full: bool,
 }
 
 impl Begun {
-    /// Has all objects copied, also those that the place has. So they are as young as the backup,
-    /// for whatever rules of a bucket count from the time at which an object was written.
+    /// Copies all objects, including those already at the location. They are then as new as the
+    /// backup, which matters for bucket rules based on an object's age.
     #[must_use]
     pub fn in_full(self) -> Self {
         Self {
@@ -81,19 +81,19 @@ impl Begun {
 }
 
 impl Location {
-    /// Announces a backup, so that no object is deleted that it may need. If one of this name was
-    /// begun and not completed, it is continued.
+    /// Announces a backup, so that no object that it may need is deleted. An incomplete backup with
+    /// this name is resumed.
     ///
     /// # Errors
-    /// `InvalidArgument` for a name that is bad or taken; `Unavailable` while objects are being
-    /// deleted; or the place is unreachable.
+    /// `InvalidArgument` for an invalid or taken name; `Unavailable` while objects are being
+    /// deleted; or the location is unreachable.
     pub async fn begin(&self, name: &str) -> Result<Begun, Failure> {
         let begun = self.plan(name)?;
         self.announce(&begun).await?;
         Ok(begun)
     }
 
-    /// A further attempt, of which nobody knows yet.
+    /// A new attempt that has not been announced yet.
     pub(crate) fn plan(&self, name: &str) -> Result<Begun, Failure> {
         check_name(name)?;
         let attempt = uuid::Uuid::new_v4().simple().to_string();
@@ -122,7 +122,7 @@ impl Location {
                 self.name()
             )));
         }
-        // In this order: whoever deletes objects does the reverse.
+        // The order matters: a deletion does these steps in reverse.
         self.put(&begun(folder), attempt.clone().into()).await?;
         self.wait_for_deletions(folder).await
     }
@@ -195,7 +195,7 @@ impl Location {
             }
             done => done?,
         }
-        // A deletion removes `begun` before it looks which objects are needed. So if that is still
+        // A deletion removes `begun` before it checks which objects are needed. So if that is still
         // there, it sees the document.
         let still_begun = self.check_begun(backup).await;
         if matches!(&still_begun, Err(failure) if failure.code == Code::Conflict) {
@@ -204,7 +204,7 @@ impl Location {
         still_begun
     }
 
-    /// Refuses a backup that was deleted while it was made: objects that it relies on may be gone.
+    /// Refuses a backup that was deleted while in progress: objects that it relies on may be gone.
     async fn check_begun(&self, backup: &Begun) -> Result<(), Failure> {
         let found = self.get(&begun(&backup.folder)).await?;
         let what = match found {

@@ -1,12 +1,12 @@
 //! Deletes a backup, and then the objects that no other one needs.
 //!
-//! A backup that is being made may rely on objects that are there already. So whoever makes one
-//! announces it and then looks whether objects are being deleted; whoever deletes objects announces
-//! that and then looks whether a backup is being made. At least one of the two notices the other.
+//! A backup in progress may rely on existing objects. So a backup announces itself and then checks
+//! for deletions, and a deletion announces itself and then checks for backups. At least one of the
+//! two notices the other.
 //!
-//! An announcement counts for half an hour, because its process may be gone. So objects are deleted
-//! in rounds of at most 20 minutes, each announced anew. A deletion soon gives way to a backup that
-//! is begun. Whatever ends it early, the same command continues it.
+//! An announcement expires after half an hour, because its process may have died. So objects are
+//! deleted in rounds of at most 20 minutes, each announced separately. A deletion soon yields to a
+//! new backup. If it ends early for any reason, the same command resumes it.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -25,13 +25,13 @@ use crate::{
 
 /// Maximum duration of a round.
 const ROUND_MAX: Duration = Duration::from_secs(20 * 60);
-/// An announcement that is older than this is left from a process that is gone.
+/// An announcement older than this was left by a dead process.
 const ANNOUNCED_MAX: Duration = Duration::from_secs(30 * 60);
-/// Objects that are deleted between two looks at the time.
+/// Number of objects deleted between checks of the clock.
 const BATCH: usize = 1_000;
-/// How often a deletion looks whether a backup was begun.
+/// How often a deletion checks for new backups.
 const GIVE_WAY_EVERY: Duration = Duration::from_secs(5);
-/// How long a backup waits for deletions to give way.
+/// How long a backup waits for deletions to yield.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const WAIT_POLL: Duration = Duration::from_millis(500);
 
@@ -42,7 +42,7 @@ pub struct Deleted {
     pub objects: u64,
     /// Their size in bytes.
     pub bytes: u64,
-    /// Why some objects that may not be needed are still there.
+    /// Why some possibly unneeded objects remain.
     pub left: Option<String>,
 }
 
@@ -66,12 +66,12 @@ enum Round {
 }
 
 impl Location {
-    /// Deletes a backup, complete or not. If that was done and objects are left, it goes on with
-    /// them.
+    /// Deletes a backup, complete or not. If it was already deleted and objects remain, continues
+    /// deleting them.
     ///
     /// # Errors
-    /// `InvalidArgument` if there is no such backup; or the place is unreachable. Then the backup is
-    /// gone or not, and all others are whole.
+    /// `InvalidArgument` if there is no such backup; or the location is unreachable. The backup may or
+    /// may not be gone then, and all others are intact.
     pub async fn delete(&self, name: &str, progress: &Progress) -> Result<Deleted, Failure> {
         progress.enter("deleting");
         let mut folders = Vec::new();
@@ -197,10 +197,10 @@ impl Location {
         Ok(())
     }
 
-    /// Waits until nobody deletes objects, after the backup in this folder was announced.
+    /// Waits until no deletion is running, after the backup in this folder was announced.
     ///
     /// # Errors
-    /// `Unavailable` if that takes too long; or the place is unreachable.
+    /// `Unavailable` if that takes too long; or the location is unreachable.
     pub(crate) async fn wait_for_deletions(&self, folder: &str) -> Result<(), Failure> {
         let waiting = Instant::now();
         // All times are by the clock of the place.
@@ -212,7 +212,7 @@ impl Location {
             }
             if waiting.elapsed() > WAIT_MAX {
                 // The date alone proves nothing, because that clock may have jumped. But a deletion
-                // that is under way would have given way by now.
+                // that is under way would have yielded by now.
                 let mut written = deletions
                     .iter()
                     .map(|file| file.last_modified.timestamp_millis());

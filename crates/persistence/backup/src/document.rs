@@ -1,5 +1,5 @@
-//! What a backup contains, and how that is encoded: protobuf in the envelope that manifests have
-//! too. The format is described in `docs/formats/backup.md`.
+//! What a backup contains, and how that is encoded: protobuf in the envelope that manifests also
+//! use. The format is described in `docs/formats/backup.md`.
 
 use std::{collections::BTreeSet, fmt};
 

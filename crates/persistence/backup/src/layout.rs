@@ -1,4 +1,4 @@
-//! The names of everything in a place of backups.
+//! The names of everything in a backup location.
 //!
 //! ```text
 //! holdfast-backups                    says that this is such a place
@@ -18,21 +18,21 @@ use object_store::path::Path;
 
 /// Says that a place has backups.
 pub const MARKER: &str = "holdfast-backups";
-/// The same where objects are not copied. Each kind of place is refused as the other, whose deletions
-/// would take the objects there for unused ones.
+/// The same where objects are not copied. One kind of location can't be opened as the other, whose
+/// deletions would mistake its objects for unused ones.
 pub(crate) const OWN_MARKER: &str = "holdfast-own-backups";
 /// The folder with the objects.
 pub const OBJECTS: &str = "objects";
-/// The folder with a file for each deletion that is going on.
+/// The folder with a file for each running deletion.
 pub(crate) const DELETIONS: &str = "deleting";
 /// Separates a name from an attempt.
 const ATTEMPT: char = '@';
-/// Ends the name of a note about a damaged object.
+/// Suffix of a note about a damaged object.
 const DAMAGED: &str = ".damaged";
 /// Maximum length of a backup's name.
 const NAME_LENGTH_MAX: usize = 128;
 
-/// Refuses a name that can't be the name of a folder everywhere.
+/// Rejects a name that is not a portable folder name.
 ///
 /// # Errors
 /// `InvalidArgument`.

@@ -1,8 +1,8 @@
 //! Backups: their format, and copying between them and an object store.
 //!
-//! A backup is a document that names objects by their content. Backups in one location share equal
-//! objects, so a new one costs only what has changed, and any of them can be deleted. Each is
-//! complete in itself. It exists once its document is written, which is the last thing that happens.
+//! A backup is a document that names objects by their content. Backups in one location share
+//! identical objects, so a new one costs only what has changed, and any of them can be deleted.
+//! Each is self-contained. It exists once its document is written, which is the last step.
 //!
 //! | module         | responsibility                                                      |
 //! |----------------|---------------------------------------------------------------------|
@@ -23,8 +23,8 @@
 //! A separate crate, because both the coordinator and `holdfast bootstrap` use it, and the second
 //! has no roles.
 //!
-//! **Invariant:** an object is never deleted while a document names it, or while a backup is being
-//! made that may name it.
+//! **Invariant:** an object is never deleted while a document names it, or while a backup that may
+//! name it is in progress.
 
 mod contents;
 pub mod create;

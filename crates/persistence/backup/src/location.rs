@@ -1,4 +1,4 @@
-//! A folder or a bucket with backups, and the server's own store as such a place.
+//! A folder or a bucket with backups, and the server's own store as such a location.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use crate::{
 
 const MARKER_MAGIC: [u8; 4] = *b"HFBL";
 const FORMAT_VERSION: u32 = 1;
-/// Small requests that are made at the same time.
+/// Number of concurrent small requests.
 pub(crate) const REQUESTS: usize = 16;
-/// The folder of a server's own store that has its backups. Not `backups`: copies may be there, since
-/// another prefix of the server's bucket is a place for them.
+/// The folder of a server's own store that has its backups. Not `backups`: copies may be there,
+/// since another prefix of the server's bucket is a valid backup location.
 const OWN_FOLDER: &str = "own-backups";
 
 /// A place for backups.
@@ -37,27 +37,27 @@ pub struct Location {
     pub(crate) kept_in: Option<Arc<Store>>,
 }
 
-/// Finds the objects that a user means by the text of a location.
+/// Resolves the text of a location to its objects.
 pub trait OpenLocation: Send + Sync {
     /// The objects of a place that exists.
     ///
     /// # Errors
-    /// `InvalidArgument` if the text names no place, or one that the server must not read.
+    /// `InvalidArgument` if the text names no location, or one that the server must not read.
     fn existing(&self, location: &str) -> Result<Arc<dyn ObjectStore>, Failure>;
 
-    /// The objects of a place for backups, which is created if it does not exist.
+    /// The objects of a backup location, which is created if it does not exist.
     ///
     /// # Errors
-    /// `InvalidArgument` if the text names no place, or one that the server must not write to.
+    /// `InvalidArgument` if the text names no location, or one that the server must not write to.
     fn for_backups(&self, location: &str) -> Result<Arc<dyn ObjectStore>, Failure>;
 
-    /// What the place does to the objects of backups as they grow old.
+    /// What the location does to backup objects as they age.
     fn lifecycle<'l>(&'l self, _location: &'l str) -> BoxFuture<'l, Lifecycle> {
         std::future::ready(Lifecycle::Keeps).boxed()
     }
 }
 
-/// What a place does to objects as they grow old.
+/// What a location does to objects as they age.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lifecycle {
     /// Nothing that keeps them from being read.
@@ -71,8 +71,8 @@ pub enum Lifecycle {
 /// What is in a place that has no marker.
 enum Unmarked {
     Nothing,
-    /// Backups, or what is left of them. A bucket's lifecycle rule takes the marker first, because
-    /// that is the oldest object.
+    /// Backups, or what is left of them. A bucket's lifecycle rule removes the marker first,
+    /// because that is the oldest object.
     Backups,
     /// Something else, such as this file.
     Other(Path),
@@ -87,7 +87,7 @@ pub(crate) struct FoundBackup {
 }
 
 impl Location {
-    /// Opens a place that has backups. `name` is for messages.
+    /// Opens an existing backup location. `name` is for messages.
     ///
     /// # Errors
     /// `InvalidArgument` if the place was never used for backups; `Corrupt` if another release wrote
@@ -96,10 +96,10 @@ impl Location {
         Self::of(objects, name).existing().await
     }
 
-    /// Opens a place for new backups. An empty one becomes such a place.
+    /// Opens a location for new backups, initializing it if it is empty.
     ///
     /// # Errors
-    /// `InvalidArgument` if there is something else; otherwise as [`Self::open`].
+    /// `InvalidArgument` if it contains anything else; otherwise as [`Self::open`].
     pub async fn open_or_create(
         objects: Arc<dyn ObjectStore>,
         name: &str,
@@ -204,13 +204,13 @@ impl Location {
         Ok((names(complete), names(unfinished)))
     }
 
-    /// All backups that were begun, or those of one name, in order of names.
+    /// All backups that were started, or those with one name, sorted by name.
     pub(crate) async fn find(&self, only: Option<&str>) -> Result<Vec<FoundBackup>, Failure> {
         let folders = self.folders(only).await?;
         self.find_in(folders).await
     }
 
-    /// The backups in these folders, in order of names.
+    /// The backups in these folders, sorted by name.
     pub(crate) async fn find_in(
         &self,
         folders: Vec<(String, String)>,
@@ -328,8 +328,8 @@ impl Location {
             }
             found = Unmarked::Backups;
         };
-        // People put files beside backups. A document proves what the place is; folders that can't
-        // be read prove nothing.
+        // People put files beside backups. A document proves what the location is; folders that
+        // can't be read prove nothing.
         for found in self.find(None).await.unwrap_or_default() {
             if found.is_complete && self.read_found(&found).await.is_ok() {
                 return Ok(Unmarked::Backups);

@@ -1,10 +1,10 @@
 //! Backups in the server's own store, which name its objects instead of copying them.
 //!
-//! Garbage collection keeps what they reach. A process that makes such a backup keeps its objects
-//! until the document is written, but another process may have taken its place and know nothing of
-//! that. So before garbage is collected, whoever does that withdraws the `begun` of every backup that
-//! somebody else is making. Each attempt has a folder of its own, and its document counts only
-//! beside its `begun`: one that arrives late counts for nothing, however long it was on its way.
+//! Garbage collection keeps what they reference. A process that makes such a backup pins its
+//! objects until the document is written, but a successor would not know about the pins. So before
+//! collecting garbage, the collector withdraws the `begun` of every backup that another process is
+//! making. Each attempt has its own folder, and its document is valid only next to its `begun`: a
+//! document that arrives late is ignored, however long it was in flight.
 
 use std::{
     collections::HashMap,
@@ -25,15 +25,15 @@ use crate::{
     location::FoundBackup,
 };
 
-/// The backups in a store, as the process sees them that deletes its unreachable objects.
+/// The backups in a store, as seen by the process that collects its garbage.
 #[derive(Debug)]
 pub struct OwnBackups {
     store: Arc<Store>,
     location: Location,
-    /// The folders of the backups that this process is making. Held while somebody looks for those of
-    /// others.
+    /// The folders of the backups that this process is making. Held during a scan for those of
+    /// other processes.
     making: tokio::sync::Mutex<Vec<(String, Weak<()>)>>,
-    /// What the manifests name that were read last time.
+    /// The objects referenced by the manifests that were read last time.
     known: Mutex<HashMap<Digest, Arc<[ObjectPath]>>>,
     pins: Pins,
     /// Keeps what complete backups need.
@@ -49,8 +49,8 @@ pub struct Making {
 }
 
 impl OwnBackups {
-    /// The backups in this store. Only the process that collects its garbage makes some, and `pins`
-    /// must be what its collector respects.
+    /// The backups in this store. Only the process that collects its garbage creates any, and
+    /// `pins` must be what its collector respects.
     #[must_use]
     pub fn new(store: Arc<Store>, pins: Pins) -> Self {
         Self {

@@ -11,7 +11,7 @@ use holdfast_types::backup::BackupProgress;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The progress of a task. Shared by reference between the parts of the task and whoever watches it.
+/// The progress of a task. Shared by reference between the parts of the task and its observers.
 #[derive(Debug)]
 pub struct Progress {
     started: Instant,

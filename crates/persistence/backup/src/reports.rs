@@ -1,5 +1,5 @@
-//! What `list`, `show` and `verify` say. They need only the place, so a server makes these reports,
-//! and so does a command without one.
+//! The reports of `list`, `show` and `verify`. They need only the location, so they can be produced
+//! with or without a server.
 
 use holdfast_types::{Code, Failure, backup::BackupReport};
 
@@ -9,7 +9,7 @@ impl Location {
     /// Describes all backups, or the one of this name.
     ///
     /// # Errors
-    /// Those of [`Self::read`] for the one that is named; or the place is unreachable.
+    /// Those of [`Self::read`] for the one that is named; or the location is unreachable.
     pub async fn listing(&self, name: Option<&str>) -> Result<BackupReport, Failure> {
         let mut report = BackupReport::default();
         if let Some(name) = name {

@@ -1,4 +1,4 @@
-//! Small requests to a place of backups, with errors that name it.
+//! Small requests to a backup location, with errors that name it.
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -46,7 +46,7 @@ impl Location {
         self.remove_all(vec![path.clone()]).await
     }
 
-    /// Deletes objects. Those that do not exist are no error.
+    /// Deletes objects. Missing ones are not an error.
     pub(crate) async fn remove_all(&self, paths: Vec<Path>) -> Result<(), Failure> {
         let paths = stream::iter(paths.into_iter().map(Ok)).boxed();
         let mut removed = self.objects.delete_stream(paths);
@@ -59,7 +59,7 @@ impl Location {
         Ok(())
     }
 
-    /// When an object was written, by the clock of the place, in Unix milliseconds.
+    /// When an object was written, by the location's clock, in Unix milliseconds.
     pub(crate) async fn written_ms(&self, path: &Path) -> Result<Option<i64>, Failure> {
         match self.objects.head(path).await {
             Ok(found) => Ok(Some(found.last_modified.timestamp_millis())),
@@ -93,7 +93,7 @@ impl Location {
     /// A small object, if it exists.
     ///
     /// # Errors
-    /// `Unsupported` if it is in an archive; or the place is unreachable.
+    /// `Unsupported` if it is in an archive; or the location is unreachable.
     pub(crate) async fn get(&self, path: &Path) -> Result<Option<Bytes>, Failure> {
         let failed = |e| self.failed("get", path, e);
         let found = match self.objects.get(path).await {

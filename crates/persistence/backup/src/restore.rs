@@ -1,6 +1,6 @@
-//! Makes a new collection, which clients do not see yet, from a backup or from an exported state.
+//! Creates a collection, not yet visible to clients, from a backup or from an exported state.
 //!
-//! Segments and indexes keep their bytes and get new ids, so nothing is built again. Files that are in
+//! Segments and indexes keep their bytes and get new ids, so nothing is rebuilt. Files that are in
 //! the store already stay where they are, and the collection is a **branch**. Others are copied and
 //! verified. Nothing of the new collection is visible before the catalog publishes it.
 
@@ -45,7 +45,7 @@ pub struct Placement {
     pub now: Timestamp,
 }
 
-/// A collection at one timestamp, of which a new one is made.
+/// A collection at one timestamp, from which a new one is created.
 #[derive(Clone, Copy)]
 struct Source<'s> {
     meta: &'s CollectionMeta,
@@ -79,11 +79,11 @@ struct Copy {
 }
 
 impl Location {
-    /// Looks whether every object of these collections is there with its size, and returns them. That
-    /// is quick, and finds most damage before anything is copied.
+    /// Checks that every object of these collections exists with the right size, and returns them.
+    /// That is quick, and finds most damage before anything is copied.
     ///
     /// # Errors
-    /// `Corrupt` with the first object that is missing or truncated; or the place is unreachable.
+    /// `Corrupt` with the first object that is missing or truncated; or the location is unreachable.
     pub async fn check_objects(
         &self,
         backup: &Backup,
@@ -231,7 +231,7 @@ impl RestoreTarget {
         placement: &Placement,
     ) -> Result<CollectionMeta, Failure> {
         let meta = source.meta;
-        // A generated key that the collection has already would replace its row.
+        // A generated key that already exists in the collection would overwrite its row.
         let floor = match meta.schema.fields.iter().any(|field| field.auto_id) {
             true => band_above_keys(meta.id, source.next_id),
             false => 0,
@@ -314,8 +314,8 @@ impl RestoreTarget {
         Ok(())
     }
 
-    /// Removes the data of a collection, unless it was published. It never will be then. Returns
-    /// whether the data was removed.
+    /// Removes the data of a collection, unless it was published. After this it can't be published.
+    /// Returns whether the data was removed.
     ///
     /// # Errors
     /// Part of it may have been done; call it again.

@@ -18,7 +18,8 @@ use crate::{
 /// What was found in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Everything that is damaged, with the collection that needs it; nothing if all is well.
+    /// Everything that is damaged, with the collection that needs it; empty if the backup is
+    /// intact.
     pub damage: Vec<String>,
     /// What can be done about it.
     pub notes: Vec<String>,
@@ -37,11 +38,11 @@ fn is_of_object(failure: &Failure) -> bool {
 }
 
 impl Location {
-    /// Reads every byte of a backup. Damaged objects are noted in the place, so that the next backup
-    /// replaces them.
+    /// Reads every byte of a backup. Damaged objects are noted at the location, so that the next
+    /// backup replaces them.
     ///
     /// # Errors
-    /// `Corrupt` if the document itself is damaged; or the place is unreachable.
+    /// `Corrupt` if the document itself is damaged; or the location is unreachable.
     pub async fn verify(&self, backup: &Backup, progress: &Progress) -> Result<Findings, Failure> {
         progress.enter("verifying");
         let mut damage = Vec::new();
@@ -115,7 +116,7 @@ impl Location {
         }
     }
 
-    /// Notes which objects are damaged. Returns what a user can do.
+    /// Records which objects are damaged. Returns advice for the user.
     async fn remember(&self, damaged: &[Digest]) -> Option<String> {
         if damaged.is_empty() {
             return None;

@@ -36,7 +36,7 @@ use names::{Kind, Name};
 pub use listing::Listing;
 pub use names::FOLDER;
 
-/// More bytes than this are not copied or checked on an async thread.
+/// Larger buffers are not copied or verified on an async thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// One record of a log.
@@ -118,7 +118,7 @@ impl Archive {
     ) -> Result<Self, StorageError> {
         let archive = Self::new(store, era, channel);
         let names = archive.names().await?.into_iter().map(|(name, _)| name);
-        // A fork alone is left by an attempt that was abandoned.
+        // A fork with nothing else was left by an abandoned attempt.
         let used = names.filter(|name| !matches!(name.kind, Kind::Fork { .. }));
         let era = used.map(|name| name.era).fold(era, u64::max);
         Ok(Self { era, ..archive })
@@ -165,7 +165,7 @@ impl Archive {
     }
 
     /// The flush marks of a listing. Those that are damaged or were deleted since are left out: a
-    /// mark only vouches.
+    /// mark is only evidence.
     ///
     /// # Errors
     /// The object store is unreachable.

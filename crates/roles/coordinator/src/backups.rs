@@ -1,4 +1,4 @@
-//! Tasks about backups: they run here, because the coordinator knows all definitions and deletes
+//! Backup tasks: they run here, because the coordinator knows all definitions and deletes
 //! unreachable objects.
 //!
 //! | module    | what it knows                                            |
@@ -44,7 +44,7 @@ pub use self::users::{restore_users, users_of};
 use crate::CoordinatorService;
 
 impl CoordinatorService {
-    /// Answers a task that only reads a little, and so is no job. `None` for any other.
+    /// Answers a task that only reads a little, and so is not a job. `None` for any other.
     pub(crate) async fn read_backups(
         &self,
         task: &BackupTask,
@@ -55,7 +55,7 @@ impl CoordinatorService {
         None
     }
 
-    /// Does the work of a task, or what an earlier attempt has left of it: see `resume`.
+    /// Does the work of a task, or what remains after an earlier attempt: see `resume`.
     pub(crate) async fn carry_out(
         &self,
         task: &BackupTask,
@@ -110,7 +110,7 @@ impl CoordinatorService {
         }
     }
 
-    /// Removes what a task has left that failed or was cancelled.
+    /// Cleans up after a failed or cancelled task.
     pub(crate) async fn clean_up_after(&self, task: &BackupTask) {
         match task {
             BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) | BackupTask::Undo { .. } => {

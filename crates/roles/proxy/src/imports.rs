@@ -7,9 +7,9 @@
 //! | `job`    | one import: checks all files, then writes their rows, piece by piece   |
 //! | `rows`   | the rows of a piece, from the checks of an insert to the log           |
 //!
-//! Each import is a job, whose record has the number of rows that are stored. After a crash it goes on from
-//! there. Rows that were stored since the number was saved are written again, with the same keys and
-//! under the same request numbers, so no row is there twice.
+//! Each import is a job, whose record has the number of rows that are stored. After a crash it
+//! resumes from there. Rows that were stored since the number was saved are written again, with the
+//! same keys and under the same request numbers, so no row is duplicated.
 
 pub(crate) mod calls;
 mod job;
@@ -98,7 +98,8 @@ pub(crate) fn import_of(work: &Work) -> Option<&Import> {
     }
 }
 
-/// Opens a file that may be imported, on a thread of its own, because it may wait for a disk or a bucket.
+/// Opens a file that may be imported, on a dedicated thread, because it may wait for a disk or a
+/// bucket.
 async fn open(proxy: &Proxy, database: &str, name: &str) -> Result<Source, Failure> {
     let (files, database, name) = (proxy.files.clone(), database.to_owned(), name.to_owned());
     let opened = tokio::task::spawn_blocking(move || files.open(&database, &name)).await;

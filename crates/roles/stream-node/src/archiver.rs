@@ -79,7 +79,7 @@ impl Archiver {
         metrics::archive_lag(self.channel.id.0, Duration::ZERO);
     }
 
-    /// Keeps the metric of the lag current. Never ends.
+    /// Keeps the lag metric up to date. Never returns.
     async fn report_lag(&self) {
         loop {
             metrics::archive_lag(self.channel.id.0, self.backlog.lag());
@@ -99,7 +99,8 @@ impl Archiver {
         }
     }
 
-    /// Puts at most one file per interval, unless more records arrive than fit into it. Never ends.
+    /// Puts at most one file per interval, unless more records arrive than fit into it. Never
+    /// returns.
     async fn keep_up(&self) {
         let channel = &self.channel;
         let mut pause = None;

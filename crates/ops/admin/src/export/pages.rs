@@ -1,4 +1,4 @@
-//! Reads a collection at one timestamp in order of its keys, as the query iterators of clients do.
+//! Reads a collection at one timestamp in key order, like a client's query iterator.
 
 use std::{error::Error, time::Duration};
 
@@ -27,9 +27,9 @@ use tonic::{
 
 use super::Export;
 
-/// The size that pages should have. The number of their rows follows from the page before.
+/// Target page size. The row count is derived from the previous page.
 const PAGE_BYTES: u64 = 8 << 20;
-/// A larger page is not read, but asked for again with fewer rows.
+/// A larger page is not read, but requested again with fewer rows.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 /// How long a server may be silent, or unable to answer for a page.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -169,8 +169,8 @@ impl<I: Interceptor> Pages<I> {
         Ok(Some(Page { columns, rows }))
     }
 
-    /// The next page, or why it is refused. Asks again while the server is busy or being replaced, and
-    /// fails if that lasts.
+    /// The next page, or why it is refused. Retries while the server is busy or being replaced, and
+    /// fails if that persists.
     async fn ask(&mut self) -> anyhow::Result<anyhow::Result<QueryResults>> {
         let mut request = self.request.clone();
         let limit = kv::pair("limit", self.limit.to_string());

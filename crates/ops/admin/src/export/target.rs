@@ -1,4 +1,5 @@
-//! The file of an export. It is written under a hidden name, and gets its own when it is complete.
+//! The file of an export. It is written under a hidden name, and gets its final name when it is
+//! complete.
 
 use std::{
     fs::{self, File},
@@ -80,7 +81,7 @@ impl Drop for Target {
     }
 }
 
-/// The name and the format of the file. Creates a folder that is written with a slash at its end.
+/// The name and the format of the file. Creates a folder if the path ends with a slash.
 fn choose(export: &Export) -> anyhow::Result<(PathBuf, Format)> {
     let to = &export.to;
     if to.is_dir() || to.as_os_str().as_encoded_bytes().ends_with(b"/") {

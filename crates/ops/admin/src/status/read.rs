@@ -30,7 +30,7 @@ use crate::{
     wal::{self, DamagedLog},
 };
 
-/// How long etcd is waited for before the status is collected without it.
+/// How long to wait for etcd before collecting the status without it.
 const ETCD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for finding out whether anything listens at an address of etcd.
@@ -113,7 +113,7 @@ impl Status {
     }
 }
 
-/// Whether certainly nothing listens at any of these URLs.
+/// Whether it is certain that nothing listens at any of these URLs.
 async fn refuses_connections(endpoints: &[String]) -> bool {
     for url in endpoints {
         let address = url.split_once("://").map_or(&**url, |(_, rest)| rest);

@@ -14,7 +14,7 @@ use holdfast_wal_protocol::{
 
 use super::{ClusterClient, Survey, read_complete_survey};
 
-/// Time between two checks of whether the node is still needed.
+/// Interval between checks of whether the node is still needed.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// Options of [`drain`].

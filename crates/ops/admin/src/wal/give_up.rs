@@ -1,4 +1,5 @@
-//! Declares that a disk is lost for good, so that logs no longer wait for the data that only it had.
+//! Declares that a disk is permanently lost, so that logs no longer wait for the data that only it
+//! had.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Makes the log of a cluster's channel from its archive: as one segment that is uploaded already.
+//! Rebuilds the log of a cluster's channel from its archive, as a single, already uploaded segment.
 
 use std::collections::BTreeMap;
 
@@ -13,15 +13,15 @@ use holdfast_wal_protocol::{
     meta::{LogView, SegmentDescriptor, SegmentState, segment_number},
 };
 
-/// No disk makes the upload. The number of its segment is new, so one attempt will do.
+/// No disk is the source of the upload. The number of its segment is new, so one attempt will do.
 const ATTEMPT: Attempt = Attempt {
     storage: StorageId([0; 16]),
     generation: 0,
     number: 0,
 };
 
-/// Uploads the records, and returns the metadata of a log that has only them. `next` is moved on
-/// behind them.
+/// Uploads the records, and returns the metadata of a log that has only them. `next` is advanced
+/// past them.
 pub(super) async fn make_log(
     objects: Option<&LogStore>,
     log: ChannelId,

@@ -1,9 +1,9 @@
 //! Bootstraps the metadata of a cluster in its etcd, from the object store and the log-nodes.
 //!
 //! All coordination goes through etcd: the processes of the cluster see there that a bootstrap is
-//! running, and log-nodes report there what is on their disks. The old owners of the logs are fenced by the next
-//! ones, whose higher epochs a quorum of log-nodes promises; old coordinators by the era in the
-//! object store. So nothing has to be stopped first.
+//! running, and log-nodes report there what is on their disks. The old owners of the logs are
+//! fenced by the next ones, whose higher epochs a quorum of log-nodes promises; old coordinators by
+//! the era in the object store. So nothing has to be stopped first.
 
 use std::{
     collections::BTreeSet,
@@ -48,7 +48,7 @@ use crate::{
     last_change_in_bucket,
 };
 
-/// Time between two reads of the log-nodes' reports.
+/// Polling interval for the log-nodes' reports.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 /// How long to wait for log-nodes that are not essential, after the last answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -174,8 +174,8 @@ async fn refuse_intact(
     Ok(())
 }
 
-/// Replaces everything in etcd by the definitions. From here on all processes wait, and log-nodes say
-/// what they have.
+/// Replaces everything in etcd with the definitions. From here on all processes wait, and log-nodes
+/// report their contents.
 async fn begin(etcd: &EtcdStore, recovered: &Recovered) -> anyhow::Result<()> {
     let marker =
         "`holdfast bootstrap` is replacing the metadata. Run it once more if it was interrupted.";

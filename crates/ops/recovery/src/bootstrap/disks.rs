@@ -1,5 +1,5 @@
-//! The disks of log-nodes that a cluster counts on: noted in the object store while it runs, and
-//! compared with those that answer when its metadata are bootstrapped.
+//! The disks of log-nodes that a cluster depends on: recorded in the object store while it runs,
+//! and compared with those that answer when its metadata are bootstrapped.
 //!
 //! Whatever was acknowledged is on a quorum of disks. So nothing is missing if it is known which disks
 //! there are, and fewer than a quorum of them do not answer.
@@ -121,7 +121,7 @@ pub(super) struct KnownDisks {
 /// The disks that answer, compared with those that are known.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Attendance {
-    /// The disks that the cluster counts on and that do not answer.
+    /// The disks that the cluster depends on and that do not answer.
     pub(super) missing: BTreeMap<StorageId, Arc<str>>,
     /// The names of the log-nodes that may still answer with one of them.
     pub(super) awaited: BTreeSet<Arc<str>>,

@@ -103,7 +103,7 @@ impl Logs<'_> {
         }
         let mut view = remains.view(&next);
         // A copy of a bucket may lack a segment. What follows it would be applied to a state that
-        // never was, so the log ends there, unless nothing before it is needed.
+        // never existed, so the log ends there, unless nothing before it is needed.
         while on_disks.is_none() {
             let before = before_first(&view);
             let count = remains.uploaded.len();
@@ -166,7 +166,7 @@ impl Logs<'_> {
         if let Ok(copies) = place(log, &nodes, &[], self.rule) {
             return Some(copies);
         }
-        // The segment stays empty, and the next owner places its own one by the rules.
+        // The segment stays empty, and the next owner places its own by the usual rules.
         let usable = nodes
             .iter()
             .filter(|node| node.state == NodeState::ReadWrite);

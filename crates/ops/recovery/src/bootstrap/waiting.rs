@@ -20,7 +20,7 @@ use holdfast_wal_protocol::{
 use super::DiskReport;
 use crate::MetadataProblem;
 
-/// Time between two checks of whether it has finished.
+/// Polling interval while waiting for it to finish.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// Waits until the metadata are complete.
@@ -47,7 +47,7 @@ pub(crate) async fn wait_for_metadata(
     Ok(())
 }
 
-/// Reads what the disk of this log-node has. An empty one becomes a disk of the cluster.
+/// Reads the contents of this log-node's disk. An empty one becomes a disk of the cluster.
 async fn read_disk(
     meta: &dyn MetaStore,
     config: &Config,
@@ -73,7 +73,7 @@ async fn read_disk(
     };
     let node = NodeRegistration {
         node: config.node.as_str().into(),
-        // The node registers itself with its address when it goes on.
+        // The node registers itself with its address when it resumes.
         address: Arc::from(config.log_node_address.to_string()),
         zone: Zone(config.zone.as_str().into()),
         storage: identity.storage,

@@ -58,7 +58,7 @@ fn has_effect(key: &str) -> bool {
 /// are paths with dots.
 ///
 /// # Errors
-/// If a setting is there under both of its names.
+/// If a setting is given under both of its names.
 pub(super) fn current_names<V>(
     given: impl IntoIterator<Item = (String, V)>,
 ) -> Result<BTreeMap<String, V>, String> {

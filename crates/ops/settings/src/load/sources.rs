@@ -14,11 +14,11 @@ use super::renamed;
 
 /// Prefix of environment variables.
 pub(crate) const ENVIRONMENT: &str = "HOLDFAST_";
-/// A variable with this prefix that is no setting: `HOLDFAST_SERVER` tells `backup` and `restore` which
-/// server to ask.
+/// A variable with this prefix that is not a setting: `HOLDFAST_SERVER` tells `backup` and
+/// `restore` which server to ask.
 const NO_SETTING: &str = "server";
 
-/// Files in TOML. That of figment itself needs an older version of the parser.
+/// TOML files. Figment's own provider needs an older version of the parser.
 pub(super) struct Toml;
 
 impl Format for Toml {

@@ -147,7 +147,7 @@ mod tests {
 
     const OURS: ClusterId = ClusterId([7; 16]);
 
-    /// Folders that stand for the stores of differently configured machines.
+    /// Folders that represent the stores of differently configured machines.
     struct Folders(tempfile::TempDir);
 
     impl Folders {

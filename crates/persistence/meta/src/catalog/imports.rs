@@ -15,14 +15,14 @@ pub struct Import {
     pub collection: CollectionId,
     /// The files, in the order in which their rows are stored.
     pub files: Vec<ImportFile>,
-    /// Whether all files were read once, so that a wrong row is found before any is stored.
+    /// Whether all files were read once, so that an invalid row is found before any is stored.
     pub is_checked: bool,
-    /// How many rows are stored, counted through all files.
+    /// How many rows are stored, counted across all files.
     pub rows: u64,
     /// The generated primary keys, if the server generates them: the first of each block of
     /// [`KEY_BLOCK_ROWS`] rows, whose keys are consecutive.
     pub keys: Vec<i64>,
-    /// When it fails if it has not ended, in Unix milliseconds.
+    /// Its deadline, in Unix milliseconds.
     pub deadline_ms: Option<u64>,
     /// What separates the values of text files.
     pub separator: u8,
@@ -42,10 +42,10 @@ pub struct ImportFile {
     pub version: String,
     /// Its size.
     pub bytes: u64,
-    /// Its rows. 0 until it was checked. Of the files that each have a column of the same rows, the
-    /// first counts them.
+    /// Its row count; 0 until it is checked. Where each file holds one column of the same rows, the
+    /// first file has the count.
     pub rows: u64,
-    /// Whether rows bring their primary keys although the server generates them.
+    /// Whether rows supply their own primary keys even though the server generates keys.
     pub has_keys: bool,
 }
 

@@ -10,19 +10,19 @@ use holdfast_types::Lsn;
 use super::{Archive, Listing, listing::File, names::Name};
 use crate::StorageError;
 
-/// Files of this many bytes are not combined any further.
+/// Files of this size are not combined any further.
 const SMALL_BYTES: u64 = 1 << 20;
 /// Maximum bytes of the files that become one.
 const COMBINED_BYTES_MAX: u64 = 4 << 20;
-/// Flush marks that stay. A copy of the store may lack the manifests for the newest one.
+/// Number of flush marks to keep. A copy of the store may lack the manifests for the newest one.
 const MARKS_KEPT: usize = 2;
 /// Objects that are deleted concurrently.
 const DELETES: usize = 16;
 
 impl Archive {
-    /// Deletes the files whose records are all at or before `unneeded`, as far as a flush mark
-    /// vouches for them, and combines small ones among the others. Returns whether it has combined
-    /// any: then the next pass has something to delete.
+    /// Deletes the files whose records are all at or before `unneeded`, if a flush mark covers
+    /// them, and combines small ones among the others. Returns whether it has combined any: then
+    /// the next pass has something to delete.
     ///
     /// # Errors
     /// The object store is unreachable or full. No record that is needed was deleted.
@@ -88,8 +88,8 @@ fn groups(files: &[File]) -> Vec<&[File]> {
     groups
 }
 
-/// Leaves out the first files while one is larger than all after it together. So a record is written
-/// again only if that about doubles its file.
+/// Skips leading files while one is larger than all later ones combined. So a record is rewritten
+/// only if that roughly doubles the size of its file.
 fn without_larger(mut files: &[File]) -> &[File] {
     let mut bytes: u64 = files.iter().map(|file| file.size).sum();
     while let [first, rest @ ..] = files

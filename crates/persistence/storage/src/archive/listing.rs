@@ -16,7 +16,7 @@ pub(super) struct File {
     pub(super) last: Lsn,
 }
 
-/// What the archive of a channel had at one moment.
+/// The contents of a channel's archive at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
     /// In order. Each has records that those before it lack.
@@ -111,7 +111,7 @@ fn ends(mut era: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Lsn> {
     let forks: BTreeMap<u64, (u64, Lsn)> = forks.collect();
     let mut end = Lsn(u64::MAX);
     let mut ends = BTreeMap::from([(era, end)]);
-    // This ends: no name has a parent that is not below its era.
+    // This terminates: no name has a parent that is not below its era.
     while let Some((parent, last)) = forks.get(&era) {
         (era, end) = (*parent, end.min(*last));
         ends.insert(era, end);

@@ -19,7 +19,7 @@ use holdfast_types::{
 use super::{restore::Naming, resume::note_branch};
 use crate::CoordinatorService;
 
-/// Objects that are looked for at the same time.
+/// Number of concurrent object lookups.
 const LOOKS: usize = 16;
 
 impl CoordinatorService {
@@ -68,7 +68,7 @@ impl CoordinatorService {
         Ok(report)
     }
 
-    /// Refuses a name that a new collection can't get.
+    /// Rejects a name that is not allowed for a new collection.
     pub(super) fn check_free(&self, name: &CollectionName) -> Result<(), Failure> {
         let CollectionName {
             database,

@@ -15,7 +15,7 @@ use holdfast_types::{Failure, FieldId, Pk, Timestamp};
 
 use crate::CoordinatorService;
 
-/// Rows that are compared at a time, unless they are large.
+/// Rows compared per batch, unless they are large.
 const PAGE_ROWS: usize = 10_000;
 const PAGE_BYTES: u64 = 8 << 20;
 

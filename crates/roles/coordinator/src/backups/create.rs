@@ -50,7 +50,7 @@ impl CoordinatorService {
         })
     }
 
-    /// Also returns what to say about the lifecycle rules of its place.
+    /// Also returns a note about the lifecycle rules of its location.
     async fn create_copied_backup(
         &self,
         new: &NewBackup,
@@ -63,7 +63,8 @@ impl CoordinatorService {
         let location = Location::open_or_create(objects, location).await?;
         let mut begun = location.begin(name).await?;
         let lifecycle = self.parts.locations.lifecycle(location.name()).await;
-        // Rules count from when an object was written, so older ones would go before this backup.
+        // Rules count from when an object was written, so older ones would expire before this
+        // backup.
         if new.is_full || matches!(lifecycle, Lifecycle::Removes(_)) {
             begun = begun.in_full();
         }
@@ -144,8 +145,8 @@ impl CoordinatorService {
     }
 }
 
-/// Looks for a place on a thread of its own. A network folder whose server is gone answers after
-/// minutes, and the coordinator's other work goes on meanwhile.
+/// Resolves a location on a dedicated thread. A network folder whose server is gone answers after
+/// minutes, and the coordinator's other work must continue meanwhile.
 async fn may_block<T: Send + 'static>(
     look: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {

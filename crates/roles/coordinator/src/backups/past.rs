@@ -202,8 +202,8 @@ impl CoordinatorService {
         notes
     }
 
-    /// Publishes the collections of a state as branches, each in place of the one that has its name.
-    /// Creates the databases that do not exist, and leaves out what was published `before`.
+    /// Publishes the collections of a state as branches, each replacing the collection of the same
+    /// name. Creates the databases that do not exist, and leaves out what was published `before`.
     pub(super) async fn restore_state(
         &self,
         pinned: &PinnedState,

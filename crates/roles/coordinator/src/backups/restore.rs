@@ -1,8 +1,8 @@
 //! Restoring collections from a backup, and undoing that.
 //!
-//! Everything is copied and verified first, as collections that clients do not see. Then each one
-//! gets its name in one step. If the name was taken, the previous collection is kept under another
-//! name, and `undo` exchanges the two.
+//! Everything is copied and verified first, as collections that are invisible to clients. Then each
+//! one gets its name atomically. If the name was taken, the previous collection is kept under
+//! another name, and `undo` swaps the two.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -22,7 +22,7 @@ use holdfast_types::{
 use super::{restore_users, resume::note_copies, users_of};
 use crate::CoordinatorService;
 
-/// How long a restore waits until query-nodes answer for the collection. After that they go on.
+/// How long a restore waits until query-nodes serve the collection. After that they keep loading.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The same for a branch, which nobody is waiting to read. Reads that come earlier wait for the load.
 const BRANCH_LOAD_WAIT_MAX: Duration = Duration::from_millis(300);
@@ -75,7 +75,7 @@ impl<'d> Destination<'d> {
 /// How a collection gets its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Naming {
-    /// A collection that has the name is kept under another one.
+    /// An existing collection with that name is kept under another name.
     Replace,
     /// The name must be free.
     New,
@@ -88,7 +88,7 @@ impl CoordinatorService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
-        // Whatever is unfinished while this is held belongs to nobody.
+        // While this is held, anything unfinished is orphaned.
         let _one_at_a_time = self.restore_lock.lock().await;
         self.give_up_unfinished().await?;
         let location = self.open_location(&restore.backup.location).await?;
@@ -99,7 +99,7 @@ impl CoordinatorService {
         };
         let selected = select(&backup, restore)?;
         let selected = self.skip_published(selected, &mut report, claim).await?;
-        // Before hours of copying, and not only after it.
+        // Checked before hours of copying, not only afterwards.
         for Selected { to, .. } in &selected {
             check_name(NameOf::Database, &to.database)?;
             check_name(NameOf::Collection, &to.collection)?;
@@ -215,7 +215,7 @@ impl CoordinatorService {
         }
     }
 
-    /// Removes what restores have left that failed or were interrupted, on trial or not.
+    /// Cleans up after failed or interrupted restores, including trial restores.
     pub(crate) async fn remove_remains(&self) {
         let _one_at_a_time = self.restore_lock.lock().await;
         let unfinished = self.give_up_unfinished().await;
@@ -224,7 +224,7 @@ impl CoordinatorService {
         }
     }
 
-    /// Removes what a branch has left that failed. While a restore runs, that is left to the next one.
+    /// Cleans up after a failed branch. While a restore runs, that is left to the next one.
     pub(super) async fn remove_remains_of_branch(&self) {
         if let Ok(_one_at_a_time) = self.restore_lock.try_lock()
             && let Err(error) = self.give_up_unfinished().await
@@ -325,9 +325,9 @@ impl CoordinatorService {
         (meta, note)
     }
 
-    /// Creates the database `name` if it does not exist, with the properties of `database`. If that is
-    /// restored as a whole, so does one get them that is as new, like the default database of a new
-    /// server. Returns a note about any other.
+    /// Creates the database `name` if it does not exist, with the properties of `database`. If the
+    /// whole database is restored, an existing but pristine one, like the default database of a new
+    /// server, gets them too. Returns a note for any other existing database.
     pub(super) async fn restore_database(
         &self,
         database: &DatabaseMeta,
@@ -352,7 +352,7 @@ impl CoordinatorService {
         )))
     }
 
-    /// Gives a collection from a backup its name, and has it served.
+    /// Gives a collection from a backup its name, and starts serving it.
     pub(super) async fn publish(
         &self,
         selected: Selected<'_>,
@@ -410,7 +410,7 @@ impl CoordinatorService {
         Ok(())
     }
 
-    /// Loads a restored collection on the query-nodes. Returns whether they answer for it.
+    /// Loads a restored collection on the query-nodes. Returns whether they serve it.
     async fn serve(&self, meta: &CollectionMeta, wait: Duration) -> bool {
         match tokio::time::timeout(wait, self.load_fully(meta.id)).await {
             Ok(Ok(())) => true,
@@ -499,7 +499,7 @@ fn databases<'b>(
         })
 }
 
-/// The collections that a restore is about, with their new names.
+/// The collections selected for a restore, with their new names.
 fn select<'b>(backup: &'b Backup, restore: &Restore) -> Result<Vec<Selected<'b>>, Failure> {
     let Restore {
         scope,

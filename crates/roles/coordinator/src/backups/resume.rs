@@ -1,7 +1,7 @@
-//! How a task that was interrupted takes effect once.
+//! Makes an interrupted task take effect exactly once.
 //!
 //! Before the step that can't be repeated, a task adds to its job's checkpoint what identifies the
-//! result. A later attempt looks whether that result exists.
+//! result. A later attempt checks whether that result exists.
 //!
 //! | task    | checkpoint                                                                   |
 //! |---------|------------------------------------------------------------------------------|
@@ -24,8 +24,8 @@ use holdfast_types::{
 use super::restore::{Selected, name_of_state};
 use crate::CoordinatorService;
 
-/// Maximum time for which a task that replaces or deletes something may lie interrupted, as long as
-/// the release before can be started.
+/// How long a task that replaces or deletes something may stay interrupted while a rollback to the
+/// previous release is possible.
 const INTERRUPTED_MAX: Duration = Duration::from_secs(3_600);
 
 /// What earlier attempts of a task that makes branches have published.
@@ -39,8 +39,8 @@ pub(super) struct Published {
 }
 
 impl CoordinatorService {
-    /// Finds the branches that [`note_branch`] has noted, and gives up those without a name. So no
-    /// earlier attempt publishes any more.
+    /// Finds the branches that [`note_branch`] recorded, and abandons the unpublished ones, so that
+    /// no earlier attempt can publish them.
     pub(super) async fn published_before(&self, claim: &Claim) -> Result<Published, Failure> {
         let mut published = Published::default();
         let (catalog, checkpoint) = (&self.parts.catalog, claim.checkpoint().await?);
@@ -68,8 +68,8 @@ impl CoordinatorService {
         Ok(published)
     }
 
-    /// Refuses to go on with what a rollback has left behind. The release before knows nothing of the
-    /// job, and clients may have written for weeks to what it would replace.
+    /// Refuses to resume a job that a rollback left behind. The previous release knows nothing of
+    /// the job, and clients may have written for weeks to what it would replace.
     pub(crate) fn check_not_stale(&self, task: &BackupTask, claim: &Claim) -> Result<(), Failure> {
         let is_harmless = matches!(
             task,
@@ -175,7 +175,8 @@ pub(super) async fn note_copies(
     claim.add_to_checkpoint(&ids).await
 }
 
-/// What the checkpoint needs of a branch. All of a task's go there before the first is published.
+/// What the checkpoint records for a branch. All of a task's branches are recorded before the first
+/// is published.
 pub(super) fn note_branch(parent: CollectionId, branch: CollectionId, rows: u64) -> [u64; 3] {
     [parent.0.unsigned_abs(), branch.0.unsigned_abs(), rows]
 }

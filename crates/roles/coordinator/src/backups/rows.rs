@@ -1,6 +1,6 @@
 //! Restoring some rows of a collection to a moment.
 //!
-//! The rows that matched a filter then are compared with those that have their keys at present. What
+//! The rows that matched a filter then are compared with the current rows with the same keys. What
 //! is missing or differs is written again, like an upsert. Both states are read from files, so the
 //! collection need not be loaded. A second run finds nothing more to write.
 
@@ -23,10 +23,11 @@ use holdfast_types::{
 
 use crate::{CoordinatorService, properties};
 
-/// Rows that are compared and written at a time, unless they are large.
+/// Rows compared and written per batch, unless they are large.
 const PAGE_ROWS: usize = 10_000;
 const PAGE_BYTES: u64 = 8 << 20;
-/// How often a write is sent while the owner of the shard has no memory for it, and the pause.
+/// How many times a write is tried while the owner of the shard has no memory for it, and the
+/// pause.
 const WRITE_TRIES_MAX: u32 = 300;
 const WRITE_PAUSE: Duration = Duration::from_millis(200);
 
@@ -55,7 +56,7 @@ impl CoordinatorService {
             at,
             is_dry_run,
         } = restore;
-        // A filter that is wrong is refused before anything is exported.
+        // An invalid filter is rejected before anything is exported.
         let snapshot = self.parts.catalog.snapshot();
         let schema = Arc::clone(&snapshot.resolve(database, collection)?.schema);
         let filter = parse(filter, &schema)?;
@@ -240,7 +241,7 @@ fn parse(filter: &str, schema: &CollectionSchema) -> Result<Arc<Predicate>, Fail
     ))
 }
 
-/// The ids that each partition of that time had, and has. Refuses rows that do not fit any more.
+/// The old and current ids of each partition of that time. Rejects rows that no longer fit.
 fn same_partitions(
     then: &CollectionMeta,
     now: &CollectionMeta,
@@ -280,8 +281,8 @@ struct Compared {
     last: Option<Pk>,
 }
 
-/// Compares old rows with the present ones of their keys. Both are in key order. If those are cut,
-/// the old rows after them are left for the next page.
+/// Compares old rows with the current rows with the same keys. Both are in key order. If the
+/// current rows are truncated, the old rows after them are left for the next page.
 fn compare(schema: &CollectionSchema, old: &Rows, new: &Rows) -> Result<Compared, Failure> {
     let (old_keys, new_keys) = (keys_of(old)?, keys_of(new)?);
     let (old_values, new_values) = (values_of(schema, old)?, values_of(schema, new)?);

@@ -1,7 +1,7 @@
-//! Snapshots, as Milvus has them: backups of one collection in the server's own store.
+//! Milvus-style snapshots: backups of one collection in the server's own store.
 //!
 //! The catalog has the name of a snapshot. Its backup is made before that is stored, and deleted
-//! after it is gone. A snapshot goes with its collection, once no pin keeps it.
+//! after it is gone. A snapshot is dropped with its collection, once no pin keeps it.
 
 use holdfast_backup::Progress;
 use holdfast_jobs::Claim;
@@ -34,7 +34,7 @@ fn snapshot_of(backup: &str) -> Option<i64> {
     (backup_of(id) == backup).then_some(id)
 }
 
-/// Refuses to make or delete a backup that has the name of a snapshot's.
+/// Refuses to create or delete a backup whose name is reserved for snapshots.
 pub(super) fn check_not_of_snapshot(
     BackupName { location, name }: &BackupName,
 ) -> Result<(), Failure> {
@@ -188,7 +188,8 @@ impl CoordinatorService {
         Ok(report)
     }
 
-    /// Drops the snapshots of dropped collections, and deletes the backups that no snapshot has.
+    /// Drops the snapshots of dropped collections, and deletes the backups that belong to no
+    /// snapshot.
     pub(crate) async fn remove_dropped_snapshots(&self) -> Result<(), Failure> {
         let catalog = &self.parts.catalog;
         let Ok(_none_is_made) = self.snapshot_lock.try_write() else {

@@ -1,6 +1,6 @@
 //! The state of all collections at one timestamp, without stopping anything.
 //!
-//! First every channel reports how far it is, so that the timestamp is after every write that was
+//! First every channel reports its position, so that the timestamp is after every write that was
 //! acknowledged before the task began. It is chosen while no definition is being changed. Then the
 //! owners of the shards export them as they were at that timestamp, whatever is written meanwhile.
 
@@ -20,9 +20,10 @@ use crate::{CoordinatorService, flush::STORE_WAIT};
 
 /// Collections that are exported at the same time.
 const EXPORTS: usize = 4;
-/// How often another timestamp is chosen because a collection was dropped or truncated meanwhile.
+/// How many times a new timestamp is chosen because a collection was dropped or truncated
+/// meanwhile.
 const TRIES_MAX: usize = 10;
-/// Time between two notes that merges must keep the rows of the chosen timestamp.
+/// Interval between reminders that merges must keep the rows of the chosen timestamp.
 const RENEWAL: Duration = Duration::from_secs(30);
 
 /// A state, whose objects are not deleted while this exists.
@@ -32,7 +33,7 @@ pub(crate) struct PinnedState {
 }
 
 impl PinnedState {
-    /// The collection of a state that was taken of one.
+    /// The collection of a single-collection state.
     pub(super) fn only(&self) -> Result<&ExportedCollection, Failure> {
         match &*self.state.collections {
             [only] => Ok(only),
@@ -110,7 +111,7 @@ impl CoordinatorService {
         Ok(self.parts.catalog.at_rest(|| self.hlc.next()).await)
     }
 
-    /// Has the owners of the shards export collections whose definitions held at `ts`.
+    /// Asks the shard owners to export collections whose definitions held at `ts`.
     pub(super) async fn export_all(
         &self,
         selection: Selection,
@@ -143,8 +144,8 @@ impl CoordinatorService {
         })
     }
 
-    /// Has merges keep the rows that these collections had at `ts`, as for an iterator. Otherwise
-    /// exports that take longer than dead rows are kept would have to begin anew each time.
+    /// Makes merges keep the rows that these collections had at `ts`, as for an iterator. Otherwise
+    /// exports that take longer than dead rows are kept would have to start over each time.
     async fn keep_readable(&self, collections: &[CollectionId], ts: Timestamp) -> Infallible {
         loop {
             tokio::time::sleep(RENEWAL).await;

@@ -1,10 +1,10 @@
 //! Proves a backup by restoring it on trial.
 //!
-//! One collection after the other is restored into a database of its own, with all that a restore
-//! does: under its name, with its aliases and properties, and in the place of an empty collection of
+//! Each collection in turn is restored into a dedicated database, with every step of a real
+//! restore: under its name, with its aliases and properties, and replacing an empty collection of
 //! the same definition. It is served like any other, and read back completely. Then the restore is
-//! undone, and both are dropped. If a crash interrupts that, the next coordinator drops what is left.
-//! Users are restored into a store in memory, so nobody can log in as one of them.
+//! undone, and both are dropped. If a crash interrupts that, the next coordinator drops what is
+//! left. Users are restored into a store in memory, so nobody can log in as one of them.
 
 use holdfast_backup::{BackedUpCollection, Backup, Location, Progress};
 use holdfast_meta::{CollectionMeta, DatabaseMeta, LoadSpec};
@@ -22,7 +22,7 @@ use crate::{CoordinatorService, properties::TTL};
 
 /// The database of all trials.
 const DATABASE: &str = "holdfast_trial_restore";
-/// How often a comparison begins anew because nodes have replaced what they serve.
+/// How many times a comparison restarts because nodes have replaced what they serve.
 const TRIES_MAX: u32 = 10;
 
 /// A property that only this database has, in case somebody else uses its name.
@@ -36,7 +36,7 @@ pub(super) fn is_trial(database: &DatabaseMeta) -> bool {
 }
 
 impl CoordinatorService {
-    /// Reads a whole backup, and then restores each collection on trial.
+    /// Reads a whole backup, and then does a trial restore of each collection.
     pub(super) async fn verify_by_restore(
         &self,
         backup: &BackupName,

@@ -47,8 +47,8 @@ pub fn users_of(backup: &Backup) -> Result<Option<Export>, Failure> {
     })
 }
 
-/// Brings back the users that a server lacks, from the result of [`users_of`]. Returns what to tell
-/// whoever has asked for that.
+/// Restores the users that a server lacks, from the result of [`users_of`]. Returns a message for
+/// the requester.
 ///
 /// # Errors
 /// Any error of the metadata store. Part of them may have been restored.

@@ -1,4 +1,4 @@
-//! The calls that start imports and tell how far they are.
+//! The calls that start imports and report their progress.
 
 use holdfast_meta::{FormatLevel, Import, ImportFile, Job, JobState, KEY_BLOCK_ROWS, Work};
 use holdfast_proto::{
@@ -14,7 +14,8 @@ use crate::{
     Proxy, read::plan::unsupported, resolve, session::Caller, write::row_router::RowRouter,
 };
 
-/// Starts an import. Its first file is looked for at once, so that a wrong place is an error here.
+/// Starts an import. Its first file is looked up immediately, so that a wrong location fails this
+/// call.
 pub(crate) async fn start(
     proxy: &Proxy,
     caller: &Caller,
@@ -83,7 +84,7 @@ pub(crate) async fn start(
     })
 }
 
-/// Refuses what a coordinator of level 1 could not carry out, if it took over.
+/// Refuses what a coordinator of level 1 could not run if it took over.
 fn check_level(level: FormatLevel, files: &[String], options: &Options) -> Result<(), Failure> {
     const ENDS_OF_LEVEL_1: [&str; 5] = [".parquet", ".json", ".jsonl", ".ndjson", ".csv"];
     if !options.csv.null_key.is_empty() {
@@ -198,8 +199,8 @@ fn answer((job, import): (&Job, &Import)) -> milvus::GetImportStateResponse {
     }
 }
 
-/// The generated keys of the stored rows: the first of each range, and the one after its last. Files
-/// whose rows bring their keys have none.
+/// The generated keys of the stored rows: the first of each range, and the one after its last.
+/// Files whose rows supply their own keys have none.
 fn key_ranges(import: &Import) -> Vec<i64> {
     let (mut ranges, mut end) = (Vec::new(), 0);
     for file in &import.files {
@@ -214,7 +215,7 @@ fn key_ranges(import: &Import) -> Vec<i64> {
             };
             let rows = (KEY_BLOCK_ROWS - within).min(stored - row);
             let first = first.saturating_add_unsigned(within);
-            // The keys of a file go on where those of the file before end.
+            // The keys of a file continue where those of the previous file end.
             if ranges.last() == Some(&first) {
                 ranges.pop();
             } else {

@@ -1,5 +1,5 @@
-//! One import. All files are read twice: the first time everything is checked, so that a wrong row is
-//! found before any row is stored.
+//! One import. All files are read twice: the first time everything is checked, so that an invalid
+//! row is found before any row is stored.
 
 use std::{ops::Range, sync::Arc};
 
@@ -15,10 +15,10 @@ use super::{
 };
 use crate::{Proxy, write::embedding::Paid};
 
-/// The part of the work that is done when all files are checked, in percent.
+/// The progress, in percent, once all files are checked.
 const CHECK_PERCENT: u64 = 40;
-/// How often it is saved how far an import is. The names of its files are written again each time, and
-/// etcd keeps old values for a while, so imports of many files are saved less often.
+/// How often an import's progress is saved. Its file names are rewritten each time, and etcd keeps
+/// old values for a while, so imports of many files are saved less often.
 const SAVE_PERIOD_MS: u64 = 1_000;
 const FILES_PER_PERIOD: u64 = 32;
 
@@ -52,7 +52,7 @@ impl<'j> Importing<'j> {
         })
     }
 
-    /// Goes on with the import until it is completed.
+    /// Continues the import until it is complete.
     pub(super) async fn run(mut self) -> Result<(), Failure> {
         let outcome = self.check_and_write().await;
         // Also after a failure, whose reason says how many rows stay.
@@ -113,7 +113,7 @@ impl<'j> Importing<'j> {
         self.save().await
     }
 
-    /// Takes a key for each row, if the server generates them. They are saved before any row is
+    /// Allocates a key for each row, if the server generates them. They are saved before any row is
     /// written, so that a row has the same key if it is written again.
     async fn take_keys(&mut self) -> Result<(), Failure> {
         let meta = collection(self.proxy, &self.import)?;
@@ -164,7 +164,7 @@ impl<'j> Importing<'j> {
             let written = share(100 - CHECK_PERCENT, import.rows, import.rows_total());
             self.percent = (share(CHECK_PERCENT, 1, 1) + written).min(99);
             match asks_model {
-                // A piece that is written again would be paid for again.
+                // Rewriting a piece would incur its cost again.
                 true => self.save_now().await?,
                 false => self.save().await?,
             }
@@ -191,7 +191,7 @@ impl<'j> Importing<'j> {
         }
     }
 
-    /// Saves how far the import is, but not each time.
+    /// Saves the import's progress, at a limited rate.
     async fn save(&mut self) -> Result<(), Failure> {
         let now = self.proxy.clock.unix_ms();
         let periods = 1 + self.import.files.len() as u64 / FILES_PER_PERIOD;
@@ -219,7 +219,7 @@ fn share(percent: u64, done: u64, all: u64) -> u32 {
     u32::try_from(share).unwrap_or(100)
 }
 
-/// The pieces of a group of files, which a thread of its own reads.
+/// The pieces of a group of files, read by a dedicated thread.
 struct Pieces {
     pieces: mpsc::Receiver<Piece>,
     reading: JoinHandle<Result<u64, Failure>>,
@@ -269,7 +269,7 @@ impl Pieces {
     /// Returns how many rows the file has.
     async fn end(self) -> Result<u64, Failure> {
         self.reading.await.unwrap_or_else(|_| {
-            // The decoder of Parquet files panics on some damage.
+            // The Parquet decoder panics on some corrupt input.
             Err(Failure::invalid(format!(
                 "file {}: it is damaged",
                 self.name

@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// A write that is refused for the moment is tried again after pauses that grow up to this one.
+/// Maximum backoff between retries of a temporarily rejected write.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The number of a request is the first row and, in these lower bits, how many follow.
@@ -42,8 +42,8 @@ pub(super) struct Rows<'r> {
 }
 
 impl Rows<'_> {
-    /// Does all that an insert does before it writes. Returns whether the rows bring their keys
-    /// although the server generates them.
+    /// Does everything that an insert does before it writes. Returns whether the rows supply their
+    /// own keys even though the server generates keys.
     pub(super) async fn check(&self, proxy: &Proxy, import: &Import) -> Result<bool, Failure> {
         let meta = collection(proxy, import)?;
         self.prepare(proxy, &meta, import, None).await?;

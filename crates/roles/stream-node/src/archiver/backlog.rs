@@ -1,4 +1,4 @@
-//! The records of a channel that are not archived yet, and for how long.
+//! Tracks a channel's unarchived records and how long they have been waiting.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ const FILE_BYTES_MIN: u64 = 256 << 10;
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Files whose records are kept in memory: the one that is being put, and the next.
 const FILES_KEPT: u64 = 2;
-/// The lag is too high by at most this fraction of what it was when a record arrived.
+/// The lag is overestimated by at most this fraction of its value when a record arrived.
 const LAG_PRECISION: u32 = 16;
 
 /// The records that are not archived yet.
@@ -39,7 +39,7 @@ struct State {
     /// Some of the later records, in order. The log has all of them.
     records: VecDeque<ArchivedRecord>,
     memory: Reservation,
-    /// When records arrived: each entry holds for those from its position to the next entry.
+    /// When records arrived: each entry applies to those from its position to the next entry.
     arrivals: VecDeque<(Lsn, Duration)>,
 }
 
@@ -84,12 +84,12 @@ impl Backlog {
         self.added.notify_one();
     }
 
-    /// The position up to which the archive needs nothing of the log.
+    /// The position up to which the archive no longer needs the log.
     pub(crate) fn archived(&self) -> Lsn {
         self.state.lock().archived
     }
 
-    /// For how long the oldest record that is not archived has been waiting.
+    /// How long the oldest unarchived record has been waiting.
     pub(crate) fn lag(&self) -> Duration {
         let oldest = self.state.lock().arrivals.front().map(|(_, at)| *at);
         oldest.map_or(Duration::ZERO, |at| {
@@ -147,7 +147,7 @@ impl Backlog {
         self.gap_noted.notify_one();
     }
 
-    /// Records that a flush mark vouches for everything up to `marked`.
+    /// Records that a flush mark covers everything up to `marked`.
     pub(super) fn close_gap(&self, marked: Lsn) {
         self.state.lock().gap.take_if(|gap| *gap <= marked);
     }
@@ -159,7 +159,7 @@ impl Backlog {
         }
     }
 
-    /// Waits until a record is not archived. For one task at a time.
+    /// Waits until there is an unarchived record. For one task at a time.
     pub(super) async fn has_any(&self) {
         self.until(|state| state.last > state.archived).await;
     }

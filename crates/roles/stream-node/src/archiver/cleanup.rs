@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::Archiver;
 use crate::channel::{Applied, Channel};
 
-/// Time between two passes. What is superfluous stays at least this long, for those who read or copy
-/// the archive.
+/// Interval between passes. Obsolete objects are kept at least this long, for anyone reading or
+/// copying the archive.
 const PERIOD: Duration = Duration::from_secs(300);
 /// Time between two attempts to close a gap.
 const GAP_PERIOD: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ pub(super) struct LastPass {
 }
 
 impl Archiver {
-    /// Cleans up at regular intervals, and closes gaps. Never ends.
+    /// Cleans up at regular intervals, and closes gaps. Never returns.
     pub(super) async fn run_cleanup(&self) {
         let (mut last, mut due) = (LastPass::default(), Instant::now() + PERIOD);
         loop {

@@ -17,7 +17,7 @@ use crate::{claim::Claim, node::Node};
 /// opens the channel.
 ///
 /// # Errors
-/// The archive does not reach back to the end of the log, or one of them can't be read.
+/// The archive does not go back to the end of the log, or one of them can't be read.
 pub(crate) async fn restore_log(id: ChannelId, node: &Node) -> Result<(), Failure> {
     let components = &node.components;
     let era = Position::of(&*components.meta).await?.era;
