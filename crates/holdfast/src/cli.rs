@@ -85,7 +85,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         branch: BranchFlags,
     },
-    /// Write a collection as it is at one moment to a Parquet or JSON Lines file.
+    /// Write a point-in-time copy of a collection to a Parquet or JSON Lines file.
     Export {
         #[command(flatten)]
         server: RemoteFlags,
@@ -99,7 +99,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Option<crate::jobs::JobsCommand>,
     },
-    /// Make a server from a backup, or from the object store that is left of it.
+    /// Rebuild a server from a backup, or from its surviving object store.
     Bootstrap(BootstrapFlags),
     /// Inspect the object store.
     Store {
@@ -164,7 +164,7 @@ pub(crate) struct StoreFlags {
     /// Configuration file (TOML) of a standalone server or of a cluster node.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Test this place of backups instead of the store: s3://bucket/prefix, or its name in the
+    /// Test this backup location instead of the store: s3://bucket/prefix, or its name in the
     /// settings.
     #[arg(long, value_name = "URL|NAME")]
     pub(crate) place: Option<String>,
@@ -186,7 +186,7 @@ pub(crate) struct DevCertsFlags {
     /// Folder for the files.
     #[arg(long, value_name = "DIR", default_value = "certs")]
     pub(crate) dir: PathBuf,
-    /// Further hosts, as names or IP addresses, under which servers are reached, separated by
+    /// Additional hosts, as names or IP addresses, at which servers are reached, separated by
     /// commas. Those of this machine are always included.
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     pub(crate) host: Vec<String>,
@@ -446,8 +446,8 @@ pub(crate) enum WalCommand {
         /// Name of the node.
         node: String,
     },
-    /// Give up a log-node's disk that is lost for good. Logs that wait for data that only this disk
-    /// had are then opened without it. Without --yes, this only reports what may be lost.
+    /// Give up a log-node's disk that is permanently lost. Logs that wait for data that only this
+    /// disk had are then opened without it. Without --yes, this only reports what may be lost.
     GiveUp {
         /// Name of the node, or id of the disk as `wal status` shows it.
         disk: String,

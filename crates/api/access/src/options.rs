@@ -11,16 +11,16 @@ use crate::names::check_password;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Whether clients must log in. Without it, everybody who reaches the port may do everything.
+    /// Whether clients must log in. Without it, anyone who can reach the port has full access.
     pub enabled: bool,
     /// Password that `root` gets at the first start with authentication. Without one, a password is
     /// generated and printed once.
     pub root_password: Option<Secret>,
     /// File with that password. Empty: none.
     pub root_password_file: PathBuf,
-    /// Gives `root` the configured password again at every start. Use it if the password is lost.
+    /// Resets `root` to the configured password at every start. Use it if the password is lost.
     pub reset_root_password: bool,
-    /// Whether `/metrics` is served to everybody, also with authentication.
+    /// Whether `/metrics` is served without a login even when authentication is on.
     pub open_metrics: bool,
 }
 

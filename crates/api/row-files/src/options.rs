@@ -15,15 +15,15 @@ pub struct Options {
     /// Where clients may import files from: the full path of a folder on the server's machine, or
     /// `s3://bucket/prefix` at the endpoint of the object store's settings. Empty: nowhere.
     pub location: String,
-    /// Whether a database may import only the files in the folder of its name within `location`.
+    /// Whether a database may import only the files in the folder named after it within `location`.
     pub by_database: bool,
     /// Maximum number of files of an import.
     pub files_max: usize,
     /// Maximum size of a file, in bytes, also after it is decompressed.
     pub file_bytes_max: u64,
-    /// Maximum number of imports that run or wait.
+    /// Maximum number of running or pending imports.
     pub unfinished_max: usize,
-    /// How long an import is listed after its end.
+    /// How long a finished import stays listed.
     #[serde(with = "humantime_serde")]
     pub keep: Duration,
 }

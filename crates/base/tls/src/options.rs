@@ -1,4 +1,4 @@
-//! Settings of TLS: one section for the ports that clients use, one for calls between processes.
+//! TLS settings: one section for the ports that clients use, one for calls between processes.
 
 use std::path::{Path, PathBuf};
 
@@ -13,8 +13,8 @@ pub struct Options {
     pub cert_file: PathBuf,
     /// Private key of the certificate, in PEM and not encrypted.
     pub key_file: PathBuf,
-    /// CAs of client certificates, in PEM. If set, the public port refuses clients without
-    /// a certificate of one of them. The HTTP port never asks for one.
+    /// CAs of client certificates, in PEM. If set, the public port refuses clients without a
+    /// certificate issued by one of them. The HTTP port never asks for one.
     pub client_ca_file: PathBuf,
     /// `require` TLS, or `allow` clients without it too, while they are switched over.
     pub mode: Mode,
@@ -27,7 +27,7 @@ pub struct Options {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// Clients without TLS are answered too.
+    /// Clients without TLS are served too.
     Allow,
     /// Only clients with TLS are answered.
     #[default]
@@ -43,10 +43,10 @@ pub struct PeerOptions {
     pub cert_file: PathBuf,
     /// Private key of the certificate, in PEM and not encrypted.
     pub key_file: PathBuf,
-    /// CAs of the certificates of all processes, in PEM. Whoever has a certificate of one
-    /// of them is a member of the cluster, so use a CA that issues no others.
+    /// CAs of the certificates of all processes, in PEM. Anyone with a certificate issued by one of
+    /// them is a member of the cluster, so use a CA that issues no others.
     pub ca_file: PathBuf,
-    /// Name in the certificates of all processes. Empty: the host under which each is reached.
+    /// Name in the certificates of all processes. Empty: the host at which each is reached.
     pub server_name: String,
     /// `require` TLS. To switch a running cluster over, restart all processes with `allow`, then
     /// with `prefer`, then with `require`. `allow` accepts connections with and without TLS, and

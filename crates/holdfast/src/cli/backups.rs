@@ -12,7 +12,7 @@ use holdfast_types::{
 
 use crate::backups::schedules::ScheduleCommand;
 
-/// Selects the server that carries a command out.
+/// Selects the server that runs a command.
 #[derive(Debug, Args)]
 pub(crate) struct RemoteFlags {
     /// Address of the public gRPC API of a standalone server, or of any proxy of a cluster. A Unix
@@ -28,7 +28,7 @@ pub(crate) struct RemoteFlags {
     /// File with `user:password` or an API key, of an administrator except for `export`.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
-    /// CAs of the server's certificate, in PEM, if it demands TLS.
+    /// CAs of the server's certificate, in PEM, if it requires TLS.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) ca_file: Option<PathBuf>,
     /// Print JSON.
@@ -50,7 +50,7 @@ pub(crate) enum BackupCommand {
         #[command(subcommand)]
         command: ScheduleCommand,
     },
-    /// List the backups in a place.
+    /// List the backups at a location.
     List {
         #[command(flatten)]
         place: Place,
@@ -72,14 +72,14 @@ pub(crate) enum BackupCommand {
         name: String,
         #[command(flatten)]
         place: Place,
-        /// Then restore each collection on trial, compare all rows with those in the backup, and drop
-        /// it again. That takes memory and disk for the largest collection.
+        /// Then do a trial restore of each collection, compare all rows with those in the backup,
+        /// and drop it again. That takes memory and disk for the largest collection.
         #[arg(long)]
         restore: bool,
         #[command(flatten)]
         local: LocalFlags,
     },
-    /// Delete a backup, and what no other backup in its place needs.
+    /// Delete a backup, and the objects that no other backup at its location needs.
     Delete {
         /// Name of the backup.
         name: String,
@@ -91,12 +91,12 @@ pub(crate) enum BackupCommand {
 /// What a backup has, and where it goes.
 #[derive(Debug, Args)]
 pub(crate) struct CreateFlags {
-    /// Where to keep it: a folder on the server's machine (in a cluster, one that all
-    /// coordinators share), s3://bucket/prefix, or the name of a place in the server's settings.
-    /// An empty or new place, or one that has backups already: then only what is new is copied.
+    /// Where to keep it: a folder on the server's machine (in a cluster, one that all coordinators
+    /// share), s3://bucket/prefix, or the name of a location in the server's settings. An empty or
+    /// new location, or one that already holds backups, in which case only what is new is copied.
     /// Without this, the backup stays in the server's own store and names its objects instead of
-    /// copying them. That takes a moment, and protects from mistakes, but not from the loss of
-    /// the store.
+    /// copying them. That takes a moment, and protects against mistakes, but not against the loss
+    /// of the store.
     #[arg(long, value_name = "FOLDER|URL|NAME", value_parser = parse_place)]
     to: Option<String>,
     /// Back up only this collection. Can be given several times.
@@ -109,11 +109,12 @@ pub(crate) struct CreateFlags {
     /// with the hashes of passwords and keys.
     #[arg(long)]
     no_users: bool,
-    /// Copy all objects, also those that the place has: for a bucket that deletes, archives or
-    /// unlocks objects by their age. Lifecycle rules that can be read have the same effect.
+    /// Copy all objects, including those already at the location: for a bucket that deletes,
+    /// archives or unlocks objects by their age. Lifecycle rules that can be read have the same
+    /// effect.
     #[arg(long, requires = "to")]
     full: bool,
-    /// Maximum speed of copying in bytes per second, such as 50MB.
+    /// Maximum copy rate in bytes per second, such as 50MB.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     rate: Option<u64>,
 }
@@ -132,10 +133,11 @@ impl CreateFlags {
     }
 }
 
-/// How a command reads a place by itself.
+/// How a command reads a location without a server.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LocalFlags {
-    /// Ask no server, and read the place from this machine. That is also done if no server answers.
+    /// Read the location from this machine instead of asking a server. This also happens if no
+    /// server answers.
     #[arg(long)]
     pub(crate) no_server: bool,
     /// Configuration file (TOML) whose `[store]` says how to reach buckets without a server.
@@ -143,11 +145,11 @@ pub(crate) struct LocalFlags {
     pub(crate) config: Option<PathBuf>,
 }
 
-/// A place that has backups.
+/// A backup location.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Place {
-    /// Where the backups are: a folder, s3://bucket/prefix or the name of a place in the server's
-    /// settings. Without this, the server's own store.
+    /// Where the backups are: a folder, s3://bucket/prefix or the name of a location in the
+    /// server's settings. Without this, the server's own store.
     #[arg(long, value_name = "FOLDER|URL|NAME", value_parser = parse_place)]
     from: Option<String>,
 }
@@ -161,8 +163,8 @@ impl Place {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RestoreCommand {
-    /// Restore one collection. If its name is taken, the present collection is kept under another
-    /// name, and `restore undo` exchanges the two.
+    /// Restore one collection. If its name is taken, the existing collection is kept under another
+    /// name, and `restore undo` swaps the two.
     Collection {
         /// The collection.
         #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
@@ -189,7 +191,7 @@ pub(crate) enum RestoreCommand {
     Cluster {
         #[command(flatten)]
         source: Source,
-        /// Restore no users, roles, privilege groups or API keys.
+        /// Do not restore users, roles, privilege groups or API keys.
         #[arg(long)]
         no_users: bool,
     },
@@ -199,13 +201,13 @@ pub(crate) enum RestoreCommand {
         /// The collection.
         #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
         collection: BackupScope,
-        /// Selects among the rows as they were then, such as 'id >= 3400'.
+        /// Filter on the rows as they were then, such as 'id >= 3400'.
         #[arg(long, value_name = "EXPRESSION")]
         filter: String,
         /// The moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
         #[arg(long, value_name = "TIME", value_parser = parse_time)]
         at: Timestamp,
-        /// Only say how many rows would change.
+        /// Only report how many rows would change.
         #[arg(long)]
         dry_run: bool,
     },
@@ -237,14 +239,14 @@ pub(crate) enum RestoreCommand {
 /// The backup to restore from, or the moment to go back to.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Source {
-    /// The backup: its place as for `backup create --to`, a slash, and its name. Only its name if it is
-    /// in the server's own store.
+    /// The backup: its location as for `backup create --to`, a slash, and its name. Only its name
+    /// if it is in the server's own store.
     #[arg(long, value_name = "[PLACE/]NAME", value_parser = parse_backup, required_unless_present = "at")]
     pub(crate) from: Option<BackupName>,
     /// Instead of a backup, a moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["from", "rate"])]
     pub(crate) at: Option<Timestamp>,
-    /// Maximum speed of copying in bytes per second, such as 50MB.
+    /// Maximum copy rate in bytes per second, such as 50MB.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) rate: Option<u64>,
 }
@@ -255,7 +257,7 @@ pub(crate) struct BranchFlags {
     /// The collection.
     #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
     pub(crate) collection: BackupScope,
-    /// Name of the branch. Without a database, it is in that of the collection.
+    /// Name of the branch. Without a database, it is created in the collection's database.
     #[arg(value_name = "[DATABASE.]NAME")]
     pub(crate) name: String,
     /// Begin with the rows of this moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
@@ -281,7 +283,7 @@ pub(crate) struct BootstrapFlags {
     /// server or a cluster that lost everything else: its folder or s3://bucket/prefix.
     #[arg(long, value_name = "FOLDER|URL")]
     pub(crate) from: String,
-    /// The data directory to make for a new standalone server. It must not exist, or be empty.
+    /// The data directory to create for a new standalone server. It must be empty or not exist.
     /// Without this, the metadata of a cluster are bootstrapped in its etcd.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
@@ -299,7 +301,7 @@ pub(crate) struct BootstrapFlags {
     pub(crate) etcd: Option<Vec<String>>,
     /// Confirm that whatever does not answer is gone for good: the old server, or the disks of
     /// log-nodes. What only they had is given up, and a collection that lacks objects goes back to
-    /// its newest whole state.
+    /// its newest complete state.
     #[arg(long)]
     pub(crate) assume_dead: bool,
     /// Leave out the users, roles, privilege groups and API keys of a backup.
@@ -334,7 +336,7 @@ fn parse_database(text: &str) -> Result<BackupScope, &'static str> {
     Ok(BackupScope::Database(text.to_owned()))
 }
 
-/// A place that is given. An unset variable of a script must not mean the server's own store.
+/// An explicit location. An unset variable of a script must not mean the server's own store.
 fn parse_place(text: &str) -> Result<String, &'static str> {
     match text {
         "" => Err("it is empty: leave the option out if you mean the server's own store"),
@@ -342,7 +344,7 @@ fn parse_place(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// The place and the name of a backup.
+/// The location and the name of a backup.
 pub(crate) fn parse_backup(text: &str) -> Result<BackupName, &'static str> {
     let text = text.trim_end_matches('/');
     let (location, name) = match text.rsplit_once('/') {
@@ -362,7 +364,7 @@ pub(crate) fn parse_backup(text: &str) -> Result<BackupName, &'static str> {
     })
 }
 
-/// A moment. How long ago it was counts by the clock of this machine.
+/// A moment. A relative time is measured by the clock of this machine.
 pub(crate) fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     Timestamp::parse(text, SystemClock::new().unix_ms()).ok_or(
         "it takes a time such as 2027-01-05T10:31:07.250Z or 2027-01-05T11:31:07+01:00, or one like '10 minutes ago'",

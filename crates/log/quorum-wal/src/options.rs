@@ -29,7 +29,7 @@ pub struct Options {
     pub resend_after: Duration,
     /// How far a log-node may lag behind before writes wait for it, in bytes.
     pub lag_bytes_max: u64,
-    /// A log-node that makes no progress for this long gets no more of the present log segment. The
+    /// A log-node that makes no progress for this long gets no more of the current log segment. The
     /// same happens if the other log-nodes have to wait for it for half of this time.
     #[serde(with = "humantime_serde")]
     pub stall_timeout: Duration,
@@ -37,7 +37,8 @@ pub struct Options {
     /// writes are refused.
     #[serde(with = "humantime_serde")]
     pub full_after: Duration,
-    /// How long a recovery waits for a lost copy before it replaces it by one on another log-node.
+    /// How long a recovery waits for a lost copy before it replaces it with one on another
+    /// log-node.
     #[serde(with = "humantime_serde")]
     pub replace_after: Duration,
     /// Maximum time that a writer waits for log-nodes to confirm that it is still the writer.

@@ -64,7 +64,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A role as the setting `roles` and the flag `--roles` name it.
+/// A role as named in the setting `roles` and the flag `--roles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ConfiguredRole {
@@ -111,13 +111,13 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Address that the log-node role listens on.
     pub log_node_address: SocketAddr,
-    /// Address (`host:port`) under which other processes reach the log-node. Empty: the one it
-    /// listens on.
+    /// Address (`host:port`) at which other processes reach the log-node. Empty: the one it listens
+    /// on.
     pub log_node_advertised: String,
     /// Address that all other roles listen on for calls within the cluster.
     pub rpc_address: SocketAddr,
-    /// Address (`host:port`) under which other processes reach these roles. Empty: the one they
-    /// listen on.
+    /// Address (`host:port`) at which other processes reach these roles. Empty: the one they listen
+    /// on.
     pub rpc_advertised: String,
     /// Share of work that this node gets, relative to other nodes with the same role.
     pub weight: f64,
@@ -125,14 +125,13 @@ pub struct Config {
     pub grpc_address: SocketAddr,
     /// A Unix socket that serves the public API instead of `grpc_address`. Empty: none.
     pub grpc_socket: PathBuf,
-    /// Address (`host:port`) under which clients reach the public API. Empty: the one it listens
-    /// on.
+    /// Address (`host:port`) at which clients reach the public API. Empty: the one it listens on.
     pub grpc_advertised: String,
     /// Address for health, readiness, metrics, status and version.
     pub http_address: SocketAddr,
     /// Memory that data and queries may use. 0: half of the memory of the machine or its container.
     pub memory_budget: Size,
-    /// Number of threads for short computing jobs. Long ones, such as index builds, run on further
+    /// Number of threads for short CPU jobs. Long ones, such as index builds, run on additional
     /// threads with a lower priority. 0: one per core.
     pub cpu_threads: usize,
     /// Number of channels, each with its own log, over which the shards of all collections are

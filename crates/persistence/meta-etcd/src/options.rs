@@ -43,7 +43,7 @@ pub struct Options {
     pub watch_silence_max: Duration,
     /// The active coordinator compacts etcd's history that is older than this. That affects
     /// everybody who uses this etcd. With `0s` it does not. Then let etcd do it
-    /// (`--auto-compaction-retention`), or it runs full.
+    /// (`--auto-compaction-retention`), or it fills up.
     #[serde(with = "humantime_serde")]
     pub compaction_retention: Duration,
     /// The size at which etcd refuses writes, its `--quota-backend-bytes`. A warning is logged

@@ -34,10 +34,10 @@ pub struct Options {
     /// object has more than 16 MiB.
     #[serde(with = "humantime_serde")]
     pub request_timeout: Duration,
-    /// How often a request is repeated when the bucket is busy or unreachable, and how many
-    /// interruptions in a row without a new byte a download survives.
+    /// How many times a request is retried when the bucket is busy or unreachable, and how many
+    /// consecutive interruptions without progress a download survives.
     pub retries_max: usize,
-    /// Time after which a request is not repeated any more.
+    /// Time after which a request is not retried.
     #[serde(with = "humantime_serde")]
     pub retry_time_max: Duration,
 }
@@ -135,7 +135,7 @@ impl Options {
                 return Err(format!("{name}: {value:?} is below 100ms"));
             }
         }
-        // A repeated request keeps its signature, and signatures expire.
+        // A retried request keeps its signature, and signatures expire.
         if self.retry_time_max > Duration::from_secs(300) {
             return Err(format!(
                 "retry_time_max: {:?} is above 5m",

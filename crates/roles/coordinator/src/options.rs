@@ -33,12 +33,12 @@ pub struct Options {
     pub iterator_age_max: Duration,
     /// Segments with fewer rows get no index, because comparing all rows is as fast.
     pub index_rows_min: u64,
-    /// Maximum index builds at the same time.
+    /// Maximum concurrent index builds.
     pub index_builds_max: usize,
-    /// First pause before a failed job is tried again. It doubles with each failure.
+    /// Initial backoff before a failed job is retried. It doubles with each failure.
     #[serde(with = "humantime_serde")]
     pub retry_min: Duration,
-    /// Maximum pause before a failed job is tried again.
+    /// Maximum backoff before a failed job is retried.
     #[serde(with = "humantime_serde")]
     pub retry_max: Duration,
     /// How long an object must have been unreachable before it is deleted. Must be longer than the

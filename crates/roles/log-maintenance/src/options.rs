@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Time between two maintenance passes. Each reads the state of all logs and asks the other
+    /// Interval between maintenance passes. Each reads the state of all logs and asks the other
     /// log-nodes.
     #[serde(with = "humantime_serde")]
     pub pass_interval: Duration,
     /// Number of copies that a log segment should have until it is in object storage.
     pub copies: usize,
-    /// A log-node that does not answer for this long counts as lost, and its copies are made again
-    /// elsewhere.
+    /// A log-node that does not answer for this long counts as lost, and its segments are
+    /// re-replicated.
     #[serde(with = "humantime_serde")]
     pub loss_grace: Duration,
     /// If a log-node makes no progress with uploading or copying a segment for this long, the next
@@ -36,18 +36,18 @@ pub struct Options {
     /// Maximum time that segments stay on this disk although they are in object storage.
     #[serde(with = "humantime_serde")]
     pub local_age_max: Duration,
-    /// Time between two searches for unreachable objects in object storage.
+    /// Interval between scans for unreachable objects in object storage.
     #[serde(with = "humantime_serde")]
     pub garbage_interval: Duration,
     /// How long unreachable objects are kept, for readers that still use them.
     #[serde(with = "humantime_serde")]
     pub garbage_grace: Duration,
-    /// Pause between two scrubs. A scrub reads all sealed segments on this disk to find damage.
+    /// Pause between scrubs. A scrub reads all sealed segments on this disk to find damage.
     #[serde(with = "humantime_serde")]
     pub scrub_interval: Duration,
     /// Maximum bytes per second that a scrub reads.
     pub scrub_bytes_per_second: u64,
-    /// Time until a request to another log-node is repeated.
+    /// Time until a request to another log-node is retried.
     #[serde(with = "humantime_serde")]
     pub resend_after: Duration,
 }

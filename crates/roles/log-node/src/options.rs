@@ -17,11 +17,11 @@ pub struct Options {
     pub recent_bytes_max: u64,
     /// Maximum number of concurrent reads of the disk.
     pub reads_max: usize,
-    /// Time between two checks of the disk's free space.
+    /// Interval between checks of the disk's free space.
     #[serde(with = "humantime_serde")]
     pub space_check_interval: Duration,
-    /// Time between two raises of the disk's generation. If an old copy of the disk is started, it
-    /// is recognised as old only if it was made before the last raise.
+    /// Interval between increments of the disk's generation. If an old copy of the disk is started,
+    /// it is recognised as old only if it was made before the last increment.
     #[serde(with = "humantime_serde")]
     pub generation_interval: Duration,
     /// If less than this share of the disk is free, in percent, writers are asked to slow down, and

@@ -12,20 +12,20 @@ pub struct Options {
     /// it and from its last read.
     #[serde(with = "humantime_serde")]
     pub linger: Duration,
-    /// Time between two checks for versions and segments that need not be served any more.
+    /// Interval between checks for versions and segments that need not be served any more.
     #[serde(with = "humantime_serde")]
     pub maintenance_period: Duration,
     /// Maximum time that a read waits for the log to be applied, or for a segment to load.
     #[serde(with = "humantime_serde")]
     pub wait_max: Duration,
-    /// Maximum pause before loading a manifest version is tried again.
+    /// Maximum backoff before loading a manifest version is retried.
     #[serde(with = "humantime_serde")]
     pub retry_max: Duration,
     /// How long a segment that belongs to other query-nodes stays open after its last read.
     #[serde(with = "humantime_serde")]
     pub spare_linger: Duration,
-    /// Maximum bytes of such segments per shard. Beyond that, those that have not been read for the
-    /// longest time are closed earlier.
+    /// Maximum bytes of such segments per shard. Beyond that, the least recently read are closed
+    /// earlier.
     pub spare_bytes_max: u64,
 }
 

@@ -22,16 +22,16 @@ pub struct Options {
     /// unnecessary.
     #[serde(with = "humantime_serde")]
     pub linger: Duration,
-    /// Time between two rounds of maintenance: dropping segments that are past `linger`, trimming
+    /// Interval between rounds of maintenance: dropping segments that are past `linger`, trimming
     /// the log, and checking whether a flush is due.
     #[serde(with = "humantime_serde")]
     pub maintenance_period: Duration,
     /// How long a write waits for memory before it is refused.
     #[serde(with = "humantime_serde")]
     pub memory_wait_max: Duration,
-    /// Maximum bytes of writes that are on their way to the log at the same time, per channel.
+    /// Maximum bytes of writes in flight to the log, per channel.
     pub inflight_bytes_max: u64,
-    /// Maximum pause before a failed flush is tried again.
+    /// Maximum backoff before a failed flush is retried.
     #[serde(with = "humantime_serde")]
     pub flush_retry_max: Duration,
     /// How far ahead of this node's clock the timestamp of a read may be.
@@ -40,8 +40,8 @@ pub struct Options {
     /// Whether the log is archived: copied to the object store continuously. If not, losing the
     /// log's disks loses what was not flushed.
     pub archive: bool,
-    /// Time between two puts into the archive, per channel that is written to. Losing the log's
-    /// disks loses the writes of this time and of one put.
+    /// Interval between puts into the archive, per channel that is written to. Losing the log's
+    /// disks loses the writes of up to this interval plus one put.
     #[serde(with = "humantime_serde")]
     pub archive_interval: Duration,
 }

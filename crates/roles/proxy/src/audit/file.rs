@@ -40,17 +40,17 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// File for the audit log, in JSON lines. It has every call that changes definitions, users or
-    /// privileges. Empty: no audit log.
+    /// File for the audit log, in JSON lines. It records every call that changes definitions, users
+    /// or privileges. Empty: no audit log.
     pub file: PathBuf,
-    /// Whether it also has the calls that read rows.
+    /// Whether it also records the calls that read rows.
     pub reads: bool,
-    /// Whether it also has the calls that write rows.
+    /// Whether it also records the calls that write rows.
     pub writes: bool,
-    /// Size in bytes at which a new file is begun. The earlier one gets the ending `.1`, the one
+    /// Size in bytes at which the file is rotated. The previous one gets the suffix `.1`, the one
     /// before `.2`, and so on.
     pub file_bytes_max: u64,
-    /// Number of earlier files that are kept.
+    /// Number of rotated files to keep.
     pub files_max: u32,
 }
 
