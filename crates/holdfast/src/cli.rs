@@ -71,7 +71,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: RestoreCommand,
     },
-    /// Show to which moments a collection can be restored, and what happened to it when.
+    /// Show the recovery window of a collection, and a timeline of its changes.
     History {
         #[command(flatten)]
         server: RemoteFlags,
@@ -147,8 +147,8 @@ pub(crate) enum UpgradeCommand {
     /// Show the format level of the store, the level that each process knows, and what waits for a
     /// higher one.
     Status,
-    /// Raise the store to the newest format level. After that, the release before does not start any
-    /// more. Refused while a process of that release is a member.
+    /// Raise the store to the newest format level. After that, the previous release refuses to
+    /// start. Refused while a process of that release is a member.
     Finish,
 }
 

@@ -12,7 +12,7 @@ use crate::{
     ctl::table::Table,
 };
 
-/// Time that a server gets to answer.
+/// Timeout for the server's response.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the command. Returns its output.

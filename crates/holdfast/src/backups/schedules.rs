@@ -39,17 +39,17 @@ pub(crate) enum ScheduleCommand {
 pub(crate) struct AddFlags {
     /// Name of the schedule. Its backups get names like NAME-20270105T100000Z.
     name: String,
-    /// Time between two backups, such as 1h.
+    /// Interval between backups, such as 1h.
     #[arg(long, value_name = "DURATION", group = "when")]
     every: Option<Timing>,
-    /// When to make backups, as five fields of cron in UTC, such as "30 2 * * *".
+    /// When to make backups, as a five-field cron expression in UTC, such as "30 2 * * *".
     #[arg(long, value_name = "EXPRESSION", group = "when")]
     cron: Option<Timing>,
-    /// Which backups stay, such as hourly=24,daily=14; also last, weekly and monthly. Without this,
-    /// all do.
+    /// Which backups to keep, such as hourly=24,daily=14; also last, weekly and monthly. Without
+    /// this, all are kept.
     #[arg(long, value_name = "RULES")]
     keep: Option<Retention>,
-    /// Time between two restores on trial of the newest backup, such as 7d.
+    /// Interval between trial restores of the newest backup, such as 7d.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     trial_every: Option<Duration>,
     /// Refused, with the reason.
@@ -59,7 +59,7 @@ pub(crate) struct AddFlags {
     create: CreateFlags,
 }
 
-/// Runs `holdfast backup schedule`. Returns the schedules that there are afterwards.
+/// Runs `holdfast backup schedule`. Returns the resulting list of schedules.
 pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow::Result<String> {
     let mut client = SchedulesClient::new(remote::open(flags).await?);
     let answer = match command {

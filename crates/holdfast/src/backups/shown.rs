@@ -218,7 +218,7 @@ fn history(name: &str, History { from, to, events }: &History) -> String {
     text
 }
 
-/// The last time whose whole millisecond is before an event.
+/// The last whole millisecond before an event.
 fn just_before(event: &HistoryEvent) -> String {
     Timestamp::from_unix_ms(event.ts.unix_ms().saturating_sub(1)).to_utc()
 }

@@ -45,7 +45,7 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         create: CreateFlags,
     },
-    /// Have the server make backups by itself, and delete old ones.
+    /// Have the server make backups automatically, and delete old ones.
     Schedule {
         #[command(subcommand)]
         command: ScheduleCommand,

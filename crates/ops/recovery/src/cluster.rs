@@ -193,7 +193,7 @@ pub async fn connect(
     }
 }
 
-/// Returns when a later release has raised the format level. This process was no member then, as
+/// Returns when a later release has raised the format level. This process was not a member then, as
 /// while it starts or is cut off.
 pub async fn until_unknown_level(etcd: &EtcdStore) -> anyhow::Error {
     let until_change = async || {
@@ -208,7 +208,7 @@ pub async fn until_unknown_level(etcd: &EtcdStore) -> anyhow::Error {
             Err(unknown @ MetaError::UnknownLevel(_)) => {
                 return anyhow::Error::new(unknown).context("etcd");
             }
-            // Whoever needs etcd reports what is wrong with it.
+            // The code that needs etcd reports what is wrong with it.
             Ok(None) | Err(_) => tokio::time::sleep(RETRY_EVERY).await,
         }
     }

@@ -70,8 +70,8 @@ impl Location {
     /// deleting them.
     ///
     /// # Errors
-    /// `InvalidArgument` if there is no such backup; or the location is unreachable. The backup may or
-    /// may not be gone then, and all others are intact.
+    /// `InvalidArgument` if there is no such backup; or the location is unreachable. The backup may
+    /// or may not be gone then, and all others are intact.
     pub async fn delete(&self, name: &str, progress: &Progress) -> Result<Deleted, Failure> {
         progress.enter("deleting");
         let mut folders = Vec::new();

@@ -83,7 +83,8 @@ impl Location {
     /// That is quick, and finds most damage before anything is copied.
     ///
     /// # Errors
-    /// `Corrupt` with the first object that is missing or truncated; or the location is unreachable.
+    /// `Corrupt` with the first object that is missing or truncated; or the location is
+    /// unreachable.
     pub async fn check_objects(
         &self,
         backup: &Backup,
@@ -131,8 +132,8 @@ impl Location {
         sizes.try_collect().await.map_err(Failure::from)
     }
 
-    /// Restores a collection. Returns its definition, to be published. From the server's own store it
-    /// becomes a branch, if the format level allows that.
+    /// Restores a collection. Returns its definition, to be published. From the server's own store
+    /// it becomes a branch, if the format level allows that.
     ///
     /// # Errors
     /// `Corrupt` if the backup is damaged; or a store is unreachable. Then what was copied is
@@ -361,8 +362,8 @@ impl NewIds {
         })
     }
 
-    /// The entry of a segment under its new ids, with the same objects, in a log that is at `covered`.
-    /// `None` if its partition was dropped.
+    /// The entry of a segment under its new ids, with the same objects, in a log that is at
+    /// `covered`. `None` if its partition was dropped.
     fn segment(&self, old: &SegmentEntry, id: SegmentId, covered: Lsn) -> Option<SegmentEntry> {
         let indexes = old.indexes.iter().filter_map(|old| {
             Some(IndexEntry {

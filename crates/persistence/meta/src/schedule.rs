@@ -26,7 +26,7 @@ const TRIAL_RETRY_MS: u64 = 60 * 60_000;
 /// A schedule. It is a definition, so the mirror has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
-    /// What each backup has, and its place. The name is that of the schedule.
+    /// The contents and location of each backup. The name is that of the schedule.
     pub template: NewBackup,
     /// When backups are due.
     pub timing: Timing,
@@ -38,7 +38,7 @@ pub struct Schedule {
     pub created_ms: u64,
 }
 
-/// What a schedule has done. It is no definition: without it, the schedule begins anew.
+/// What a schedule has done. It is not a definition: without it, the schedule starts over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScheduleStatus {
     /// Making backups.
@@ -56,7 +56,7 @@ pub struct ScheduleStep {
     pub job: Option<i64>,
     /// When the last job began.
     pub started_ms: u64,
-    /// When the last one began that succeeded.
+    /// When the last successful one began.
     pub good_ms: u64,
     /// Why the last one has failed.
     pub problem: Option<String>,

@@ -4,8 +4,8 @@
 //! The rows at a moment are those of a base before it, and the archive from there on.
 //!
 //! A **change** has a definition as it was *before* its timestamp. So the definition at a moment is
-//! in the first change after it, or else in the catalog. A change is written before its transaction,
-//! and stays true if that fails: no crash leaves a hole.
+//! in the first change after it, or else in the catalog. A change is written before its
+//! transaction, and stays valid if that fails: no crash leaves a gap.
 //!
 //! | module    | responsibility                                    |
 //! |-----------|---------------------------------------------------|
@@ -105,7 +105,7 @@ impl History {
         }
     }
 
-    /// The era of the metadata. The history begins anew with each.
+    /// The era of the metadata. The history restarts with each.
     ///
     /// # Errors
     /// The metadata store is unreachable.

@@ -40,7 +40,7 @@ impl CoordinatorService {
     /// Looks for unreachable objects once, and deletes those that have waited long enough.
     ///
     /// # Errors
-    /// A store is unreachable, or it is unknown what is needed. The next pass goes on.
+    /// A store is unreachable, or it is unknown what is needed. The next pass continues.
     pub async fn collect_garbage(&self) -> Result<(), Failure> {
         let mut collector = self.collector.lock().await;
         if let Err(failure) = self.remove_dropped_snapshots().await {
@@ -51,7 +51,7 @@ impl CoordinatorService {
             tracing::error!(error = %failure, "it is unknown what the backups in the server's own store need, so no unreachable objects are deleted; delete the backup if it is damaged");
         })?;
         self.keep_window().await?;
-        // Neither a step of the time nor a machine whose clock is behind makes an object older.
+        // Neither a clock step nor a machine whose clock is behind makes an object older.
         let (clock, grace) = (&self.parts.clock, self.options.gc_grace);
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
         let unix_ms = clock.unix_ms_ago(grace).saturating_add(grace_ms);

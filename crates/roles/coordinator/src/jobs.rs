@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use crate::{CoordinatorService, backups};
 
-/// Tasks of one kind that may run or wait at the same time. Backups never keep a restore out.
+/// Tasks of one kind that may run or wait at the same time. Backups never block a restore.
 const UNFINISHED_MAX: usize = 16;
 /// Answers to reads that a client may ask for again, as for the report of a job.
 const READS_KEPT: usize = 16;

@@ -34,7 +34,7 @@ use crate::CoordinatorService;
 
 /// Of a collection: its own recovery window.
 pub(crate) const WINDOW: &str = "recovery.window";
-/// Objects of the history that are read at the same time.
+/// Number of history objects that are read concurrently.
 const READS: usize = 16;
 
 /// Settings of recovery.
@@ -88,7 +88,7 @@ pub(crate) fn parse_window(value: &str) -> Result<Duration, Failure> {
 }
 
 impl CoordinatorService {
-    /// The window of a collection. A stored value that makes no sense counts as not set.
+    /// The window of a collection. An invalid stored value counts as unset.
     fn window_of(&self, meta: &CollectionMeta) -> Duration {
         let own = meta.properties.get(WINDOW);
         let own = own.and_then(|value| parse_window(value).ok());

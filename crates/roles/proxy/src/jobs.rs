@@ -50,7 +50,7 @@ impl Jobs for Proxy {
     }
 }
 
-/// Notes the result of a call in the audit log, and makes its answer.
+/// Notes the result of a call in the audit log, and builds its response.
 pub(crate) fn answer<T>(
     result: Result<T, Failure>,
     event: Option<Pending>,

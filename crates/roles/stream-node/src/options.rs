@@ -13,7 +13,7 @@ pub struct Options {
     /// A shard is flushed when the log has grown by this many bytes since the first row that is not
     /// flushed. This limits how much a restart has to replay.
     pub replay_bytes_max: u64,
-    /// A shard is flushed at about this age of its oldest row that is not flushed, or earlier. Until
+    /// A shard is flushed, at the latest, when its oldest unflushed row is about this old. Until
     /// then the archive must keep the log from that row on, and a restore replays it.
     #[serde(with = "humantime_serde")]
     pub unflushed_age_max: Duration,

@@ -366,7 +366,8 @@ impl Catalog {
     }
 }
 
-/// Refuses a place with credentials in its URL, before it is stored. No such place could be opened.
+/// Rejects a location with credentials in its URL before it is stored. Such a location could never
+/// be opened.
 ///
 /// # Errors
 /// `InvalidArgument`, without the place.

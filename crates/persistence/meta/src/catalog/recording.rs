@@ -1,7 +1,8 @@
 //! Tells a recorder about each change of a database or a collection before it is committed.
 //!
 //! The recorder keeps the definitions as they were, and gives the change its timestamp. That is
-//! committed with the change, so whoever knows a definition can give rows later timestamps.
+//! committed with the change, so any process that knows a definition can give rows later
+//! timestamps.
 
 use std::sync::{PoisonError, Weak};
 
@@ -71,7 +72,7 @@ impl Definition {
 }
 
 impl Catalog {
-    /// Has every later change through this catalog recorded, for as long as the recorder exists.
+    /// Records every later change through this catalog, for as long as the recorder exists.
     pub fn set_recorder(&self, recorder: Weak<dyn ChangeRecorder>) {
         *self.recorder.lock().unwrap_or_else(PoisonError::into_inner) = Some(recorder);
     }

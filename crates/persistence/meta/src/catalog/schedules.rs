@@ -53,7 +53,7 @@ impl Catalog {
         Err(changed_too_often("a schedule"))
     }
 
-    /// Removes a schedule. Jobs that it has started go on.
+    /// Removes a schedule. Jobs that it has started continue.
     ///
     /// # Errors
     /// `InvalidArgument` if there is none of this name; any error of the store.

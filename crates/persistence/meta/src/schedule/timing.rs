@@ -1,4 +1,5 @@
-//! When the backups of a schedule are due: at an interval, or by five fields of cron in UTC.
+//! When the backups of a schedule are due: at an interval, or by a five-field cron expression in
+//! UTC.
 
 use std::{fmt, str::FromStr};
 
@@ -27,7 +28,7 @@ pub struct Timing {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Rule {
-    /// At each multiple of so many milliseconds since 1970, so `1h` is on the hour.
+    /// At each multiple of this many milliseconds since 1970, so `1h` is on the hour.
     Every(u64),
     Cron {
         /// A bit for each value of each of [`FIELDS`].

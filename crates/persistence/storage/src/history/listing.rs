@@ -7,7 +7,7 @@
 //! history/<era>/<timestamp>.database.<id>    a database before a change
 //! ```
 //!
-//! Eras have 10 digits and timestamps 20, so that names sort as they count.
+//! Eras have 10 digits and timestamps 20, so that names sort numerically.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -364,7 +364,7 @@ impl CoordinatorService {
         published.await
     }
 
-    /// Gives a restored collection with so many rows a name, and has it served.
+    /// Gives a restored collection with this many rows a name, and starts serving it.
     pub(super) async fn publish_as(
         &self,
         to: &CollectionName,

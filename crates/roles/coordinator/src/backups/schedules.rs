@@ -1,7 +1,7 @@
 //! The loop that starts the jobs of schedules: backups, trials, and deletions of what has expired.
 //!
-//! They are ordinary jobs. A schedule's status names each one until its outcome is noted, and is saved
-//! in the transaction that adds it. So the next coordinator goes on where this one stops.
+//! They are ordinary jobs. A schedule's status names each one until its outcome is noted, and is
+//! saved in the transaction that adds it. So the next coordinator resumes where this one stopped.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{CoordinatorService, metrics};
 
-/// Time between two looks at the schedules, while there are any.
+/// Polling interval for the schedules, while there are any.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// Pause after the metadata store has failed.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
@@ -89,7 +89,7 @@ impl CoordinatorService {
                 }
             }
         }
-        // A deletion gives way to a backup, so backups without a pause would leave all objects.
+        // A deletion yields to a backup, so back-to-back backups would leave all objects.
         let is_idle = status.backup.job.is_none() && status.deletion.job.is_none();
         if is_idle && schedule.next_backup(&status, now_ms) <= now_ms {
             let task = BackupTask::Create(NewBackup {
@@ -159,7 +159,7 @@ impl CoordinatorService {
     }
 
     /// A backup of a schedule that is to be deleted. Only those before its newest good one are, and
-    /// none that a job is about.
+    /// none that a job is using.
     async fn next_expired(
         &self,
         schedule: &Schedule,
@@ -178,7 +178,7 @@ impl CoordinatorService {
         let expired = expired.chain(schedule.retention.expired(&times(complete)));
         let mut expired: Vec<BackupName> = expired.map(|ms| schedule.backup_at(ms)).collect();
         for job in self.parts.catalog.jobs().await? {
-            // By name alone, because one place can be written in several ways.
+            // By name alone, because one location can be spelled in several ways.
             let subject = job.work.describe().1;
             expired.retain(|backup| job.has_ended() || !subject.ends_with(&backup.name));
         }

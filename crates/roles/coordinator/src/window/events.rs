@@ -22,10 +22,10 @@ use super::{
 };
 use crate::CoordinatorService;
 
-/// So many runs of deletes are shown, the largest.
+/// Number of delete runs that are shown; the largest are chosen.
 const RUNS_MAX: usize = 20;
-/// Requests with at least this many keys are counted apart, so that a steady stream of small deletes
-/// does not hide them.
+/// Requests with at least this many keys are counted separately, so that a steady stream of small
+/// deletes does not hide them.
 const LARGE_KEYS: u64 = 100;
 /// The channels of a collection log a truncate within this time.
 const TRUNCATE_SPREAD: Duration = Duration::from_secs(60);
@@ -126,7 +126,7 @@ impl CoordinatorService {
         })
     }
 
-    /// Says where the history of a name goes on that another collection has had before.
+    /// Says where the history continues for a name that another collection had before.
     async fn about_predecessor(
         &self,
         past: &Past,
@@ -250,7 +250,7 @@ fn or_note(
     })
 }
 
-/// What a change has done, for people. Loading and releasing are left out.
+/// A human-readable description of a change. Loading and releasing are left out.
 fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMeta>) -> Vec<String> {
     let (before, after) = match (before, after) {
         (None, None) => return Vec::new(),

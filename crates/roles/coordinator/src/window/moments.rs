@@ -146,8 +146,8 @@ impl CoordinatorService {
         )
     }
 
-    /// The first moment of a collection that can be restored, as far as these changes of it tell. A
-    /// window that is made longer does not bring back what the shorter one has let go.
+    /// The first moment of a collection that can be restored, as far as these changes of it tell.
+    /// Extending a window does not bring back what has already expired.
     ///
     /// # Errors
     /// `SnapshotTooOld` if its window is zero.
@@ -188,7 +188,7 @@ impl CoordinatorService {
         Err(outside(at, &window, begin))
     }
 
-    /// A state without users: a restore never brings back old rights.
+    /// A state without users: a restore never brings back old privileges.
     pub(super) async fn pinned_state(
         &self,
         ts: Timestamp,

@@ -19,7 +19,7 @@ use holdfast_types::{ChannelId, Coded, CollectionId, Failure, Timestamp};
 
 use crate::CoordinatorService;
 
-/// Time between two looks at whether a base is due.
+/// Interval between checks of whether a base is due.
 const BASE_PERIOD: Duration = Duration::from_secs(60);
 /// How long a change waits for the timestamp of a channel. Definitions can be changed while a channel
 /// has no owner.
@@ -128,9 +128,9 @@ impl CoordinatorService {
         Ok(Some(ts))
     }
 
-    /// The base that goes with a change: of a restored collection, whose rows no log has, and of one
-    /// that loses rows, so that they come back with all their indexes. Shows the clock the timestamps
-    /// of these rows.
+    /// The base that goes with a change: of a restored collection, whose rows no log has, and of
+    /// one that loses rows, so that they come back with all their indexes. Advances the clock past
+    /// the timestamps of these rows.
     async fn base_for(
         &self,
         change: &DefinitionChange,
@@ -160,7 +160,7 @@ impl CoordinatorService {
         Ok((!base.manifests().is_empty()).then_some((id, base)))
     }
 
-    /// Shows the clock the timestamps of all acknowledged writes to a collection.
+    /// Advances the clock past the timestamps of all acknowledged writes to a collection.
     async fn observe_channels(&self, meta: &CollectionMeta) {
         let channels: BTreeSet<ChannelId> = meta.shards.iter().copied().collect();
         let asked = channels.iter().map(|channel| {
@@ -191,7 +191,7 @@ impl CoordinatorService {
             return Ok(known);
         }
         let listing = self.window.history.list().await?;
-        // Timestamps go on after those of earlier coordinators, whatever their clocks showed.
+        // Timestamps continue after those of earlier coordinators, whatever their clocks showed.
         self.hlc.observe(listing.newest());
         Ok(*written.has_base.insert(listing.oldest_base().is_some()))
     }

@@ -9,9 +9,9 @@ use holdfast_wal::record::Record;
 
 use crate::CoordinatorService;
 
-/// Time between two looks at the end of the archive.
+/// Polling interval for the end of the archive.
 const POLL: Duration = Duration::from_millis(50);
-/// How long the archive may stand still while records are missing at its end.
+/// How long the archive may stall while records are missing at its end.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The records of a channel from a position on.

@@ -93,7 +93,7 @@ impl CoordinatorService {
         Ok((exported.collect(), output.kept))
     }
 
-    /// The shards of a collection as the newest base has them that has no later rows.
+    /// The shards of a collection, from the newest base that has no later rows.
     async fn start(
         &self,
         listing: &Listing,

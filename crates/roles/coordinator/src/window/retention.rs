@@ -53,7 +53,7 @@ impl CoordinatorService {
         Ok(())
     }
 
-    /// From when on the history of a window is needed; `None` if it keeps nothing.
+    /// The earliest time for which a window needs history; `None` if it keeps nothing.
     fn horizon(&self, window: Duration) -> Option<Timestamp> {
         (!window.is_zero()).then(|| match self.parts.clock.is_proven(window) {
             true => self.start_of_window(window),
