@@ -123,15 +123,14 @@ fn handles(service: &Service, handler: &str) -> String {
         format!(
             "#[async_trait]
             impl Handle<{call}> for {handler} {{
-                async fn handle(&self, request: {}) -> Result<{}, Failure> {{
-                    let {} = request;
+                async fn handle(&self, {}: {}) -> Result<{}, Failure> {{
                     let {} = self.{name}({}).await?;
                     Ok({})
                 }}
             }}\n",
+            request.pattern,
             request.rust_type,
             answer.rust_type,
-            request.pattern,
             answer.only_value(),
             request.passed_values(),
             answer.pattern

@@ -114,7 +114,7 @@ impl CoordinatorService {
     pub(crate) async fn clean_up_after(&self, task: &BackupTask) {
         match task {
             BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) | BackupTask::Undo { .. } => {
-                self.remove_remains().await
+                self.remove_remains().await;
             }
             BackupTask::Branch(_)
             | BackupTask::RestoreAt(_)

@@ -213,7 +213,7 @@ impl CoordinatorService {
                 None => {
                     catalog
                         .drop_snapshot(orphan.collection, &orphan.name, now_ms)
-                        .await?
+                        .await?;
                 }
             }
         }

@@ -67,7 +67,7 @@ impl CoordinatorService {
                         continue;
                     }
                     Err(failure) => {
-                        tracing::debug!(collection = %meta.id, error = %failure, "the moment is replayed")
+                        tracing::debug!(collection = %meta.id, error = %failure, "the moment is replayed");
                     }
                 }
             }

@@ -45,7 +45,7 @@ fn many() -> Backup {
 #[tokio::test]
 async fn more_than_one_transaction_takes_is_restored() {
     let access = fresh().await;
-    access.restore_export(many()).await.unwrap();
+    access.restore(many()).await.unwrap();
     let export = Export::decode(&access.export().await.unwrap().encode()).unwrap();
     assert_eq!((export.counts().users, export.counts().roles), (200, 3));
     assert!(export.restores_on_trial().await.unwrap());
