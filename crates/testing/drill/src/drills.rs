@@ -337,6 +337,22 @@ pub const ALL: &[Drill] = &[
         replicas: 1,
         short: false,
     },
+    Drill {
+        name: "wrong-delete",
+        description: "rows are deleted by mistake; `holdfast history` shows when, and the collection goes back to just before",
+        fault: Fault::Recovery(Recovery::WrongDelete),
+        expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
+        replicas: 1,
+        short: false,
+    },
+    Drill {
+        name: "drop-by-mistake",
+        description: "a collection is dropped by mistake, and `holdfast restore dropped` brings it back",
+        fault: Fault::Recovery(Recovery::DropByMistake),
+        expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
+        replicas: 1,
+        short: false,
+    },
 ];
 
 impl Drill {

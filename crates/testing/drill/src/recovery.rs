@@ -6,12 +6,14 @@
 //! | `etcd`    | an etcd that is empty or old, with nothing else lost   |
 //! | `bucket`  | only the bucket is left, or a copy of it               |
 //! | `backups` | making backups under load, and restoring them          |
+//! | `mistakes` | a wrong delete and a drop, undone without a backup    |
 //! | `books`   | a collection whose definition and rows must come back  |
 
 mod backups;
 mod books;
 mod bucket;
 mod etcd;
+mod mistakes;
 
 use std::{path::Path, time::Duration};
 
@@ -50,6 +52,10 @@ pub enum Recovery {
     RestoreUndo,
     /// A backup is damaged in several ways.
     DamagedBackup,
+    /// Rows are deleted by mistake, and the collection goes back to the moment before.
+    WrongDelete,
+    /// A collection is dropped by mistake, and comes back.
+    DropByMistake,
 }
 
 impl Recovery {
@@ -64,6 +70,8 @@ impl Recovery {
             Self::RestoreElsewhere => backups::restore_elsewhere(testbed).await,
             Self::RestoreUndo => backups::restore_undo(testbed).await,
             Self::DamagedBackup => backups::damaged(testbed).await,
+            Self::WrongDelete => mistakes::wrong_delete(testbed).await,
+            Self::DropByMistake => mistakes::drop_by_mistake(testbed).await,
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 /// Name of the collection.
 pub(super) const NAME: &str = "books";
 /// Its alias.
-const ALIAS: &str = "novels";
+pub(super) const ALIAS: &str = "novels";
 /// A collection that was dropped, and must not come back.
 const DROPPED: &str = "dropped";
 /// Number of rows of each insert.
