@@ -124,6 +124,8 @@ class S3Proxy:
         self.refuses_deletes = False
         #: Answers requests with these methods with 503.
         self.unavailable_for: tuple[str, ...] = ()
+        #: Only those whose path contains this.
+        self.unavailable_path = ""
         #: Interrupts each answer with more bytes of an object than this.
         self.interrupts_after: int | None = None
         #: For each interrupted answer, the first byte that was requested.
@@ -148,7 +150,7 @@ class S3Proxy:
 
             def forward(self):
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-                if self.command in proxy.unavailable_for:
+                if self.command in proxy.unavailable_for and proxy.unavailable_path in self.path:
                     text = b"<Error><Code>ServiceUnavailable</Code><Message>Down.</Message></Error>"
                     return self.answer(503, [], b"" if self.command == "HEAD" else text)
                 if proxy.refuses_bulk_deletes and self.command == "POST" and re.search(r"\?delete", self.path):

@@ -101,8 +101,8 @@ class World:
         return [(self.in_cluster, self.clients), (self.in_standalone, [self.in_standalone.client])]
 
     @contextmanager
-    def bucket_refusing(self, *methods):
-        self.bucket.unavailable_for = methods
+    def bucket_refusing(self, *methods, path=""):
+        self.bucket.unavailable_for, self.bucket.unavailable_path = methods, path
         try:
             yield
         finally:
@@ -119,8 +119,6 @@ def world(tmp_path_factory, _servers):
 
     def settings(cluster, name):
         own = {"HOLDFAST_IMPORT__LOCATION": str(files / name), "HOLDFAST_STORE__S3__RETRIES_MAX": "1"}
-        # With a window, a definition is refused before it reaches etcd if the bucket takes no puts.
-        own["HOLDFAST_RECOVERY__WINDOW"] = "0s"
         return cluster.s3.behind(proxies[0]) | models.env("3s") | own
 
     def prepare(cluster):
@@ -223,7 +221,8 @@ def test_a_definition_that_reaches_etcd_but_not_the_bucket_stops_no_other_call(w
         check_goes_on(calls.of_rows(), clients)
 
     before = world.cluster.s3.names("catalog/")
-    with world.bucket_refusing("PUT"):
+    # The history of the recovery window is written before etcd, and the mirror after it.
+    with world.bucket_refusing("PUT", path="/catalog/"):
         in_parallel(*(lambda each=each: check(*each) for each in world.both()))
     wait_until("it is mirrored without another call", lambda: set(world.cluster.s3.names("catalog/")) - set(before))
     for _, clients in world.both():
