@@ -6,13 +6,14 @@
     python benches/limits --list
 
 Each case has its own server in a container of a fixed size. It prints what was measured, and the limit that we promise.
-The exit code is 1 if a limit was broken.
+The exit code is 1 if a limit was broken. A target is what we aim at: a missed one is marked, and fails nothing.
 """
 
 from __future__ import annotations
 
 import argparse
 import importlib
+import json
 import os
 import shlex
 import signal
@@ -24,7 +25,7 @@ from pathlib import Path
 from setup import CASES, Setup
 
 # Each of these files registers its cases. They run in this order.
-for file in ("latency", "budget", "tenants", "everything"):
+for file in ("latency", "budget", "tenants", "growth", "everything"):
     importlib.import_module(file)
 
 
@@ -35,9 +36,12 @@ def run(name: str, setup: Setup, memory_only: bool) -> int:
     broken, began = 0, time.monotonic()
     try:
         for finding in function(setup):
-            broken += not finding.kept and (finding.is_memory or not memory_only)
-            mark = "  " if finding.kept else "! "
-            limit = f"   (limit: {finding.limit})" if finding.limit else ""
+            if finding.is_target:
+                mark, limit = "  ", f"   (target: {finding.limit}; {'reached' if finding.kept else 'missed'})"
+            else:
+                broken += not finding.kept and (finding.is_memory or not memory_only)
+                mark = "  " if finding.kept else "! "
+                limit = f"   (limit: {finding.limit})" if finding.limit else ""
             print(f"  {mark}{finding.what}: {finding.value}{limit}", flush=True)
     except Exception as failure:  # noqa: BLE001 - the other cases still run
         broken += 1
@@ -64,7 +68,19 @@ def main() -> int:
     parser.add_argument("--scratch", type=Path, help="where the servers keep their data (default: a temporary folder)")
     parser.add_argument("--cgroup", action="store_true", help="run each server in a control group (needs root)")
     parser.add_argument("--wrapper", default="", help="a command that starts the server, like `env LD_PRELOAD=FILE`")
+    growth = parser.add_argument_group("fresh_rows, steady_inserts, ten_times_the_rows, beyond_memory, replaced_rows")
+    growth.add_argument("--rows", type=int, help="how many rows; where there are two sizes, the larger")
+    growth.add_argument("--seconds", type=int, help="the pause of fresh_rows, and the length of steady_inserts")
+    growth.add_argument("--container-mib", type=int, help="for beyond_memory (default: 2,048 per million rows)")
+    growth.add_argument("--data", type=Path, help="a folder with real embeddings, for fresh_rows and steady_inserts")
+    growth.add_argument("--index", default="AUTOINDEX", help="the index type")
+    growth.add_argument("--search-params", type=json.loads, default={}, help="""like '{"ef": 100}'""")
+    growth.add_argument(
+        "--keep", type=Path, help="keep the rows of ten_times_the_rows and beyond_memory for later runs"
+    )
     options = parser.parse_args()
+    if options.rows is not None and options.rows < 1_000:
+        parser.error("--rows: at least 1000")
     if options.list:
         for name, function in CASES.items():
             print(f"{name:28}{function.__doc__}")
@@ -81,7 +97,20 @@ def main() -> int:
         wrapper = tuple(shlex.split(options.wrapper))
         broken = 0
         for name in options.cases or list(CASES):
-            setup = Setup(Path(folder) / name, options.short, wrapper, options.collections, options.cgroup)
+            setup = Setup(
+                Path(folder) / name,
+                options.keep or Path(folder) / "kept",
+                options.short,
+                wrapper,
+                options.collections,
+                options.cgroup,
+                rows=options.rows,
+                seconds=options.seconds,
+                container_mib=options.container_mib,
+                data=options.data,
+                index=options.index,
+                search_params=options.search_params,
+            )
             broken += run(name, setup, options.memory)
     print(f"\n{broken} limits broken" if broken else "\nall limits kept")
     return min(broken, 1)

@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Literal
 
 PROJECT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(PROJECT / "tests" / "e2e")]
@@ -98,10 +99,19 @@ class Container:
 
     def accounted(self) -> int:
         """What the server says that data and requests take, in bytes."""
-        text = self.server.get("/metrics")[1]
-        return int(
-            sum(float(v) for v in re.findall(r"^holdfast_runtime_memory_bytes\{.*\} (\S+)$", text, re.MULTILINE))
+        values = re.findall(r"^holdfast_runtime_memory_bytes\{.*\} (\S+)$", self.metrics(), re.MULTILINE)
+        return int(sum(map(float, values)))
+
+    def metrics(self) -> str:
+        """The server's metrics, in Prometheus's format."""
+        return self.server.get("/metrics", timeout=60)[1]
+
+    def disk_bytes(self, direction: Literal["read", "write"]) -> int:
+        """How many bytes the server has made the kernel read from disks, or write to them."""
+        counters = dict(
+            line.split(": ") for line in Path(f"/proc/{self.server.process.pid}/io").read_text().splitlines()
         )
+        return int(counters[f"{direction}_bytes"])
 
     def cpu_seconds(self) -> float:
         """Processor time that the server has used."""

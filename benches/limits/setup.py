@@ -22,6 +22,8 @@ class Finding:
     #: Whether it is all memory of a server. Other values depend on how busy the machine is, and on what the allocator
     #: keeps.
     is_memory: bool = False
+    #: Whether the limit is an aim and not yet a promise, so that missing it fails no run.
+    is_target: bool = False
 
 
 def at_most(what: str, value: float, limit: float, unit: str) -> Finding:
@@ -29,17 +31,31 @@ def at_most(what: str, value: float, limit: float, unit: str) -> Finding:
     return Finding(what, f"{value:,.1f} {unit}", f"{limit:,.1f} {unit}", value <= limit)
 
 
+def target(what: str, value: float, most: float, unit: str) -> Finding:
+    """A value with the most that we aim at."""
+    return Finding(what, f"{value:,.2f} {unit}", f"{most:g} {unit}", value <= most, is_target=True)
+
+
 @dataclasses.dataclass
 class Setup:
     """Where a case runs, and how large it is."""
 
     folder: Path
+    #: For data that outlives the case.
+    kept: Path
     short: bool
     wrapper: tuple[str, ...] = ()
     #: How many collections the cases with many of them have, if not their own number.
     collections: int | None = None
     #: Whether servers run in control groups.
     cgroup: bool = False
+    #: For the cases of `growth.py`: their sizes if not their own, real embeddings, and how they index and search.
+    rows: int | None = None
+    seconds: int | None = None
+    container_mib: int | None = None
+    data: Path | None = None
+    index: str = "AUTOINDEX"
+    search_params: dict[str, object] = dataclasses.field(default_factory=dict)
     _number: int = 0
 
     def size(self, short: int, full: int) -> int:
@@ -53,6 +69,11 @@ class Setup:
         folder.mkdir(parents=True)
         budget = budget_mib * MIB if budget_mib else None
         return Container(folder, memory_mib * MIB, budget, self.wrapper, self.cgroup, **settings)
+
+    def container_in(self, folder: Path, memory_mib: int, cgroup: bool = False) -> Container:
+        """A server with the data in this folder, which may have some already."""
+        folder.mkdir(parents=True, exist_ok=True)
+        return Container(folder, memory_mib * MIB, None, self.wrapper, cgroup)
 
     def clear(self) -> None:
         """Deletes the data of all servers."""
