@@ -93,11 +93,15 @@ limits *flags:
     cargo build --release --bin holdfast
     .venv/bin/python benches/limits --bin target/release/holdfast {{flags}}
 
-# Compare a release build with milvus-lite: just bench --data FOLDER --rows 20000
+# Compare a release build with Milvus and pgvector: just bench --data FOLDER single throughput
 bench *flags:
     cargo build --release --bin holdfast
-    .venv/bin/pip install --quiet -r benches/requirements.txt
-    .venv/bin/python benches/run.py --bin target/release/holdfast {{flags}}
+    python3 benches/servers --bin target/release/holdfast {{flags}}
+
+# Measure searches of fresh rows, of ten times the rows and beyond memory, as root: just bench-growth --rows 200000
+bench-growth *flags:
+    cargo build --release --bin holdfast
+    .venv/bin/python benches/limits --bin target/release/holdfast fresh_rows steady_inserts ten_times_the_rows beyond_memory replaced_rows {{flags}}
 
 # Format all code
 format:

@@ -1,0 +1,167 @@
+"""Measures Holdfast beside a Milvus server and PostgreSQL with pgvector, in turns and at equal recall.
+
+    python3 benches/servers --bin target/release/holdfast --data FOLDER [CASE...]
+    python3 benches/servers --bin before=PATH --bin after=PATH --peers none single batch
+
+The first run installs the peers below --work and has them index the rows; later runs with the same rows reuse that.
+FOLDER has `base_f16.npy` and `query_f32.npy`: vectors saved with numpy.save, one per row. All servers and clients run
+in a network namespace that has only loopback. Tables, all figures as JSON, and a plot go to --out.
+
+Cases: single, batch, limit-100, filter-10, filter-1, vectors, strong, ping, throughput, inserts.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import fcntl
+import json
+import os
+import platform
+import re
+import signal
+import sys
+import time
+from pathlib import Path
+
+import install
+import network
+
+PEERS = ("milvus", "pgvector")
+#: A server that uses more cores than this without requests still has work to do.
+IDLE_CORES_MAX = 0.2
+
+
+def binary(text: str) -> tuple[str, Path]:
+    """PATH or NAME=PATH of a Holdfast binary."""
+    name, _, path = text.rpartition("=")
+    if not Path(path).is_file():
+        raise argparse.ArgumentTypeError(f"{path} is not a file")
+    if not re.fullmatch(r"[\w-]*", name) or name in PEERS:
+        raise argparse.ArgumentTypeError(f"{name}: a name has letters, digits and dashes, and is not that of a peer")
+    return name or "holdfast", Path(path).resolve()
+
+
+def peers(text: str) -> list[str]:
+    """A list with commas, or `none`."""
+    names = [] if text == "none" else text.split(",")
+    if unknown := set(names) - set(PEERS):
+        raise argparse.ArgumentTypeError(f"{', '.join(sorted(unknown))}: choose from {', '.join(PEERS)}, or none")
+    return names
+
+
+def positive(text: str) -> int:
+    """A whole number above 0."""
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text} is not above 0")
+    return int(text)
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="python3 benches/servers", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("cases", nargs="*", metavar="CASE", help="only these cases")
+    add("--bin", type=binary, action="append", default=[], metavar="[NAME=]PATH", help="Holdfast; may be repeated")
+    add("--fast", action="store_true", help="also measure the first binary with the layout `fast`")
+    add("--peers", type=peers, default=PEERS, help="milvus,pgvector (both), or none")
+    add("--postgres", type=Path, metavar="FOLDER", help="the programs of a PostgreSQL with pgvector (from conda-forge)")
+    add("--data", type=Path, metavar="FOLDER", help="your vectors (100,000 synthetic ones)")
+    add("--rows", type=positive, help="only this many rows")
+    add("--queries", type=positive, default=300, help="queries of a turn (300)")
+    add("--recall", type=float, default=0.95, help="the recall that each server must reach (0.95)")
+    add("--rounds", type=positive, default=5, help="turns of each server in each case (5)")
+    add("--seconds", type=positive, default=2, help="length of a turn in `throughput` and `inserts` (2)")
+    add("--connections", type=positive, default=16, help="connections in `throughput` (16)")
+    add("--insert-rate", type=positive, default=200, help="rows per second in `inserts` (200)")
+    add("--work", type=Path, default=Path(__file__).resolve().parents[2] / "target" / "servers", help="for all files")
+    add("--out", type=Path, help="for the results (`results` below --work)")
+    options = parser.parse_args()
+    names = [name for name, _ in options.bin]
+    if not names:
+        parser.error("--bin is missing: name a Holdfast binary, such as target/release/holdfast")
+    if len(set(names)) < len(names):
+        parser.error("--bin: give each binary a name of its own, as in --bin before=PATH --bin after=PATH")
+    if not 0 < options.recall <= 1:
+        parser.error("--recall must be above 0, and at most 1")
+    options.work = options.work.resolve()
+    return options
+
+
+def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None) -> None:
+    """Runs inside the namespace, with the Python that has the clients."""
+    import engines
+    import measure
+    import report
+    from workload import Workload
+
+    if unknown := set(options.cases) - set(measure.CASES):
+        raise SystemExit(f"no such case: {', '.join(sorted(unknown))}; the cases are {', '.join(measure.CASES)}")
+    options.cases = options.cases or list(measure.CASES)
+    workload = Workload(options.data, options.rows, options.queries, options.rounds * measure.rows_per_turn(options))
+    chosen: list[engines.Engine] = [engines.Holdfast(name, path, options.work) for name, path in options.bin]
+    if options.fast:
+        chosen.append(engines.Holdfast(f"{options.bin[0][0]} fast", options.bin[0][1], options.work, "fast"))
+    if milvus:
+        chosen.append(engines.Milvus(milvus, options.work))
+    if postgres:
+        chosen.append(engines.Postgres(postgres, options.work))
+    load = os.getloadavg()[0]
+    with contextlib.ExitStack() as stack:
+        # The peers first: after a restart Milvus waits half a minute for its old sessions to expire.
+        for engine in sorted(chosen, key=lambda engine: not engine.is_peer):
+            stack.enter_context(engine.serving(workload))
+        for engine in chosen:
+            engine.load(workload)
+        os.sync()
+        deadline = time.monotonic() + 600
+        while max(idle := engines.idle_cores(chosen)) > IDLE_CORES_MAX:
+            if time.monotonic() > deadline:
+                raise SystemExit(f"{chosen[idle.index(max(idle))].name} stays busy without requests")
+        results = {
+            "setup": f"{workload.rows:,} {workload.source} of {workload.dim} dimensions, recall at least "
+            f"{options.recall}, medians of {options.rounds} rounds, {os.cpu_count()} cores",
+            "machine": {"kind": platform.machine(), "cores": os.cpu_count(), "load_before": load},
+            "options": vars(options),
+            "servers": {
+                engine.name: {
+                    "version": engine.version,
+                    "is_peer": engine.is_peer,
+                    "build_cpu_seconds": engine.notes["build_cpu_seconds"],
+                    "idle": cores,
+                }
+                for engine, cores in zip(chosen, idle, strict=True)
+            },
+            "cases": measure.run(chosen, workload, options),
+        }
+        out, text = options.out or options.work / "results", report.tables(results)
+        out.mkdir(parents=True, exist_ok=True)
+        (out / "results.json").write_text(json.dumps(results, indent=1, default=str) + "\n")
+        (out / "tables.md").write_text(text + "\n")
+        report.plot(results, out / "servers.svg", out / "servers.png")
+        print(f"\n{text}\n\nThe load was {load:.1f} before. Tables, JSON and the plot are in {out}", flush=True)
+
+
+def main() -> None:
+    options = parse()
+    options.work.mkdir(parents=True, exist_ok=True)
+    with (options.work / "lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise SystemExit(f"another run uses {options.work}: wait for it, or choose another --work") from None
+        # Inside the namespace these find everything installed.
+        postgres = install.postgres(options.work, options.postgres) if "pgvector" in options.peers else None
+        milvus = install.milvus(options.work) if "milvus" in options.peers else None
+        if not network.is_entered():
+            network.enter(install.clients(options.work))
+        network.start_loopback()
+        # So that the servers end with this program.
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            signal.signal(number, lambda number, _: sys.exit(128 + number))
+        run(options, milvus, postgres)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,235 @@
+"""The same operations in the Milvus protocol and in SQL.
+
+`search` goes through the usual Python client of each server. `encode`, `connect` and `decode` are for the throughput,
+where the client must cost as little as possible.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from typing import Any
+
+import http2
+import numpy as np
+import psycopg
+from pgvector import Vector
+from pgvector.psycopg import register_vector
+from psycopg import pq
+from pymilvus import DataType, MilvusClient
+from pymilvus.client.utils import check_status
+from pymilvus.grpc_gen import common_pb2, milvus_pb2
+from workload import EF_CONSTRUCTION, TAGS, M, Search
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests" / "e2e"))
+
+import bulk
+from server import wait_until
+
+NAME = "bench"
+#: Seconds that building an index may take.
+PATIENCE = 4 * 3_600
+
+
+class Milvus:
+    """A client of Milvus or Holdfast."""
+
+    has_batches = True
+
+    def __init__(self, port: int):
+        self._port = port
+        self._client = MilvusClient(f"http://127.0.0.1:{port}")
+        self._stub = self._client._get_connection()._stub
+        self._ef = 0
+
+    def close(self) -> None:
+        self._client.close()
+
+    def create(self, dim: int) -> None:
+        schema = self._client.create_schema()
+        schema.add_field("id", DataType.INT64, is_primary=True)
+        schema.add_field("v", DataType.FLOAT_VECTOR, dim=dim)
+        schema.add_field("tag", DataType.INT64)
+        self._client.create_collection(NAME, schema=schema)
+
+    def insert(self, first: int, vectors: np.ndarray) -> None:
+        keys = range(first, first + len(vectors))
+        request = bulk.insert_request(NAME, keys, vectors)
+        tags = request.fields_data.add(field_name="tag", type=DataType.INT64)
+        tags.scalars.long_data.data.extend(key % TAGS for key in keys)
+        check_status(self._stub.Insert(request, timeout=600).status)
+
+    def index(self, params: dict[str, str]) -> None:
+        """Flushes and merges the rows, and indexes both fields."""
+        client = self._client
+        client.flush(NAME)
+        indexes = client.prepare_index_params()
+        params_of_graph = {"M": M, "efConstruction": EF_CONSTRUCTION, **params}
+        indexes.add_index("v", index_name="v", index_type="HNSW", metric_type="IP", params=params_of_graph)
+        indexes.add_index("tag", index_name="tag", index_type="STL_SORT")
+        client.create_index(NAME, indexes)
+
+        def is_indexed() -> bool:
+            return not any(client.describe_index(NAME, name)["pending_index_rows"] for name in ("v", "tag"))
+
+        wait_until("the indexes are built", is_indexed, PATIENCE, 0.5)
+        segments = self._stub.GetPersistentSegmentInfo(milvus_pb2.GetPersistentSegmentInfoRequest(collectionName=NAME))
+        check_status(segments.status)
+        if len(segments.infos) == 1:  # Milvus would rewrite it, and build its index again
+            return
+        collection = client.describe_collection(NAME)["collection_id"]
+        merge = self._stub.ManualCompaction(milvus_pb2.ManualCompactionRequest(collectionID=collection))
+        check_status(merge.status)
+        wait_until(
+            "segments are merged", lambda: client.get_compaction_state(merge.compactionID) == "Completed", PATIENCE, 0.5
+        )
+        wait_until("the merged segments are indexed", is_indexed, PATIENCE, 0.5)
+
+    def load(self) -> int:
+        """Makes the rows searchable, and counts them."""
+        self._client.load_collection(NAME, timeout=600)
+        return self._client.query(NAME, "", ["count(*)"], consistency_level="Strong", timeout=600)[0]["count(*)"]
+
+    def use(self, ef: int) -> None:
+        self._ef = ef
+
+    def search(self, search: Search, query: int, vectors: np.ndarray) -> list[list[int]]:
+        found = self._client.search(
+            NAME,
+            list(vectors),
+            filter=search.filter(query),
+            limit=search.limit,
+            output_fields=["v"] if search.with_vectors else [],
+            search_params={"metric_type": "IP", "params": {"ef": self._ef}},
+            anns_field="v",
+            consistency_level="Strong" if search.is_strong else "Bounded",
+        )
+        return [list(hits.ids) for hits in found]
+
+    def ping(self) -> None:
+        self._client.get_server_version()
+
+    def encode(self, vector: np.ndarray) -> bytes:
+        group = common_pb2.PlaceholderGroup()
+        group.placeholders.add(tag="$0", type=common_pb2.FloatVector, values=[vector.astype("<f4").tobytes()])
+        params = {"anns_field": "v", "topk": "10", "metric_type": "IP", "params": json.dumps({"ef": self._ef})}
+        request = milvus_pb2.SearchRequest(
+            collection_name=NAME,
+            placeholder_group=group.SerializeToString(),
+            dsl_type=common_pb2.BoolExprV1,
+            search_params=[{"key": key, "value": value} for key, value in params.items()],
+            nq=1,
+            consistency_level=common_pb2.Bounded,
+            # What pymilvus sends for a bounded read.
+            guarantee_timestamp=2,
+        )
+        return http2.message(request.SerializeToString())
+
+    def connect(self) -> http2.Connection:
+        return http2.Connection(self._port, "/milvus.proto.milvus.MilvusService/Search")
+
+    def decode(self, answer: Any) -> list[int]:
+        results = milvus_pb2.SearchResults.FromString(answer)
+        check_status(results.status)
+        return list(results.results.ids.int_id.data)
+
+
+class Postgres:
+    """A client of PostgreSQL with pgvector. Its statements are prepared, and vectors travel in binary."""
+
+    has_batches = False
+
+    def __init__(self, port: int):
+        self._address = f"host=127.0.0.1 port={port} user=bench dbname=postgres"
+        self._db = psycopg.connect(self._address, autocommit=True, prepare_threshold=0)
+        self._db.prepared_max = 1_000
+        self._db.execute("CREATE EXTENSION IF NOT EXISTS vector")
+        register_vector(self._db)
+        self._ef = 0
+
+    def close(self) -> None:
+        self._db.close()
+
+    def create(self, dim: int) -> None:
+        self._db.execute(f"CREATE TABLE {NAME} (id bigint PRIMARY KEY, v vector({dim}), tag bigint)")
+        self._db.execute(f"ALTER TABLE {NAME} ALTER v SET STORAGE PLAIN")
+
+    def insert(self, first: int, vectors: np.ndarray) -> None:
+        with self._db.cursor().copy(f"COPY {NAME} FROM STDIN (FORMAT BINARY)") as copy:
+            copy.set_types(["int8", "vector", "int8"])
+            for key, vector in enumerate(vectors, first):
+                copy.write_row((key, vector, key % TAGS))
+
+    def index(self, params: dict[str, str]) -> None:
+        """Indexes both columns. The planner chooses between them."""
+        with_params = f"m = {M}, ef_construction = {EF_CONSTRUCTION}"
+        self._db.execute(f"CREATE INDEX ON {NAME} USING hnsw (v vector_ip_ops) WITH ({with_params})")
+        self._db.execute(f"CREATE INDEX ON {NAME} (tag)")
+        self._db.execute(f"VACUUM ANALYZE {NAME}")
+
+    def load(self) -> int:
+        """Counts the rows."""
+        return self._db.execute(f"SELECT count(*) FROM {NAME}").fetchall()[0][0]
+
+    def use(self, ef: int) -> None:
+        self._ef = ef
+        self._db.execute(f"SET hnsw.ef_search = {ef}")
+
+    def search(self, search: Search, query: int, vectors: np.ndarray) -> list[list[int]]:
+        statement = _select(search, query, "%b")
+        return [[row[0] for row in self._db.execute(statement, (vectors[0],), binary=True).fetchall()]]
+
+    def ping(self) -> None:
+        self._db.execute("SELECT 1").fetchall()
+
+    def encode(self, vector: np.ndarray) -> bytes:
+        return Vector(vector).to_binary()
+
+    def connect(self) -> Statement:
+        return Statement(f"{self._address} options=-chnsw.ef_search={self._ef}", _select(Search(), 0, "$1"))
+
+    def decode(self, answer: Any) -> list[int]:
+        return [int.from_bytes(answer.get_value(row, 0)) for row in range(answer.ntuples)]
+
+
+def _select(search: Search, query: int, vector: str) -> str:
+    # The filter's numbers are in the text, so that a prepared plan knows how many rows pass.
+    where = f"WHERE {search.filter(query)}" if search.percent < 100 else ""
+    columns = "id, v" if search.with_vectors else "id"
+    return f"SELECT {columns} FROM {NAME} {where} ORDER BY v <#> {vector} LIMIT {search.limit}"
+
+
+class Statement:
+    """A connection with one prepared statement, straight through libpq."""
+
+    def __init__(self, address: str, text: str):
+        self._db = pq.PGconn.connect(address.encode())
+        self._result: Any = None
+        if self._db.prepare(b"", text.encode()).status != pq.ExecStatus.COMMAND_OK:
+            raise ConnectionError(self._db.get_error_message())
+
+    def fileno(self) -> int:
+        return self._db.socket
+
+    def close(self) -> None:
+        self._db.finish()
+
+    def send(self, request: bytes) -> None:
+        self._db.send_query_prepared(b"", [request], [pq.Format.BINARY], pq.Format.BINARY)
+
+    def receive(self) -> Any:
+        """Reads what has arrived. Returns the answer if that completes it."""
+        self._db.consume_input()
+        while not self._db.is_busy():
+            result = self._db.get_result()
+            if result is None:
+                answer, self._result = self._result, None
+                return answer
+            if result.status != pq.ExecStatus.TUPLES_OK:
+                raise ConnectionError(result.get_error_message())
+            self._result = result
+        return None
+
+
+Client = Milvus | Postgres

@@ -1,0 +1,110 @@
+"""The tables and the plot, from what `results.json` holds."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from pathlib import Path
+from typing import Any
+
+from measure import CASES
+
+#: How many times Holdfast's processor time a peer should need, by case.
+TARGETS = {("single", "milvus"): 12.0, ("single", "pgvector"): 4.5, ("batch", "milvus"): 5.0}
+#: Cases that have the `ef` of `single`, and no recall of their own.
+LIKE_SINGLE = ("batch", "vectors", "strong", "ping")
+#: The lines for the cases that have more than a time per query.
+DETAILS = (
+    ("throughput", "queries_per_second", "queries/s"),
+    ("throughput", "server_cores", "cores used by the server"),
+    ("throughput", "client_cores", "cores used by the client"),
+    ("single", "p99_ms", "p99, ms"),
+    ("inserts", "p99_ms", "p99, ms"),
+    ("inserts", "rows_per_second", "rows/s"),
+)
+
+
+def tables(run: dict[str, Any]) -> str:
+    """Markdown. A ratio is the median over the rounds of a server's figure over that of the first server."""
+    servers, cases = run["servers"], run["cases"]
+    first = next(iter(servers))
+    out = [run["setup"], "", *(f"- {name}: {server['version']}" for name, server in servers.items())]
+
+    def head(title: str) -> None:
+        out.extend(["", f"| {title} | {' | '.join(servers)} |", "|---|" + "---:|" * len(servers)])
+
+    def line(title: str, cells: dict[str, str]) -> None:
+        out.append(f"| {title} | {' | '.join(cells.get(name, '') for name in servers)} |")
+
+    for what, title in (("cpu_ms", "the server's processor time"), ("elapsed_ms", "median elapsed time")):
+        head(f"{title} per query, ms")
+        for case, results in cases.items():
+            if what in results[first]:
+                cells = {name: _number(result[what]) for name, result in results.items()}
+                for name in list(cells)[1:]:
+                    cells[name] += f" ({_ratio(results, name, what):.1f} x)"
+                line(CASES[case].title, cells)
+    head("")
+    for case, what, title in DETAILS:
+        if case in cases:
+            line(f"{CASES[case].title}: {title}", {name: _number(r[what]) for name, r in cases[case].items()})
+    for what, title in (("build_cpu_seconds", "inserting, indexing, compacting: CPU s"), ("idle", "idle: cores")):
+        line(title, {name: _number(server[what]) for name, server in servers.items()})
+    head("recall (`ef`)")
+    for case, results in cases.items():
+        if case not in LIKE_SINGLE:
+            line(CASES[case].title, {name: f"{r['recall']:.3f} ({r['ef']})" for name, r in results.items()})
+    if targets := [(case, peer, least) for (case, peer), least in TARGETS.items() if peer in cases.get(case, ())]:
+        out += ["", f"| processor time over that of {first} | measured | target | |", "|---|---:|---:|---|"]
+        for case, peer, least in targets:
+            ratio = _ratio(cases[case], peer, "cpu_ms")
+            verdict = "reached" if ratio >= least else "missed"
+            out.append(f"| {CASES[case].title}: {peer} | {ratio:.1f} x | {least:g} x | {verdict} |")
+    return "\n".join(out)
+
+
+def _ratio(results: dict[str, Any], name: str, what: str) -> float:
+    pairs = zip(results[name]["rounds"], next(iter(results.values()))["rounds"], strict=True)
+    return statistics.median(other[what] / first[what] for other, first in pairs)
+
+
+def _number(value: float) -> str:
+    """At least three significant digits, and at most three decimals."""
+    return f"{value:,.{min(max(2 - math.floor(math.log10(max(value, 1e-9))), 0), 3)}f}"
+
+
+def plot(run: dict[str, Any], *paths: Path) -> None:
+    """A dot for each server and case, with a line from its best round to its worst."""
+    import matplotlib
+
+    matplotlib.use("agg")
+    matplotlib.rcParams |= {"svg.fonttype": "none", "svg.hashsalt": "servers"}
+    from matplotlib import pyplot, ticker
+
+    cases, servers = run["cases"], run["servers"]
+    size = (11, 1.8 + 0.42 * len(cases))
+    figure, panels = pyplot.subplots(1, 2, figsize=size, sharey=True, layout="constrained")
+    titles = {"cpu_ms": "the server's processor time per query, ms", "elapsed_ms": "elapsed time per query, ms"}
+    for panel, (what, title) in zip(panels, titles.items(), strict=True):
+        for place, (name, server) in enumerate(servers.items()):
+            label = server["version"] if server["is_peer"] else name
+            style = {"color": f"C{place}", "marker": "osD^v"[place % 5]}
+            for row, results in enumerate(cases.values()):
+                if what in results.get(name, ()):
+                    rounds = [figures[what] for figures in results[name]["rounds"]]
+                    height = row + 0.15 * (place - (len(servers) - 1) / 2)
+                    panel.hlines(height, min(rounds), max(rounds), color=style["color"])
+                    panel.plot(results[name][what], height, linestyle="", label=label, **style)
+                    label = None
+        panel.set(xscale="log", xlabel=f"{title} (less is better)")
+        panel.xaxis.set_major_formatter(ticker.StrMethodFormatter("{x:g}"))
+        panel.xaxis.set_minor_formatter(ticker.NullFormatter())
+        panel.grid(axis="x", which="both", alpha=0.25)
+        for row in range(0, len(cases), 2):
+            panel.axhspan(row - 0.5, row + 0.5, color="0.95", zorder=0)
+    panels[0].set_yticks(range(len(cases)), [CASES[case].title for case in cases])
+    panels[0].set_ylim(len(cases) - 0.5, -0.5)
+    figure.suptitle(run["setup"], fontsize="medium")
+    figure.legend(*panels[0].get_legend_handles_labels(), loc="outside lower center", ncols=len(servers), frameon=False)
+    for path in paths:
+        figure.savefig(path, metadata={"Date": None} if path.suffix == ".svg" else None)
