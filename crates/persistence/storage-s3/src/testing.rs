@@ -12,6 +12,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use axum::{
@@ -51,12 +52,39 @@ pub enum ServerMode {
     Silent,
 }
 
+/// How long the server waits before it handles a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Delays {
+    /// For gets, heads and listings.
+    pub read: Duration,
+    /// For puts and deletes.
+    pub write: Duration,
+}
+
+impl Delays {
+    /// Typical for S3 within a region.
+    pub const S3: Self = Self {
+        read: Duration::from_millis(63),
+        write: Duration::from_millis(100),
+    };
+
+    /// Those of a bucket that is further away by this round trip.
+    #[must_use]
+    pub fn plus(self, more: Duration) -> Self {
+        Self {
+            read: self.read + more,
+            write: self.write + more,
+        }
+    }
+}
+
 #[derive(Clone)]
 struct Shared {
     s3: S3Service,
     /// The same server without a check of signatures, because signatures cover the conditions.
     open: S3Service,
     mode: Arc<std::sync::Mutex<ServerMode>>,
+    delays: Arc<std::sync::Mutex<Delays>>,
     requests: Arc<AtomicUsize>,
     /// The server checks a condition before it writes. Nothing may be written in between.
     writing: Arc<tokio::sync::Mutex<()>>,
@@ -98,6 +126,7 @@ impl S3Server {
             s3: builder.build(),
             open: files().build(),
             mode: Arc::new(std::sync::Mutex::new(ServerMode::Normal)),
+            delays: Arc::default(),
             requests: Arc::default(),
             writing: Arc::default(),
         };
@@ -131,6 +160,11 @@ impl S3Server {
         *self.shared.mode.lock().expect("the server of the test") = mode;
     }
 
+    /// Sets how long requests are delayed from now on.
+    pub fn set_delays(&self, delays: Delays) {
+        *self.shared.delays.lock().expect("the server of the test") = delays;
+    }
+
     /// Number of requests so far.
     #[must_use]
     pub fn requests(&self) -> usize {
@@ -162,6 +196,14 @@ fn refuse(status: StatusCode, code: &str) -> Response {
 
 async fn answer(State(mut shared): State<Shared>, mut request: Request) -> Response {
     shared.requests.fetch_add(1, Ordering::SeqCst);
+    let delays = *shared.delays.lock().expect("the server of the test");
+    let delay = match request.method().is_safe() {
+        true => delays.read,
+        false => delays.write,
+    };
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
     let mode = {
         let mut mode = shared.mode.lock().expect("the server of the test");
         let now = *mode;

@@ -3,7 +3,7 @@
 
 use std::{net::SocketAddr, path::Path};
 
-use holdfast_storage_s3::testing::{S3Server, ServerMode};
+use holdfast_storage_s3::testing::{Delays, S3Server, ServerMode};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -18,11 +18,12 @@ pub const WELL: Signal = Signal::USR2;
 ///
 /// # Errors
 /// A signal handler cannot be installed.
-pub async fn serve(dir: &Path, address: SocketAddr) -> anyhow::Result<()> {
+pub async fn serve(dir: &Path, address: SocketAddr, delays: Delays) -> anyhow::Result<()> {
     let mut active_nodes = signal(SignalKind::user_defined1())?;
     let mut well = signal(SignalKind::user_defined2())?;
     let mut end = signal(SignalKind::terminate())?;
     let server = S3Server::start_at(dir, address).await;
+    server.set_delays(delays);
     loop {
         tokio::select! {
             _ = active_nodes.recv() => server.set(ServerMode::BusyFor(usize::MAX)),

@@ -1,6 +1,6 @@
 //! The command line of the drills.
 
-use std::{io::Write, net::SocketAddr, path::PathBuf, process::ExitCode};
+use std::{io::Write, net::SocketAddr, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context, bail};
 use clap::{Args, Parser, Subcommand};
@@ -17,6 +17,7 @@ use holdfast_drill::{
     report::{self, Outcome},
     testbed::{self, Plan},
 };
+use holdfast_storage_s3::testing::Delays;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::oneshot,
@@ -66,6 +67,12 @@ enum Command {
         dir: PathBuf,
         /// Address that it listens on.
         address: SocketAddr,
+        /// Delay of gets, heads and listings.
+        #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
+        read_delay: Duration,
+        /// Delay of puts and deletes.
+        #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
+        write_delay: Duration,
     },
     /// Run one of the three minimal processes that the benchmark compares with.
     #[command(hide = true, name = floor::WORD)]
@@ -159,7 +166,12 @@ async fn main() -> anyhow::Result<ExitCode> {
             publish(json, &figures)?;
             write!(std::io::stderr(), "{table}")?;
         }
-        Command::Bucket { dir, address } => bucket::serve(&dir, address).await?,
+        Command::Bucket {
+            dir,
+            address,
+            read_delay: read,
+            write_delay: write,
+        } => bucket::serve(&dir, address, Delays { read, write }).await?,
         Command::FloorNode { path } => floor::serve(&path)?,
     }
     Ok(ExitCode::SUCCESS)

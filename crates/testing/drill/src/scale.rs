@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use holdfast_storage_s3::testing::Delays;
 use tokio::time::Instant;
 
 use crate::{
@@ -37,6 +38,7 @@ fn spec(name: &str, role: &'static str) -> ProcessSpec {
         zone: 3,
         small_disk: None,
         has_fake_clock: false,
+        delays: Delays::default(),
     }
 }
 

@@ -7,6 +7,7 @@ use holdfast_members::{CoordinatorWatch, Owners};
 use holdfast_meta::MetaStore;
 use holdfast_meta_etcd::EtcdStore;
 use holdfast_quorum_wal::TcpConnect;
+use holdfast_storage_s3::testing::Delays;
 use rand::{SeedableRng, rngs::StdRng};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -119,6 +120,11 @@ fn setup(drill: &Drill, plan: &Plan) -> Setup {
     if let Fault::Clock(_) = drill.fault {
         for spec in &mut setup.processes {
             spec.has_fake_clock = matches!(spec.kind, topology::ProcessKind::Holdfast(_));
+        }
+    }
+    if let Fault::Recovery(Recovery::RegionLost) = drill.fault {
+        for spec in &mut setup.processes {
+            spec.delays = Delays::S3;
         }
     }
     setup.dir.clone_from(&plan.dir);

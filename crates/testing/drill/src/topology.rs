@@ -1,5 +1,7 @@
 //! The processes of a cluster, and the zone of each.
 
+use holdfast_storage_s3::testing::Delays;
+
 /// The kind of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessKind {
@@ -24,6 +26,8 @@ pub struct ProcessSpec {
     pub small_disk: Option<u64>,
     /// Whether a drill can set its clock.
     pub has_fake_clock: bool,
+    /// How long it delays requests, if it is a bucket.
+    pub delays: Delays,
 }
 
 impl ProcessSpec {
@@ -49,6 +53,7 @@ fn in_zones(
         zone: *zone,
         small_disk: None,
         has_fake_clock: false,
+        delays: Delays::default(),
     })
 }
 
@@ -96,6 +101,7 @@ pub fn only_log_nodes(count: usize, small_disk: Option<u64>) -> Vec<ProcessSpec>
         zone,
         small_disk: small_disk.filter(|_| index + 1 == count),
         has_fake_clock: false,
+        delays: Delays::default(),
     });
     in_zones("etcd", ProcessKind::Etcd, &[1])
         .chain(log_nodes)
