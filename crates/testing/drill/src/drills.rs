@@ -369,6 +369,21 @@ impl Drill {
 }
 
 impl Expect {
+    /// The same condition for servers that are `factor` times slower.
+    #[must_use]
+    pub fn slowed(self, factor: u32) -> Self {
+        match self {
+            Self::WriteGap(half, most) => Self::WriteGap(half * factor, most * factor),
+            Self::DefinedAfterFault(most) => Self::DefinedAfterFault(most * factor),
+            Self::DefinedAfterRepair(most) => Self::DefinedAfterRepair(most * factor),
+            Self::Back(most) => Self::Back(most * factor),
+            Self::Redundant(most) => Self::Redundant(most * factor),
+            Self::NoFailedWrite | Self::NoUnknownWrite | Self::NoFailedRead | Self::Reads(_) => {
+                self
+            }
+        }
+    }
+
     /// Describes how the condition was violated, if it was.
     #[must_use]
     pub fn check(&self, all: &[Figures]) -> Option<String> {
@@ -454,6 +469,15 @@ mod tests {
             let found = expect.check(&[good.clone(), bad.clone(), good.clone()]);
             assert!(found.is_some(), "{expect:?}");
         }
+    }
+
+    #[test]
+    fn slow_servers_get_more_time_but_may_not_fail_requests() {
+        let gap = Expect::WriteGap(ms(10), ms(10)).slowed(4);
+        assert_eq!(gap.check(&[figures(ms(40), 0)]), None);
+        assert!(gap.check(&[figures(ms(41), 0)]).is_some());
+        let answers = Expect::NoUnknownWrite.slowed(4);
+        assert!(answers.check(&[figures(ms(1), 1)]).is_some());
     }
 
     #[test]

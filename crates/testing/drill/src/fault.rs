@@ -190,8 +190,9 @@ async fn rolling_restart(testbed: &mut Testbed) -> anyhow::Result<()> {
     // The bucket has only one process, and it is not part of Holdfast.
     let is_redundant = |spec: &ProcessSpec| spec.kind != ProcessKind::Bucket;
     for at in testbed.cluster.indexes_of(is_redundant) {
-        let stopped = testbed.cluster.members[at].process.stop(STOP_MAX).await;
-        stopped?;
+        let process = &mut testbed.cluster.members[at].process;
+        tracing::info!(name = process.name, "restarting");
+        process.stop(STOP_MAX).await?;
         testbed.cluster.launch(at)?;
         testbed.until_ready().await?;
         testbed.until_accepted_since(Instant::now()).await?;

@@ -51,6 +51,8 @@ pub struct LoadProfile {
     pub replicas: u8,
     /// Time between writes of one writer. There is one writer for each shard and proxy.
     pub write_every: Duration,
+    /// How long a writer waits for an answer.
+    pub write_timeout: Duration,
     /// Time between reads of one reader. There are two readers for each proxy.
     pub read_every: Duration,
     /// Time between creations of a collection that is dropped again.
@@ -66,6 +68,7 @@ impl Default for LoadProfile {
             shards: 4,
             replicas: 1,
             write_every: Duration::from_millis(50),
+            write_timeout: Duration::from_secs(2),
             read_every: Duration::from_millis(50),
             define_every: Duration::from_secs(1),
             flush_every: Some(Duration::from_secs(2)),
@@ -84,6 +87,17 @@ impl LoadProfile {
             define_every: Duration::from_secs(10),
             flush_every: Some(Duration::from_secs(3)),
             ..Self::default()
+        }
+    }
+
+    /// The same load for servers that are `factor` times slower: fewer requests, and more patience.
+    #[must_use]
+    pub fn slowed(self, factor: u32) -> Self {
+        Self {
+            write_every: self.write_every * factor,
+            write_timeout: self.write_timeout * factor,
+            read_every: self.read_every * factor,
+            ..self
         }
     }
 }

@@ -111,6 +111,10 @@ struct Run {
     /// Minimum number of times that each fault is injected, on the same cluster.
     #[arg(long, default_value_t = 1)]
     repeat: usize,
+    /// Divide the rate of reads and writes by this, and multiply time limits by it: for debug builds
+    /// on few cores.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
+    slowdown: u32,
     /// File for the report as JSON; without it the report is printed.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -197,6 +201,7 @@ async fn run(given: Run) -> anyhow::Result<ExitCode> {
         secure: given.options.secure,
         settings: given.options.settings,
         profile: LoadProfile::default(),
+        slowdown: given.slowdown,
     };
     let mut outcomes = Vec::new();
     for drill in drills::ALL {

@@ -213,6 +213,9 @@ pub fn table(outcomes: &[Outcome]) -> String {
         for reason in reasons.chain(outcome.violations.texts.iter().take(5)) {
             writeln!(table, "    {reason}").expect("writing to a String cannot fail");
         }
+        for (error, count) in outcome.errors.iter().filter(|_| !outcome.holds()).take(10) {
+            writeln!(table, "    {count} x {error}").expect("writing to a String cannot fail");
+        }
     }
     table
 }

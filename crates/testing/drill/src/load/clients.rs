@@ -23,8 +23,6 @@ use crate::{
     public_api::PublicApi,
 };
 
-/// Timeout for a write.
-const WRITE_MAX: Duration = Duration::from_secs(2);
 /// With this many rows, a writer changes and deletes more often than it inserts.
 const KEPT: usize = 40;
 
@@ -42,7 +40,7 @@ pub(super) fn start(
         for shard in 0..profile.shards {
             let writer = Writer {
                 recorder: Arc::clone(recorder),
-                client: client(WRITE_MAX),
+                client: client(profile.write_timeout),
                 rng: StdRng::from_rng(&mut rng),
                 shard,
                 shards: profile.shards,
@@ -54,7 +52,7 @@ pub(super) fn start(
         }
         let maker = AutoIdWriter {
             recorder: Arc::clone(recorder),
-            client: client(WRITE_MAX),
+            client: client(profile.write_timeout),
             rng: StdRng::from_rng(&mut rng),
             rows: Vec::new(),
         };
