@@ -51,7 +51,7 @@ pub use codec::{decode_manifest, encode_manifest};
 pub use error::StorageError;
 pub use manifest::{DeleteLogEntry, FileEntry, IndexEntry, Manifest, Previous, SegmentEntry};
 pub use manifests::{CommitError, ManifestEvent, Manifests, NextManifest};
-pub use map::{copied_file_bytes, is_damaged};
+pub use map::{Prefetcher, copied_file_bytes, is_damaged};
 pub use mirror::{Mirror, MirroredStore};
 pub use paths::ObjectPath;
 pub use store::{Digest, ObjectInfo, Store};

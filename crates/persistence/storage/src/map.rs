@@ -15,6 +15,7 @@
 //!   can't be read and causes an error.
 
 mod copied;
+mod prefetch;
 
 use std::{
     ffi::{c_int, c_void},
@@ -36,7 +37,7 @@ use memmap2::Mmap;
 use parking_lot::Mutex;
 
 use self::copied::Copied;
-pub use self::copied::copied_file_bytes;
+pub use self::{copied::copied_file_bytes, prefetch::Prefetcher};
 
 /// Bytes read at a time before a file is mapped.
 const CHUNK: usize = 1 << 20;
