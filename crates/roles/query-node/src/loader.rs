@@ -8,6 +8,7 @@ use holdfast_runtime::CpuPool;
 use holdfast_segment::{DamagedSegment, SealedSegment};
 use holdfast_storage::{Manifest, SegmentEntry, Store};
 use holdfast_types::{Failure, IndexId};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::view::OpenSegment;
 
@@ -19,9 +20,25 @@ const AT_ONCE: usize = 16;
 pub(crate) struct Loader {
     pub(crate) store: Arc<Store>,
     pub(crate) pool: Arc<CpuPool>,
+    /// One permit for each MiB of files that may be opened at the same time, over all shards.
+    room: Arc<Semaphore>,
+    room_mib: u32,
 }
 
 impl Loader {
+    /// Opening reads a file, checks its blocks, and hashes it. Only the first pass needs the disk if
+    /// the files that are being opened fit into the page cache. That is about as large as the memory
+    /// budget, and they get half of it.
+    pub(crate) fn new(store: Arc<Store>, pool: Arc<CpuPool>, memory_budget: u64) -> Self {
+        let room_mib = u32::try_from((memory_budget / 2) >> 20).unwrap_or(u32::MAX);
+        Self {
+            store,
+            pool,
+            room: Arc::new(Semaphore::new(room_mib as usize)),
+            room_mib,
+        }
+    }
+
     /// Opens segments of a manifest, and applies the deletes that it covers.
     pub(crate) async fn open(
         &self,
@@ -56,6 +73,7 @@ impl Loader {
         wanted
             .indexes
             .retain(|i| !has.iter().any(|h| (h.index, h.build) == (i.index, i.build)));
+        let _room = self.room_for(index_bytes(&wanted)).await;
         let (fresh, mapped) = holdfast_scan::index_files(&self.store, &wanted, meta)
             .await?
             .into_parts();
@@ -91,6 +109,7 @@ impl Loader {
         entry: SegmentEntry,
         meta: Arc<CollectionMeta>,
     ) -> Result<OpenSegment, Failure> {
+        let _room = self.room_for(entry.bytes + index_bytes(&entry)).await;
         let indexes = holdfast_scan::index_files(&self.store, &entry, &meta).await?;
         let segment =
             holdfast_scan::open_segment(&self.store, &self.pool, &entry, &meta, indexes).await?;
@@ -100,4 +119,19 @@ impl Loader {
             segment,
         })
     }
+
+    /// Waits until files of this size may be opened. Less than a MiB never waits, and more than
+    /// there is room for is opened alone.
+    async fn room_for(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
+        let mib = u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
+        match mib.min(self.room_mib) {
+            0 => None,
+            // The semaphore is never closed.
+            mib => self.room.acquire_many(mib).await.ok(),
+        }
+    }
+}
+
+fn index_bytes(entry: &SegmentEntry) -> u64 {
+    entry.indexes.iter().map(|index| index.object.size).sum()
 }

@@ -52,10 +52,11 @@ impl Node {
         membership: Option<Membership>,
         shutdown: Shutdown,
     ) -> Self {
-        let loader = Loader {
-            store: Arc::clone(&components.store),
-            pool: Arc::clone(&components.pool),
-        };
+        let loader = Loader::new(
+            Arc::clone(&components.store),
+            Arc::clone(&components.pool),
+            components.budget.total(),
+        );
         Self {
             components,
             options,
