@@ -192,6 +192,32 @@ def test_a_partition_key_spreads_rows_and_answers_per_tenant(client, tenants):
     assert count(client, name) == 400
 
 
+def test_a_filter_on_the_partition_key_reads_only_the_partitions_of_its_values(client, tenants):
+    name, rows = tenants
+    for state in ("growing", "sealed"):
+        if state == "sealed":
+            client.flush(name)
+            client.refresh_load(name)
+
+        def segments(expression):
+            hits = client.search(name, [[1, 0]], filter=expression, search_params={"params": {"explain": True}})
+            return len(hits[0][0]["entity"]["$explain"])
+
+        assert segments("") > 4
+        assert segments('tenant == "t3" and id > 5') == 1
+        assert segments('tenant in ["t1", "t2"] or tenant == "t3"') <= 3
+        for expression, passes in [
+            *((f'tenant == "t{t}"', lambda i, t=t: i % 20 == t) for t in range(0, 20, 3)),
+            ('tenant == "t1" or id < 5', lambda i: i % 20 == 1 or i < 5),
+            ('tenant not in ["t1"] and id < 30', lambda i: i % 20 != 1 and i < 30),
+            ("tenant in []", lambda _: False),
+        ]:
+            expected = [row["id"] for row in rows if passes(row["id"])]
+            assert [r["id"] for r in client.query(name, filter=expression, output_fields=["id"])] == expected, state
+            assert client.query(name, filter=expression, output_fields=["count(*)"])[0]["count(*)"] == len(expected)
+            assert [h["id"] for h in client.search(name, [[-1, 0]], limit=50, filter=expression)[0]] == expected
+
+
 def test_a_collection_with_a_partition_key_accepts_no_partition_names(client, tenants):
     name, rows = tenants
     with refused(PARAMETER, "partition key"):

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
+use holdfast_expr::Predicate;
 use holdfast_meta::{CollectionMeta, collection_not_loaded};
 use holdfast_node_api::{
     placement::SegmentFilter,
@@ -19,7 +20,7 @@ use holdfast_segment::{
 use holdfast_types::{Code, Failure, FieldId, ManifestVersion, PartitionId, Timestamp};
 use tracing::Instrument;
 
-use crate::{Proxy, read::protect::protect, timestamps};
+use crate::{Proxy, read::protect::protect, timestamps, write::row_router};
 
 /// A state of a collection that can be read any number of times.
 #[derive(Clone, Debug)]
@@ -243,7 +244,7 @@ impl View {
         ignore_growing: bool,
     ) -> Result<HitLists, Failure> {
         let request = NodeSearch {
-            view: self.read.clone(),
+            view: self.narrowed(spec.filter.as_deref())?,
             segment_filter: SegmentFilter::default(),
             spec: Arc::clone(&spec),
         };
@@ -287,7 +288,7 @@ impl View {
     ) -> Result<Rows, Failure> {
         let spec = Arc::new(spec);
         let request = NodeQuery {
-            view: self.read.clone(),
+            view: self.narrowed(spec.filter.as_deref())?,
             segment_filter: SegmentFilter::default(),
             spec: Arc::clone(&spec),
             bytes_max,
@@ -324,7 +325,7 @@ impl View {
         ignore_growing: bool,
     ) -> Result<u64, Failure> {
         let request = NodeQuery {
-            view: self.read.clone(),
+            view: self.narrowed(spec.filter.as_deref())?,
             segment_filter: SegmentFilter::default(),
             spec: Arc::new(spec),
             bytes_max: None,
@@ -347,6 +348,21 @@ impl View {
                 .instrument(child_span("query-node: count"))
         )?;
         Ok(fresh + flushed)
+    }
+
+    /// What a read with this filter covers: if it names values of the partition key, only their
+    /// partitions.
+    fn narrowed(&self, filter: Option<&Predicate>) -> Result<ReadView, Failure> {
+        let mut read = self.read.clone();
+        if let Some(filter) = filter
+            && let Some(mut passing) = row_router::partitions_passing(&self.meta, filter)?
+        {
+            if let Some(covered) = &read.partitions {
+                passing.retain(|partition| covered.contains(partition));
+            }
+            read.partitions = Some(passing.into());
+        }
+        Ok(read)
     }
 
     /// The statistics of terms in all loaded partitions, whichever of them the view covers.

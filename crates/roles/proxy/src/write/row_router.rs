@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, HashSet};
 
 use arrow_array::{Array, RecordBatch, UInt32Array, cast::AsArray, types::Int64Type};
 use arrow_select::take::take_record_batch;
+use holdfast_expr::Predicate;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::write::{EncodedRows, WritePart};
-use holdfast_types::{ChannelId, Failure, FieldId, PartitionId, Pk, PkList, columns};
+use holdfast_types::{ChannelId, Failure, FieldId, PartitionId, Pk, PkList, Value, columns};
 
 use crate::{
     resolve::{self, DEFAULT_PARTITION},
@@ -196,6 +197,36 @@ fn key_partition(
             values.data_type()
         )));
     };
+    partition_of(&value, partitions)
+}
+
+/// The partitions that hold all rows which can pass the filter. `None` unless the filter names the
+/// values of a partition key.
+pub(crate) fn partitions_passing(
+    meta: &CollectionMeta,
+    filter: &Predicate,
+) -> Result<Option<Vec<PartitionId>>, Failure> {
+    let key = meta.schema.partition_key();
+    let Some(values) = key.and_then(|key| filter.equal_values(key.id)) else {
+        return Ok(None);
+    };
+    let partitions = key_partitions(meta)?;
+    let mut passing = Vec::with_capacity(values.len());
+    for value in values {
+        let value = match value {
+            Value::Int(i) => Pk::Int(i),
+            Value::Str(s) => Pk::Str(s.into()),
+            Value::Null | Value::Bool(_) | Value::Float(_) | Value::List(_) => return Ok(None),
+        };
+        passing.push(partition_of(&value, &partitions)?);
+    }
+    passing.sort_unstable();
+    passing.dedup();
+    Ok(Some(passing))
+}
+
+/// The partition for a value of the partition key.
+fn partition_of(value: &Pk, partitions: &[PartitionId]) -> Result<PartitionId, Failure> {
     let slot = value.stable_hash() % partitions.len().max(1) as u64;
     usize::try_from(slot)
         .ok()
