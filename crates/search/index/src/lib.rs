@@ -6,6 +6,7 @@
 //! | `rows`      | reads rows of any dense type as f32          |
 //! | [`allow`]   | bit sets, and which rows a search may return |
 //! | [`search`]  | hits, the range of distances, cancellation   |
+//! | [`estimates`] | candidates, before their vectors are read  |
 //! | `kernel`    | distance functions, chosen once per search   |
 //! | [`flat`]    | exact search                                 |
 //! | [`hnsw`]    | the graph index over dense vectors           |
@@ -18,6 +19,7 @@
 mod aligned;
 pub mod allow;
 pub mod error;
+pub mod estimates;
 mod file;
 pub mod flat;
 #[cfg(test)]
@@ -32,6 +34,7 @@ pub mod vectors;
 
 pub use allow::{AllowedRows, BitSet};
 pub use error::{BuildError, DamagedIndex};
+pub use estimates::{Estimate, Estimates, exact_distances};
 pub use flat::{FlatCodes, flat_search};
 pub use hnsw::{
     BuildProgress, GraphBuilder, HnswBuild, HnswIndex, HnswLayout, HnswParams, MergedIndex,

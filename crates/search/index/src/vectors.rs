@@ -94,9 +94,13 @@ impl VectorData<'_> {
         }
     }
 
-    /// The memory of a dense row.
+    /// The memory of a dense row. Empty for a sparse one.
+    ///
+    /// # Panics
+    /// If there is no such row.
     #[inline(always)]
-    pub(crate) fn row_bytes(&self, row: usize) -> &[u8] {
+    #[must_use]
+    pub fn row_bytes(&self, row: usize) -> &[u8] {
         fn bytes<T>(data: &[T], len: usize, row: usize) -> &[u8] {
             let row = &data[row * len..(row + 1) * len];
             // SAFETY: every caller passes numbers, which have no padding.

@@ -1,21 +1,15 @@
 //! Runs reads over many segments, and merges their results.
 
-use std::{collections::HashMap, hash::BuildHasher, sync::Arc, time::Instant};
+use std::{collections::HashMap, hash::BuildHasher, sync::Arc};
 
 use arrow_array::RecordBatch;
 use futures::future::try_join_all;
-use holdfast_index::{Cancel, QueryVector, TermStatistics};
+use holdfast_index::{Cancel, TermStatistics};
 use holdfast_runtime::CpuPool;
-use holdfast_segment::{Hit, QuerySpec, RowRef, SearchSpec, TermSpec, gather};
+use holdfast_segment::{QuerySpec, RowRef, TermSpec, gather};
 use holdfast_types::{Code, CollectionSchema, Failure, FieldId, SegmentId};
 
-use crate::{CancelOnDrop, Readable, best_hits::BestHits};
-
-/// A search of at least this many query vectors is divided among the pool's threads.
-const SPREAD_QUERIES: usize = 8;
-/// A search that compares at most this many vector elements is short: about a fifth of a
-/// millisecond.
-const SHORT_COST_MAX: u64 = 1 << 20;
+use crate::{CancelOnDrop, Readable};
 
 pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     pool: &CpuPool,
@@ -30,89 +24,6 @@ pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     });
     let results = try_join_all(runs).await?;
     results.into_iter().collect()
-}
-
-/// Searches segments. Returns one list of hits per query vector, best first.
-///
-/// # Errors
-/// The first failure of a segment.
-///
-/// # Cancel safety
-/// Dropping the future stops the search soon.
-pub async fn search<S: Readable>(
-    pool: &CpuPool,
-    segments: Vec<Arc<S>>,
-    spec: &Arc<SearchSpec>,
-) -> Result<Vec<Vec<Hit>>, Failure> {
-    if segments.is_empty() {
-        return Ok(vec![Vec::new(); spec.queries.len()]);
-    }
-    let left = segments.iter().try_fold(SHORT_COST_MAX, |left, segment| {
-        left.checked_sub(segment.search_cost(spec)?)
-    });
-    if left.is_some() {
-        let spec = Arc::clone(spec);
-        let job = move || {
-            let (best, cancel) = (BestHits::new(spec.queries.len()), Cancel::new());
-            for segment in segments {
-                search_segment(&*segment, &spec, &best, &cancel)?;
-            }
-            Ok(best.take())
-        };
-        return pool.run_short(job).await?;
-    }
-    let slices = slices(spec, pool.threads());
-    let best: Vec<Arc<BestHits>> = slices
-        .iter()
-        .map(|slice| Arc::new(BestHits::new(slice.queries.len())))
-        .collect();
-    let tasks: Vec<(Arc<BestHits>, Arc<S>, Arc<SearchSpec>)> = best
-        .iter()
-        .zip(&slices)
-        .flat_map(|(best, slice)| {
-            segments
-                .iter()
-                .map(move |s| (Arc::clone(best), Arc::clone(s), Arc::clone(slice)))
-        })
-        .collect();
-    run_on_each(pool, tasks, |(best, segment, spec), cancel| {
-        search_segment(&*segment, &spec, &best, cancel)
-    })
-    .await?;
-    Ok(best.iter().flat_map(|best| best.take()).collect())
-}
-
-fn search_segment(
-    segment: &impl Readable,
-    spec: &SearchSpec,
-    best: &BestHits,
-    cancel: &Cancel,
-) -> Result<(), Failure> {
-    let explain = spec.explain.as_ref().map(|e| (e, Instant::now()));
-    let (hits, mut work) = segment.search(spec, cancel)?;
-    if let Some((explanation, started)) = explain {
-        work.time = started.elapsed();
-        explanation.add(work);
-    }
-    best.merge(hits, spec);
-    Ok(())
-}
-
-/// Divides the search by query vectors, one part per thread.
-fn slices(spec: &Arc<SearchSpec>, threads: usize) -> Vec<Arc<SearchSpec>> {
-    let n = spec.queries.len();
-    if n < SPREAD_QUERIES || threads < 2 {
-        return vec![Arc::clone(spec)];
-    }
-    spec.queries
-        .chunks(n.div_ceil(threads))
-        .map(|queries: &[QueryVector]| {
-            Arc::new(SearchSpec {
-                queries: queries.into(),
-                ..SearchSpec::clone(spec)
-            })
-        })
-        .collect()
 }
 
 /// Number of matching rows of all segments.

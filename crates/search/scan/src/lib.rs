@@ -8,6 +8,7 @@
 //! | [`readable`]   | the reads that a segment answers                                           |
 //! | [`best_hits`]  | the best hits so far                                                       |
 //! | [`fan_out`]    | runs reads over many segments, and merges their results                    |
+//! | [`search`](mod@search) | searches many segments, with one exact comparison for the sealed ones |
 //! | [`query`]      | finds the rows of all segments that a query returns, then reads their fields |
 //! | [`open`]       | opens the segment of a manifest entry, with its deletes                    |
 //! | [`index_kind`] | how a segment builds an index of the catalog, and what a manifest calls it |
@@ -19,9 +20,10 @@ mod index_kind;
 mod open;
 mod query;
 mod readable;
+mod search;
 mod segment_size;
 
-pub use fan_out::{count, fetch, search, term_statistics};
+pub use fan_out::{count, fetch, term_statistics};
 pub use holdfast_index::{Cancel, GraphBuilder};
 pub use holdfast_segment::CancelOnDrop;
 pub use index_kind::{index_build, index_kind_name};
@@ -31,4 +33,5 @@ pub use open::{
 };
 pub use query::Query;
 pub use readable::Readable;
+pub use search::search;
 pub use segment_size::segment_size_max;

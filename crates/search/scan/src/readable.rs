@@ -25,6 +25,10 @@ pub trait Readable: Send + Sync + 'static {
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure>;
     /// About how many vector elements a search compares, if that is known in advance.
     fn search_cost(&self, spec: &SearchSpec) -> Option<u64>;
+    /// The segment, if it is a sealed one.
+    fn sealed(&self) -> Option<&SealedSegment> {
+        None
+    }
 
     /// Matching rows in key order, with the newest row of each key.
     ///
@@ -49,8 +53,10 @@ pub trait Readable: Send + Sync + 'static {
 }
 
 macro_rules! readable {
-    ($segment:ty, $checked:expr) => {
+    ($segment:ty, $checked:expr $(, $more:item)?) => {
         impl Readable for $segment {
+            $($more)?
+
             fn search(
                 &self,
                 spec: &SearchSpec,
@@ -87,7 +93,13 @@ macro_rules! readable {
 }
 
 readable!(GrowingSegment, read_memory);
-readable!(SealedSegment, read_files);
+readable!(
+    SealedSegment,
+    read_files,
+    fn sealed(&self) -> Option<&SealedSegment> {
+        Some(self)
+    }
+);
 
 fn read_memory<T>(
     _: &GrowingSegment,
@@ -97,14 +109,22 @@ fn read_memory<T>(
 }
 
 /// The result of `read`, unless a file was lost while it ran.
-fn read_files<T>(
+pub(crate) fn read_files<T>(
     segment: &SealedSegment,
+    read: impl FnOnce() -> Result<T, SegmentError>,
+) -> Result<T, Failure> {
+    read_files_of(&[segment], read)
+}
+
+/// The result of `read`, unless a file of one of the segments was lost while it ran.
+pub(crate) fn read_files_of<T>(
+    segments: &[&SealedSegment],
     read: impl FnOnce() -> Result<T, SegmentError>,
 ) -> Result<T, Failure> {
     // A lost file reads as zeros, and a reader that relies on its contents may panic. The check
     // below distinguishes that from a bug.
     let read = catch_unwind(AssertUnwindSafe(read));
-    check_intact(segment)?;
+    segments.iter().copied().try_for_each(check_intact)?;
     match read {
         Ok(read) => read.map_err(Failure::from),
         Err(panic) => resume_unwind(panic),

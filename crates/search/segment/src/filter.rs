@@ -14,6 +14,7 @@
 //! | [`operand`] | reads the value of an operand in a row               |
 //! | [`leaf`]    | evaluates conditions on one or two operands          |
 //! | [`members`] | looks for many values in arrays                      |
+//! | [`ranges`]  | rules out all rows by the ranges of their values     |
 //! | [`json`]    | extracts paths from JSON text                        |
 //! | [`text`]    | looks for terms in texts                             |
 
@@ -21,6 +22,7 @@ pub(crate) mod json;
 mod leaf;
 mod members;
 mod operand;
+pub(crate) mod ranges;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;

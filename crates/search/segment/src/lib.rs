@@ -76,7 +76,7 @@ pub use merge_results::{merge_fetched, merge_hit_lists, merge_hits, merge_rows};
 pub use past_deletes::{PastDeletes, StoredDeletes};
 pub use query_vector::query_vector;
 pub use rows::newest_of_each_key;
-pub use sealed::SealedSegment;
+pub use sealed::{Candidates, Prefetch, SealedSegment, best_of_candidates};
 pub use spec::{
     FoundRow, GroupBy, GroupValue, Hit, Holder, IndexBuild, IndexFile, JsonCast, QuerySpec, RowRef,
     Rows, SearchParams, SearchSpec, SegmentFile, SegmentFiles, SegmentStats,

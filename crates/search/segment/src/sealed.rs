@@ -11,13 +11,17 @@
 //! | `indexes`    | opens index files, and evaluates conditions with them       |
 //! | `filtering`  | finds the rows that pass a filter                           |
 //! | `filter_cache` | the rows that passed recent filters                       |
+//! | `pruning`    | leaves the segment out by the ranges of its values          |
 //! | `search`     | plans and runs vector searches                              |
+//! | `candidates` | one exact comparison for all segments of a search           |
 //! | `query`      | query, count and fetch                                      |
 
+mod candidates;
 mod filter_cache;
 mod filtering;
 mod indexes;
 mod open;
+mod pruning;
 mod query;
 mod search;
 #[cfg(test)]
@@ -34,7 +38,8 @@ use holdfast_types::{
 use parking_lot::RwLock;
 use roaring::RoaringBitmap;
 
-use self::{filter_cache::FilterCache, indexes::OpenIndex, visibility::Deletes};
+pub use self::candidates::{Candidates, Prefetch, best_of_candidates};
+use self::{filter_cache::FilterCache, indexes::OpenIndex, pruning::Ranges, visibility::Deletes};
 use crate::{
     DamagedSegment, IndexFile, SegmentError, SegmentStats,
     fields::ReadSchema,
@@ -67,6 +72,7 @@ struct Core {
     /// What was counted for searches by text.
     terms: TermCache,
     filters: FilterCache,
+    ranges: Ranges,
     /// Names and bytes of the files that reads use, without indexes.
     files: Vec<(String, Bytes)>,
 }

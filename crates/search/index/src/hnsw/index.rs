@@ -23,6 +23,7 @@ use crate::{
     aligned::Aligned,
     allow::AllowedRows,
     error::DamagedIndex,
+    estimates::Estimates,
     file::{Kind, Reader, Section},
     kernel::{
         codes::PAD,
@@ -62,6 +63,13 @@ pub struct HnswIndex {
     /// Only in the fast layout, which always has codes too.
     neighbours: Option<NeighbourCodes>,
     file_bytes: usize,
+}
+
+/// What a search returns.
+#[derive(Clone, Copy)]
+enum Wanted<'a> {
+    Hits(&'a DistanceRange),
+    Estimates,
 }
 
 /// The 8-bit codes of the nodes.
@@ -406,6 +414,45 @@ impl HnswIndex {
         within: &DistanceRange,
         cancel: &Cancel,
     ) -> Result<(Vec<Neighbor>, SearchStats), Cancelled> {
+        let (found, stats) = self.run(data, query, k, ef, allow, Wanted::Hits(within), cancel)?;
+        Ok((found.exact, stats))
+    }
+
+    /// The rows that [`Self::search`] would compare exactly, without reading their vectors. Rows
+    /// whose codes say nothing are compared, and so are all if the index has no codes.
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set.
+    ///
+    /// # Panics
+    /// Like [`Self::search`].
+    pub fn estimate(
+        &self,
+        data: &VectorData<'_>,
+        query: &QueryVector,
+        k: usize,
+        ef: usize,
+        allow: AllowedRows<'_>,
+        cancel: &Cancel,
+    ) -> Result<(Estimates, SearchStats), Cancelled> {
+        let wanted = match self.codes {
+            Some(_) => Wanted::Estimates,
+            None => Wanted::Hits(&DistanceRange::ALL),
+        };
+        self.run(data, query, k, ef, allow, wanted, cancel)
+    }
+
+    #[expect(clippy::too_many_arguments, reason = "the arguments of `search`")]
+    fn run(
+        &self,
+        data: &VectorData<'_>,
+        query: &QueryVector,
+        k: usize,
+        ef: usize,
+        allow: AllowedRows<'_>,
+        wanted: Wanted<'_>,
+        cancel: &Cancel,
+    ) -> Result<(Estimates, SearchStats), Cancelled> {
         assert!(self.fits(data), "the vectors are not those of the index");
         cancel.check()?;
         if k == 0 || self.is_empty() {
@@ -413,7 +460,7 @@ impl HnswIndex {
                 method: SearchMethod::ExactScan,
                 distances: 0,
             };
-            return Ok((Vec::new(), stats));
+            return Ok((Estimates::default(), stats));
         }
         let (blind_spots, tuning) = self.prepared(data);
         let search = Search {
@@ -425,7 +472,11 @@ impl HnswIndex {
             k,
             ef: tuning.width(k, ef),
             allow,
-            within,
+            within: match wanted {
+                Wanted::Hits(within) => within,
+                Wanted::Estimates => &DistanceRange::ALL,
+            },
+            only_estimates: matches!(wanted, Wanted::Estimates),
             cancel,
             distances: Cell::new(0),
             detours: RefCell::default(),

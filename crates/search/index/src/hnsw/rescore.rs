@@ -2,6 +2,9 @@
 //!
 //! The comparisons show how far codes are off. A node whose distance by codes is larger than the
 //! last hit's by more than twice that is not a hit. All others are compared, however many they are.
+//!
+//! If the caller wants estimates, the same nodes are chosen, but their distances by codes stand in
+//! for the exact ones, and the error of codes is assumed.
 
 use std::ops::Bound;
 
@@ -12,6 +15,7 @@ use super::{
     walk::{Candidate, NodeDistance, scan},
 };
 use crate::{
+    estimates::{Estimate, Estimates, ROWS_AHEAD},
     kernel::{ordered, prefetch, prefetch_ends},
     search::{Cancelled, DistanceRange, Neighbor},
 };
@@ -24,8 +28,11 @@ const DEVIATIONS_MIN: f32 = 1.5;
 /// Minimum number of nodes at the end of a beam that show that it ends among rows which codes cannot
 /// tell apart.
 const CROWD_MIN: usize = 7;
-/// Number of vectors that are prefetched ahead of the one that is being compared.
-const ROWS_AHEAD: usize = 3;
+/// Without comparisons, codes count as off by this number of standard deviations: about the largest
+/// error among a dozen.
+const DEVIATIONS_ASSUMED: f32 = 2.0;
+/// Estimates reach this number of margins beyond the last hit, in case the error is larger.
+const MARGINS_LISTED: f32 = 3.0;
 
 /// The hits among the nodes that have been compared.
 pub(super) struct Rescore<'a> {
@@ -46,6 +53,8 @@ pub(super) struct Rescore<'a> {
     error: f32,
     /// Number of candidates that codes did not rule out.
     possible: usize,
+    /// The rows for a caller that wants estimates.
+    listed: Estimates,
 }
 
 impl<'a> Rescore<'a> {
@@ -70,6 +79,7 @@ impl<'a> Rescore<'a> {
             open: Vec::new(),
             error: 0.0,
             possible: 0,
+            listed: Estimates::default(),
         };
         for &node in rescore.blind_spots.outliers() {
             search.cancel.check()?;
@@ -84,6 +94,9 @@ impl<'a> Rescore<'a> {
     /// Compares what a walk or a scan has found, nearest first. Returns whether codes ruled out any.
     pub(super) fn add(&mut self, nearest: &[Candidate]) -> Result<bool, Cancelled> {
         let search = self.search;
+        if search.only_estimates {
+            return self.add_estimates(nearest);
+        }
         let row = |c: &Candidate| {
             let data_row = search.index.order()[c.node as usize];
             search.data.row_bytes(data_row as usize)
@@ -115,6 +128,32 @@ impl<'a> Rescore<'a> {
             self.offer(candidate);
         }
         Ok(false)
+    }
+
+    /// Like [`Self::add`], without reading a vector.
+    fn add_estimates(&mut self, nearest: &[Candidate]) -> Result<bool, Cancelled> {
+        let search = self.search;
+        search.cancel.check()?;
+        if let Some(last) = nearest.get(search.k - 1).or(nearest.last()) {
+            self.error = DEVIATIONS_ASSUMED * self.distance.deviation(last.distance);
+        }
+        let mut ruled_out = false;
+        for (i, &candidate) in nearest.iter().enumerate() {
+            let is_outlier = self.seen.contains(candidate.node);
+            if i < search.k.max(MARGIN_SAMPLE) || candidate.distance <= self.bound(1.0) {
+                self.possible += usize::from(is_outlier);
+                self.offer(candidate);
+                continue;
+            }
+            ruled_out = true;
+            if candidate.distance > self.bound(MARGINS_LISTED) {
+                break;
+            }
+            if !is_outlier {
+                self.list(candidate);
+            }
+        }
+        Ok(ruled_out)
     }
 
     /// Compares those of `nodes` that codes do not rule out. They are allowed.
@@ -176,11 +215,19 @@ impl<'a> Rescore<'a> {
         self.possible.saturating_sub(self.search.k)
     }
 
-    /// The hits, nearest first.
-    pub(super) fn into_hits(self) -> Vec<Neighbor> {
+    /// The hits, nearest first, or the estimates.
+    pub(super) fn into_hits(self) -> Estimates {
+        if self.search.only_estimates {
+            let reach = Some(self.bound(MARGINS_LISTED));
+            let mut listed = self.listed;
+            // A node at the end of the beam may be a near-duplicate too.
+            listed.estimated.sort_unstable_by_key(|e| e.row);
+            listed.estimated.dedup_by_key(|e| e.row);
+            return Estimates { reach, ..listed };
+        }
         let mut hits = self.hits;
         hits.retain(|hit| self.search.within.contains(hit.distance));
-        hits
+        hits.into()
     }
 
     /// The distance of the last hit, plus this number of margins for the error of codes.
@@ -196,7 +243,12 @@ impl<'a> Rescore<'a> {
             return;
         }
         self.possible += 1;
-        self.error = self.error.max((self.compare(node) - distance).abs());
+        if self.search.only_estimates {
+            let row = self.list(Candidate { distance, node });
+            self.rank(Neighbor { row, distance });
+        } else {
+            self.error = self.error.max((self.compare(node) - distance).abs());
+        }
         if !self.blind_spots.near_duplicates(node).is_empty() {
             self.open.push(node);
         }
@@ -208,14 +260,32 @@ impl<'a> Rescore<'a> {
         let distance = (self.exact)(data_row as usize);
         if self.within.contains(distance) {
             let row = index.segment_row(data_row);
-            let hit = Neighbor { row, distance };
-            let place = match self.hits.last() {
-                Some(last) if hit < *last => self.hits.partition_point(|other| *other < hit),
-                _ => self.hits.len(),
-            };
-            self.hits.insert(place, hit);
-            self.hits.truncate(self.search.k);
+            self.rank(Neighbor { row, distance });
+            if self.search.only_estimates {
+                self.listed.exact.push(Neighbor { row, distance });
+            }
         }
         distance
+    }
+
+    /// Lists a node as an estimate, and returns its segment row.
+    fn list(&mut self, Candidate { distance, node }: Candidate) -> u32 {
+        let index = self.search.index;
+        let row = index.segment_row(index.order()[node as usize]);
+        self.listed.estimated.push(Estimate {
+            row,
+            distance,
+            margin: 2.0 * self.error,
+        });
+        row
+    }
+
+    fn rank(&mut self, hit: Neighbor) {
+        let place = match self.hits.last() {
+            Some(last) if hit < *last => self.hits.partition_point(|other| *other < hit),
+            _ => self.hits.len(),
+        };
+        self.hits.insert(place, hit);
+        self.hits.truncate(self.search.k);
     }
 }

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     allow::{AllowedRows, BitSet},
+    estimates::Estimates,
     kernel::Scan,
     rows::float_query,
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats, TopK},
@@ -59,6 +60,8 @@ pub(super) struct Search<'a> {
     pub(super) ef: usize,
     pub(super) allow: AllowedRows<'a>,
     pub(super) within: &'a DistanceRange,
+    /// Whether the caller compares the candidates with their vectors.
+    pub(super) only_estimates: bool,
     pub(super) cancel: &'a Cancel,
     /// Distances computed or estimated so far.
     pub(super) distances: Cell<u64>,
@@ -67,7 +70,7 @@ pub(super) struct Search<'a> {
 }
 
 impl Scan for Search<'_> {
-    type Out = Result<(Vec<Neighbor>, SearchStats), Cancelled>;
+    type Out = Result<(Estimates, SearchStats), Cancelled>;
 
     fn run(self, exact: impl Fn(usize) -> f32) -> Self::Out {
         let (hits, method) = self.hits(&|row| {
@@ -80,7 +83,7 @@ impl Scan for Search<'_> {
 }
 
 /// The hits, and how they were found.
-type Answer = Result<(Vec<Neighbor>, SearchMethod), Cancelled>;
+type Answer = Result<(Estimates, SearchMethod), Cancelled>;
 
 impl Search<'_> {
     fn hits(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
@@ -135,7 +138,7 @@ impl Search<'_> {
         query: &[f32],
         distance: &dyn NodeDistance,
         exact: &dyn Fn(usize) -> f32,
-    ) -> Result<Option<Vec<Neighbor>>, Cancelled> {
+    ) -> Result<Option<Estimates>, Cancelled> {
         let mut extra = 0;
         while !self.scan_is_as_cheap(self.ef + extra)
             && let Some(found) = walk(extra)?
@@ -406,6 +409,6 @@ impl Search<'_> {
                 top.offer(Neighbor { row, distance });
             }
         }
-        Ok((top.into_sorted(), SearchMethod::ExactScan))
+        Ok((top.into_sorted().into(), SearchMethod::ExactScan))
     }
 }

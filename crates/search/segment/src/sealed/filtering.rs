@@ -21,6 +21,9 @@ impl SealedSegment {
         ttl_before: Option<Timestamp>,
         cancel: &Cancel,
     ) -> Result<RowSet, SegmentError> {
+        if filter.is_some_and(|filter| self.core.rules_out(filter)) {
+            return Ok(RowSet::Some(Arc::new(BitSet::new(self.len()))));
+        }
         let visible = self.core.visible(at, ttl_before);
         let Some(filter) = filter.filter(|f| !f.is_always_true()) else {
             return Ok(visible);

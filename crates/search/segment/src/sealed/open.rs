@@ -100,6 +100,7 @@ impl SealedSegment {
             deletes: RwLock::new(Deletes::new(rows, deleted)),
             terms: TermCache::default(),
             filters: super::FilterCache::default(),
+            ranges: super::Ranges::default(),
             files: read_later,
         });
         let indexes = indexes

@@ -89,6 +89,9 @@ impl SealedSegment {
         take: &mut dyn FnMut(usize) -> bool,
     ) -> Result<(), SegmentError> {
         let core = &*self.core;
+        if core.rules_out_query(spec) {
+            return Ok(());
+        }
         let visible = match &spec.keys {
             None => core.visible(spec.at, spec.ttl_before),
             Some(keys) => {

@@ -1,18 +1,32 @@
 //! Plans and runs vector searches: finds the allowed rows, and decides whether to use an index.
 
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, ops::Bound, time::Duration};
 
-use holdfast_index::{AllowedRows, Cancel, DistanceRange, Neighbor, QueryVector, TermStatistics};
+use holdfast_index::{
+    AllowedRows, Cancel, DistanceRange, Estimates, Neighbor, QueryVector, TermStatistics,
+};
 use holdfast_types::Metric;
 
-use super::{SealedSegment, indexes::VectorIndex, visibility::RowSet};
+use super::{
+    Candidates, Prefetch, SealedSegment, candidates::Comparison, indexes::VectorIndex,
+    visibility::RowSet,
+};
 use crate::{
     GroupValue, Hit, Holder, Method, SearchParams, SearchSpec, SearchWork, SegmentError, TermSpec,
     grouping, minhash::Signatures, rows, vectors::VectorColumn,
 };
 
-/// A segment with fewer vectors than this is always searched exactly.
+/// A segment with fewer vectors than this is searched exactly, unless the search is large.
 pub(super) const FLAT_ROWS: usize = 4_096;
+/// A search is large from this number of rows in all its segments. Many small segments, such as those
+/// of a partition key, would otherwise be compared row by row.
+const LARGE_SEARCH_ROWS: usize = 4 * FLAT_ROWS;
+/// An exact search prefetches up to this number of vectors. More of them lie close enough together
+/// for the disk's read-ahead.
+const PREFETCHED_MAX: usize = 1_024;
+/// A segment passes on at most this number of candidates, and as many for each hit as given. If it
+/// has more, it compares them at once, so that they take no memory.
+const CANDIDATES_MAX: (usize, usize) = (256, 4);
 /// With fewer passing rows than this, comparing their vectors is as fast as comparing codes first.
 const FLAT_PASSING: usize = 128;
 /// If fewer than this share of the rows pass, inverted lists mostly hold rows that do not.
@@ -65,16 +79,8 @@ impl SealedSegment {
         let field = rows::check_search(&schema, spec)?;
         let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
         let column = core.vectors_or_null(field)?;
-        let column = &*column;
-        let search = VectorSearch {
-            spec,
-            column,
-            passing: passing_vectors(column, &allowed),
-            plan: self.plan(spec, column, &allowed),
-            allowed,
-            cancel,
-            work: Cell::new((Method::Skipped, 0)),
-        };
+        let plan = self.plan(spec, &column, &allowed);
+        let search = VectorSearch::new(spec, &column, allowed, plan, cancel);
         let mut answers = Vec::with_capacity(spec.queries.len());
         for query in spec.queries.iter() {
             let found: Vec<(Neighbor, Option<GroupValue>)> = match &spec.group_by {
@@ -99,17 +105,50 @@ impl SealedSegment {
                 Ok((core.keys.get(row as usize), core.timestamp(row as usize)))
             })?);
         }
+        Ok((answers, self.work_of(&search)))
+    }
+
+    /// The first step of a search without `group_by`: the rows that may be hits, for
+    /// [`crate::best_of_candidates`]. `rows_searched` is the number of rows in all segments of the
+    /// search.
+    ///
+    /// # Errors
+    /// As [`Self::search`].
+    pub fn candidates(
+        &self,
+        spec: &SearchSpec,
+        rows_searched: usize,
+        prefetch: Prefetch<'_>,
+        cancel: &Cancel,
+    ) -> Result<Candidates, SegmentError> {
+        let schema = self.schema();
+        let field = rows::check_search(&schema, spec)?;
+        let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
+        let column = self.core.vectors_or_null(field)?;
+        let passing = passing_vectors(&column, &allowed);
+        let is_small = column.positions() < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS;
+        let plan = self.plan_for(spec, column.positions(), passing, is_small);
+        let search = VectorSearch::new(spec, &column, allowed, plan, cancel);
+        search.prefetch_passing(prefetch)?;
+        let lists = spec.queries.iter();
+        let lists = lists.map(|query| search.candidates(query, prefetch));
+        Ok(Candidates {
+            lists: lists.collect::<Result<_, _>>()?,
+            work: self.work_of(&search),
+        })
+    }
+
+    fn work_of(&self, search: &VectorSearch<'_>) -> SearchWork {
         let (method, distances) = search.work.get();
-        let work = SearchWork {
-            segment: core.id,
+        SearchWork {
+            segment: self.core.id,
             is_growing: false,
             method,
             rows: self.len() as u64,
             passed: search.passing as u64,
             distances,
             time: Duration::ZERO,
-        };
-        Ok((answers, work))
+        }
     }
 
     /// About how many vector elements a search compares. `None` if that is not known in advance, as
@@ -123,7 +162,7 @@ impl SealedSegment {
             Some(filter) => core.filters.get(filter, schema.version)?.count().min(live),
         };
         let vectors = core.vectors(spec.field).ok()?.positions();
-        let compared = match self.plan_for(spec, vectors, passing) {
+        let compared = match self.plan_for(spec, vectors, passing, vectors < FLAT_ROWS) {
             Plan::Nothing | Plan::Flat => passing,
             Plan::Index(_) => {
                 let ef = spec
@@ -182,10 +221,17 @@ impl SealedSegment {
         column: &VectorColumn,
         allowed: &RowSet,
     ) -> Plan<'a> {
-        self.plan_for(spec, column.positions(), passing_vectors(column, allowed))
+        let (vectors, passing) = (column.positions(), passing_vectors(column, allowed));
+        self.plan_for(spec, vectors, passing, vectors < FLAT_ROWS)
     }
 
-    fn plan_for(&self, spec: &SearchSpec, vectors: usize, passing: usize) -> Plan<'_> {
+    fn plan_for(
+        &self,
+        spec: &SearchSpec,
+        vectors: usize,
+        passing: usize,
+        is_small: bool,
+    ) -> Plan<'_> {
         if passing == 0 || spec.top_k == 0 {
             return Plan::Nothing;
         }
@@ -195,7 +241,7 @@ impl SealedSegment {
         };
         let few = match index {
             // The index itself chooses between a walk and a scan of its codes.
-            VectorIndex::Hnsw(_) => vectors < FLAT_ROWS || passing < FLAT_PASSING,
+            VectorIndex::Hnsw(_) => is_small || passing < FLAT_PASSING,
             VectorIndex::MinHash(..) => passing < FLAT_PASSING,
             VectorIndex::Sparse(_) => {
                 passing < FLAT_ROWS || (passing as f64) < FLAT_SHARE * vectors as f64
@@ -233,7 +279,95 @@ struct VectorSearch<'a> {
     work: Cell<(Method, u64)>,
 }
 
-impl VectorSearch<'_> {
+impl<'a> VectorSearch<'a> {
+    fn new(
+        spec: &'a SearchSpec,
+        column: &'a VectorColumn,
+        allowed: RowSet,
+        plan: Plan<'a>,
+        cancel: &'a Cancel,
+    ) -> Self {
+        Self {
+            spec,
+            column,
+            passing: passing_vectors(column, &allowed),
+            plan,
+            allowed,
+            cancel,
+            work: Cell::new((Method::Skipped, 0)),
+        }
+    }
+
+    /// Names the vectors of an exact search, if a filter has left few.
+    fn prefetch_passing(&self, prefetch: Prefetch<'_>) -> Result<(), SegmentError> {
+        if let (Plan::Flat, Some(rows)) = (&self.plan, self.allowed.some())
+            && self.passing <= PREFETCHED_MAX
+        {
+            let data = self.column.data()?;
+            let positions = rows
+                .ones()
+                .filter_map(|row| self.column.position(row as u32));
+            prefetch(&mut positions.map(|at| data.row_bytes(at as usize)));
+        }
+        Ok(())
+    }
+
+    /// The allowed rows that may be hits.
+    fn candidates(
+        &self,
+        query: &QueryVector,
+        prefetch: Prefetch<'_>,
+    ) -> Result<Estimates, SegmentError> {
+        let k = self.spec.top_k;
+        let Some(found) = self.estimated(query, k)? else {
+            return self.nearest(query, k).map(Estimates::from);
+        };
+        if found.len() < k.min(self.passing) {
+            return self.flat(query, k).map(Estimates::from);
+        }
+        if found.len() <= CANDIDATES_MAX.0 + CANDIDATES_MAX.1 * k {
+            return Ok(found);
+        }
+        let alone = Comparison {
+            columns: &[Some(self.column)],
+            spec: self.spec,
+            query,
+            prefetch,
+            cancel: self.cancel,
+        };
+        let outcome = alone.run(vec![found])?.pop().unwrap_or_default();
+        self.count(Method::Skipped, outcome.compared);
+        match outcome.is_unsure {
+            true => self.nearest(query, k).map(Estimates::from),
+            false => Ok(outcome.hits.into()),
+        }
+    }
+
+    /// The candidates of the index for the `k` nearest rows. `None` if it gives no estimates for
+    /// this search.
+    fn estimated(&self, query: &QueryVector, k: usize) -> Result<Option<Estimates>, SegmentError> {
+        // Only exact distances tell which rows are beyond a lower bound.
+        let (Plan::Index(index), Bound::Unbounded) = (&self.plan, self.spec.within.from) else {
+            return Ok(None);
+        };
+        match index {
+            VectorIndex::Hnsw(graph) => {
+                let (data, ef) = (self.column.data()?, self.ef(k));
+                let (found, stats) =
+                    graph.estimate(&data, query, k, ef, self.allow(), self.cancel)?;
+                self.count(stats.method.into(), stats.distances);
+                Ok(Some(found))
+            }
+            VectorIndex::Sparse(_) | VectorIndex::MinHash(..) => Ok(None),
+        }
+    }
+
+    /// The beam width for `k` hits.
+    fn ef(&self, k: usize) -> usize {
+        let ef = self.spec.params.ef;
+        ef.unwrap_or(SearchParams::EF_DEFAULT.max(k))
+    }
+
     /// The `k` nearest allowed rows with a distance in the requested range.
     fn nearest(&self, query: &QueryVector, k: usize) -> Result<Vec<Neighbor>, SegmentError> {
         match self.plan {
@@ -281,11 +415,7 @@ impl VectorSearch<'_> {
         let data = self.column.data()?;
         match index {
             VectorIndex::Hnsw(graph) => {
-                let ef = self
-                    .spec
-                    .params
-                    .ef
-                    .unwrap_or(SearchParams::EF_DEFAULT.max(k));
+                let ef = self.ef(k);
                 let search = |within| {
                     let (found, stats) = graph.search_explained(
                         &data,
@@ -300,7 +430,7 @@ impl VectorSearch<'_> {
                     Ok::<_, SegmentError>(found)
                 };
                 let within = &self.spec.within;
-                if matches!(within.from, std::ops::Bound::Unbounded) {
+                if matches!(within.from, Bound::Unbounded) {
                     // The range has only an upper bound. A search without it finds the k nearest
                     // rows with the usual recall, and the first of them are those in the range.
                     let mut found = search(&DistanceRange::ALL)?;

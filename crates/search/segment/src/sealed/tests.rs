@@ -21,7 +21,9 @@ use crate::{
     merge, merge_hits, merge_rows,
 };
 
+mod candidates;
 mod planned;
+mod pruning;
 
 fn dense() -> Arc<CollectionSchema> {
     schema_of(vec![

@@ -1,0 +1,104 @@
+//! Searches in two steps: an index names candidates, and the caller compares the best of them.
+//!
+//! The caller can rank the candidates of several indexes together, and have their vectors read from
+//! disk at the same time.
+
+use holdfast_types::Metric;
+
+use crate::{
+    kernel::{Scan, prefetch, prefetch_ends, with_distance},
+    search::Neighbor,
+    vectors::{QueryVector, VectorData},
+};
+
+/// Number of vectors that are prefetched ahead of the one that is being compared.
+pub(crate) const ROWS_AHEAD: usize = 3;
+/// Number of vectors whose addresses are translated before the first one is compared.
+const ADDRESSES_AHEAD: usize = 32;
+
+/// A row whose vector has not been compared.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Estimate {
+    /// The segment row.
+    pub row: u32,
+    /// Its distance by codes.
+    pub distance: f32,
+    /// By how much the exact distance may be smaller.
+    pub margin: f32,
+}
+
+/// The rows of one index that may be hits of one query, each once, in any order.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Estimates {
+    /// Rows whose exact distance is known.
+    pub exact: Vec<Neighbor>,
+    /// The other rows.
+    pub estimated: Vec<Estimate>,
+    /// Set if the margins are an assumption, which the caller must correct by the errors that it
+    /// sees. Rows with a larger estimate than this were left out.
+    pub reach: Option<f32>,
+}
+
+impl Estimates {
+    /// Number of rows.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.exact.len() + self.estimated.len()
+    }
+
+    /// Whether there is no row.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+impl From<Vec<Neighbor>> for Estimates {
+    fn from(exact: Vec<Neighbor>) -> Self {
+        Self {
+            exact,
+            ..Self::default()
+        }
+    }
+}
+
+/// The distances from `query` to these rows of `data`, as every search computes them.
+///
+/// # Panics
+/// If the rows are sparse, one of them does not exist, or the query does not fit them
+/// ([`VectorData::check_query`]).
+#[must_use]
+pub fn exact_distances(
+    data: &VectorData<'_>,
+    query: &QueryVector,
+    metric: Metric,
+    rows: &[u32],
+) -> Vec<f32> {
+    with_distance(data, query, metric, Distances { data, rows })
+}
+
+struct Distances<'a> {
+    data: &'a VectorData<'a>,
+    rows: &'a [u32],
+}
+
+impl Scan for Distances<'_> {
+    type Out = Vec<f32>;
+
+    fn run(self, distance: impl Fn(usize) -> f32) -> Self::Out {
+        let Self { data, rows } = self;
+        for &row in rows.iter().take(ADDRESSES_AHEAD) {
+            prefetch_ends(data.row_bytes(row as usize));
+        }
+        for &row in rows.iter().take(ROWS_AHEAD) {
+            prefetch(data.row_bytes(row as usize));
+        }
+        let compare = |(i, &row): (usize, &u32)| {
+            if let Some(&ahead) = rows.get(i + ROWS_AHEAD) {
+                prefetch(data.row_bytes(ahead as usize));
+            }
+            distance(row as usize)
+        };
+        rows.iter().enumerate().map(compare).collect()
+    }
+}

@@ -1,0 +1,194 @@
+//! Searches many segments.
+//!
+//! Sealed segments only name their candidates. The thread that finishes the last segment compares
+//! the best candidates of all with their vectors, which the kernel is asked for together.
+
+use std::{sync::Arc, time::Instant};
+
+use holdfast_index::{Cancel, QueryVector};
+use holdfast_runtime::CpuPool;
+use holdfast_segment::{
+    Candidates, Hit, SealedSegment, SearchSpec, SearchWork, best_of_candidates,
+};
+use holdfast_storage::Prefetcher;
+use holdfast_types::Failure;
+use parking_lot::Mutex;
+
+use crate::{
+    Readable,
+    best_hits::BestHits,
+    fan_out::run_on_each,
+    readable::{read_files, read_files_of},
+};
+
+/// A search of at least this many query vectors is divided among the pool's threads.
+const SPREAD_QUERIES: usize = 8;
+/// A search that compares at most this many vector elements is short: about a fifth of a
+/// millisecond.
+const SHORT_COST_MAX: u64 = 1 << 20;
+/// With this number of candidates, about 3 MiB, the comparison does not wait for further segments.
+const WAITING_CANDIDATES_MAX: usize = 1 << 18;
+
+/// Searches segments. Returns one list of hits per query vector, best first.
+///
+/// # Errors
+/// The first failure of a segment.
+///
+/// # Cancel safety
+/// Dropping the future stops the search soon.
+pub async fn search<S: Readable>(
+    pool: &CpuPool,
+    mut segments: Vec<Arc<S>>,
+    spec: &Arc<SearchSpec>,
+) -> Result<Vec<Vec<Hit>>, Failure> {
+    // Before any is left out, so that plans do not depend on which ranges are known already.
+    let sealed = segments.iter().filter_map(|segment| segment.sealed());
+    let rows: usize = sealed.map(SealedSegment::len).sum();
+    // An explanation lists the segments that are skipped.
+    if let (Some(filter), None) = (&spec.filter, &spec.explain) {
+        segments.retain(|segment| !segment.sealed().is_some_and(|s| s.is_ruled_out(filter)));
+    }
+    if segments.is_empty() {
+        return Ok(vec![Vec::new(); spec.queries.len()]);
+    }
+    let left = segments.iter().try_fold(SHORT_COST_MAX, |left, segment| {
+        left.checked_sub(segment.search_cost(spec)?)
+    });
+    if left.is_some() {
+        let search = Search::new(Arc::clone(spec), segments.len(), rows);
+        let job = move || {
+            let cancel = Cancel::new();
+            for segment in segments {
+                search.add(segment, &cancel)?;
+            }
+            Ok(search.best.take())
+        };
+        return pool.run_short(job).await?;
+    }
+    let searches: Vec<Arc<Search<S>>> = slices(spec, pool.threads())
+        .into_iter()
+        .map(|slice| Arc::new(Search::new(slice, segments.len(), rows)))
+        .collect();
+    let tasks: Vec<(Arc<Search<S>>, Arc<S>)> = searches
+        .iter()
+        .flat_map(|search| segments.iter().map(|s| (Arc::clone(search), Arc::clone(s))))
+        .collect();
+    run_on_each(pool, tasks, |(search, segment), cancel| {
+        search.add(segment, cancel)
+    })
+    .await?;
+    Ok(searches.iter().flat_map(|s| s.best.take()).collect())
+}
+
+/// Divides the search by query vectors, one part per thread.
+fn slices(spec: &Arc<SearchSpec>, threads: usize) -> Vec<Arc<SearchSpec>> {
+    let n = spec.queries.len();
+    if n < SPREAD_QUERIES || threads < 2 {
+        return vec![Arc::clone(spec)];
+    }
+    spec.queries
+        .chunks(n.div_ceil(threads))
+        .map(|queries: &[QueryVector]| {
+            Arc::new(SearchSpec {
+                queries: queries.into(),
+                ..SearchSpec::clone(spec)
+            })
+        })
+        .collect()
+}
+
+/// A search whose segments are added one by one, by any thread.
+struct Search<S> {
+    spec: Arc<SearchSpec>,
+    /// Number of rows in its sealed segments.
+    rows: usize,
+    waiting: Mutex<Waiting<S>>,
+    best: BestHits,
+}
+
+/// The candidates that have not been compared.
+struct Waiting<S> {
+    segments: Vec<(Arc<S>, Candidates)>,
+    candidates: usize,
+    /// Number of segments that have not been added.
+    missing: usize,
+}
+
+impl<S: Readable> Search<S> {
+    fn new(spec: Arc<SearchSpec>, segments: usize, rows: usize) -> Self {
+        Self {
+            best: BestHits::new(spec.queries.len()),
+            spec,
+            rows,
+            waiting: Mutex::new(Waiting {
+                segments: Vec::new(),
+                candidates: 0,
+                missing: segments,
+            }),
+        }
+    }
+
+    /// Searches one more segment. After the last one, `best` is complete.
+    fn add(&self, segment: Arc<S>, cancel: &Cancel) -> Result<(), Failure> {
+        let (spec, prefetcher) = (&*self.spec, Prefetcher::default());
+        let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
+        let started = self.start_timing();
+        let found = if let (Some(sealed), None) = (segment.sealed(), &spec.group_by) {
+            let find = || sealed.candidates(spec, self.rows, &prefetch, cancel);
+            let mut candidates = read_files(sealed, find)?;
+            candidates.work.time = started.map(|at| at.elapsed()).unwrap_or_default();
+            Some((segment, candidates))
+        } else {
+            let (hits, mut work) = segment.search(spec, cancel)?;
+            work.time = started.map(|at| at.elapsed()).unwrap_or_default();
+            self.explain(work);
+            self.best.merge(hits, spec);
+            None
+        };
+        let mut due = self.waiting.lock().add(found);
+        let mut parts: Vec<(&SealedSegment, &mut Candidates)> = due
+            .iter_mut()
+            .filter_map(|(segment, candidates)| Some((segment.sealed()?, candidates)))
+            .collect();
+        if parts.is_empty() {
+            return Ok(());
+        }
+        let started = self.start_timing();
+        let read: Vec<&SealedSegment> = parts.iter().map(|(segment, _)| *segment).collect();
+        let compare = || best_of_candidates(&mut parts, spec, &prefetch, cancel);
+        self.best.merge(read_files_of(&read, compare)?, spec);
+        if let Some(started) = started {
+            let share = started.elapsed().div_f64(due.len() as f64);
+            for (_, mut candidates) in due {
+                candidates.work.time += share;
+                self.explain(candidates.work);
+            }
+        }
+        Ok(())
+    }
+
+    /// The time, if the client wants an explanation.
+    fn start_timing(&self) -> Option<Instant> {
+        self.spec.explain.as_ref().map(|_| Instant::now())
+    }
+
+    fn explain(&self, work: SearchWork) {
+        if let Some(explanation) = &self.spec.explain {
+            explanation.add(work);
+        }
+    }
+}
+
+impl<S> Waiting<S> {
+    /// Counts a segment as searched. Returns the candidates that the caller must compare now.
+    fn add(&mut self, found: Option<(Arc<S>, Candidates)>) -> Vec<(Arc<S>, Candidates)> {
+        self.missing -= 1;
+        self.candidates += found.as_ref().map_or(0, |(_, found)| found.count());
+        self.segments.extend(found);
+        if self.missing > 0 && self.candidates < WAITING_CANDIDATES_MAX {
+            return Vec::new();
+        }
+        self.candidates = 0;
+        std::mem::take(&mut self.segments)
+    }
+}

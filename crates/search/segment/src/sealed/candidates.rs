@@ -1,0 +1,235 @@
+//! One exact comparison for all segments of a search.
+//!
+//! Each segment names its candidates with estimated distances. Those of all segments are ranked
+//! together and compared with their stored vectors in rounds: name the vectors, have them fetched
+//! together, compute. The distance of the last hit so far, in whichever segment, rules out the rest.
+//! So ten segments need about as many vectors as one.
+
+use holdfast_index::{Cancel, Estimate, Estimates, Neighbor, QueryVector, exact_distances};
+
+use super::SealedSegment;
+use crate::{
+    Hit, Holder, SearchSpec, SearchWork, SegmentError, merge_hits, rows, vectors::VectorColumn,
+};
+
+/// Minimum number of vectors in the first round. They show how far estimates are off.
+const FIRST_ROUND_MIN: usize = 8;
+
+/// Is told which bytes of a segment's files are read next, so that they can be fetched together.
+pub type Prefetch<'a> = &'a dyn Fn(&mut dyn Iterator<Item = &[u8]>);
+
+/// What a segment has found for a search, before the exact comparison.
+#[derive(Debug)]
+pub struct Candidates {
+    /// For each query vector.
+    pub(super) lists: Vec<Estimates>,
+    /// The work so far.
+    pub work: SearchWork,
+}
+
+impl Candidates {
+    /// Number of candidates of all query vectors.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.lists.iter().map(Estimates::len).sum()
+    }
+}
+
+/// The best hits of each query vector among the candidates of these segments, best first, with
+/// exact distances. The candidates must be those for `spec`. They are used up, and their work is
+/// updated.
+///
+/// # Errors
+/// [`SegmentError::Cancelled`].
+pub fn best_of_candidates(
+    segments: &mut [(&SealedSegment, &mut Candidates)],
+    spec: &SearchSpec,
+    prefetch: Prefetch<'_>,
+    cancel: &Cancel,
+) -> Result<Vec<Vec<Hit>>, SegmentError> {
+    // A segment without the field has no candidates.
+    let columns: Vec<Option<&VectorColumn>> = segments
+        .iter()
+        .map(|&(segment, _)| segment.core.vectors(spec.field).ok())
+        .collect();
+    let mut answers = Vec::with_capacity(spec.queries.len());
+    for (at, query) in spec.queries.iter().enumerate() {
+        let comparison = Comparison {
+            columns: &columns,
+            spec,
+            query,
+            prefetch,
+            cancel,
+        };
+        let lists = segments.iter_mut();
+        let lists = lists.map(|(_, candidates)| std::mem::take(&mut candidates.lists[at]));
+        let outcomes = comparison.run(lists.collect())?;
+        let mut parts = Vec::new();
+        for ((segment, candidates), outcome) in segments.iter_mut().zip(outcomes) {
+            candidates.work.distances += outcome.compared;
+            if outcome.is_unsure {
+                let alone = SearchSpec {
+                    queries: [query.clone()].into(),
+                    ..spec.clone()
+                };
+                let (hits, work) = segment.search_explained(&alone, cancel)?;
+                candidates.work.method = candidates.work.method.max(work.method);
+                candidates.work.distances += work.distances;
+                parts.extend(hits);
+            } else if !outcome.hits.is_empty() {
+                let core = &*segment.core;
+                let found = outcome.hits.into_iter().map(|hit| (hit, None)).collect();
+                parts.push(rows::hits((core.id, Holder::QueryNode), found, |row| {
+                    Ok((core.keys.get(row as usize), core.timestamp(row as usize)))
+                })?);
+            }
+        }
+        answers.push(match parts.len() {
+            0 | 1 => parts.pop().unwrap_or_default(),
+            _ => merge_hits(parts, spec.top_k, None),
+        });
+    }
+    Ok(answers)
+}
+
+/// The exact comparison for one query vector.
+pub(super) struct Comparison<'a> {
+    /// The vectors of each segment.
+    pub(super) columns: &'a [Option<&'a VectorColumn>],
+    pub(super) spec: &'a SearchSpec,
+    pub(super) query: &'a QueryVector,
+    pub(super) prefetch: Prefetch<'a>,
+    pub(super) cancel: &'a Cancel,
+}
+
+/// What became of the candidates of one segment.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// Those among the best of all segments, nearest first.
+    pub(super) hits: Vec<Neighbor>,
+    /// Number of vectors that were compared.
+    pub(super) compared: u64,
+    /// Estimates were so far off that rows which the index left out may be hits.
+    pub(super) is_unsure: bool,
+}
+
+/// A candidate that has not been compared.
+#[derive(Clone, Copy)]
+struct Open {
+    segment: usize,
+    estimate: Estimate,
+    /// Whether its margin is an assumption.
+    is_assumed: bool,
+}
+
+impl Open {
+    /// Whether it cannot be as near as `bound`, with assumed margins multiplied by `stretch`. Never
+    /// if a number is NaN.
+    fn is_ruled_out(&self, bound: f32, stretch: f32) -> bool {
+        let factor = if self.is_assumed { stretch } else { 1.0 };
+        self.estimate.distance - factor * self.estimate.margin > bound
+    }
+}
+
+impl Comparison<'_> {
+    /// Takes the candidates of each segment, and returns an outcome for each.
+    pub(super) fn run(&self, lists: Vec<Estimates>) -> Result<Vec<Outcome>, SegmentError> {
+        let k = self.spec.top_k;
+        let mut outcomes: Vec<Outcome> = lists.iter().map(|_| Outcome::default()).collect();
+        let (mut known, mut open, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
+        for (segment, list) in lists.into_iter().enumerate() {
+            let candidate = |estimate| Open {
+                segment,
+                estimate,
+                is_assumed: list.reach.is_some(),
+            };
+            // Stands for the nearest row that the index has left out.
+            if let (Some(distance), Some(&first)) = (list.reach, list.estimated.first()) {
+                left_out.push(candidate(Estimate { distance, ..first }));
+            }
+            open.extend(list.estimated.iter().copied().map(candidate));
+            known.extend(list.exact.iter().map(|&hit| (segment, hit)));
+        }
+        open.sort_unstable_by(|a, b| a.estimate.distance.total_cmp(&b.estimate.distance));
+
+        let (mut size, mut stretch) = (k.max(FIRST_ROUND_MIN), 1.0_f32);
+        let mut round: Vec<Open> = Vec::new();
+        let bound = loop {
+            self.cancel.check()?;
+            let bound = keep_nearest(&mut known, k);
+            round.clear();
+            open.retain(|candidate| {
+                let waits = round.len() == size || candidate.is_ruled_out(bound, stretch);
+                if !waits {
+                    round.push(*candidate);
+                }
+                waits
+            });
+            if round.is_empty() {
+                break bound;
+            }
+            round.sort_unstable_by_key(|c| (c.segment, c.estimate.row));
+            for (candidate, distance) in round.iter().zip(self.distances(&round)?) {
+                let Open {
+                    segment, estimate, ..
+                } = *candidate;
+                if candidate.is_assumed {
+                    // A margin is twice the largest error that was seen.
+                    let error = (distance - estimate.distance).abs();
+                    stretch = stretch.max(2.0 * error / estimate.margin);
+                }
+                outcomes[segment].compared += 1;
+                let row = estimate.row;
+                known.push((segment, Neighbor { row, distance }));
+            }
+            size = size.saturating_mul(2);
+        };
+
+        for nearest in left_out {
+            // An index that has listed fewer than `k` rows has left none out.
+            outcomes[nearest.segment].is_unsure = stretch > 1.0
+                && nearest.estimate.distance < f32::INFINITY
+                && !nearest.is_ruled_out(bound, stretch);
+        }
+        known.sort_unstable_by_key(|(_, hit)| *hit);
+        for (segment, hit) in known {
+            let hits = &mut outcomes[segment].hits;
+            if hits.len() < k && self.spec.within.contains(hit.distance) {
+                hits.push(hit);
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// The exact distances of candidates that are ordered by segment.
+    fn distances(&self, round: &[Open]) -> Result<Vec<f32>, SegmentError> {
+        let no_vector =
+            || SegmentError::Internal("an index found a row without a vector".to_owned());
+        let mut parts = Vec::new();
+        for part in round.chunk_by(|a, b| a.segment == b.segment) {
+            let column = self.columns[part[0].segment].ok_or_else(no_vector)?;
+            let positions = part.iter().map(|c| column.position(c.estimate.row));
+            let positions: Option<Vec<u32>> = positions.collect();
+            parts.push((column.data()?, positions.ok_or_else(no_vector)?));
+        }
+        (self.prefetch)(&mut parts.iter().flat_map(|(data, positions)| {
+            positions.iter().map(move |at| data.row_bytes(*at as usize))
+        }));
+        let distances = parts.iter().flat_map(|(data, positions)| {
+            exact_distances(data, self.query, self.spec.metric, positions)
+        });
+        Ok(distances.collect())
+    }
+}
+
+/// Drops the rows that are farther than the `k`-th, and returns its distance. Ties stay, because
+/// keys decide among them.
+fn keep_nearest(known: &mut Vec<(usize, Neighbor)>, k: usize) -> f32 {
+    if k == 0 || known.len() < k {
+        return f32::INFINITY;
+    }
+    let (_, (_, last), _) = known.select_nth_unstable_by_key(k - 1, |(_, hit)| *hit);
+    let bound = last.distance;
+    known.retain(|(_, hit)| hit.distance <= bound);
+    bound
+}

@@ -1,0 +1,77 @@
+//! Leaves a segment out of a read if the ranges of its keys or fields show that no row can pass.
+//!
+//! The range of a field is computed when a filter first needs it. It covers deleted rows too.
+
+use std::sync::Arc;
+
+use holdfast_expr::Predicate;
+use holdfast_types::{CollectionSchema, FieldId, Pk, Value};
+use parking_lot::Mutex;
+
+use super::{Core, SealedSegment};
+use crate::{
+    QuerySpec, fields,
+    filter::ranges::{self, ValueRange},
+};
+
+/// The ranges that were computed, each with its field and the version of the schema. Rows that are
+/// older than a field have its default value, which is part of the schema.
+#[derive(Debug, Default)]
+pub(super) struct Ranges(Mutex<Vec<(FieldId, i32, Arc<ValueRange>)>>);
+
+impl SealedSegment {
+    /// Whether no row can pass the filter, by the ranges that earlier reads have computed. Reads no
+    /// rows, and takes microseconds.
+    #[must_use]
+    pub fn is_ruled_out(&self, filter: &Predicate) -> bool {
+        let schema = self.schema();
+        ranges::rules_out(filter, &|field| self.core.known_range(&schema, field))
+    }
+}
+
+impl Core {
+    /// Whether no row can pass the filter. Computes the ranges that this takes.
+    pub(super) fn rules_out(&self, filter: &Predicate) -> bool {
+        let schema = self.read_schema.get();
+        ranges::rules_out(filter, &|field| {
+            self.known_range(&schema, field)
+                .or_else(|| self.compute_range(&schema, field))
+        })
+    }
+
+    /// Whether no row can match the query.
+    pub(super) fn rules_out_query(&self, spec: &QuerySpec) -> bool {
+        let (min, max) = (&self.stats.pk_min, &self.stats.pk_max);
+        let is_outside = |key: Pk| key < *min || key > *max;
+        spec.after.as_ref().is_some_and(|after| after >= max)
+            || (spec.keys.as_ref()).is_some_and(|keys| keys.iter().all(is_outside))
+            || (spec.filter.as_ref()).is_some_and(|filter| self.rules_out(filter))
+    }
+
+    fn known_range(&self, schema: &CollectionSchema, field: FieldId) -> Option<Arc<ValueRange>> {
+        if field == schema.primary().id {
+            let value = |key: &Pk| match key {
+                Pk::Int(i) => Value::Int(*i),
+                Pk::Str(s) => Value::Str(s.to_string()),
+            };
+            let (min, max) = (value(&self.stats.pk_min), value(&self.stats.pk_max));
+            return Some(Arc::new(ValueRange::between(min, max)));
+        }
+        let ranges = self.ranges.0.lock();
+        let mut ranges = ranges.iter();
+        let found = ranges.find(|(id, version, _)| (*id, *version) == (field, schema.version));
+        found.map(|(.., range)| Arc::clone(range))
+    }
+
+    /// `None` if the field cannot be read. Evaluating the filter then reports why.
+    fn compute_range(&self, schema: &CollectionSchema, field: FieldId) -> Option<Arc<ValueRange>> {
+        let chunks = self.chunks.iter();
+        let columns = chunks.map(|chunk| fields::column(&chunk.batch, schema, field));
+        let columns: Vec<_> = columns.collect::<Result<_, _>>().ok()?;
+        let range = Arc::new(ValueRange::of(&columns).ok()?);
+        let mut ranges = self.ranges.0.lock();
+        ranges.retain(|(id, ..)| *id != field);
+        ranges.push((field, schema.version, Arc::clone(&range)));
+        Some(range)
+    }
+}

@@ -1,0 +1,162 @@
+//! Tests of the exact comparison for all segments of a search.
+
+use std::{cell::Cell, ops::Bound};
+
+use holdfast_index::{Estimate, Estimates};
+
+use super::*;
+use crate::{Hit, Method, SearchSpec, SearchWork, fixture::query_vector};
+
+const SEGMENTS: i64 = 6;
+const ROWS: i64 = 1_500;
+/// Enough for small segments to use their graphs.
+const LARGE: usize = 1 << 20;
+
+/// Segments with graphs. All rows of the last one have one of two vectors.
+fn segments(schema: &Arc<CollectionSchema>, metric: Metric) -> Vec<SealedSegment> {
+    let build = IndexBuild::Hnsw {
+        metric,
+        params: HnswParams {
+            m: 16,
+            ef_construction: 48,
+        },
+        layout: HnswLayout::Compact,
+    };
+    let segment = |id: i64| {
+        let keys: Vec<i64> = (id * ROWS..(id + 1) * ROWS).collect();
+        let mut batch = rows(schema, &keys, 5);
+        if id == SEGMENTS - 1 {
+            let two: Vec<i64> = keys.iter().map(|key| key % 2).collect();
+            let mut arrays = batch.columns().to_vec();
+            arrays[2] = rows(schema, &two, 6).column(2).clone();
+            batch = RecordBatch::try_new(batch.schema(), arrays).unwrap();
+        }
+        let (rows, cancel) = (growing(schema, id), &Cancel::new());
+        rows.append(&batch, Timestamp(10), Lsn(1)).unwrap();
+        let bare = open(schema, id, rows.seal(cancel).unwrap());
+        let field = schema.field("v").unwrap().id;
+        let options = crate::GraphOptions::default();
+        let file = IndexFile {
+            index: IndexId(1),
+            field,
+            bytes: build_index(&bare, field, &build, &options, cancel).unwrap(),
+            build: build.clone(),
+            name: "graph".to_owned(),
+        };
+        bare.with_index(file).unwrap()
+    };
+    (0..SEGMENTS).map(segment).collect()
+}
+
+/// The hits, the work of each segment, and the number of vectors that were named for prefetching.
+fn together(
+    segments: &[SealedSegment],
+    spec: &SearchSpec,
+    rows_searched: usize,
+) -> (Vec<Vec<Hit>>, Vec<SearchWork>, usize) {
+    let (named, cancel) = (Cell::new(0), &Cancel::new());
+    let prefetch =
+        |ranges: &mut dyn Iterator<Item = &[u8]>| named.set(named.get() + ranges.count());
+    let find = |s: &SealedSegment| {
+        s.candidates(spec, rows_searched, &prefetch, cancel)
+            .unwrap()
+    };
+    let mut found: Vec<Candidates> = segments.iter().map(find).collect();
+    let mut parts: Vec<_> = segments.iter().zip(&mut found).collect();
+    let hits = best_of_candidates(&mut parts, spec, &prefetch, cancel).unwrap();
+    (hits, found.iter().map(|c| c.work).collect(), named.get())
+}
+
+fn exactly(segments: &[SealedSegment], spec: &SearchSpec) -> Vec<Vec<Hit>> {
+    let mut spec = spec.clone();
+    spec.params.exact = true;
+    let search = |s: &SealedSegment| s.search(&spec, &Cancel::new()).unwrap();
+    crate::merge_hit_lists(segments.iter().map(search).collect(), &spec)
+}
+
+#[test]
+fn many_segments_compare_about_as_many_vectors_as_one_and_lose_no_hit() {
+    let schema = dense();
+    let v = schema.field("v").unwrap();
+    for metric in [Metric::L2, Metric::Cosine] {
+        let segments = segments(&schema, metric);
+        segments[1].delete(&PkList::Int((ROWS..ROWS + 300).collect()), Timestamp(50));
+        let mut spec = search_spec(v, metric, 10);
+        spec.queries = (0..20).map(|seed| query_vector(v, seed)).collect();
+        spec.params.ef = Some(48);
+
+        let ordinary = &segments[..segments.len() - 1];
+        let (hits, work, named) = together(ordinary, &spec, LARGE);
+        assert_eq!(work[0].method, Method::Graph);
+        assert!((20 * 10..20 * 15).contains(&named), "{named} vectors");
+        // Equal hits have equal distances, bit for bit.
+        let exact = exactly(ordinary, &spec);
+        let pairs = hits.iter().zip(&exact);
+        let right = pairs.flat_map(|(hits, exact)| hits.iter().filter(|hit| exact.contains(hit)));
+        assert!(right.count() >= 198);
+
+        // A small search stays exact.
+        let (hits, work, _) = together(ordinary, &spec, 5 * ROWS as usize);
+        assert_eq!((work[0].method, &hits), (Method::ExactScan, &exact));
+
+        // With this beam, all codes are compared. So any loss is that of the comparison.
+        spec.params.ef = Some(200);
+        let copied = &segments[segments.len() - 1];
+        let with_vector = (0..2).find_map(|row| {
+            let batch = copied.fetch(&[RowIdx(row)], &[v.id]).unwrap();
+            crate::query_vector(batch.column(0), 0, v).unwrap()
+        });
+        spec.queries = spec.queries[..5]
+            .iter()
+            .cloned()
+            .chain(with_vector)
+            .collect();
+        assert_eq!(spec.queries.len(), 6);
+        let mut cases = vec![spec.clone(); 5];
+        cases[1].filter = Some(predicate(&schema, "n < 4 and id >= 1400"));
+        cases[2].within.to = Bound::Excluded(exact[0][4].distance);
+        cases[3].within.from = Bound::Excluded(exact[0][4].distance);
+        cases[4].top_k = 1;
+        for (i, spec) in cases.iter().enumerate() {
+            let (hits, ..) = together(&segments, spec, LARGE);
+            assert_eq!(hits, exactly(&segments, spec), "{metric}, case {i}");
+        }
+    }
+}
+
+#[test]
+fn a_segment_whose_estimates_are_far_off_is_searched_again() {
+    let schema = dense();
+    let segment = sealed(&schema, &descending(200), 5);
+    let (spec, cancel) = (
+        search_spec(schema.field("v").unwrap(), Metric::L2, 3),
+        &Cancel::new(),
+    );
+    let exact = segment.search(&spec, cancel).unwrap();
+    let wide = SearchSpec {
+        top_k: 20,
+        ..spec.clone()
+    };
+    // Candidates that are not the nearest rows, estimated as much nearer than they are.
+    let wrong = segment
+        .search(&wide, cancel)
+        .unwrap()
+        .remove(0)
+        .split_off(10);
+    let estimated = wrong.iter().map(|hit| Estimate {
+        row: hit.row.row.0,
+        distance: 0.0,
+        margin: 0.01,
+    });
+    let mut candidates = segment.candidates(&spec, 0, &|_| (), cancel).unwrap();
+    candidates.lists = vec![Estimates {
+        exact: Vec::new(),
+        estimated: estimated.collect(),
+        reach: Some(0.03),
+    }];
+    let parts = &mut [(&*segment, &mut candidates)];
+    assert_eq!(
+        best_of_candidates(parts, &spec, &|_| (), cancel).unwrap(),
+        exact
+    );
+}
