@@ -30,12 +30,16 @@ from server import wait_until
 NAME = "bench"
 #: Seconds that building an index may take.
 PATIENCE = 4 * 3_600
+#: In place of an `ef`: compare all rows that pass the filter.
+EXACT = 0
 
 
 class Milvus:
     """A client of Milvus or Holdfast."""
 
     has_batches = True
+    #: Whether `use` accepts `EXACT`.
+    has_exact = False
 
     def __init__(self, port: int):
         self._port = port
@@ -139,6 +143,7 @@ class Postgres:
     """A client of PostgreSQL with pgvector. Its statements are prepared, and vectors travel in binary."""
 
     has_batches = False
+    has_exact = True
 
     def __init__(self, port: int):
         self._address = f"host=127.0.0.1 port={port} user=bench dbname=postgres"
@@ -162,7 +167,7 @@ class Postgres:
                 copy.write_row((key, vector, key % TAGS))
 
     def index(self, params: dict[str, str]) -> None:
-        """Indexes both columns. The planner chooses between them."""
+        """Indexes both columns."""
         with_params = f"m = {M}, ef_construction = {EF_CONSTRUCTION}"
         self._db.execute(f"CREATE INDEX ON {NAME} USING hnsw (v vector_ip_ops) WITH ({with_params})")
         self._db.execute(f"CREATE INDEX ON {NAME} (tag)")
@@ -174,10 +179,11 @@ class Postgres:
 
     def use(self, ef: int) -> None:
         self._ef = ef
-        self._db.execute(f"SET hnsw.ef_search = {ef}")
+        if ef != EXACT:
+            self._db.execute(f"SET hnsw.ef_search = {ef}")
 
     def search(self, search: Search, query: int, vectors: np.ndarray) -> list[list[int]]:
-        statement = _select(search, query, "%b")
+        statement = _select(search, query, "%b", self._ef)
         return [[row[0] for row in self._db.execute(statement, (vectors[0],), binary=True).fetchall()]]
 
     def ping(self) -> None:
@@ -187,17 +193,19 @@ class Postgres:
         return Vector(vector).to_binary()
 
     def connect(self) -> Statement:
-        return Statement(f"{self._address} options=-chnsw.ef_search={self._ef}", _select(Search(), 0, "$1"))
+        return Statement(f"{self._address} options=-chnsw.ef_search={self._ef}", _select(Search(), 0, "$1", self._ef))
 
     def decode(self, answer: Any) -> list[int]:
         return [int.from_bytes(answer.get_value(row, 0)) for row in range(answer.ntuples)]
 
 
-def _select(search: Search, query: int, vector: str) -> str:
+def _select(search: Search, query: int, vector: str, ef: int) -> str:
     # The filter's numbers are in the text, so that a prepared plan knows how many rows pass.
     where = f"WHERE {search.filter(query)}" if search.percent < 100 else ""
     columns = "id, v" if search.with_vectors else "id"
-    return f"SELECT {columns} FROM {NAME} {where} ORDER BY v <#> {vector} LIMIT {search.limit}"
+    # The graph cannot order by a sum.
+    order = f"(v <#> {vector}) + 0" if ef == EXACT else f"v <#> {vector}"
+    return f"SELECT {columns} FROM {NAME} {where} ORDER BY {order} LIMIT {search.limit}"
 
 
 class Statement:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
-from clients import Client
+from clients import EXACT, Client
 from engines import Engine
 from workload import Search, Workload
 
@@ -37,7 +37,7 @@ class Case:
 
 
 def tune(engine: Engine, workload: Workload, search: Search, wanted: float) -> tuple[int, float]:
-    """The smallest `ef` whose recall is at least `wanted`, and that recall."""
+    """The smallest `ef` whose recall is at least `wanted`, or `EXACT` if that is cheaper, and the recall."""
     single = Search(search.limit, search.percent)
 
     def recall_at(ef: int) -> float:
@@ -62,6 +62,17 @@ def tune(engine: Engine, workload: Workload, search: Search, wanted: float) -> t
         else:
             too_small = middle
     engine.notes["ef"][key] = ef
+
+    def cost_at(ef: int) -> float:
+        engine.client.use(ef)
+        before = engine.cpu_seconds()
+        for query, vector in enumerate(workload.queries[:50]):
+            engine.client.search(single, query, vector[None])
+        return engine.cpu_seconds() - before
+
+    # PostgreSQL's planner walks the graph even where the B-tree is several times as fast.
+    if engine.client.has_exact and search.percent < 100 and cost_at(EXACT) < cost_at(ef):
+        return EXACT, recall_at(EXACT)
     return ef, recall
 
 

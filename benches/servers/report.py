@@ -53,7 +53,7 @@ def tables(run: dict[str, Any]) -> str:
     head("recall (`ef`)")
     for case, results in cases.items():
         if case not in LIKE_SINGLE:
-            line(CASES[case].title, {name: f"{r['recall']:.3f} ({r['ef']})" for name, r in results.items()})
+            line(CASES[case].title, {name: f"{r['recall']:.3f} ({r['ef'] or 'exact'})" for name, r in results.items()})
     if targets := [(case, peer, least) for (case, peer), least in TARGETS.items() if peer in cases.get(case, ())]:
         out += ["", f"| processor time over that of {first} | measured | target | |", "|---|---:|---:|---|"]
         for case, peer, least in targets:
@@ -97,6 +97,7 @@ def plot(run: dict[str, Any], *paths: Path) -> None:
                     panel.plot(results[name][what], height, linestyle="", label=label, **style)
                     label = None
         panel.set(xscale="log", xlabel=f"{title} (less is better)")
+        panel.xaxis.set_major_locator(ticker.LogLocator(subs=(1, 3)))
         panel.xaxis.set_major_formatter(ticker.StrMethodFormatter("{x:g}"))
         panel.xaxis.set_minor_formatter(ticker.NullFormatter())
         panel.grid(axis="x", which="both", alpha=0.25)
