@@ -24,6 +24,7 @@
 //! | `flush`        | flush, and statistics of stored segments                          |
 //! | `merge_plans`  | which segments are worth merging                                  |
 //! | `dead_rows`    | which dead rows merges may drop                                   |
+//! | `delete_logs`  | when delete logs are folded into segments                         |
 //! | `compactions`  | the state of compactions                                          |
 //! | `merges`       | the loop that schedules merges                                    |
 //! | `metrics`      | metrics of index builds, merges                                   |
@@ -41,6 +42,7 @@ mod backups;
 mod collections;
 mod compactions;
 mod dead_rows;
+mod delete_logs;
 mod failures;
 mod fields;
 mod flush;

@@ -16,10 +16,13 @@ use crate::{Options, functions};
 
 /// Maximum segments of one merge, because each is held open.
 const SOURCES_MAX: usize = 256;
-/// Segments up to this size are merged regardless of the size of the others.
-const TINY_BYTES: u64 = 16 << 20;
+/// Segments up to this size are merged regardless of the size of the others. Every few flushes of
+/// a single row rewrite this much.
+const TINY_BYTES: u64 = 1 << 20;
+/// The same if a client asks for merges.
+const TINY_BYTES_REQUESTED: u64 = 16 << 20;
 /// Maximum delete logs of a shard. Every load reads the logs whose deletes are not in the segments
-/// yet.
+/// yet. More are folded into the segments; only where that is not possible are these rewritten.
 const DELETE_LOGS_MAX: usize = 64;
 /// Maximum bytes of sparse vectors of one field that segments are merged to. Building an index over more takes
 /// too much memory for most workers, and earlier releases cannot read such a file.
@@ -153,6 +156,11 @@ pub(crate) fn plan(
     jobs
 }
 
+/// Whether the delete logs of a shard should be folded into its segments before merges are planned.
+pub(crate) fn needs_folding(manifest: &Manifest) -> bool {
+    manifest.delete_logs.len() > DELETE_LOGS_MAX
+}
+
 /// Segments that are merged together.
 struct Group<'a> {
     group: Vec<Candidate<'a>>,
@@ -169,6 +177,11 @@ fn pack(
     mode: Mode,
 ) -> Vec<Group<'_>> {
     candidates.sort_by_key(|c| (c.live_bytes, c.entry.id));
+    let tiny = match mode {
+        Mode::Automatic => TINY_BYTES,
+        Mode::Requested => TINY_BYTES_REQUESTED,
+        Mode::Forced => u64::MAX,
+    };
     let mut groups = Vec::new();
     let mut group: Vec<Candidate<'_>> = Vec::new();
     let (mut bytes, mut rows) = (0u64, 0u64);
@@ -182,9 +195,7 @@ fn pack(
             || group.len() >= SOURCES_MAX;
         // It is much larger than all previous ones together, so rewriting it for them is not
         // worthwhile.
-        let outgrows = mode != Mode::Forced
-            && candidate.live_bytes > TINY_BYTES
-            && candidate.live_bytes > bytes.saturating_mul(2);
+        let outgrows = candidate.live_bytes > tiny.max(bytes.saturating_mul(2));
         if !group.is_empty() && (is_full || is_cut || outgrows) {
             groups.push(Group {
                 group: std::mem::take(&mut group),

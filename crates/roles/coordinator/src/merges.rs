@@ -10,12 +10,13 @@ use holdfast_node_api::{
 };
 use holdfast_runtime::Shutdown;
 use holdfast_storage::Manifest;
-use holdfast_types::{Code, DataType, Failure, SegmentId};
+use holdfast_types::{Code, DataType, Failure, SegmentId, ShardId};
 
 use crate::{
     CoordinatorService,
     compactions::{PlannedMerge, QueuedMerge, Requester},
     dead_rows::DeadRows,
+    delete_logs::Folding,
     functions,
     merge_plans::{self, Limits, Mode},
     metrics::Job,
@@ -31,11 +32,12 @@ impl CoordinatorService {
     /// Has a worker merge segments, one group at a time, until `shutdown`.
     pub(crate) async fn merge_segments(&self, shutdown: &Shutdown) {
         while !shutdown.is_triggered() {
+            let stop = shutdown.token();
             let planned = self.compactions.lock().start_next();
             self.update_metrics();
             let next = match planned {
                 Some(merge) => Some(merge),
-                None if self.plan_merge().await => continue,
+                None if stop.run_until_cancelled(self.plan_merge()).await == Some(true) => continue,
                 None => None,
             };
             let Some(merge) = next else {
@@ -59,7 +61,8 @@ impl CoordinatorService {
         Job::Merge.count(waiting, running);
     }
 
-    /// Plans the first worthwhile merge in the collections that changed. Returns whether there is one.
+    /// Plans the first worthwhile merge in the collections that changed. Returns whether there is one,
+    /// or delete logs were folded instead.
     pub(crate) async fn plan_merge(&self) -> bool {
         let dead_rows = match self.dead_rows().await {
             Ok(dead_rows) => dead_rows,
@@ -88,10 +91,20 @@ impl CoordinatorService {
                     continue;
                 }
             };
-            let mut merges = match properties::merges_automatically(&meta.properties) {
-                true => self.worthwhile_merges(&meta, &manifests, Mode::Automatic, &dead_rows),
-                false => Vec::new(),
-            };
+            let is_automatic = properties::merges_automatically(&meta.properties);
+            let mut ready = Vec::new();
+            for manifest in manifests.iter().filter(|_| is_automatic) {
+                match self.fold_delete_logs(manifest).await {
+                    Folding::Skipped => ready.push(Arc::clone(manifest)),
+                    Folding::Postponed => self.merge_work.postpone([meta.id]),
+                    Folding::Done => {
+                        let rest = metas.map(|meta| meta.id);
+                        self.merge_work.postpone(rest.chain([meta.id]));
+                        return true;
+                    }
+                }
+            }
+            let mut merges = self.worthwhile_merges(&meta, &ready, Mode::Automatic, &dead_rows);
             merges.truncate(1);
             if !merges.is_empty() {
                 // There may be more to merge, here and in the others.
@@ -115,6 +128,8 @@ impl CoordinatorService {
             looked_at.insert(meta.id);
             seen.extend(manifests.iter().flat_map(|m| &m.segments).map(|s| s.id));
         }
+        let exists = |shard: ShardId| snapshot.collection(shard.collection).is_some();
+        self.fold_failures.lock().retain(exists);
         let mut failures = self.merge_failures.lock();
         failures.retain(|(collection, segment)| {
             let is_stored = seen.contains(&segment) || !looked_at.contains(&collection);

@@ -81,6 +81,7 @@ pub struct CoordinatorService {
     pub(crate) reconcile_work: Worklist,
     pub(crate) index_failures: Mutex<Failures<(SegmentId, IndexId)>>,
     pub(crate) merge_failures: Mutex<Failures<(CollectionId, SegmentId)>>,
+    pub(crate) fold_failures: Mutex<Failures<ShardId>>,
     pub(crate) compactions: Mutex<Compactions>,
     /// Objects that are needed although no manifest lists them.
     pub(crate) pins: Pins,
@@ -131,6 +132,7 @@ impl CoordinatorService {
             reconcile_work: Worklist::new(),
             index_failures: Mutex::new(Failures::new(min, max)),
             merge_failures: Mutex::new(Failures::new(min, max)),
+            fold_failures: Mutex::new(Failures::new(min, max)),
             compactions: Mutex::default(),
             backup_reads: Mutex::default(),
             start_lock: tokio::sync::Mutex::default(),

@@ -180,12 +180,7 @@ impl ServedShard {
     pub(crate) fn apply(&self, lsn: Lsn, ts: Timestamp, keys: Vec<PkList>) {
         let mut state = self.state.lock();
         state.applied += 1;
-        let deletes = Deletes {
-            number: state.applied,
-            lsn,
-            ts,
-            keys,
-        };
+        let deletes = Deletes::new(state.applied, lsn, ts, keys);
         for slot in state.open.values() {
             deletes.apply_to(&slot.open.segment);
         }

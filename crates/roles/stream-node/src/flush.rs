@@ -5,29 +5,28 @@
 //! both and says which position it covers. A crash before the commit leaves objects that no
 //! manifest lists; garbage collection deletes them, and the log still has the rows.
 
+mod deletes;
+mod recent;
 mod segments;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::StreamExt;
 use holdfast_node_api::stream_node::Flushed;
-use holdfast_runtime::{Clock, MemoryKind, Shutdown};
-use holdfast_segment::{KeySet, SealedRows};
+use holdfast_runtime::{Clock, Shutdown};
+use holdfast_segment::SealedRows;
 use holdfast_storage::{
     DeleteLogEntry, Manifest, ManifestEvent, Manifests, NextManifest, ObjectInfo, Store,
-    delete_log::{self, DeleteLog, DeleteLogRange},
     manifests::LoadError,
 };
-use holdfast_types::{
-    Code, Coded, Epoch, Failure, FileRole, Lsn, ManifestVersion, Pk, ShardId, Timestamp,
-};
+use holdfast_types::{Code, Coded, Epoch, Failure, Lsn, ManifestVersion, ShardId, Timestamp};
 use tokio::sync::Notify;
 
-use self::segments::StoredSegments;
+use self::{recent::RecentFlushes, segments::StoredSegments};
 use crate::{
     channel::{Channel, StopReason},
     metrics,
-    shard::{Cut, DeletedKeys, MemorySegment, Shard},
+    shard::{Cut, Shard},
 };
 
 /// Pause after the first failed flush.
@@ -39,9 +38,17 @@ const AGED_MAX: usize = 4;
 /// Writes new rows to the object store.
 pub(crate) struct Flusher {
     pub(crate) channel: Arc<Channel>,
+    recent: RecentFlushes,
 }
 
 impl Flusher {
+    pub(crate) fn new(channel: Arc<Channel>) -> Self {
+        Self {
+            channel,
+            recent: RecentFlushes::default(),
+        }
+    }
+
     pub(crate) fn store(&self) -> &Arc<Store> {
         &self.channel.node.components.store
     }
@@ -108,8 +115,9 @@ impl Flusher {
         let stored = self.store_segments(shard.id, &cut.segments, rows, cut.lsn);
         let stored = stored.await?;
         let entries = &stored.entries;
+        let mut key_files = self.recent.take_key_files(shard.id);
         let log = self
-            .store_deletes(shard.id, before.as_deref(), &cut)
+            .store_deletes(shard.id, before.as_deref(), &cut, &mut key_files)
             .await?;
         let created = Timestamp::from_unix_ms(self.clock().unix_ms());
         let manifest = self
@@ -125,6 +133,10 @@ impl Flusher {
                 )))
             })
             .await?;
+        if let Some(manifest) = &manifest {
+            self.recent
+                .add(manifest, key_files, self.clock().monotonic());
+        }
         let version = manifest.map_or(ManifestVersion(0), |m| m.version);
         shard.learn(version, cut.lsn, self.clock().monotonic())?;
         self.checkpoint().await;
@@ -142,67 +154,6 @@ impl Flusher {
             segments: entries.iter().map(|e| e.id).collect(),
             ts: cut.ts,
         })
-    }
-
-    /// Writes the deletes that may concern rows in segments of the manifest. These are the deletes
-    /// of clients, and the keys of new rows, which replace older rows. Keys that are in no such
-    /// segment are left out, so loading only new keys writes no delete log at all.
-    async fn store_deletes(
-        &self,
-        shard: ShardId,
-        before: Option<&Manifest>,
-        cut: &Cut,
-    ) -> Result<Option<DeleteLogEntry>, Failure> {
-        let Some(before) = before.filter(|m| !m.segments.is_empty()) else {
-            return Ok(None);
-        };
-        let mut key_files = Vec::with_capacity(before.segments.len());
-        for segment in &before.segments {
-            let Some(file) = segment.files.iter().find(|f| f.role == FileRole::Keys) else {
-                return Err(Failure::internal(format!(
-                    "segment {} has no key file",
-                    segment.id
-                )));
-            };
-            key_files.push((file.object.clone(), self.store().map(&file.object).await?));
-        }
-        // The keys that are found, the same keys sorted, and the log built from them: at most all
-        // keys.
-        let most = cut.deletes.iter().map(|d| d.keys.len()).sum::<usize>()
-            + cut.segments.iter().map(|s| s.rows.len()).sum::<usize>();
-        let bytes = most * (size_of::<(Pk, Timestamp)>() + size_of::<(u64, u64)>());
-        let _memory = self
-            .channel
-            .node
-            .components
-            .budget
-            .charge(MemoryKind::Build, bytes as u64);
-        let deletes = cut.deletes.clone();
-        let segments = cut.segments.clone();
-        let log = self
-            .channel
-            .node
-            .components
-            .pool
-            .run(move || {
-                let mut keys = Vec::with_capacity(key_files.len());
-                for (object, bytes) in &key_files {
-                    keys.push(KeySet::open(object.path.as_str(), bytes)?);
-                    object.check(bytes)?;
-                }
-                deletes_that_reach(&keys, &deletes, &segments)
-            })
-            .await??;
-        let covered = DeleteLogRange {
-            shard,
-            first: cut.covered.next(),
-            last: cut.lsn,
-            epoch: self.channel.epoch,
-            attempt: self.channel.next_attempt(),
-        };
-        delete_log::write(self.store(), covered, &log)
-            .await
-            .map_err(Failure::from)
     }
 
     /// Stores an object under a name that was never used. An attempt that failed halfway uses up
@@ -357,6 +308,8 @@ impl Flusher {
     /// One round of maintenance.
     pub(crate) async fn maintain(&self) {
         let channel = &self.channel;
+        let exists = |id| channel.state.shard(id).is_some();
+        self.recent.expire(self.clock().monotonic(), exists);
         let mut upto = channel.state.run_maintenance(channel.applied().lsn);
         if let Some(backlog) = &channel.backlog {
             upto = upto.min(backlog.archived());
@@ -401,38 +354,6 @@ pub(crate) async fn learn(
         shard.learn(version, covers, clock.monotonic())?;
     }
     Ok(())
-}
-
-/// The deletes that may concern a row of the segments with these keys, in timestamp order.
-fn deletes_that_reach(
-    keys: &[KeySet],
-    deletes: &[Arc<DeletedKeys>],
-    segments: &[Arc<MemorySegment>],
-) -> Result<DeleteLog, Failure> {
-    let mut found: Vec<(Pk, Timestamp)> = Vec::new();
-    let mut add = |key: Pk, ts: Timestamp| {
-        if keys.iter().any(|k| k.contains(&key)) {
-            found.push((key, ts));
-        }
-    };
-    for deleted in deletes {
-        for key in deleted.keys.iter() {
-            add(key, deleted.ts);
-        }
-    }
-    for segment in segments {
-        for (list, timestamps) in segment.rows.keys_and_timestamps()? {
-            for (key, ts) in list.iter().zip(timestamps) {
-                add(key, ts);
-            }
-        }
-    }
-    found.sort_by_key(|(_, ts)| *ts);
-    let timestamps = found.iter().map(|(_, ts)| *ts).collect();
-    Ok(DeleteLog::new(
-        found.into_iter().map(|(key, _)| key).collect(),
-        timestamps,
-    ))
 }
 
 /// The manifest after a flush. Segments that a truncation emptied are removed, whichever owner

@@ -86,9 +86,7 @@ impl OwnedChannel {
         let Opened {
             channel, applier, ..
         } = opened;
-        let flusher = Arc::new(Flusher {
-            channel: Arc::clone(&channel),
-        });
+        let flusher = Arc::new(Flusher::new(Arc::clone(&channel)));
         let (full, stop) = (Arc::new(Notify::new()), shutdown.child());
         drop(shutdown.spawn(Arc::clone(&flusher).run(Arc::clone(&full), stop.clone())));
         drop(shutdown.spawn(Arc::clone(&flusher).run_maintenance(stop.clone())));

@@ -14,7 +14,7 @@ use holdfast_types::{Failure, Lsn, PartitionId, SegmentId, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
 use crate::{
-    memory, progress,
+    delete_logs, memory, progress,
     service::{Components, OBSOLETE, WorkerService, no_longer_listed, obsolete_or},
 };
 
@@ -146,7 +146,7 @@ impl WorkerService {
         let created = self.now();
         let committed = manifests
             .update(job.shard, |current| {
-                with_merged_segment(current, &job.sources, target.as_ref(), dropped, created)
+                with_merged_segment(current, &sources, target.as_ref(), dropped, created)
             })
             .await;
         match committed {
@@ -308,7 +308,7 @@ impl WorkerService {
 /// to `dropped`, and the delete logs that every segment has absorbed.
 fn with_merged_segment(
     current: Option<&Manifest>,
-    sources: &[SegmentId],
+    sources: &[SegmentEntry],
     target: Option<&SegmentEntry>,
     dropped: Option<Timestamp>,
     created: Timestamp,
@@ -316,13 +316,16 @@ fn with_merged_segment(
     let mut next = current.ok_or_else(no_longer_listed)?.next(created);
     next.complete_from = next.complete_from.max(dropped.unwrap_or_default());
     let before = next.segments.len();
-    next.segments.retain(|s| !sources.contains(&s.id));
+    // If logs were folded into a source meanwhile, `target` lacks their deletes, and they are gone.
+    let is_merged = |s: &SegmentEntry| {
+        let mut sources = sources.iter();
+        sources.any(|source| (source.id, source.deletes_lsn) == (s.id, s.deletes_lsn))
+    };
+    next.segments.retain(|s| !is_merged(s));
     if before - next.segments.len() != sources.len() {
         return Err(no_longer_listed());
     }
     next.segments.extend(target.cloned());
-    let absorbed = next.segments.iter().map(|s| s.deletes_lsn).min();
-    next.delete_logs
-        .retain(|l| absorbed.is_some_and(|lsn| l.last_lsn > lsn));
+    delete_logs::remove_absorbed(&mut next);
     Ok(Some(next))
 }

@@ -72,7 +72,7 @@ impl WorkerService {
         }
     }
 
-    async fn next_id(&self) -> Result<u64, Failure> {
+    pub(crate) async fn next_id(&self) -> Result<u64, Failure> {
         let id = self.parts.catalog.allocate_ids(1).await?;
         Ok(id.unsigned_abs())
     }
@@ -211,8 +211,18 @@ impl Worker for WorkerService {
 
     async fn compact(&self, job: CompactionJob) -> Result<Compacted, Failure> {
         let shard = job.shard;
+        let compacting = async {
+            if !job.sources.is_empty() {
+                return self.merge(job).await;
+            }
+            let outcome = self.fold_delete_logs(shard).await?;
+            Ok(Compacted {
+                outcome,
+                target: None,
+            })
+        };
         tokio::select! {
-            merged = self.merge(job) => merged,
+            compacted = compacting => compacted,
             () = self.dropped(shard.collection, None) => {
                 tracing::info!(%shard, "merge ended, because the collection was dropped");
                 Ok(OBSOLETE)

@@ -601,6 +601,23 @@ impl Nodes {
         Ok(())
     }
 
+    /// Folds the delete logs of each shard into its segments.
+    ///
+    /// # Errors
+    /// Those of the worker.
+    pub async fn fold_delete_logs(&self) -> Result<(), Failure> {
+        for shard in self.meta().shard_ids() {
+            let job = CompactionJob {
+                shard,
+                sources: Vec::new(),
+                drop_deleted_before: Timestamp::ZERO,
+                expired_before: None,
+            };
+            self.worker.compact(job).await?;
+        }
+        Ok(())
+    }
+
     /// Builds every index of every segment.
     ///
     /// # Errors

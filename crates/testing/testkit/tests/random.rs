@@ -25,6 +25,7 @@ enum Op {
     FlushWithFault(usize, bool),
     FlushWithLostAnswer,
     Compact(bool),
+    FlushAndFold,
     BuildIndexes,
     Crash,
     ReadStrong,
@@ -48,6 +49,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => (0..8_usize, any::<bool>()).prop_map(|(at, full)| Op::FlushWithFault(at, full)),
         1 => Just(Op::FlushWithLostAnswer),
         2 => any::<bool>().prop_map(Op::Compact),
+        2 => Just(Op::FlushAndFold),
         1 => Just(Op::BuildIndexes),
         2 => Just(Op::Crash),
         3 => Just(Op::ReadStrong),
@@ -112,6 +114,10 @@ async fn run(settings: Settings, ops: &[Op]) {
                 })
                 .await
                 .unwrap();
+            }
+            Op::FlushAndFold => {
+                rig.flush().await.unwrap();
+                rig.fold_delete_logs().await.unwrap();
             }
             Op::BuildIndexes => rig.build_indexes().await.unwrap(),
             Op::Crash => rig.crash().await,

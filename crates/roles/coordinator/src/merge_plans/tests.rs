@@ -78,6 +78,7 @@ fn a_large_segment_is_not_rewritten_for_a_few_tiny_ones() {
         plans(&sized(&[1, 1, 1, 1, 45]), Mode::Automatic),
         [[1, 2, 3, 4]]
     );
+    assert!(plans(&sized(&[1, 1, 1, 7]), Mode::Automatic).is_empty());
     assert_eq!(
         plans(&sized(&[10, 10, 10, 45]), Mode::Automatic),
         [[1, 2, 3, 4]]

@@ -142,9 +142,7 @@ impl Owner {
     }
 
     pub(super) fn flusher(&self) -> Flusher {
-        Flusher {
-            channel: Arc::clone(&self.channel),
-        }
+        Flusher::new(Arc::clone(&self.channel))
     }
 
     /// Trims the log as far as the owner allows. Returns its first record.

@@ -1,0 +1,65 @@
+//! Has a worker fold the delete logs of a shard into its segments, when there are too many.
+//!
+//! The loop that schedules merges does this between two of them, because a merge is abandoned if
+//! the deletes of its sources are folded meanwhile.
+
+use holdfast_meta::FormatLevel;
+use holdfast_node_api::worker::{CompactionJob, JobOutcome};
+use holdfast_storage::Manifest;
+use holdfast_types::{Code, Failure, Timestamp};
+
+use crate::{CoordinatorService, merge_plans, metrics::Job};
+
+/// What became of the delete logs of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Folding {
+    /// They stay. If they are too many, merges have to absorb them.
+    Skipped,
+    /// Some or all were folded, so the manifest has changed.
+    Done,
+    /// It failed, and is tried again later.
+    Postponed,
+}
+
+impl CoordinatorService {
+    /// Folds the delete logs of a manifest, if they need it.
+    pub(crate) async fn fold_delete_logs(&self, manifest: &Manifest) -> Folding {
+        // A worker of level 1 would commit its merge without the deletes that were folded meanwhile.
+        let is_allowed = self.parts.catalog.snapshot().format_level() >= FormatLevel::V2;
+        if !is_allowed || !merge_plans::needs_folding(manifest) {
+            return Folding::Skipped;
+        }
+        let (shard, clock) = (manifest.shard, &self.parts.clock);
+        let must_wait = self
+            .fold_failures
+            .lock()
+            .must_wait(shard, clock.monotonic());
+        if !must_wait {
+            let job = CompactionJob {
+                shard,
+                sources: Vec::new(),
+                drop_deleted_before: Timestamp::ZERO,
+                expired_before: None,
+            };
+            let failure = match self.parts.worker.compact(job).await {
+                Ok(compacted) if compacted.outcome == JobOutcome::Done => {
+                    self.fold_failures.lock().note_success(shard);
+                    return Folding::Done;
+                }
+                Ok(_) => Failure::new(Code::Conflict, "the worker finds nothing to do"),
+                Err(failure) => {
+                    Job::Merge.failed();
+                    tracing::warn!(%shard, error = %failure, "delete logs could not be folded");
+                    failure
+                }
+            };
+            let mut failures = self.fold_failures.lock();
+            failures.note_failure(shard, &failure, clock.monotonic());
+        }
+        let needs_action = self.fold_failures.lock().reportable(shard).is_some();
+        match needs_action {
+            true => Folding::Skipped,
+            false => Folding::Postponed,
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! What a flush of a shard leaves for the next one.
+
+use std::{collections::HashMap, time::Duration};
+
+use holdfast_storage::Manifest;
+use holdfast_types::ShardId;
+use parking_lot::Mutex;
+
+use super::deletes::KeyFiles;
+
+/// A shard that was not flushed for this long is forgotten, which closes its files.
+const KEPT: Duration = Duration::from_secs(600);
+/// Shards with fewer rows are not remembered, because there may be very many of them.
+const ROWS_MIN: u64 = 4_096;
+
+struct LastFlush {
+    /// Monotonic time.
+    at: Duration,
+    key_files: KeyFiles,
+}
+
+/// The last flush of each large shard that is being written to.
+#[derive(Default)]
+pub(super) struct RecentFlushes(Mutex<HashMap<ShardId, LastFlush>>);
+
+impl RecentFlushes {
+    /// Records the flush that committed this manifest.
+    pub(super) fn add(&self, manifest: &Manifest, key_files: KeyFiles, at: Duration) {
+        let rows = manifest.segments.iter().map(|s| s.rows);
+        let mut flushes = self.0.lock();
+        if rows.fold(0, u64::saturating_add) < ROWS_MIN {
+            flushes.remove(&manifest.shard);
+            return;
+        }
+        let flush = LastFlush { at, key_files };
+        flushes.insert(manifest.shard, flush);
+    }
+
+    pub(super) fn take_key_files(&self, shard: ShardId) -> KeyFiles {
+        let mut flushes = self.0.lock();
+        let last = flushes.get_mut(&shard);
+        last.map(|last| std::mem::take(&mut last.key_files))
+            .unwrap_or_default()
+    }
+
+    /// Forgets the shards that are idle, or do not exist any more.
+    pub(super) fn expire(&self, now: Duration, exists: impl Fn(ShardId) -> bool) {
+        let mut flushes = self.0.lock();
+        flushes.retain(|id, last| now.saturating_sub(last.at) < KEPT && exists(*id));
+    }
+}

@@ -1,0 +1,204 @@
+//! Folds delete logs into new Deletes files of the segments whose rows they delete.
+//!
+//! No other file is written, so rows and indexes stay as they are. Each delete keeps its timestamp,
+//! and every read sees what it saw before.
+
+use std::{collections::HashMap, sync::Arc};
+
+use holdfast_node_api::worker::JobOutcome;
+use holdfast_segment::{PastDeletes, SegmentFile, StoredDeletes};
+use holdfast_storage::{
+    DeleteLogEntry, FileEntry, Manifest, NextManifest, SegmentEntry, delete_log, paths,
+};
+use holdfast_types::{Failure, FileRole, Lsn, Pk, PkList, SegmentId, ShardId, Timestamp};
+use metrics::counter;
+
+use crate::service::{WorkerService, no_longer_listed, obsolete_or};
+
+/// The logs of one job may take the memory budget divided by this. The next job takes the rest.
+const BUDGET_DIVISOR: u64 = 16;
+/// Memory for the deletes of a log, per byte of its object.
+const MEMORY_PER_BYTE: u64 = 6;
+/// Attempts in the names of new files begin here, above those of flushes and exports, which name
+/// files of the same segment.
+const FIRST_ATTEMPT: u32 = 1 << 31;
+
+/// One delete of a log.
+struct Delete {
+    key: Pk,
+    ts: Timestamp,
+    /// The last position that its log covers.
+    log: Lsn,
+}
+
+/// What changes in the entry of a segment.
+struct Folded {
+    /// Its `deletes_lsn` before.
+    from: Lsn,
+    /// The new Deletes file and its number of rows, unless the logs delete none of the segment.
+    deletes: Option<(FileEntry, u64)>,
+}
+
+impl WorkerService {
+    /// Folds the oldest delete logs of a shard, as many as the memory allows.
+    pub(crate) async fn fold_delete_logs(&self, shard: ShardId) -> Result<JobOutcome, Failure> {
+        let Some(manifest) = self.parts.manifests.current(shard).await? else {
+            return Ok(JobOutcome::Obsolete);
+        };
+        let bytes_max = self.parts.budget.total() / BUDGET_DIVISOR / MEMORY_PER_BYTE;
+        let (logs, bytes) = oldest(&manifest.delete_logs, bytes_max);
+        let Some(upto) = logs.last().map(|log| log.last_lsn) else {
+            return Ok(JobOutcome::Obsolete);
+        };
+        let _memory = self.reserve(bytes.saturating_mul(MEMORY_PER_BYTE)).await?;
+        let all = self.read_deletes(logs).await?;
+        let attempt = FIRST_ATTEMPT | self.next_id().await? as u32;
+        let mut folded = HashMap::new();
+        for entry in manifest.segments.iter().filter(|s| s.deletes_lsn < upto) {
+            let mut deletes = None;
+            if let Some(PastDeletes { file, rows }) = self.new_deletes(entry, &all).await? {
+                let role = FileRole::Deletes;
+                let path = paths::segment_file(shard, entry.id, self.parts.epoch, attempt, role);
+                let object = self.parts.store.put(&path, file).await?;
+                deletes = Some((FileEntry { role, object }, rows));
+            }
+            let from = entry.deletes_lsn;
+            folded.insert(entry.id, Folded { from, deletes });
+        }
+        let created = self.now();
+        let next = |current: Option<&Manifest>| with_folded(current, &folded, upto, created);
+        if let Err(failure) = self.parts.manifests.update(shard, next).await {
+            return obsolete_or(failure).map(|()| JobOutcome::Obsolete);
+        }
+        counter!("holdfast_worker_delete_logs_folded_total").increment(logs.len() as u64);
+        let segments = folded.values().filter(|f| f.deletes.is_some()).count();
+        tracing::info!(%shard, logs = logs.len(), segments, "delete logs folded");
+        Ok(JobOutcome::Done)
+    }
+
+    /// The deletes of these logs, sorted by key.
+    async fn read_deletes(&self, logs: &[DeleteLogEntry]) -> Result<Arc<Vec<Delete>>, Failure> {
+        let mut read = Vec::with_capacity(logs.len());
+        for entry in logs {
+            let log = delete_log::read(&self.parts.store, entry).await?;
+            read.push((entry.last_lsn, log));
+        }
+        let sorted = self.parts.pool.run(move || {
+            let mut all = Vec::with_capacity(read.iter().map(|(_, log)| log.len()).sum());
+            for (log, deletes) in read {
+                let deletes = deletes.keys().iter().zip(deletes.timestamps());
+                all.extend(deletes.map(|(key, &ts)| Delete { key, ts, log }));
+            }
+            all.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+            Arc::new(all)
+        });
+        Ok(sorted.await?)
+    }
+
+    /// The segment's Deletes file with these deletes added. `None` if they change nothing.
+    async fn new_deletes(
+        &self,
+        entry: &SegmentEntry,
+        all: &Arc<Vec<Delete>>,
+    ) -> Result<Option<PastDeletes>, Failure> {
+        let pool = &self.parts.pool;
+        let first = all.partition_point(|delete| delete.key < entry.pk_min);
+        let end = all.partition_point(|delete| delete.key <= entry.pk_max);
+        let (all, own) = (Arc::clone(all), entry.deletes_lsn);
+        let pending = pool.run(move || pending(&all[first..end], own)).await?;
+        if pending.is_empty() {
+            return Ok(None);
+        }
+        let keys = self.segment_file(entry, FileRole::Keys).await?;
+        let before = self.segment_file(entry, FileRole::Deletes).await?;
+        let opened = pool.run(move || {
+            let stored = StoredDeletes::open(&keys, &before)?;
+            let is_reached = pending.iter().any(|(_, keys)| stored.has_any(keys));
+            Ok::<_, Failure>(is_reached.then_some((stored, pending, before)))
+        });
+        let Some((stored, pending, before)) = opened.await?? else {
+            return Ok(None);
+        };
+        let columns = self.segment_file(entry, FileRole::Columns).await?;
+        let written = pool.run(move || {
+            let after = stored.at(&columns, &pending, Timestamp::ZERO, Timestamp::MAX)?;
+            Ok::<_, Failure>((after.file != before.bytes).then_some(after))
+        });
+        written.await?
+    }
+
+    /// One file of a segment, verified.
+    async fn segment_file(
+        &self,
+        entry: &SegmentEntry,
+        role: FileRole,
+    ) -> Result<SegmentFile, Failure> {
+        let found = entry.files.iter().find(|file| file.role == role);
+        let missing = || Failure::internal(format!("segment {} has no file {role}", entry.id));
+        let object = &found.ok_or_else(missing)?.object;
+        let bytes = self.parts.store.map(object).await?;
+        let (checked, mapped) = (object.clone(), bytes.clone());
+        let checking = self.parts.pool.run(move || checked.check(&mapped));
+        checking.await??;
+        Ok(SegmentFile {
+            role,
+            name: object.path.to_string(),
+            bytes,
+        })
+    }
+}
+
+/// Removes the delete logs that every segment has in its own file.
+pub(crate) fn remove_absorbed(next: &mut NextManifest) {
+    let absorbed = next.segments.iter().map(|s| s.deletes_lsn).min();
+    next.delete_logs
+        .retain(|l| absorbed.is_some_and(|lsn| l.last_lsn > lsn));
+}
+
+/// The first logs, with up to `bytes_max` but at least one, and their size.
+fn oldest(logs: &[DeleteLogEntry], bytes_max: u64) -> (&[DeleteLogEntry], u64) {
+    let mut bytes = 0_u64;
+    for (taken, log) in logs.iter().enumerate() {
+        let more = bytes.saturating_add(log.object.size);
+        if taken > 0 && more > bytes_max {
+            return (&logs[..taken], bytes);
+        }
+        bytes = more;
+    }
+    (logs, bytes)
+}
+
+/// The keys of the logs after `own`, by the timestamp of their delete.
+fn pending(deletes: &[Delete], own: Lsn) -> Vec<(Timestamp, PkList)> {
+    let mut pending: Vec<&Delete> = deletes.iter().filter(|delete| delete.log > own).collect();
+    pending.sort_by_key(|delete| delete.ts);
+    let runs = pending.chunk_by(|a, b| a.ts == b.ts);
+    runs.map(|run| (run[0].ts, run.iter().map(|d| d.key.clone()).collect()))
+        .collect()
+}
+
+/// The next manifest, in which these segments have the deletes up to `upto`. One that another job
+/// has written or changed meanwhile stays as it is, and keeps the logs that it needs.
+fn with_folded(
+    current: Option<&Manifest>,
+    folded: &HashMap<SegmentId, Folded>,
+    upto: Lsn,
+    created: Timestamp,
+) -> Result<Option<NextManifest>, Failure> {
+    let mut next = current.ok_or_else(no_longer_listed)?.next(created);
+    for entry in &mut next.segments {
+        let found = folded.get(&entry.id);
+        let Some(folded) = found.filter(|folded| folded.from == entry.deletes_lsn) else {
+            continue;
+        };
+        entry.deletes_lsn = upto;
+        if let Some((file, rows)) = &folded.deletes {
+            entry.files.retain(|file| file.role != FileRole::Deletes);
+            entry.files.push(file.clone());
+            entry.deleted_rows = *rows;
+            entry.bytes = entry.files.iter().map(|file| file.object.size).sum();
+        }
+    }
+    remove_absorbed(&mut next);
+    Ok(Some(next))
+}
