@@ -74,3 +74,14 @@ def test_a_small_index_does_not_wait_for_a_large_one(start_server):
     client.flush("c")
     assert indexed_rows(client) == 2_000
     assert client.describe_index("large", "v")["pending_index_rows"] == 100_000
+
+
+def test_new_rows_get_their_index_without_a_flush(start_server):
+    client = MilvusClient(start_server().uri)
+    create(client, "few", dim=512)
+    bulk.insert(client, "few", 0, vectors(1, 4_900, 512))
+    create(client, ef_construction=1, dim=512)
+    bulk.insert(client, "c", 0, vectors(2, 5_000, 512))
+    wait_until("the rows are flushed", lambda: client.list_persistent_segments("c"), 120)
+    assert indexed_rows(client) == 5_000
+    assert client.list_persistent_segments("few") == []

@@ -22,6 +22,7 @@ def stored_bytes(server):
     return total
 
 
+@pytest.mark.timeout(600)
 def test_150_flushes_of_one_replaced_row_rewrite_no_large_segment(start_server):
     server = start_server(env={"HOLDFAST_COORDINATOR__DEAD_ROWS_RETENTION": "2s"})
     client = MilvusClient(server.uri)

@@ -18,7 +18,8 @@ pub struct IndexJob {
 pub struct CompactionJob {
     /// The shard.
     pub shard: ShardId,
-    /// The segments, all of one partition.
+    /// The segments, all of one partition. Without any, the shard's delete logs are folded into the
+    /// Deletes files of its segments.
     pub sources: Vec<SegmentId>,
     /// Rows that were deleted at or before this timestamp are dropped permanently.
     pub drop_deleted_before: Timestamp,

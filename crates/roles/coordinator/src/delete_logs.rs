@@ -1,7 +1,9 @@
-//! Has a worker fold the delete logs of a shard into its segments, when there are too many.
+//! Has a worker fold the delete logs of a shard into its segments, when they are many or old.
 //!
 //! The loop that schedules merges does this between two of them, because a merge is abandoned if
 //! the deletes of its sources are folded meanwhile.
+
+use std::time::Duration;
 
 use holdfast_meta::FormatLevel;
 use holdfast_node_api::worker::{CompactionJob, JobOutcome};
@@ -9,6 +11,9 @@ use holdfast_storage::Manifest;
 use holdfast_types::{Code, Failure, Timestamp};
 
 use crate::{CoordinatorService, merge_plans, metrics::Job};
+
+/// An older log is folded however small it is, so that its keys go and its rows count as dead.
+const LOG_AGE_MAX: Duration = Duration::from_secs(3_600);
 
 /// What became of the delete logs of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,10 +31,11 @@ impl CoordinatorService {
     pub(crate) async fn fold_delete_logs(&self, manifest: &Manifest) -> Folding {
         // A worker of level 1 would commit its merge without the deletes that were folded meanwhile.
         let is_allowed = self.parts.catalog.snapshot().format_level() >= FormatLevel::V2;
-        if !is_allowed || !merge_plans::needs_folding(manifest) {
+        let (shard, clock) = (manifest.shard, &self.parts.clock);
+        let old = Timestamp::from_unix_ms(clock.unix_ms_ago(LOG_AGE_MAX));
+        if !is_allowed || !merge_plans::needs_folding(manifest, old) {
             return Folding::Skipped;
         }
-        let (shard, clock) = (manifest.shard, &self.parts.clock);
         let must_wait = self
             .fold_failures
             .lock()

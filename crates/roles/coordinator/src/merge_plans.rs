@@ -140,8 +140,15 @@ pub(crate) fn plan(
         Mode::Requested | Mode::Forced => 2,
     };
     for candidates in partitions.into_values() {
-        for Group { group, is_cut } in pack(candidates, bytes_max, limits.size_max.rows, mode) {
-            if group.len() >= group_size_min || group.iter().any(|c| c.must_rewrite) {
+        for Group {
+            group,
+            is_cut,
+            is_complete,
+        } in pack(candidates, bytes_max, limits.size_max.rows, mode)
+        {
+            // Of segments above a quarter of the maximum, enough would never fit into one.
+            let size_min = if is_complete { 2 } else { group_size_min };
+            if group.len() >= size_min || group.iter().any(|c| c.must_rewrite) {
                 if is_cut {
                     tracing::info!(
                         shard = %manifest.shard,
@@ -156,9 +163,11 @@ pub(crate) fn plan(
     jobs
 }
 
-/// Whether the delete logs of a shard should be folded into its segments before merges are planned.
-pub(crate) fn needs_folding(manifest: &Manifest) -> bool {
-    manifest.delete_logs.len() > DELETE_LOGS_MAX
+/// Whether the delete logs of a shard should be folded into its segments before merges are planned:
+/// they are too many, or have a delete at or before `old`.
+pub(crate) fn needs_folding(manifest: &Manifest, old: Timestamp) -> bool {
+    let logs = &manifest.delete_logs;
+    logs.len() > DELETE_LOGS_MAX || logs.first().is_some_and(|log| log.min_ts <= old)
 }
 
 /// Segments that are merged together.
@@ -166,6 +175,8 @@ struct Group<'a> {
     group: Vec<Candidate<'a>>,
     /// Whether more would belong to it but for their sparse vectors.
     is_cut: bool,
+    /// Whether the next would make it too many bytes, so its result is never merged again.
+    is_complete: bool,
 }
 
 /// Groups segments so that each group has up to this many live bytes and rows, and not too many sparse
@@ -190,7 +201,8 @@ fn pack(
         sparse.resize(candidate.sparse_bytes.len(), 0);
         let mut together = sparse.iter().zip(&candidate.sparse_bytes);
         let is_cut = together.any(|(all, more)| all.saturating_add(*more) > SPARSE_BYTES_MAX);
-        let is_full = bytes.saturating_add(candidate.live_bytes) > bytes_max
+        let is_complete = bytes.saturating_add(candidate.live_bytes) > bytes_max;
+        let is_full = is_complete
             || rows.saturating_add(candidate.live_rows) > rows_max
             || group.len() >= SOURCES_MAX;
         // It is much larger than all previous ones together, so rewriting it for them is not
@@ -200,6 +212,7 @@ fn pack(
             groups.push(Group {
                 group: std::mem::take(&mut group),
                 is_cut: is_cut && !is_full && !outgrows,
+                is_complete: is_complete && bytes >= bytes_max / 2,
             });
             (bytes, rows) = (0, 0);
             sparse.fill(0);
@@ -215,6 +228,7 @@ fn pack(
         groups.push(Group {
             group,
             is_cut: false,
+            is_complete: false,
         });
     }
     groups
@@ -253,7 +267,8 @@ fn fraction(of: u64, whole: u64) -> f64 {
 }
 
 /// Whether too many rows are dead, and all of them can be dropped. A segment's own deletes are
-/// older than the segment, so its age decides.
+/// older than the segment, so its age decides. Those that were folded into it may be younger: then
+/// it is rewritten once too early.
 fn has_many_dead_rows(entry: &SegmentEntry, options: &Options, limits: Limits) -> bool {
     entry.created <= limits.drop_deleted_before
         && fraction(entry.deleted_rows, entry.rows) > options.dead_fraction_max
@@ -291,5 +306,7 @@ fn has_many_pending_deletes(
     fraction(deletes, rows) > options.dead_fraction_max
 }
 
+#[cfg(test)]
+mod simulation;
 #[cfg(test)]
 mod tests;

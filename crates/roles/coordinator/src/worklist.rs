@@ -5,10 +5,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use holdfast_meta::{Catalog, CatalogSnapshot, CollectionMeta};
 use holdfast_types::CollectionId;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 
-/// Maximum number of collections that are looked at in turn, when nothing was announced for a
-/// scheduling period. Work can appear without a change, for example when rows expire.
+/// Maximum number of collections that are looked at in turn, once per scheduling
+/// period. Work can appear without a change, for example when rows expire.
 const IN_TURN_MAX: usize = 1_000;
 
 /// Collections that a loop has yet to look at.
@@ -25,6 +25,8 @@ struct Waiting {
     all: bool,
     /// The last one that was looked at in turn.
     turn: Option<CollectionId>,
+    /// When the wait for the next turn began.
+    since: Option<Instant>,
 }
 
 impl Worklist {
@@ -60,11 +62,14 @@ impl Worklist {
         self.announced.notify_one();
     }
 
-    /// Waits until something is announced. After `period` without that, adds the next collections
-    /// in turn. Cancel safe.
+    /// Waits until something is announced, or it is time to add the next collections in turn. That
+    /// happens once per `period`, however often others are announced. Cancel safe.
     pub(crate) async fn wait(&self, catalog: &Catalog, period: Duration) {
+        let since = *self.waiting.lock().since.get_or_insert_with(Instant::now);
+        let left = period.saturating_sub(since.elapsed());
         let announced = self.announced.notified();
-        if tokio::time::timeout(period, announced).await.is_err() {
+        if left.is_zero() || tokio::time::timeout(left, announced).await.is_err() {
+            self.waiting.lock().since = None;
             self.add_in_turn(&catalog.snapshot());
         }
     }

@@ -6,6 +6,7 @@
 //! manifest lists; garbage collection deletes them, and the log still has the rows.
 
 mod deletes;
+mod early;
 mod recent;
 mod segments;
 
@@ -22,7 +23,8 @@ use holdfast_storage::{
 use holdfast_types::{Code, Coded, Epoch, Failure, Lsn, ManifestVersion, ShardId, Timestamp};
 use tokio::sync::Notify;
 
-use self::{recent::RecentFlushes, segments::StoredSegments};
+pub use self::early::FreshRows;
+use self::{early::LastInserts, recent::RecentFlushes, segments::StoredSegments};
 use crate::{
     channel::{Channel, StopReason},
     metrics,
@@ -183,6 +185,7 @@ impl Flusher {
         let half_age = self.channel.node.options.unflushed_age_max / 2;
         let (mut noted_at, mut noted) = (self.clock().monotonic(), self.channel.applied().lsn);
         let mut aged = Lsn(0);
+        let mut inserts = LastInserts::new();
         loop {
             tokio::select! {
                 () = shutdown.triggered() => return,
@@ -204,6 +207,7 @@ impl Flusher {
                     .into_iter()
                     .take(AGED_MAX),
             );
+            due.extend(self.shards_to_index(&mut inserts));
             for id in due {
                 let Some(shard) = self.channel.state.shard(id) else {
                     continue;

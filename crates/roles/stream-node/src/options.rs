@@ -17,6 +17,13 @@ pub struct Options {
     /// then the archive must keep the log from that row on, and a restore replays it.
     #[serde(with = "humantime_serde")]
     pub unflushed_age_max: Duration,
+    /// A shard of an indexed collection is flushed early, so that its new rows get the index, when
+    /// they take this many bytes of memory.
+    pub early_flush_bytes: u64,
+    /// An early flush waits until no row was inserted for this long. While the new rows are being
+    /// searched, it only waits this long after the last flush.
+    #[serde(with = "humantime_serde")]
+    pub early_flush_delay: Duration,
     /// How long a flushed segment still answers reads of older manifest versions, counted from the
     /// flush and from the last such read. Also how long the log is kept after a flush made it
     /// unnecessary.
@@ -52,6 +59,8 @@ impl Default for Options {
             segment_bytes_max: 512 << 20,
             replay_bytes_max: 512 << 20,
             unflushed_age_max: Duration::from_secs(3_600),
+            early_flush_bytes: 8 << 20,
+            early_flush_delay: Duration::from_secs(3),
             linger: Duration::from_secs(5),
             maintenance_period: Duration::from_millis(500),
             memory_wait_max: Duration::from_secs(2),
@@ -73,6 +82,7 @@ impl Options {
         for (key, bytes, least) in [
             ("segment_bytes_max", self.segment_bytes_max, 1 << 20),
             ("replay_bytes_max", self.replay_bytes_max, 1 << 20),
+            ("early_flush_bytes", self.early_flush_bytes, 1 << 20),
             ("inflight_bytes_max", self.inflight_bytes_max, 1 << 20),
         ] {
             if bytes < least {

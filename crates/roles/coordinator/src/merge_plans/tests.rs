@@ -29,7 +29,7 @@ fn options() -> Options {
 }
 
 /// No row expires, and all dead rows may be dropped.
-const LATE: Limits = Limits {
+pub(super) const LATE: Limits = Limits {
     drop_deleted_before: Timestamp::MAX,
     expired_before: None,
     size_max: SegmentSize {
@@ -70,6 +70,9 @@ fn small_segments_are_merged_when_there_are_enough() {
     assert_eq!(plans(&sized(&[1, 1, 1, 50, 90]), Automatic), none);
     // Groups of up to the target size: 20 + 30 + 40, then 40 alone.
     assert_eq!(plans(&sized(&[40, 30, 20, 40]), Requested), [[3, 2, 1]]);
+    // Fewer are enough if another one would not fit.
+    assert_eq!(plans(&sized(&[40, 40]), Automatic), none);
+    assert_eq!(plans(&sized(&[40, 40, 40]), Automatic), [[1, 2]]);
 }
 
 #[test]
@@ -300,6 +303,17 @@ fn deletes_in_logs_make_the_segments_before_them_worth_rewriting() {
         2,
         "too many logs"
     );
+}
+
+#[test]
+fn delete_logs_are_folded_when_they_are_many_or_old() {
+    let needs = |logs: u64, old_ms| {
+        let mut manifest = sized(&[90]);
+        manifest.delete_logs = (0..logs).map(|i| log(2 * i, 1, 3_000 + i)).collect();
+        needs_folding(&manifest, Timestamp::from_unix_ms(old_ms))
+    };
+    assert!(!needs(0, 3_000) && !needs(64, 2_999));
+    assert!(needs(2, 3_000) && needs(65, 2_999));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use holdfast_types::{Failure, Lsn, ShardId};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::ChannelState;
-use crate::shard::Shard;
+use crate::{Options, shard::Shard};
 
 /// A shard is flushed early when dead rows take this much memory, and three quarters of what its
 /// new rows take.
@@ -45,6 +45,8 @@ pub(super) struct Upkeep {
     by_position: BTreeSet<(Lsn, ShardId)>,
     /// Shards whose new rows take enough memory for a flush to be due.
     full: BTreeSet<ShardId>,
+    /// Shards whose new rows take enough memory for an early flush.
+    large: BTreeSet<ShardId>,
     /// Shards that keep rows, or records of the log, for a limited time.
     lingering: BTreeSet<ShardId>,
     /// Shards that may have rows of dropped partitions.
@@ -58,13 +60,14 @@ impl Upkeep {
             unflushed: BTreeMap::new(),
             by_position: BTreeSet::new(),
             full: BTreeSet::new(),
+            large: BTreeSet::new(),
             lingering: BTreeSet::new(),
             partitions_changed: BTreeSet::new(),
         }
     }
 
     /// Records what a shard needs; `None` if it does not exist any more.
-    fn note(&mut self, id: ShardId, shard: Option<&Shard>, segment_bytes_max: u64) {
+    fn note(&mut self, id: ShardId, shard: Option<&Shard>, options: &Options) {
         let first = shard.and_then(Shard::first_unflushed);
         let before = match first {
             Some(lsn) => self.unflushed.insert(id, lsn),
@@ -76,12 +79,12 @@ impl Upkeep {
         if let Some(lsn) = first {
             self.by_position.insert((lsn, id));
         }
-        let is_full = shard.is_some_and(|shard| {
-            let bytes = shard.unflushed_bytes();
-            bytes >= segment_bytes_max || shard.dead_bytes() >= DEAD_BYTES_MAX.max(bytes / 4 * 3)
-        });
+        let bytes = shard.map_or(0, Shard::unflushed_bytes);
+        let is_full = bytes >= options.segment_bytes_max
+            || shard.map_or(0, Shard::dead_bytes) >= DEAD_BYTES_MAX.max(bytes / 4 * 3);
         for (set, belongs) in [
             (&mut self.full, is_full),
+            (&mut self.large, bytes >= options.early_flush_bytes),
             (&mut self.lingering, shard.is_some_and(Shard::lingers)),
             (&mut self.partitions_changed, shard.is_some()),
         ] {
@@ -120,7 +123,7 @@ impl ChannelState {
         }
         for id in changed {
             let shard = self.shard(id);
-            upkeep.note(id, shard.as_deref(), self.node.options.segment_bytes_max);
+            upkeep.note(id, shard.as_deref(), &self.node.options);
         }
         upkeep
     }
@@ -216,6 +219,11 @@ impl ChannelState {
         let keep_log = by_position.take_while(|(first, _)| self.log_since(*first) >= most);
         let keep_log = keep_log.map(|(_, id)| *id);
         upkeep.full.iter().copied().chain(keep_log).collect()
+    }
+
+    /// The shards whose new rows take enough memory for an early flush.
+    pub(crate) fn large(&self) -> BTreeSet<ShardId> {
+        self.upkeep().large.clone()
     }
 
     /// The shards with a record at or before `lsn` that is not flushed.

@@ -16,6 +16,8 @@ const ROWS_MIN: u64 = 4_096;
 struct LastFlush {
     /// Monotonic time.
     at: Duration,
+    /// Number of segments in its manifest.
+    segments: u64,
     key_files: KeyFiles,
 }
 
@@ -32,8 +34,18 @@ impl RecentFlushes {
             flushes.remove(&manifest.shard);
             return;
         }
-        let flush = LastFlush { at, key_files };
+        let flush = LastFlush {
+            at,
+            segments: manifest.segments.len() as u64,
+            key_files,
+        };
         flushes.insert(manifest.shard, flush);
+    }
+
+    /// When the shard was flushed, and how many segments it had then.
+    pub(super) fn last(&self, shard: ShardId) -> Option<(Duration, u64)> {
+        let flushes = self.0.lock();
+        flushes.get(&shard).map(|last| (last.at, last.segments))
     }
 
     pub(super) fn take_key_files(&self, shard: ShardId) -> KeyFiles {

@@ -1,6 +1,9 @@
 //! What a shard keeps in memory: segments and deleted keys, with the memory reserved for them.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use arrow_array::RecordBatch;
 use holdfast_runtime::Reservation;
@@ -35,6 +38,7 @@ pub(crate) struct MemorySegment {
     /// Position of the record with its first rows.
     first: Lsn,
     memory: Mutex<Reservation>,
+    is_searched: AtomicBool,
 }
 
 impl MemorySegment {
@@ -53,6 +57,7 @@ impl MemorySegment {
             rows: GrowingSegment::new(id, shard, partition, Arc::clone(schema)),
             first,
             memory: Mutex::new(memory.split(0)),
+            is_searched: AtomicBool::new(false),
         }
     }
 
@@ -78,6 +83,11 @@ impl MemorySegment {
         self.rows.bytes() as u64
     }
 
+    /// Whether a search has compared its rows.
+    pub(crate) fn is_searched(&self) -> bool {
+        self.is_searched.load(Ordering::Relaxed)
+    }
+
     /// About how much of it belongs to rows that were replaced or deleted.
     pub(super) fn dead_bytes(&self) -> u64 {
         self.bytes() / self.rows.len().max(1) as u64 * self.rows.deleted() as u64
@@ -90,6 +100,7 @@ impl Readable for MemorySegment {
         spec: &SearchSpec,
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure> {
+        self.is_searched.store(true, Ordering::Relaxed);
         let (hits, work) = Readable::search(&self.rows, spec, cancel)?;
         if work.method == Method::CodeScan {
             // The search may have built the codes.

@@ -1,0 +1,161 @@
+//! Flushes a shard before it is full, so that its new rows get an index.
+//!
+//! A search compares every row in memory. Flushing ends that, but small segments cost merges. So a
+//! shard is flushed early only if its rows slow searches down noticeably, and if either its inserts
+//! have paused or it is being searched. A bulk load that nobody searches fills whole segments.
+
+use std::{collections::HashMap, time::Duration};
+
+use holdfast_meta::{CollectionMeta, IndexKind, SegmentIndex};
+use holdfast_types::ShardId;
+
+use super::Flusher;
+use crate::{
+    Options,
+    shard::{Lifecycle, Shard},
+};
+
+/// Average rows of the new segments. Smaller ones gain little from a graph.
+const SEGMENT_ROWS_MIN: u64 = 5_000;
+/// Comparing this many bytes of rows costs about a quarter of the search of an indexed segment. So
+/// the more segments a shard has, the more rows in memory go unnoticed.
+const BYTES_PER_SEGMENT: u64 = 1 << 20;
+/// Shards that are flushed early in one round, so that full ones do not wait for thousands.
+const ROUND_MAX: usize = 16;
+
+/// The rows of a shard that are not flushed.
+#[derive(Clone, Copy, Debug)]
+pub struct FreshRows {
+    /// The memory that they take.
+    pub bytes: u64,
+    /// How many of them are not deleted.
+    pub live_rows: u64,
+    /// Number of their partitions. A flush writes a segment for each.
+    pub partitions: u64,
+    /// Number of segments that the shard has already.
+    pub flushed_segments: u64,
+    /// Time since the last of them was inserted.
+    pub since_insert: Duration,
+    /// Time since the last flush.
+    pub since_flush: Duration,
+    /// Whether a search has compared them.
+    pub is_searched: bool,
+}
+
+impl FreshRows {
+    /// Whether they should be flushed now, if their collection has an index.
+    #[must_use]
+    pub fn are_due(&self, options: &Options) -> bool {
+        let unnoticed = self.flushed_segments.saturating_mul(BYTES_PER_SEGMENT);
+        let waited = match self.is_searched {
+            true => self.since_flush.max(self.since_insert),
+            false => self.since_insert,
+        };
+        self.bytes >= options.early_flush_bytes.max(unnoticed)
+            && self.live_rows >= self.partitions.max(1) * SEGMENT_ROWS_MIN
+            && waited >= options.early_flush_delay
+    }
+}
+
+/// For each shard with many new rows: their number, and since when it has been the same.
+pub(super) type LastInserts = HashMap<ShardId, (u64, Duration)>;
+
+impl Flusher {
+    /// The shards that should be flushed early, the largest first. Looks only at those whose new
+    /// rows take [`Options::early_flush_bytes`].
+    pub(super) fn shards_to_index(&self, inserts: &mut LastInserts) -> Vec<ShardId> {
+        let (state, node) = (&self.channel.state, &self.channel.node);
+        let catalog = node.components.catalog.snapshot();
+        let now = self.clock().monotonic();
+        let before = std::mem::take(inserts);
+        let mut due = Vec::new();
+        for id in state.large() {
+            let meta = catalog.collection(id.collection);
+            let is_indexed = meta.is_some_and(|meta| has_search_index(meta));
+            let Some(shard) = state.shard(id).filter(|_| is_indexed) else {
+                continue;
+            };
+            let (rows, mut fresh) = self.fresh_rows(&shard, now);
+            let unchanged = before.get(&id).filter(|(known, _)| *known == rows);
+            let inserted = unchanged.map_or(now, |(_, since)| *since);
+            inserts.insert(id, (rows, inserted));
+            fresh.since_insert = now.saturating_sub(inserted);
+            if fresh.are_due(&node.options) {
+                due.push((fresh.bytes, id));
+            }
+        }
+        due.sort_unstable();
+        let largest = due.into_iter().rev().take(ROUND_MAX);
+        largest.map(|(_, id)| id).collect()
+    }
+
+    /// The number of new rows, dead ones included, and what decides about them, as if one had just
+    /// been inserted.
+    fn fresh_rows(&self, shard: &Shard, now: Duration) -> (u64, FreshRows) {
+        let mut segments = shard.all_segments();
+        segments.retain(|(_, lifecycle)| *lifecycle != Lifecycle::Lingering);
+        let segments = || segments.iter().map(|(segment, _)| segment);
+        let rows: u64 = segments().map(|s| s.rows.len() as u64).sum();
+        let deleted: u64 = segments().map(|s| s.rows.deleted() as u64).sum();
+        let last = self.recent.last(shard.id);
+        let fresh = FreshRows {
+            bytes: segments().map(|s| s.bytes()).sum(),
+            live_rows: rows.saturating_sub(deleted),
+            partitions: shard.partitions().len() as u64,
+            flushed_segments: last.map_or(0, |(_, segments)| segments),
+            since_insert: Duration::ZERO,
+            since_flush: last.map_or(Duration::MAX, |(at, _)| now.saturating_sub(at)),
+            is_searched: segments().any(|s| s.is_searched()),
+        };
+        (rows, fresh)
+    }
+}
+
+/// Whether flushed segments get an index over vectors or texts.
+fn has_search_index(meta: &CollectionMeta) -> bool {
+    meta.segment_indexes().any(|index| match index {
+        SegmentIndex::Text(_) => true,
+        SegmentIndex::Defined(index) => {
+            index.metric.is_some() && !matches!(index.kind, IndexKind::Flat | IndexKind::BinFlat)
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_due_when_they_are_many_and_their_inserts_pause_or_they_are_searched() {
+        const LONG: Duration = Duration::from_secs(3);
+        const SHORT: Duration = Duration::from_millis(2_999);
+        type Change = fn(&mut FreshRows);
+        let cases: [(Change, bool); 9] = [
+            (|_| {}, true),
+            (|f| f.bytes -= 1, false),
+            (|f| f.live_rows -= 1, false),
+            (|f| f.partitions += 1, false),
+            (|f| f.flushed_segments += 1, false),
+            (|f| f.since_insert = SHORT, false),
+            (|f| (f.since_insert, f.is_searched) = (SHORT, true), true),
+            (|f| f.since_flush = SHORT, true),
+            (
+                |f| (f.since_insert, f.since_flush, f.is_searched) = (SHORT, SHORT, true),
+                false,
+            ),
+        ];
+        for (change, is_due) in cases {
+            let mut fresh = FreshRows {
+                bytes: 8 << 20,
+                live_rows: 10_000,
+                partitions: 2,
+                flushed_segments: 8,
+                since_insert: LONG,
+                since_flush: LONG,
+                is_searched: false,
+            };
+            change(&mut fresh);
+            assert_eq!(fresh.are_due(&Options::default()), is_due, "{fresh:?}");
+        }
+    }
+}
