@@ -13,7 +13,7 @@ use crate::cli::{BootstrapFlags, parse_backup};
 const AS_COPIED: &str = "definitions, users and roles are as this object store has them. If it is a copy, later \
     changes are undone: drop the users and API keys again that were dropped since, and repeat revocations and new passwords\n";
 
-/// Runs the command. Returns its output, and an error if a collection can't be opened.
+/// Runs the command. Returns its output, and an error if more than the last writes is missing.
 pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let (from, assume_dead) = (&flags.from, flags.assume_dead);
     let sources = Sources::new(flags.config.as_deref())
@@ -24,7 +24,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         // The bootstrap continues if standard error is closed.
         let say = |text: &str| drop(writeln!(std::io::stderr(), "{text}"));
         let done = bootstrap::in_etcd(from, &config, assume_dead, &say).await?;
-        return Ok((in_etcd(&done), verdict(&done.summary)));
+        return Ok((in_etcd(&done), done.summary.verdict()));
     }
     let config = sources.load(Some(Kind::Standalone))?;
     match bootstrap::find_store(from, &config.store).await? {
@@ -33,7 +33,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         ),
         Some(store) => {
             let summary = bootstrap::from_store(&store, &config, assume_dead).await?;
-            Ok((from_store(&summary, &config), verdict(&summary)))
+            Ok((from_store(&summary, &config), summary.verdict()))
         }
         None => {
             let backup = parse_backup(from).map_err(|problem| anyhow!("--from: {problem}"))?;
@@ -43,22 +43,11 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
     }
 }
 
-fn verdict(summary: &Summary) -> anyhow::Result<()> {
-    let all = summary.collections.iter();
-    let damaged = all.filter(|(_, has)| matches!(has, Completeness::Damaged { .. }));
-    let damaged: Vec<&str> = damaged.map(|(name, _)| name.as_str()).collect();
-    anyhow::ensure!(
-        damaged.is_empty(),
-        "these collections can't be opened, all others are served: {}",
-        damaged.join(", ")
-    );
-    Ok(())
-}
-
 fn in_etcd(done: &InEtcd) -> String {
     let Summary {
         collections,
         losses,
+        ..
     } = &done.summary;
     let mut text = format!(
         "bootstrapped the metadata of {} collections, with the logs on {} log-nodes\n",

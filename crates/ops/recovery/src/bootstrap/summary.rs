@@ -11,14 +11,38 @@ pub struct Summary {
     pub collections: BTreeMap<String, Completeness>,
     /// One sentence for each collection or change of definitions that may be incomplete.
     pub losses: Vec<String>,
+    /// Whether records that may be needed are missing or damaged in the archive.
+    pub has_gap: bool,
 }
 
 impl Summary {
     pub(crate) fn new(recovered: &Recovered, outcome: Outcome) -> Self {
         Self {
             losses: losses(recovered, &outcome),
+            has_gap: !outcome.gaps.is_empty(),
             collections: outcome.collections,
         }
+    }
+
+    /// Whether more is missing than the last writes.
+    ///
+    /// # Errors
+    /// A collection can't be opened, or the archive has a gap.
+    pub fn verdict(&self) -> anyhow::Result<()> {
+        let all = self.collections.iter();
+        let damaged = all.filter(|(_, has)| matches!(has, Completeness::Damaged { .. }));
+        let damaged: Vec<&str> = damaged.map(|(name, _)| name.as_str()).collect();
+        anyhow::ensure!(
+            damaged.is_empty(),
+            "these collections can't be opened, all others are served: {}",
+            damaged.join(", ")
+        );
+        anyhow::ensure!(
+            !self.has_gap,
+            "the archive has a gap, so more than the last writes may be missing: all collections are served, and the report \
+             says up to when each is complete"
+        );
+        Ok(())
     }
 }
 
