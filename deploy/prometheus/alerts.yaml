@@ -82,6 +82,21 @@ groups:
           summary: "The archive of channel {{ $labels.channel }} is {{ $value | humanizeDuration }} behind. The log is not trimmed, and losing its disks would lose these writes."
           runbook: docs/runbook.md#the-archive-is-behind
 
+      - alert: HoldfastSecondBucketIsBehind
+        expr: max(holdfast_second_bucket_lag_seconds) > 60
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "The second bucket is {{ $value | humanizeDuration }} behind. Losing the first one with all machines would lose that much."
+          runbook: docs/runbook.md#the-second-bucket-is-behind
+
+      - alert: HoldfastSecondBucketLacksHistory
+        expr: max(holdfast_second_bucket_files_lag_seconds) > 3600 or sum(increase(holdfast_second_bucket_gaps_total[1h])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: Files have been waiting for the second bucket for an hour, or its history has a new gap.
+          runbook: docs/runbook.md#the-second-bucket-is-behind
+
       - alert: HoldfastObjectStoreFails
         expr: |
           max(holdfast_log_maintenance_object_storage_down) == 1

@@ -16,6 +16,7 @@ use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
 use holdfast_node_rpc::Services;
 use holdfast_proxy::{Proxy, audit::AuditLog};
 use holdfast_query_node::{Membership, QueryNodeService};
+use holdfast_recovery::second_bucket::Copier;
 use holdfast_routing::LocalCoordinator;
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Reservation, Shutdown, SteadyClock};
 use holdfast_settings::{Config, ConfiguredRole, machine};
@@ -226,6 +227,7 @@ impl Process<'_> {
             recovery: config.recovery.clone(),
         };
         let options = config.coordinator.clone();
+        let second_bucket = Copier::new(&config.second_bucket, meta, &components);
         let mut only_coordinator = None;
         let coordinator: Arc<dyn Coordinator> = match cluster {
             Some(cluster) => cluster.route_to_coordinator(&services),
@@ -245,6 +247,7 @@ impl Process<'_> {
             streams,
             queries,
             open_to_all: self.open_to_all,
+            second_bucket: second_bucket.progress(),
         };
         let proxy = Proxy::new(
             config.proxy.clone(),
@@ -265,6 +268,7 @@ impl Process<'_> {
         );
         // The process with the active coordinator runs imports.
         if let Some(service) = only_coordinator {
+            second_bucket.start(shutdown);
             drop(shutdown.spawn(service.run_with(vec![Arc::new(proxy.clone())], shutdown.clone())));
         }
         match cluster {
@@ -276,6 +280,7 @@ impl Process<'_> {
                     Box::new(move |term| {
                         let importer = Arc::new(proxy.clone());
                         metadata.maintain(&components.store, components.clock.clone(), &term);
+                        second_bucket.start(&term);
                         let opening = CoordinatorService::open(options.clone(), components.clone());
                         Box::pin(async move {
                             let service = opening.await?;

@@ -21,6 +21,14 @@ pub(super) fn text(status: &Status) -> String {
     text.push('\n');
     print_channels(&status.channels, &mut text);
     print_archive(&status.channels, &mut text);
+    if let Some(second) = &status.second_bucket {
+        text += &match second.lag_ms {
+            0 => "the second bucket is up to date\n".to_owned(),
+            ms => format!("the second bucket is {:.1} s behind\n", ms as f64 / 1e3),
+        };
+        let problems = second.problems.iter();
+        text.extend(problems.map(|problem| format!("second bucket: {}\n", one_line(problem))));
+    }
     text.push('\n');
     print_collections(&status.collections, &mut text);
     print_problems(status, &mut text);

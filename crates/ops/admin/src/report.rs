@@ -8,10 +8,13 @@ use holdfast_members::{Member, MemberRole, Members, placement};
 use holdfast_meta::{Catalog, CatalogSnapshot, CollectionMeta};
 use holdfast_node_api::{Coordinator, QueryNode, coordinator::CollectionName};
 use holdfast_query_node::QueryNodeService;
+use holdfast_storage::second_bucket::Progress;
 use holdfast_stream_node::{ChannelRole, ChannelStatus, StreamNodeService};
 use holdfast_types::{Code, CollectionId, Failure};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
+
+use crate::status::SecondBucketStatus;
 
 /// Number of collections whose rows are counted at the same time.
 const COUNTS_MAX: usize = 16;
@@ -40,6 +43,9 @@ pub struct Report {
     pub(crate) members: Vec<MemberReport>,
     /// The address of its public API if it requires no authentication.
     pub open_to_all: Option<SocketAddr>,
+    /// The second bucket, if this process writes to one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) second_bucket: Option<SecondBucketStatus>,
 }
 
 impl Report {
@@ -207,6 +213,8 @@ pub struct Reporter {
     pub queries: Option<Arc<QueryNodeService>>,
     /// See [`Report::open_to_all`].
     pub open_to_all: Option<SocketAddr>,
+    /// How far the second bucket is behind.
+    pub second_bucket: Progress,
 }
 
 impl Reporter {
@@ -254,6 +262,7 @@ impl Reporter {
             streams,
             queries,
             open_to_all,
+            second_bucket,
             coordinator: _,
         } = self;
         let members = members.now();
@@ -286,6 +295,11 @@ impl Reporter {
             problems: problems.into_iter().map(problem).collect(),
             members: members.iter().map(Into::into).collect(),
             open_to_all,
+            second_bucket: second_bucket.status().map(|status| SecondBucketStatus {
+                lag_ms: status.lag.as_millis() as u64,
+                files_lag_ms: status.files_lag.as_millis() as u64,
+                problems: status.problems,
+            }),
         }
     }
 }

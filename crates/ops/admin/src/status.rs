@@ -20,6 +20,9 @@ pub struct Status {
     pub coordinator: Option<String>,
     /// The channels that some process owns or follows.
     pub channels: Vec<ChannelStatus>,
+    /// The second bucket, if the active coordinator has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub second_bucket: Option<SecondBucketStatus>,
     /// The collections, by name.
     pub collections: Vec<CollectionStatus>,
     /// Why row counts are missing. Collections that are not loaded may be missing too then.
@@ -40,6 +43,18 @@ pub struct Status {
     /// The logs whose metadata can't be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damaged_logs: Option<Vec<DamagedLog>>,
+}
+
+/// How far the second bucket is behind.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SecondBucketStatus {
+    /// For how long a bootstrap from it would have missed something that was acknowledged.
+    pub lag_ms: u64,
+    /// For how long flushed files have been waiting. It has their rows in its archive.
+    pub files_lag_ms: u64,
+    /// What fails or is missing.
+    pub problems: Vec<String>,
 }
 
 /// A process or a log-node.

@@ -9,6 +9,7 @@
 //! | [`last_change`]         | detects an etcd that went back in time, with a log-node's disk  |
 //! | `last_change_in_bucket` | the same, with an object in the bucket                          |
 //! | `history`               | the same, with the definitions and manifests in the store       |
+//! | [`second_bucket`]       | connects the second bucket to a server                          |
 //! | [`channel_count`]       | the number of channels, which must match the metadata           |
 
 pub mod backups;
@@ -18,6 +19,7 @@ pub mod cluster;
 mod history;
 pub mod last_change;
 mod last_change_in_bucket;
+pub mod second_bucket;
 pub mod standalone;
 
 /// Receives the reason why the metadata can't be used at the moment, or `None` once they can.

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, ensure};
 use holdfast_log_store::LogStore;
 use holdfast_members::MemberRole;
-use holdfast_stores::{Locations, Size, StoreConfig, StoreKind};
+use holdfast_stores::{Locations, SecondBucketConfig, Size, StoreConfig, StoreKind};
 use holdfast_tls::{Certificates, Connector};
 use holdfast_wal_protocol::messages::ClusterId;
 use serde::{Deserialize, Serialize};
@@ -181,6 +181,8 @@ pub struct Config {
     pub coordinator: holdfast_coordinator::Options,
     /// The recovery window.
     pub recovery: holdfast_coordinator::RecoveryOptions,
+    /// The second bucket.
+    pub second_bucket: SecondBucketConfig,
     /// The stream-node role.
     pub stream_node: holdfast_stream_node::Options,
     /// The query-node role.
@@ -230,6 +232,7 @@ impl Default for Config {
             import: holdfast_row_files::Options::default(),
             coordinator: holdfast_coordinator::Options::default(),
             recovery: holdfast_coordinator::RecoveryOptions::default(),
+            second_bucket: SecondBucketConfig::default(),
             stream_node: holdfast_stream_node::Options::default(),
             query_node: holdfast_query_node::Options::default(),
             worker: holdfast_worker::Options::default(),
@@ -276,14 +279,26 @@ impl Config {
         Locations::new(&self.store, &self.data_dir)
     }
 
+    /// Where `holdfast bootstrap` puts the logs that it makes from the archive, if the store is a
+    /// shared folder and `log_objects.dir` names no other.
+    pub fn log_folder_in_store(&self) -> Option<PathBuf> {
+        let is_folder = self.store.kind == StoreKind::Local && self.store.is_separate();
+        let has_none = self.log_objects.dir.as_os_str().is_empty();
+        (is_folder && has_none).then(|| self.store.path.join("log-objects"))
+    }
+
     /// The object store for sealed log segments: a directory of its own if one is set, otherwise
-    /// the bucket that has all other objects.
+    /// the bucket that has all other objects, or [`Self::log_folder_in_store`] if that exists.
     ///
     /// # Errors
     /// The directory or the bucket can't be opened.
     pub fn log_store(&self, cluster: ClusterId) -> anyhow::Result<Option<LogStore>> {
-        let opened = LogStore::open(&self.log_objects, cluster)
-            .with_context(|| format!("objects.dir: {}", self.log_objects.dir.display()))?;
+        let mut options = self.log_objects.clone();
+        if let Some(folder) = self.log_folder_in_store().filter(|path| path.is_dir()) {
+            options.dir = folder;
+        }
+        let opened = LogStore::open(&options, cluster)
+            .with_context(|| format!("objects.dir: {}", options.dir.display()))?;
         if opened.is_some() || self.store.kind != StoreKind::S3 {
             return Ok(opened);
         }
@@ -345,6 +360,12 @@ impl Config {
             self.validate_member()?;
         }
         self.store.validate().context("store")?;
+        let second = self.second_bucket.validate(&self.store);
+        second.context("second_bucket")?;
+        ensure!(
+            !self.second_bucket.is_on() || self.stream_node.archive,
+            "second_bucket.location: it gets its writes from the archive, and stream_node.archive is false"
+        );
         table("models", self.models.validate())?;
         table("import", self.import.validate())?;
         table("coordinator", self.coordinator.validate())?;

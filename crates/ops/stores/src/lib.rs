@@ -5,14 +5,17 @@
 //! | `data_dir`  | the data directory and its lock                                 |
 //! | `store`     | opens, claims and tests the object store: a folder or a bucket  |
 //! | `locations` | the folders and buckets that backups and imports may use        |
+//! | `second_bucket` | the settings of the second bucket                           |
 //! | `size`      | a size in bytes as a setting                                    |
 
 mod data_dir;
 mod locations;
+mod second_bucket;
 mod size;
 mod store;
 
 pub use data_dir::DataDir;
 pub use locations::Locations;
+pub use second_bucket::SecondBucketConfig;
 pub use size::Size;
 pub use store::{ClaimState, Claimant, StoreConfig, StoreKind, options_at};

@@ -10,9 +10,11 @@
 //! | module    | responsibility                                    |
 //! |-----------|---------------------------------------------------|
 //! | `listing` | the names of the objects, and which may be deleted |
+//! | `eras`    | carries the history over into a later era          |
 //!
 //! **Invariant:** every change after the oldest base of all collections is there.
 
+mod eras;
 mod listing;
 #[cfg(test)]
 mod tests;
@@ -26,6 +28,7 @@ use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
 use prost::Message;
 use tokio::sync::OnceCell;
 
+pub(crate) use self::eras::carry_over;
 use self::listing::FOLDER;
 pub use self::listing::{Entry, Kind, Listing, Subject};
 use crate::{
@@ -60,6 +63,13 @@ impl Base {
     #[must_use]
     pub fn manifests(&self) -> &BTreeMap<ShardId, ObjectInfo> {
         &self.manifests
+    }
+
+    /// The checkpoint of each channel that had one.
+    pub(crate) fn checkpoints(&self) -> impl Iterator<Item = (ChannelId, Lsn)> {
+        self.checkpoints
+            .iter()
+            .map(|(channel, lsn)| (*channel, *lsn))
     }
 
     fn from_keys(stored: Vec<StoredKey>) -> Result<Self, LoadError> {
@@ -105,7 +115,7 @@ impl History {
         }
     }
 
-    /// The era of the metadata. The history restarts with each.
+    /// The era of the metadata. Each has its own copy of the history.
     ///
     /// # Errors
     /// The metadata store is unreachable.
@@ -247,7 +257,7 @@ impl History {
         Ok(listing)
     }
 
-    async fn write(&self, entry: Entry, keys: &[StoredKey]) -> Result<(), LoadError> {
+    pub(crate) async fn write(&self, entry: Entry, keys: &[StoredKey]) -> Result<(), LoadError> {
         let era = self.era().await?;
         let (name, store) = (entry.name(era), self.manifests.store());
         Ok(store.put_named(&name, encode(era, keys)).await?)

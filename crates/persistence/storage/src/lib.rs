@@ -16,6 +16,7 @@
 //! | [`mirror`]     | definitions as objects, from which metadata can be bootstrapped               |
 //! | [`archive`]    | the records of the logs as objects                                          |
 //! | [`history`]    | what definitions and shards were at earlier moments                         |
+//! | [`second_bucket`] | another store that gets the history continuously                         |
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
 //! | [`error`]      | errors, each with the name of the object                                    |
@@ -23,7 +24,7 @@
 //! | `testing`      | an object store that fails on demand (feature `testing`)                    |
 //!
 //! **Invariant:** an object is written once and never changed; only pointers move.
-//! **Invariant:** only [`gc`] deletes objects of shards.
+//! **Invariant:** only [`gc`] deletes objects of shards, except in a second bucket.
 
 pub mod archive;
 mod cache;
@@ -41,6 +42,7 @@ mod map;
 mod metrics;
 pub mod mirror;
 pub mod paths;
+pub mod second_bucket;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -38,9 +38,10 @@ use holdfast_meta::{
 };
 
 use crate::{StorageError, Store};
-use codec::{KeyChange, Keys};
+use codec::Keys;
 use names::{Kind, Name};
 
+pub(crate) use codec::KeyChange;
 pub use store::{AttachError, MirrorError, MirroredStore};
 
 /// Prefixes of keys that are not definitions: they can be derived from other objects or from the
@@ -59,11 +60,11 @@ const NOT_MIRRORED: [&str; 9] = [
 
 /// Prefix of the registrations of log-nodes. They change all the time, so only complete copies have
 /// them: a bootstrap must know which disks to wait for.
-const LOG_NODES: &str = "wal/node/";
+pub(crate) const LOG_NODES: &str = "wal/node/";
 
 /// Whether the mirror has this key. The identity of the cluster is the only one among those of the
 /// logs.
-fn is_mirrored(key: &str) -> bool {
+pub(crate) fn is_mirrored(key: &str) -> bool {
     key == keys::CLUSTER_ID || !NOT_MIRRORED.iter().any(|prefix| key.starts_with(prefix))
 }
 
@@ -180,7 +181,25 @@ impl Mirror {
         Ok(self.store.has_named(&begun).await?.then_some(begun))
     }
 
-    async fn write_changes(&self, era: u64, changes: Vec<KeyChange>) -> Result<(), StorageError> {
+    /// Writes all keys as they are at a position.
+    pub(crate) async fn write_complete(
+        &self,
+        at: Position,
+        keys: Vec<KeyChange>,
+    ) -> Result<(), StorageError> {
+        let name = Name {
+            era: at.era,
+            revision: at.revision,
+            kind: Kind::Complete,
+        };
+        self.write(name, keys).await
+    }
+
+    pub(crate) async fn write_changes(
+        &self,
+        era: u64,
+        changes: Vec<KeyChange>,
+    ) -> Result<(), StorageError> {
         let revision = changes.iter().map(|change| change.revision).max();
         let name = Name {
             era,
@@ -210,7 +229,7 @@ impl Mirror {
 
     /// Deletes what two complete copies make superfluous. The second one is kept in case the newest
     /// is damaged.
-    async fn delete_old(&self, era: u64) -> Result<(), StorageError> {
+    pub(crate) async fn delete_old(&self, era: u64) -> Result<(), StorageError> {
         let names = self.names().await?;
         let ours = names.iter().filter(|name| name.era == era);
         let complete = ours.clone().filter(|name| name.kind == Kind::Complete);

@@ -33,6 +33,8 @@ mod named;
 mod outage;
 mod owner;
 
+pub(crate) use owner::OWNER;
+
 /// Maximum size of an object in bytes: what every object store accepts in one put.
 pub const OBJECT_BYTES_MAX: u64 = 5 << 30;
 
@@ -119,7 +121,8 @@ enum Backing {
         directories: Directories,
     },
     Remote {
-        cache: Cache,
+        /// `None` if no object is ever mapped.
+        cache: Option<Cache>,
         /// False once the bucket has turned out not to support conditional puts.
         conditional: AtomicBool,
     },
@@ -171,10 +174,21 @@ impl Store {
         Ok(Self {
             objects,
             backing: Backing::Remote {
-                cache: Cache::open(cache)?,
+                cache: Some(Cache::open(cache)?),
                 conditional: AtomicBool::new(true),
             },
         })
+    }
+
+    /// A store whose objects are written and copied, and never mapped.
+    pub(crate) fn without_cache(objects: Arc<dyn ObjectStore>) -> Self {
+        Self {
+            objects,
+            backing: Backing::Remote {
+                cache: None,
+                conditional: AtomicBool::new(true),
+            },
+        }
     }
 
     /// Turns conditional puts off, for a bucket that accepts them but ignores the condition.
@@ -318,6 +332,7 @@ impl Store {
                 Ok(Bytes::from_owner(mapped))
             }
             Backing::Remote { cache, .. } => {
+                let cache = cache.as_ref().expect("this store maps no objects");
                 let mapped = cache.get(self.objects.as_ref(), info).await?;
                 if readers == Readers::Trusting {
                     mapped.mark_trusted();

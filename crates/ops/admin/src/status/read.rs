@@ -268,6 +268,7 @@ impl Cluster {
             nodes: nodes.chain(etcd.log_nodes.clone()).chain(absent).collect(),
             coordinator: etcd.coordinator.clone(),
             channels: self.channels(&etcd.overrides),
+            second_bucket: (self.answers()).find_map(|(_, s)| s.report.second_bucket.clone()),
             collections: self.collections(),
             rows_problem: match &self.row_counts {
                 Err(problem) => Some(problem.clone()),

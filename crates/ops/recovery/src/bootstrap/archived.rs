@@ -31,9 +31,8 @@ pub(super) async fn make_log(
     let mut remains = Remains::default();
     if replay.before < replay.end {
         let objects = objects.context(
-            "the archive has writes that were not flushed, and there is no place for the log that is made of them: set \
-             log_objects.dir to a folder that all nodes share, here and on all nodes, and run this again. To give \
-             those writes up instead, move archive/ out of the object store",
+            "the archive has writes that were not flushed, and the log-nodes have lost them: run this again \
+             with --assume-dead, which makes a log of them in the object store",
         )?;
         let (epoch, first, last) = (next.epoch, replay.before.next(), replay.end);
         let segment = segment_number(epoch, 0);

@@ -109,6 +109,14 @@ pub async fn in_etcd(
     let recovered = recovered.context("the copy of the definitions has vanished")?;
     let note = mirror.read_disks(recovered.mirrored.era).await?;
     let known = KnownDisks::new(&recovered.log_nodes, note.as_deref())?;
+    // Before any process goes on: each looks for the folder when it starts.
+    if let Some(folder) = config.log_folder_in_store().filter(|_| assume_dead) {
+        let creating = || format!("cannot create {}", folder.display());
+        std::fs::create_dir_all(&folder).with_context(creating)?;
+        let store = std::fs::File::open(&config.store.path);
+        let synced = store.and_then(|store| store.sync_all());
+        synced.with_context(creating)?;
+    }
     begin(&etcd, &recovered).await?;
     if place.kind == StoreKind::S3 {
         last_change_in_bucket::forget(&*place.bucket()?).await?;

@@ -39,6 +39,7 @@ const TABLES: &[Table] = tables! {
     "import" "api/row-files/src/options.rs" Options,
     "coordinator" "roles/coordinator/src/options.rs" Options,
     "recovery" "roles/coordinator/src/window.rs" RecoveryOptions,
+    "second_bucket" "ops/stores/src/second_bucket.rs" SecondBucketConfig,
     "stream_node" "roles/stream-node/src/options.rs" Options,
     "query_node" "roles/query-node/src/options.rs" Options,
     "worker" "roles/worker/src/options.rs" Options,
@@ -85,7 +86,14 @@ const ROLE_FILES: [RoleFile; 6] = [
     },
     RoleFile {
         name: "coordinator",
-        tables: &["coordinator", "recovery", "models", "import", "worker"],
+        tables: &[
+            "coordinator",
+            "recovery",
+            "second_bucket",
+            "models",
+            "import",
+            "worker",
+        ],
         excluded_prefixes: &[NO_LOG_NODE, NO_PUBLIC, NO_DELAY, "weight"],
     },
     RoleFile {

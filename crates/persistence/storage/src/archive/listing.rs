@@ -68,6 +68,11 @@ impl Listing {
         files.max(self.marked()).max(self.fork)
     }
 
+    /// The last position that is shared with earlier eras; 0 if there is none.
+    pub(crate) fn fork(&self) -> Lsn {
+        self.fork
+    }
+
     /// The position of the newest flush mark; 0 if there is none.
     #[must_use]
     pub fn marked(&self) -> Lsn {

@@ -5,6 +5,7 @@
 //! history/<era>/<timestamp>.base.<id>        a base of one collection
 //! history/<era>/<timestamp>.collection.<id>  a collection before a change
 //! history/<era>/<timestamp>.database.<id>    a database before a change
+//! history/<era>/<timestamp>.gap.<timestamp>  changes since the second timestamp are not dated
 //! ```
 //!
 //! Eras have 10 digits and timestamps 20, so that names sort numerically.
@@ -36,6 +37,9 @@ pub enum Kind {
     Base(Option<CollectionId>),
     /// A definition before a change.
     Change(Subject),
+    /// Definitions changed after this timestamp, and it is unknown when. Those changes have the
+    /// timestamp of the entry.
+    Gap(Timestamp),
 }
 
 /// An object of the history.
@@ -54,6 +58,7 @@ impl Entry {
             Kind::Base(Some(id)) => format!("base.{}", id.0),
             Kind::Change(Subject::Collection(id)) => format!("collection.{}", id.0),
             Kind::Change(Subject::Database(id)) => format!("database.{}", id.0),
+            Kind::Gap(after) => format!("gap.{:020}", after.0),
         };
         format!("{FOLDER}/{era:010}/{:020}.{kind}", self.ts.0)
     }
@@ -68,6 +73,7 @@ impl Entry {
             ["base", id] => Kind::Base(Some(CollectionId(id.parse().ok()?))),
             ["collection", id] => Kind::Change(Subject::Collection(CollectionId(id.parse().ok()?))),
             ["database", id] => Kind::Change(Subject::Database(DatabaseId(id.parse().ok()?))),
+            ["gap", after] => Kind::Gap(Timestamp(after.parse().ok()?)),
             _ => return None,
         };
         let (era, ts) = (era.parse().ok()?, Timestamp(parts[0].parse().ok()?));
@@ -143,7 +149,7 @@ impl Listing {
     pub fn changed(&self) -> impl Iterator<Item = (Subject, Timestamp)> {
         self.entries.iter().filter_map(|(kind, all)| match kind {
             Kind::Change(subject) => Some((*subject, *all.last()?)),
-            Kind::Base(_) => None,
+            Kind::Base(_) | Kind::Gap(_) => None,
         })
     }
 
@@ -151,6 +157,20 @@ impl Listing {
     pub fn changes(&self, of: Subject, after: Timestamp) -> impl Iterator<Item = Timestamp> {
         let all = self.of_kind(Kind::Change(of)).map(|change| change.ts);
         all.filter(move |ts| *ts > after)
+    }
+
+    /// The beginning and the end of a time around `at` for which the definitions are unknown.
+    #[must_use]
+    pub fn gap_at(&self, at: Timestamp) -> Option<(Timestamp, Timestamp)> {
+        self.entries.iter().find_map(|(kind, ends)| match *kind {
+            Kind::Gap(after) if after < at => Some((after, *ends.range(at.next()..).next()?)),
+            Kind::Gap(_) | Kind::Base(_) | Kind::Change(_) => None,
+        })
+    }
+
+    /// All entries, by their kind.
+    pub(super) fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.entries.keys().flat_map(|kind| self.of_kind(*kind))
     }
 
     /// Removes what [`super::History::prune`] deletes, and returns the names. Bases of all

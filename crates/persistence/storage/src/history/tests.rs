@@ -28,6 +28,7 @@ fn names_and_bytes_are_as_documented() {
         (Kind::Base(Some(BOOKS)), "base.7"),
         (CHANGE, "collection.7"),
         (Kind::Change(Subject::Database(DatabaseId(3))), "database.3"),
+        (Kind::Gap(Timestamp(5)), "gap.00000000000000000005"),
     ] {
         let (ts, expected) = (Timestamp(17), "history/0000000002/00000000000000000017");
         let name = Entry { ts, kind }.name(2);

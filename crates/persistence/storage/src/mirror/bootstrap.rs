@@ -27,7 +27,9 @@ use crate::{
     StorageError, Store,
     archive::Archive,
     codec,
+    history::{self, Base},
     manifests::found::{self, FoundManifests},
+    second_bucket,
 };
 
 use definitions::Definitions;
@@ -52,6 +54,8 @@ pub struct Recovered {
     pub undefined: BTreeSet<CollectionId>,
     /// Names of collections that have a definition, and a proof that they were dropped after it.
     pub dropped: Vec<String>,
+    /// Whether the store was the second bucket of a server, and so may be behind its logs.
+    was_second: bool,
     /// The era that begins with these metadata.
     era: u64,
     found: FoundManifests,
@@ -100,6 +104,26 @@ impl Recovered {
     /// The object store is unreachable.
     pub async fn continue_archive(&self, archive: &Archive, last: Lsn) -> Result<(), StorageError> {
         archive.fork(self.era, last).await
+    }
+
+    /// Makes the history of the recovery window a part of the new era, so that the moments before
+    /// the loss can still be restored.
+    async fn continue_history(
+        &self,
+        logs: &BTreeMap<ChannelId, LogRemains>,
+    ) -> Result<(), StorageError> {
+        // Below that level changes are not recorded, so the history would get holes.
+        if self.catalog().format_level() < FormatLevel::V2 {
+            return Ok(());
+        }
+        // Later positions are given to new records, which a replay from such a base would skip.
+        let is_valid = |base: &Base| {
+            base.checkpoints().all(|(channel, lsn)| {
+                let covered = self.covered.get(&channel).map(|covered| covered.lsn);
+                Some(lsn) <= covered.max(logs.get(&channel).map(|log| log.last))
+            })
+        };
+        history::carry_over(&self.store, self.mirrored.era, self.era, is_valid).await
     }
 }
 
@@ -155,6 +179,7 @@ impl Mirror {
         };
         // Before anything is changed.
         FormatLevel::decode(before.keys.get(keys::FORMAT_LEVEL))?;
+        let was_second = second_bucket::promote(&self.store).await?;
         let era = self.begin_era().await?;
         let Some(mirrored) = self.read().await? else {
             return Ok(None);
@@ -204,6 +229,7 @@ impl Mirror {
             epoch: found.epoch,
             undefined,
             dropped,
+            was_second,
             era,
             found,
             meta,

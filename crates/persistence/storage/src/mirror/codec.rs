@@ -22,11 +22,11 @@ pub(super) struct Keys {
 
 /// The last change of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct KeyChange {
-    pub(super) key: String,
-    pub(super) revision: u64,
+pub(crate) struct KeyChange {
+    pub(crate) key: String,
+    pub(crate) revision: u64,
     /// `None` if the key was deleted.
-    pub(super) value: Option<Bytes>,
+    pub(crate) value: Option<Bytes>,
 }
 
 pub(super) fn encode(keys: &Keys) -> Bytes {

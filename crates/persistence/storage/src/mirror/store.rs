@@ -25,7 +25,7 @@ use holdfast_meta::{
 use parking_lot::Mutex;
 use tokio::{sync, time::sleep};
 
-use super::{KeyChange, Kind, LOG_NODES, Mirror, Name, Position, is_mirrored};
+use super::{KeyChange, Kind, LOG_NODES, Mirror, Position, is_mirrored};
 use crate::StorageError;
 
 /// Time between attempts to write what is left in the outbox.
@@ -322,12 +322,11 @@ impl Shared {
                 revision: item.mod_revision,
                 value: Some(item.value),
             });
-            let name = Name {
+            let at = Position {
                 era: sink.era,
                 revision: listed.revision,
-                kind: Kind::Complete,
             };
-            sink.mirror.write(name, keys.collect()).await?;
+            sink.mirror.write_complete(at, keys.collect()).await?;
             *checksum = Some(now);
         }
         self.confirm_era(sink).await?;

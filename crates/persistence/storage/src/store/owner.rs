@@ -13,7 +13,7 @@ use super::Store;
 use crate::StorageError;
 
 /// The object's name. It is in none of the folders that are listed, so it is never deleted.
-const OWNER: &str = "cluster";
+pub(crate) const OWNER: &str = "cluster";
 /// Maximum length of a cluster's name in bytes.
 const NAME_BYTES_MAX: usize = 128;
 

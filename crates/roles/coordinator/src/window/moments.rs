@@ -48,6 +48,13 @@ impl CoordinatorService {
         if at < past.begin {
             return Err(outside(at, "the recovery window", past.begin));
         }
+        if let Some((after, until)) = past.listing.gap_at(at) {
+            let (at, after, until) = (at.to_utc(), after.to_utc(), until.to_utc());
+            let problem = format!(
+                "{at} is in a gap of the history: the second bucket missed when definitions changed between {after} and {until}; choose a time before or after that"
+            );
+            return Err(Failure::new(Code::SnapshotTooOld, problem));
+        }
         let then = self.catalog_at(&past, at).await?;
         let Selection {
             databases,

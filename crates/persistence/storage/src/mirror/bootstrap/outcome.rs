@@ -129,7 +129,7 @@ impl Recovered {
     /// Decides from which state each shard continues, given what is left of the logs. A shard whose
     /// newest manifest lacks objects gets another one with its newest complete state, if the log
     /// has the rest or `accepts_loss`. Otherwise it keeps the newest, and its collection is
-    /// refused.
+    /// refused. The recovery window continues too.
     ///
     /// # Errors
     /// [`BootstrapError`].
@@ -183,6 +183,7 @@ impl Recovered {
             let name = format!("{}.{}", database_of(&catalog, collection), collection.name);
             outcome.collections.insert(name, all);
         }
+        self.continue_history(&logs).await?;
         Ok(outcome)
     }
 
@@ -203,7 +204,10 @@ impl Recovered {
         let flushed = self.flushed(shard);
         if self.lacks_restored(shard) {
             return Completeness::Damaged {
-                problem: format!("the manifest of the restored shard {shard} is missing"),
+                problem: match self.was_second {
+                    true => format!("its shard {shard} had not arrived in the second bucket"),
+                    false => format!("the manifest of the restored shard {shard} is missing"),
+                },
                 has_earlier: false,
             };
         }
@@ -235,6 +239,8 @@ impl Recovered {
             .get(&channel)
             .map_or(Lsn(0), |covered| covered.lsn);
         let is_trim_explained = log.before <= covered || !self.found.dropped.is_empty();
+        // A second bucket may have the last flush of one shard, and lack that of another.
+        let is_trim_explained = is_trim_explained && !self.was_second;
         if log.has_end && lost.is_none() && (is_connected || is_trim_explained) {
             return Completeness::Complete;
         }

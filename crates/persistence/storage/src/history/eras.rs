@@ -1,0 +1,55 @@
+//! Carries the history over into a later era, in which nothing was written yet.
+
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::{Base, Entry, FOLDER, Kind, Listing, decode, encode};
+use crate::{StorageError, Store};
+
+/// Objects that are copied concurrently.
+const COPIES: usize = 32;
+
+/// Copies the history of the era `from` into the era `to`, without the bases of all collections
+/// that `is_valid` rejects. The clean-up of the new era deletes the originals.
+///
+/// # Errors
+/// The store is unreachable. What was copied until then is a shorter history.
+pub(crate) async fn carry_over(
+    store: &Store,
+    from: u64,
+    to: u64,
+    is_valid: impl Fn(&Base) -> bool + Sync,
+) -> Result<(), StorageError> {
+    let listing = Listing::new(from, store.list_named(FOLDER).await?);
+    let is_full = |entry: &Entry| entry.kind == Kind::Base(None);
+    let (bases, others): (Vec<Entry>, Vec<Entry>) = listing.entries().partition(is_full);
+    let is_valid = &is_valid;
+    // The bases come last, because the history begins with the oldest one.
+    for entries in [others, bases] {
+        let copies = entries.into_iter().map(|entry| async move {
+            let bytes = store.get_named(&entry.name(from)).await?;
+            let bytes = match decode(&bytes) {
+                Ok(keys) => {
+                    let base = is_full(&entry).then(|| Base::from_keys(keys.clone()));
+                    if matches!(base, Some(Ok(base)) if !is_valid(&base)) {
+                        return Ok(());
+                    }
+                    encode(to, &keys)
+                }
+                // It stays damaged, so that the moments that need it are refused.
+                Err(_) => bytes,
+            };
+            store.put_named(&entry.name(to), bytes).await
+        });
+        let copies: Vec<_> = copies.collect();
+        let copies = stream::iter(copies).buffer_unordered(COPIES);
+        match copies.try_collect::<()>().await {
+            // A server that still runs is pruning it. Without that object it may have a hole.
+            Err(error @ StorageError::NotFound { .. }) => {
+                tracing::warn!(%error, "the history changes while it is copied, so the recovery window may be shorter");
+                return Ok(());
+            }
+            copied => copied?,
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,198 @@
+//! The second bucket: another store that gets the history continuously, and is enough for a
+//! bootstrap.
+//!
+//! It has the layout of the first store, but is not a copy of its listing. It follows the metadata:
+//! definitions come from a watch, records from the archive, and files from the manifests that the
+//! pointers name. So nothing that happens to the objects of the first store is repeated, and an idle
+//! server makes no puts.
+//!
+//! | module        | responsibility                                                   |
+//! |---------------|------------------------------------------------------------------|
+//! | `claim`       | which stores may be a second bucket, and of whom                 |
+//! | `state`       | the metadata that it has, and the history that a change makes    |
+//! | `definitions` | the lane of the definitions                                      |
+//! | `records`     | the lane of a channel's archive                                  |
+//! | `files`       | the lane of manifests and what they name; flush marks and bases  |
+//! | `garbage`     | deletes what is older than its retention                         |
+//! | `progress`    | how far each lane is behind, and why                             |
+//!
+//! **Invariant:** a manifest is put after all its objects, and a base of all collections after its
+//! manifests.
+//! **Invariant:** no other work waits for it, and it holds nothing back in the first store.
+
+mod claim;
+mod definitions;
+mod files;
+mod garbage;
+mod progress;
+mod records;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures::future::{join_all, try_join_all};
+use holdfast_meta::MetaStore;
+use holdfast_runtime::{Clock, MemoryBudget};
+use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
+use object_store::ObjectStore;
+use tokio::{sync::Mutex, time::sleep};
+
+use self::{files::Files, progress::Lane, records::Records, state::State};
+use crate::{Manifests, Mirror, Store, history::History, mirror::Position};
+
+pub(crate) use claim::promote;
+pub use progress::{Progress, Status};
+
+/// Pause after the first failure; it doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(4);
+
+/// What the second bucket needs from the server around it.
+#[async_trait]
+pub trait Server: Send + Sync {
+    /// A client of the second bucket.
+    ///
+    /// # Errors
+    /// Its settings are invalid, or it is known to hold the server's own data.
+    async fn connect(&self) -> Result<Arc<dyn ObjectStore>, Failure>;
+
+    /// The id of the cluster.
+    ///
+    /// # Errors
+    /// The metadata store is unreachable.
+    async fn cluster(&self) -> Result<String, Failure>;
+
+    /// The last acknowledged record of a channel.
+    ///
+    /// # Errors
+    /// Its owner does not answer.
+    async fn last_record(&self, channel: ChannelId) -> Result<Lsn, Failure>;
+}
+
+/// Keeps a second bucket up to date. One process of a cluster runs it at a time; if two overlap for
+/// a moment, they write the same history.
+#[derive(Clone)]
+pub struct SecondBucket {
+    /// The server.
+    pub server: Arc<dyn Server>,
+    /// Its metadata.
+    pub meta: Arc<dyn MetaStore>,
+    /// Its manifests, in the first store.
+    pub manifests: Arc<Manifests>,
+    /// Its channels.
+    pub channels: Vec<ChannelId>,
+    /// Its clock.
+    pub clock: Arc<dyn Clock>,
+    /// Its memory budget, which counts the records that are being copied.
+    pub budget: Arc<MemoryBudget>,
+    /// How far back the second bucket keeps the history.
+    pub retention: Duration,
+    /// Receives how far it is behind.
+    pub progress: Progress,
+}
+
+/// What the lanes share while the bucket is claimed and the watch has no gap.
+struct Session<'s> {
+    parts: &'s SecondBucket,
+    second: Arc<Store>,
+    mirror: Mirror,
+    history: History,
+    cluster: String,
+    era: u64,
+    /// Held until the second bucket has a change, so that nobody sees the state ahead of it.
+    state: Mutex<State>,
+    records: BTreeMap<ChannelId, Records>,
+}
+
+impl SecondBucket {
+    /// Runs until it is dropped. Whatever fails is reported in [`Self::progress`], and tried again.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the next run continues from what the second bucket has.
+    pub async fn run(&self) -> Infallible {
+        let running = async {
+            let (mut pause, mut was_claimed) = (Pause::default(), false);
+            loop {
+                self.progress.behind(Lane::Opening);
+                let Err(failure) = Box::pin(self.session(&mut was_claimed)).await;
+                self.progress.failed(Lane::Opening, &failure);
+                pause.wait().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            never = self.progress.publish() => never,
+            never = running => never,
+        }
+    }
+
+    /// Finds out what the second bucket has, and runs all lanes until that has to be done again.
+    async fn session(&self, was_claimed: &mut bool) -> Result<Infallible, Failure> {
+        let second = Arc::new(Store::without_cache(self.server.connect().await?));
+        let cluster = self.server.cluster().await?;
+        claim::claim(&second, &cluster, *was_claimed).await?;
+        *was_claimed = true;
+
+        // The second bucket first: if the metadata are read later, they can't be behind it.
+        let mirror = Mirror::new(Arc::clone(&second));
+        let manifests = Manifests::new(Arc::clone(&self.meta), Arc::clone(&second));
+        let history = History::new(Arc::new(manifests));
+        let (before, mut files) = tokio::try_join!(mirror.read(), Files::find(&second))?;
+        let present = self.meta.range("").await?;
+        let era = history.era().await?;
+        let revision = present.revision;
+        let position = before.as_ref().map(|before| before.position);
+        if position > Some(Position { era, revision }) {
+            return Err(claim::has_more("definitions"));
+        }
+        let mut session = Session {
+            parts: self,
+            second,
+            mirror,
+            history,
+            cluster,
+            era,
+            state: Mutex::new(State::new(before.map(|before| before.keys))),
+            records: BTreeMap::new(),
+        };
+        files.check_not_ahead(&present)?;
+        let earlier = position.map(|at| at.era).filter(|earlier| *earlier < era);
+        let channels = self.channels.iter();
+        let opening = channels.map(|id| Records::open(&session, *id, earlier, &present));
+        let opening: Vec<_> = opening.collect();
+        session.records = try_join_all(opening).await?.into_iter().collect();
+        session.catch_up(present, earlier).await?;
+        files.report_absent(&session).await;
+        self.progress.opened();
+
+        let channels = session.records.values();
+        let channels: Vec<_> = channels.map(|lane| lane.run(&session)).collect();
+        let channels = async {
+            join_all(channels).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            ended = Box::pin(session.follow_definitions(revision)) => ended,
+            ended = Box::pin(files.run(&session)) => ended,
+            never = channels => never,
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::from_unix_ms(self.clock.unix_ms())
+    }
+}
+
+/// The time between attempts, which grows with each.
+#[derive(Default)]
+struct Pause(Option<Duration>);
+
+impl Pause {
+    async fn wait(&mut self) {
+        let next = self.0.map_or(PAUSE_MIN, |last| PAUSE_MAX.min(last * 2));
+        sleep(*self.0.insert(next)).await;
+    }
+}

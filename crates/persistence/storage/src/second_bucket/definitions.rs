@@ -1,0 +1,143 @@
+//! The lane of the definitions: it watches the metadata, and writes their mirror and their history.
+
+use std::{convert::Infallible, time::Duration};
+
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use holdfast_meta::Range;
+use holdfast_types::{Code, Failure, Timestamp};
+use tokio::time::Instant;
+
+use super::{
+    Lane, Pause, Session,
+    progress::count_gap,
+    state::{Observed, Puts},
+};
+use crate::{
+    history::{self, Kind},
+    mirror::Position,
+};
+
+/// Maximum transactions that share one object.
+const BATCH_MAX: usize = 256;
+/// This many objects with changes are replaced by a complete copy.
+const CHANGES_MAX: usize = 256;
+/// Objects that are put concurrently.
+const PUTS: usize = 32;
+/// A change without a timestamp gets the time at which it is seen, if it is at most this old.
+const DATING_MAX: Duration = Duration::from_secs(2);
+
+impl Session<'_> {
+    /// Brings the definitions from what the second bucket has to the present ones. `earlier` is its
+    /// era, if the metadata were bootstrapped since.
+    pub(super) async fn catch_up(
+        &self,
+        present: Range,
+        earlier: Option<u64>,
+    ) -> Result<(), Failure> {
+        if let Some(earlier) = earlier {
+            history::carry_over(&self.second, earlier, self.era, |_| true).await?;
+        }
+        let newest = self.history.list().await?.newest();
+        let (era, revision) = (self.era, present.revision);
+        let state = &mut *self.state.lock().await;
+        let puts = state.jump(present, newest, self.parts.now());
+        self.put_history(&puts).await?;
+        let at = Position { era, revision };
+        self.mirror.write_complete(at, state.complete()).await?;
+        self.parts.progress.done(Lane::Definitions);
+        Ok(self.mirror.delete_old(era).await?)
+    }
+
+    /// Copies every change after `revision`, until the metadata store has forgotten one.
+    pub(super) async fn follow_definitions(&self, revision: u64) -> Result<Infallible, Failure> {
+        let progress = &self.parts.progress;
+        let watch = self.parts.meta.watch("", revision).await?;
+        let mut batches = watch.ready_chunks(BATCH_MAX);
+        // Every change before this moment was received.
+        let mut received = Instant::now();
+        let mut objects = 0;
+        loop {
+            let batch = match batches.next().now_or_never() {
+                Some(waiting) => waiting,
+                None => {
+                    progress.done(Lane::Definitions);
+                    let next = batches.next().await;
+                    received = Instant::now();
+                    next
+                }
+            };
+            let closed = || Failure::new(Code::Unavailable, "the metadata store is closed");
+            let batch = batch.ok_or_else(closed)?;
+            let (since, observed) = (received, self.observed(received));
+            if batch.len() < BATCH_MAX {
+                received = Instant::now();
+            }
+            let state = &mut *self.state.lock().await;
+            let (mut puts, mut revision) = (Puts::default(), 0);
+            for changes in batch {
+                let changes = changes?;
+                state.apply(&changes, observed, &mut puts);
+                revision = changes.revision;
+            }
+            if puts.definitions.is_empty() {
+                continue;
+            }
+            progress.waiting(Lane::Definitions, Some(since));
+            objects = (objects + 1) % CHANGES_MAX;
+            let (era, mut pause) = (self.era, Pause::default());
+            loop {
+                let putting = async {
+                    self.put_history(&puts).await?;
+                    let changes = puts.definitions.clone();
+                    self.mirror.write_changes(era, changes).await?;
+                    if objects == 0 {
+                        let at = Position { era, revision };
+                        self.mirror.write_complete(at, state.complete()).await?;
+                    }
+                    Ok::<_, Failure>(())
+                };
+                let Err(failure) = putting.await else { break };
+                progress.failed(Lane::Definitions, &failure);
+                pause.wait().await;
+            }
+            progress.works(Lane::Definitions);
+        }
+    }
+
+    /// The time of changes that were made after `since`.
+    fn observed(&self, since: Instant) -> Observed {
+        let age = since.elapsed();
+        let after = || Timestamp::from_unix_ms(self.parts.clock.unix_ms_ago(age));
+        Observed {
+            after: (age > DATING_MAX).then(after),
+            now: self.parts.now(),
+        }
+    }
+
+    /// Puts what must be there before the definitions.
+    async fn put_history(&self, puts: &Puts) -> Result<(), Failure> {
+        let mut all = Vec::new();
+        for note in &puts.notes {
+            let put = self.second.put_named(note.as_str(), Bytes::new());
+            all.push(async { Ok::<_, Failure>(put.await?) }.boxed());
+        }
+        for (entry, keys) in &puts.history {
+            let put = self.history.write(*entry, keys);
+            all.push(async { Ok::<_, Failure>(put.await?) }.boxed());
+        }
+        let all = stream::iter(all).buffer_unordered(PUTS);
+        all.try_collect::<()>().await?;
+        for (entry, _) in &puts.history {
+            if let Kind::Gap(after) = entry.kind {
+                count_gap();
+                tracing::warn!(
+                    after = after.to_utc(),
+                    until = entry.ts.to_utc(),
+                    "definitions changed while the second bucket did not follow them; it has them now, but the moments of that time can't be restored from it"
+                );
+            }
+        }
+        Ok(())
+    }
+}

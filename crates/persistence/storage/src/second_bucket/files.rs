@@ -1,0 +1,373 @@
+//! The lane of the files: the newest manifest of each shard after what it names, then flush marks
+//! and a base. Versions that were replaced before their turn are left out.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    convert::Infallible,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use holdfast_meta::{Range, keys};
+use holdfast_types::{
+    ChannelId, Code, CollectionId, Failure, Lsn, ManifestVersion, ShardId, Timestamp,
+};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    Lane, Pause, Session, claim,
+    state::{self, Shards},
+};
+use crate::{
+    Manifest, ObjectInfo, ObjectPath, StorageError, Store,
+    archive::FlushMark,
+    codec,
+    history::{Entry, Kind},
+    manifests,
+    paths::{self, ObjectName},
+    store::location,
+    transfer::Throttle,
+};
+
+/// Time between two looks at the state.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Longest time between two bases while something changes, and between two checks of the marker.
+const BASE_PERIOD: Duration = Duration::from_secs(60);
+/// Longest time between two searches for garbage.
+const GARBAGE_PERIOD: Duration = Duration::from_secs(3_600);
+/// Shards that are copied concurrently, and objects of each. An object takes up to 8 MiB of memory.
+const SHARDS: usize = 3;
+const OBJECTS: usize = 3;
+
+/// What the second bucket has of the shards.
+#[derive(Debug, Default)]
+pub(super) struct Files {
+    /// The newest manifest of each shard.
+    pub(super) newest: BTreeMap<ShardId, (ManifestVersion, ObjectPath)>,
+    /// What that manifest covers, once it is known to have all its objects.
+    pub(super) covers: BTreeMap<ShardId, Lsn>,
+    /// The collections with a proof that they were dropped.
+    pub(super) dropped: BTreeSet<CollectionId>,
+    /// The last flush marks and the last base that this session has written.
+    marks: BTreeMap<ChannelId, FlushMark>,
+    base: Option<Shards>,
+}
+
+impl Files {
+    /// Lists the manifests of the second bucket.
+    pub(super) async fn find(second: &Store) -> Result<Self, StorageError> {
+        let mut files = Self::default();
+        let mut listed = std::pin::pin!(second.list("man"));
+        while let Some(object) = listed.try_next().await? {
+            files.note(&object.path);
+        }
+        Ok(files)
+    }
+
+    fn note(&mut self, path: &ObjectPath) {
+        match path.name() {
+            ObjectName::Dropped { collection } => drop(self.dropped.insert(collection)),
+            ObjectName::Manifest { shard, version, .. } => {
+                let known = self.newest.get(&shard);
+                if known.is_none_or(|(known, _)| *known <= version) {
+                    self.newest.insert(shard, (version, path.clone()));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Refuses a second bucket with a later state of a collection than the `present` metadata. A
+    /// bootstrap would prefer that state to all that are copied from now on.
+    pub(super) fn check_not_ahead(&self, present: &Range) -> Result<(), Failure> {
+        for item in &present.items {
+            if keys::collection_id(&item.key).is_some_and(|id| self.dropped.contains(&id)) {
+                return Err(claim::has_more("definitions"));
+            }
+            if item.key.starts_with(keys::MANIFESTS)
+                && let Ok((shard, pointer)) = manifests::parse(&item.key, &item.value)
+                && (self.newest.get(&shard)).is_some_and(|(newest, _)| *newest > pointer.version)
+            {
+                return Err(claim::has_more(&format!("manifests of shard {shard}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies files and deletes garbage, until the store has lost its marker or its definitions.
+    pub(super) async fn run(&mut self, session: &Session<'_>) -> Result<Infallible, Failure> {
+        let (progress, period) = (&session.parts.progress, session.parts.retention / 4);
+        let (mut base_due, mut garbage_due) = (Instant::now(), Instant::now());
+        let (mut seen, mut pause) = (None, Pause::default());
+        loop {
+            let began = Instant::now();
+            let mut state = session.state.lock().await;
+            if seen == Some(state.version) && began < base_due {
+                drop(state);
+                sleep(LOOK_EVERY).await;
+                continue;
+            }
+            let (version, shards) = (state.version, state.shards());
+            let base = (began >= base_due).then(|| state.date_base(session.parts.now()));
+            let owed = std::mem::take(&mut state.owed);
+            drop(state);
+
+            progress.behind(Lane::Files);
+            let is_ours = claim::is_ours(&session.second, &session.cluster).await;
+            if matches!(is_ours, Ok(false)) {
+                let problem = "it was wiped, or a server was bootstrapped from it";
+                return Err(Failure::new(Code::Unavailable, problem));
+            }
+            let is_reachable = is_ours.is_ok();
+            let copied = match is_ours {
+                Ok(_) => self.copy(session, shards, owed, base).await,
+                Err(failure) => Err(failure),
+            };
+            if is_reachable && began >= garbage_due {
+                if matches!(session.mirror.position().await, Ok(None)) {
+                    let problem = "it has lost its definitions";
+                    return Err(Failure::new(Code::Unavailable, problem));
+                }
+                // Between two copies, so that no object is waiting for its manifest.
+                match Box::pin(session.delete_garbage(self)).await {
+                    Ok(()) => progress.done(Lane::Garbage),
+                    Err(failure) => progress.failed(Lane::Garbage, &failure),
+                }
+                garbage_due = Instant::now() + GARBAGE_PERIOD.min(period);
+            }
+            match copied {
+                Ok(()) => {
+                    progress.done(Lane::Files);
+                    (seen, pause) = (Some(version), Pause::default());
+                    base_due = base.map_or(base_due, |_| began + BASE_PERIOD.min(period));
+                    sleep(LOOK_EVERY).await;
+                }
+                Err(failure) => {
+                    progress.failed(Lane::Files, &failure);
+                    pause.wait().await;
+                }
+            }
+        }
+    }
+
+    /// Copies the manifests of these shards and those that are `owed`. With a timestamp, it also
+    /// writes flush marks and a base. A shard that fails does not hold up the others.
+    async fn copy(
+        &mut self,
+        session: &Session<'_>,
+        shards: Shards,
+        owed: Vec<ObjectInfo>,
+        base: Option<Timestamp>,
+    ) -> Result<(), Failure> {
+        let (mut failure, mut lacking) = (None, BTreeMap::new());
+        for pointer in shards.keys.iter().filter_map(state::pointer) {
+            match pointer {
+                Ok((shard, manifest)) if !self.has(shard, &manifest) => {
+                    lacking.insert(shard, manifest);
+                }
+                Ok(_) => {}
+                Err(error) => failure = Some(Failure::from(error)),
+            }
+        }
+        self.report_absent(session).await;
+        let copies = lacking.iter().map(|(shard, manifest)| {
+            let previous = self.newest.get(shard).map(|(_, path)| path.clone());
+            let (shard, manifest) = (*shard, manifest.clone());
+            async move {
+                let copied = session.copy_manifest(&manifest, previous).await;
+                (shard, manifest.path, copied)
+            }
+        });
+        let copies: Vec<_> = copies.collect();
+        let mut copies = stream::iter(copies).buffer_unordered(SHARDS);
+        while let Some((shard, path, copied)) = copies.next().await {
+            match copied {
+                Ok(covers) => {
+                    self.note(&path);
+                    self.covers.insert(shard, covers);
+                    lacking.remove(&shard);
+                }
+                Err(error) => failure = Some(error.within(format_args!("shard {shard}"))),
+            }
+        }
+        self.report_absent(session).await;
+        for manifest in owed {
+            // Usually it was copied above. Without it, a few moments are refused by name.
+            if let Err(error) = session.copy_manifest(&manifest, None).await {
+                tracing::warn!(%error, "the first state of a restored collection can't be copied to the second bucket");
+            }
+        }
+        self.prove_drops(session).await?;
+        if let Some(ts) = base {
+            self.mark(session, &shards, &lacking).await?;
+            if failure.is_none() && self.base.as_ref() != Some(&shards) {
+                let kind = Kind::Base(None);
+                session
+                    .history
+                    .write(Entry { ts, kind }, &shards.keys)
+                    .await?;
+                self.base = Some(shards);
+            }
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    fn has(&self, shard: ShardId, manifest: &ObjectInfo) -> bool {
+        let newest = self.newest.get(&shard);
+        newest.is_some_and(|(_, path)| *path == manifest.path) && self.covers.contains_key(&shard)
+    }
+
+    /// Reports the collections that a bootstrap would refuse.
+    pub(super) async fn report_absent(&self, session: &Session<'_>) {
+        let mut state = session.state.lock().await;
+        let progress = &session.parts.progress;
+        match state.count_absent(|shard| !self.newest.contains_key(shard)) {
+            0 => progress.done(Lane::Collections),
+            count => progress.lacks(
+                Lane::Collections,
+                format!("a bootstrap would refuse {count} of them"),
+            ),
+        }
+    }
+
+    /// Writes the proof for each collection that has lost its definition. A bootstrap then leaves
+    /// its objects to the recovery window, and later to garbage collection.
+    async fn prove_drops(&mut self, session: &Session<'_>) -> Result<(), StorageError> {
+        let state = session.state.lock().await;
+        let gone = self.newest.keys().map(|shard| shard.collection);
+        let gone = gone.filter(|id| !self.dropped.contains(id) && !state.knows(*id));
+        let gone: BTreeSet<CollectionId> = gone.collect();
+        drop(state);
+        for id in gone {
+            session.prove_drop(id).await?;
+            self.dropped.insert(id);
+        }
+        Ok(())
+    }
+
+    /// Writes the flush marks that have changed. They vouch for no shard that is `lacking`.
+    async fn mark(
+        &mut self,
+        session: &Session<'_>,
+        shards: &Shards,
+        lacking: &BTreeMap<ShardId, ObjectInfo>,
+    ) -> Result<(), Failure> {
+        let stored: BTreeMap<&str, &Bytes> = (shards.keys.iter())
+            .filter_map(|(key, value)| Some((key.as_str(), value.as_ref()?)))
+            .collect();
+        for (channel, records) in &session.records {
+            let key = keys::channel_checkpoint(*channel);
+            let Some(value) = stored.get(key.as_str()) else {
+                continue;
+            };
+            let (end, ts) = state::checkpoint(&key, value);
+            let lsn = end.min(records.copied(end));
+            let mut mark = FlushMark {
+                lsn,
+                end,
+                // A collection that is created later must count as later.
+                ts: ts.min(session.parts.now()),
+                shards: BTreeMap::new(),
+            };
+            for (collection, channels) in &shards.channels {
+                for (index, _) in (0..).zip(channels).filter(|(_, on)| *on == channel) {
+                    let collection = *collection;
+                    let shard = ShardId { collection, index };
+                    let covers = match self.covers.get(&shard) {
+                        _ if !stored.contains_key(keys::manifest(shard).as_str()) => Lsn(0),
+                        Some(covers) if !lacking.contains_key(&shard) => *covers,
+                        _ => lsn,
+                    };
+                    mark.shards.insert(shard, covers.min(lsn));
+                }
+            }
+            // It would replace an older mark that vouches for more shards.
+            let is_worse =
+                mark.shards.keys().any(|id| lacking.contains_key(id)) && !records.has_gap();
+            if lsn > Lsn(0) && !is_worse && self.marks.get(channel) != Some(&mark) {
+                records.mark(session, &mark).await?;
+                self.marks.insert(*channel, mark);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Session<'_> {
+    /// Copies a manifest after its objects, and returns what it covers. `previous` is a manifest that
+    /// the second bucket has with all its objects.
+    async fn copy_manifest(
+        &self,
+        object: &ObjectInfo,
+        previous: Option<ObjectPath>,
+    ) -> Result<Lsn, Failure> {
+        let manifest = self.parts.manifests.manifest(object).await;
+        if previous.as_ref() == Some(&object.path) {
+            return match manifest {
+                Ok(manifest) => Ok(manifest.covers_lsn),
+                // The first store may have lost it.
+                Err(error) => match self.read_manifest(&object.path).await? {
+                    Some(copy) => Ok(copy.covers_lsn),
+                    None => Err(error.into()),
+                },
+            };
+        }
+        let manifest = manifest?;
+        let previous = match &previous {
+            Some(path) => self.read_manifest(path).await?,
+            None => None,
+        };
+        let present: HashSet<&ObjectPath> = previous.iter().flat_map(Manifest::paths).collect();
+        let mut copies = Vec::new();
+        for object in manifest.objects() {
+            if !present.contains(&object.path) {
+                copies.push(self.copy_object(object));
+            }
+        }
+        let copies = stream::iter(copies).buffer_unordered(OBJECTS);
+        copies.try_collect::<()>().await?;
+        let noted = previous.map(|previous| previous.ancestors());
+        for ancestor in &manifest.ancestors() - &noted.unwrap_or_default() {
+            let note = paths::ancestor(manifest.shard, ancestor);
+            self.second.put_named(note.as_str(), Bytes::new()).await?;
+        }
+        self.copy_object(object).await?;
+        Ok(manifest.covers_lsn)
+    }
+
+    /// Copies an object, which is verified on the way, unless it is there: a branch shares it, or a
+    /// copy was interrupted.
+    async fn copy_object(&self, object: &ObjectInfo) -> Result<(), StorageError> {
+        if self.second.size(&object.path).await? == Some(object.size) {
+            return Ok(());
+        }
+        let (first, place) = (self.parts.manifests.store(), location(&object.path));
+        let to = self.second.place(&place);
+        first.copy_to(object, to, &FullSpeed).await
+    }
+
+    /// A manifest of the second bucket; `None` if it is missing or damaged.
+    pub(super) async fn read_manifest(
+        &self,
+        path: &ObjectPath,
+    ) -> Result<Option<Manifest>, StorageError> {
+        match self.second.get_named(path.as_str()).await {
+            Err(StorageError::NotFound { .. }) => Ok(None),
+            read => Ok(codec::decode_manifest(&read?).ok()),
+        }
+    }
+
+    pub(super) async fn prove_drop(&self, id: CollectionId) -> Result<(), StorageError> {
+        let (proof, bytes) = (paths::dropped(id), codec::encode_dropped());
+        self.second.put_named(proof.as_str(), bytes).await
+    }
+}
+
+struct FullSpeed;
+
+impl Throttle for FullSpeed {
+    fn acquire(&self, _: u64) -> BoxFuture<'_, ()> {
+        std::future::ready(()).boxed()
+    }
+}

@@ -1,0 +1,257 @@
+//! The lane of a channel's archive.
+//!
+//! It asks the owner of the channel for the last record, and reads the first store only while it
+//! lacks one. The answers also give the lag, which so counts from when a write was acknowledged.
+
+use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+
+use futures::TryStreamExt;
+use holdfast_meta::{Range, keys};
+use holdfast_runtime::MemoryKind;
+use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Lane, Pause, Session, claim, progress::count_gap, state};
+use crate::archive::{Archive, ArchiveError, FlushMark};
+
+/// Time between two questions to the owner.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+/// An owner that takes longer counts as absent.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// Shortest and longest time between two reads that find nothing.
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(2);
+/// Maximum answers that are remembered.
+const WAITING_MAX: usize = 1_024;
+
+/// The archive of one channel in both stores.
+pub(super) struct Records {
+    channel: ChannelId,
+    first: Archive,
+    pub(super) second: Archive,
+    positions: Mutex<Positions>,
+}
+
+#[derive(Debug, Default)]
+struct Positions {
+    /// Where the archive of the second bucket ends.
+    copied: Lsn,
+    /// The last record before that which it lacks, until a flush mark covers that.
+    missing: Option<Lsn>,
+    /// The checkpoint of the manifests that were last copied.
+    flushed: Lsn,
+    /// Later positions, each with a moment before it was acknowledged.
+    waiting: VecDeque<(Lsn, Instant)>,
+    /// Whether the owner has answered the last question.
+    is_known: bool,
+}
+
+impl Records {
+    /// Finds out where the archive of the second bucket ends. `earlier` is its era, if the metadata
+    /// were bootstrapped since.
+    pub(super) async fn open(
+        session: &Session<'_>,
+        channel: ChannelId,
+        earlier: Option<u64>,
+        present: &Range,
+    ) -> Result<(ChannelId, Self), Failure> {
+        let (store, era) = (session.parts.manifests.store(), session.era);
+        let first = Archive::new(Arc::clone(store), era, channel);
+        if let Some(earlier) = earlier {
+            let old = Archive::new(Arc::clone(&session.second), earlier, channel);
+            let last = old.list().await?.last();
+            if last > first.list().await?.fork() {
+                return Err(claim::has_more(&format!("records of channel {channel}")));
+            }
+            old.fork(era, last).await?;
+        }
+        let second = Archive::new(Arc::clone(&session.second), era, channel);
+        let listing = second.list().await?;
+        let (mut copied, mut missing) = (listing.last(), listing.last_missing());
+        let key = keys::channel_checkpoint(channel);
+        let stored = present.items.iter().find(|item| item.key == key);
+        let checkpoint = stored.map_or(Lsn(0), |item| state::checkpoint(&key, &item.value).0);
+        // The manifests have everything up to the checkpoint, and the first store may have the rest.
+        if copied == Lsn(0) || missing > checkpoint.max(listing.marked()) {
+            (copied, missing) = (checkpoint, checkpoint);
+        }
+        let lane = Self {
+            channel,
+            first,
+            second,
+            positions: Mutex::new(Positions {
+                copied,
+                ..Positions::default()
+            }),
+        };
+        let progress = &session.parts.progress;
+        progress.behind(Lane::Records(channel));
+        match missing > listing.marked() {
+            true => lane.note_missing(session, missing),
+            false => progress.done(Lane::Gap(channel)),
+        }
+        Ok((channel, lane))
+    }
+
+    /// Copies new records.
+    pub(super) async fn run(&self, session: &Session<'_>) -> Infallible {
+        tokio::select! {
+            never = self.ask_owner(session) => never,
+            never = self.keep_up(session) => never,
+        }
+    }
+
+    /// Where the archive of the second bucket ends, given that it now has the manifests up to
+    /// `flushed`.
+    pub(super) fn copied(&self, flushed: Lsn) -> Lsn {
+        let mut positions = self.positions.lock();
+        positions.flushed = flushed;
+        positions.copied
+    }
+
+    /// Whether records are missing that no flush mark covers.
+    pub(super) fn has_gap(&self) -> bool {
+        self.positions.lock().missing.is_some()
+    }
+
+    /// Writes a flush mark, which may close a gap.
+    pub(super) async fn mark(
+        &self,
+        session: &Session<'_>,
+        mark: &FlushMark,
+    ) -> Result<(), Failure> {
+        self.second.put_mark(mark).await?;
+        let mut positions = self.positions.lock();
+        if positions
+            .missing
+            .take_if(|last| *last <= mark.lsn)
+            .is_some()
+        {
+            session.parts.progress.done(Lane::Gap(self.channel));
+        }
+        Ok(())
+    }
+
+    async fn ask_owner(&self, session: &Session<'_>) -> Infallible {
+        let lane = Lane::Records(self.channel);
+        let (server, progress) = (&session.parts.server, &session.parts.progress);
+        // Whatever the next answer adds was acknowledged after this.
+        let mut answered = progress.since(lane).unwrap_or_else(Instant::now);
+        loop {
+            let asked = Instant::now();
+            let answer = timeout(ANSWER_MAX, server.last_record(self.channel)).await;
+            {
+                let mut positions = self.positions.lock();
+                positions.is_known = matches!(answer, Ok(Ok(_)));
+                if let Ok(Ok(last)) = answer {
+                    positions.note(last, std::mem::replace(&mut answered, asked));
+                    progress.waiting(lane, positions.oldest());
+                }
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    async fn keep_up(&self, session: &Session<'_>) -> Infallible {
+        let (lane, progress) = (Lane::Records(self.channel), &session.parts.progress);
+        let mut pause = Pause::default();
+        loop {
+            let (is_known, oldest) = {
+                let positions = self.positions.lock();
+                (positions.is_known, positions.oldest())
+            };
+            if is_known && oldest.is_none() {
+                progress.works(lane);
+                sleep(POLL_MIN).await;
+                continue;
+            }
+            match self.copy(session).await {
+                Ok(has_copied) => {
+                    pause = Pause::default();
+                    progress.works(lane);
+                    if !has_copied {
+                        // The records are not archived yet. Without an owner, some may be.
+                        let waited = oldest.map_or(POLL_MAX, |since| since.elapsed() / 8);
+                        sleep(waited.clamp(POLL_MIN, POLL_MAX)).await;
+                    }
+                }
+                Err(failure) => {
+                    progress.failed(lane, &failure);
+                    pause.wait().await;
+                }
+            }
+        }
+    }
+
+    /// Copies what the first store has. Returns whether there was anything.
+    async fn copy(&self, session: &Session<'_>) -> Result<bool, Failure> {
+        let before = self.positions.lock().copied;
+        let mut batches = self.first.read(before.next());
+        loop {
+            let (last, problem) = match batches.try_next().await {
+                Ok(None) => return Ok(self.positions.lock().copied > before),
+                Ok(Some(records)) => {
+                    let last = records.last().map_or(before, |record| record.lsn);
+                    let bytes: usize = records.iter().map(|record| record.payload.len()).sum();
+                    let budget = &session.parts.budget;
+                    let _memory = budget.charge(MemoryKind::Wal, 2 * bytes as u64);
+                    self.second.put(records).await?;
+                    self.advance(session, last);
+                    continue;
+                }
+                Err(gap @ ArchiveError::Gap { last, .. }) => (last, gap),
+                // A damaged file is passed once the manifests have its rows.
+                Err(error) => {
+                    let positions = self.positions.lock();
+                    if error.code() != Code::Corrupt || positions.flushed <= positions.copied {
+                        return Err(error.into());
+                    }
+                    (positions.flushed, error)
+                }
+            };
+            count_gap();
+            tracing::error!(
+                channel = %self.channel, %last, %problem,
+                "records can't be copied to the second bucket; it is complete again once their rows are flushed and copied, but the moments of that time can't be restored from it"
+            );
+            self.note_missing(session, last);
+            self.advance(session, last);
+            return Ok(true);
+        }
+    }
+
+    fn advance(&self, session: &Session<'_>, last: Lsn) {
+        let mut positions = self.positions.lock();
+        positions.copied = last;
+        positions.waiting.retain(|(lsn, _)| *lsn > last);
+        let lane = Lane::Records(self.channel);
+        session.parts.progress.waiting(lane, positions.oldest());
+    }
+
+    fn note_missing(&self, session: &Session<'_>, last: Lsn) {
+        self.positions.lock().missing = Some(last);
+        let what =
+            format!("it lacks records up to {last}, until files with their rows have arrived");
+        session.parts.progress.lacks(Lane::Gap(self.channel), what);
+    }
+}
+
+impl Positions {
+    /// Notes that the records up to `last` were acknowledged, the new ones after `since`.
+    fn note(&mut self, last: Lsn, since: Instant) {
+        let newest = self.waiting.back().map(|(lsn, _)| *lsn);
+        if last <= newest.unwrap_or(self.copied) {
+            return;
+        }
+        // The lag may then seem longer than it is, but never shorter.
+        let is_full = self.waiting.len() >= WAITING_MAX;
+        let merged = self.waiting.pop_back_if(|_| is_full);
+        let since = merged.map_or(since, |(_, earlier)| earlier);
+        self.waiting.push_back((last, since));
+    }
+
+    fn oldest(&self) -> Option<Instant> {
+        self.waiting.front().map(|(_, since)| *since)
+    }
+}

@@ -1,0 +1,310 @@
+//! The metadata that the second bucket has, and the history that a change of them makes. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use holdfast_meta::{Changes, Definition, Event, Range, envelope, keys};
+use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
+
+use crate::{
+    ObjectInfo, ObjectPath,
+    history::{Entry, Kind, StoredKey, Subject},
+    manifests,
+    mirror::{KeyChange, LOG_NODES, is_mirrored},
+    paths,
+};
+
+/// The key that names the first store. A cluster that is bootstrapped from the second one must not
+/// insist on that.
+const FIRST_STORE: &str = "cluster/store";
+
+/// What has to be put for some changes: first the notes and the history, then the definitions.
+#[derive(Debug, Default)]
+pub(super) struct Puts {
+    /// Notes that a shard has rows which no record has, so that a bootstrap refuses it without its
+    /// manifest.
+    pub(super) notes: Vec<ObjectPath>,
+    pub(super) history: Vec<(Entry, Vec<StoredKey>)>,
+    pub(super) definitions: Vec<KeyChange>,
+}
+
+/// When changes were made, as far as a watch tells.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Observed {
+    /// They were made after this; `None` if that is only a moment ago.
+    pub(super) after: Option<Timestamp>,
+    pub(super) now: Timestamp,
+}
+
+/// Checkpoints, pointers and collections at one revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Shards {
+    /// The keys of a base.
+    pub(super) keys: Vec<StoredKey>,
+    /// The channel of each shard of each collection.
+    pub(super) channels: BTreeMap<CollectionId, Vec<ChannelId>>,
+    /// The timestamp of the last change in the history.
+    pub(super) changed: Timestamp,
+}
+
+/// The metadata at one revision.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// What a complete copy of the definitions has.
+    definitions: BTreeMap<String, KeyChange>,
+    /// Pointers and checkpoints.
+    positions: BTreeMap<String, Bytes>,
+    channels: BTreeMap<CollectionId, Vec<ChannelId>>,
+    /// Whether the second bucket had no definitions, and so has no history to continue.
+    is_new: bool,
+    /// The timestamp of the last change in the history.
+    changed: Timestamp,
+    /// The timestamp of the last base that was begun.
+    based: Timestamp,
+    /// Shards that had rows before the second bucket knew them, and may not have arrived.
+    noted: BTreeSet<ShardId>,
+    /// Counts the changes that concern [`Self::shards`].
+    pub(super) version: u64,
+    /// The manifests of the bases of single collections, until they are taken to be copied.
+    pub(super) owed: Vec<ObjectInfo>,
+}
+
+impl State {
+    /// The state of a second bucket with these definitions.
+    pub(super) fn new(definitions: Option<BTreeMap<String, Bytes>>) -> Self {
+        let mut state = Self {
+            is_new: definitions.is_none(),
+            ..Self::default()
+        };
+        for (key, value) in definitions.into_iter().flatten() {
+            state.set(&key, 0, Some(&value));
+        }
+        state
+    }
+
+    /// Moves to the present metadata, over changes that nobody has watched. `newest` is the last
+    /// timestamp of the history in the second bucket.
+    pub(super) fn jump(&mut self, present: Range, newest: Timestamp, now: Timestamp) -> Puts {
+        let gone = self.definitions.keys().map(|key| (key.clone(), None));
+        let mut values: BTreeMap<String, Option<Bytes>> = gone.collect();
+        let mut revisions = Vec::new();
+        for item in present.items {
+            revisions.push((item.key.clone(), item.mod_revision));
+            values.insert(item.key, Some(item.value));
+        }
+        let last_change = values
+            .get(keys::LAST_CHANGE)
+            .and_then(|v| decode_timestamp(v.as_ref()));
+        let events = values.into_iter().map(|(key, value)| Event { key, value });
+        let events: Vec<Event> = events.collect();
+        self.changed = newest;
+        let ts = now.max(newest.next()).max(last_change.unwrap_or_default());
+        let mut puts = Puts::default();
+        self.apply_at(&events, present.revision, ts, Some(newest), &mut puts);
+        for (key, revision) in revisions {
+            if let Some(known) = self.definitions.get_mut(&key) {
+                known.revision = revision;
+            }
+        }
+        if std::mem::take(&mut self.is_new) {
+            puts.history.clear();
+        }
+        // An earlier session may have left notes.
+        let keys = self.with_prefix(keys::MANIFESTS);
+        let pointers = keys.iter().filter_map(|key| pointer(key)?.ok());
+        self.noted.extend(pointers.map(|(shard, _)| shard));
+        // The pointers have these manifests too.
+        self.owed.clear();
+        puts
+    }
+
+    /// Moves over one transaction.
+    pub(super) fn apply(&mut self, changes: &Changes, observed: Observed, puts: &mut Puts) {
+        let Changes { revision, events } = changes;
+        let dated = events.iter().find(|event| event.key == keys::LAST_CHANGE);
+        match dated.and_then(|event| decode_timestamp(event.value.as_ref())) {
+            Some(ts) => self.apply_at(events, *revision, ts, None, puts),
+            // The first store keeps no recovery window, so nobody has dated the change.
+            None => {
+                let ts = observed.now.max(self.changed.max(self.based).next());
+                self.apply_at(events, *revision, ts, observed.after, puts);
+            }
+        }
+    }
+
+    /// Applies events, and dates them `ts`. With `after`, they may be from any time since then.
+    fn apply_at(
+        &mut self,
+        events: &[Event],
+        revision: u64,
+        ts: Timestamp,
+        after: Option<Timestamp>,
+        puts: &mut Puts,
+    ) {
+        let (count, mut created) = (puts.history.len(), Vec::new());
+        for Event { key, value } in events {
+            let stored = self.definitions.get(key).and_then(|old| old.value.clone());
+            self.set(key, revision, value.as_ref());
+            if is_copied(key) {
+                let (key, value) = (key.clone(), value.clone());
+                puts.definitions.push(KeyChange {
+                    key,
+                    revision,
+                    value,
+                });
+            }
+            if stored == *value {
+                continue;
+            }
+            let (old, new) = (decode(key, stored.as_ref()), decode(key, value.as_ref()));
+            let subject = match old.as_ref().or(new.as_ref()).filter(|_| old != new) {
+                Some(Definition::Database(database)) => Subject::Database(database.id),
+                Some(Definition::Collection(meta)) => Subject::Collection(meta.id),
+                None => continue,
+            };
+            if let (None, Subject::Collection(id)) = (old, subject) {
+                created.push(id);
+            }
+            let kind = Kind::Change(subject);
+            let before = vec![(key.clone(), stored)];
+            puts.history.push((Entry { ts, kind }, before));
+        }
+        if puts.history.len() == count {
+            return;
+        }
+        self.changed = self.changed.max(ts);
+        self.version += 1;
+        if let Some(after) = after {
+            let kind = Kind::Gap(after);
+            puts.history.push((Entry { ts, kind }, Vec::new()));
+        }
+        for id in created {
+            self.add_first_rows(id, ts, puts);
+        }
+    }
+
+    /// Adds what a collection needs that has rows when it appears: it was restored or branched, or
+    /// the second bucket has missed its beginning.
+    fn add_first_rows(&mut self, id: CollectionId, ts: Timestamp, puts: &mut Puts) {
+        let mut base = self.with_prefix(&keys::manifests(id));
+        if base.is_empty() {
+            return;
+        }
+        for (shard, manifest) in base.iter().filter_map(|key| pointer(key)?.ok()) {
+            puts.notes.push(paths::ancestor(shard, id));
+            self.noted.insert(shard);
+            self.owed.push(manifest);
+        }
+        base.extend(self.with_prefix(keys::CHANNELS));
+        let kind = Kind::Base(Some(id));
+        // A base of all collections that was begun meanwhile may lack this one.
+        if self.based >= ts {
+            let ts = self.based;
+            puts.history.push((Entry { ts, kind }, base.clone()));
+        }
+        puts.history.push((Entry { ts, kind }, base));
+    }
+
+    fn with_prefix(&self, prefix: &str) -> Vec<StoredKey> {
+        let later = self.positions.range(prefix.to_owned()..);
+        let found = later.take_while(|(key, _)| key.starts_with(prefix));
+        let found = found.map(|(key, value)| (key.clone(), Some(value.clone())));
+        found.collect()
+    }
+
+    fn set(&mut self, key: &str, revision: u64, value: Option<&Bytes>) {
+        if key.starts_with(keys::MANIFESTS) || keys::checkpoint_channel(key).is_some() {
+            self.version += 1;
+            match value {
+                Some(value) => self.positions.insert(key.to_owned(), value.clone()),
+                None => self.positions.remove(key),
+            };
+        } else if is_copied(key) || key.starts_with(LOG_NODES) {
+            self.definitions.remove(key);
+            self.definitions.extend(value.map(|value| {
+                let (key, value) = (key.to_owned(), Some(value.clone()));
+                let change = KeyChange {
+                    key: key.clone(),
+                    revision,
+                    value,
+                };
+                (key, change)
+            }));
+        }
+        if let Some(id) = keys::collection_id(key) {
+            match decode(key, value) {
+                Some(Definition::Collection(meta)) => self.channels.insert(id, meta.shards),
+                Some(Definition::Database(_)) | None => self.channels.remove(&id),
+            };
+        }
+    }
+
+    /// The keys of a complete copy of the definitions.
+    pub(super) fn complete(&self) -> Vec<KeyChange> {
+        self.definitions.values().cloned().collect()
+    }
+
+    /// Whether a collection has a definition in any state, or is being restored.
+    pub(super) fn knows(&self, id: CollectionId) -> bool {
+        let known = [keys::collection(id), keys::restoring(id)];
+        known.iter().any(|key| self.definitions.contains_key(key))
+    }
+
+    /// The shards of the collections that clients see.
+    pub(super) fn shards(&self) -> Shards {
+        let pointers = self.channels.keys();
+        let pointers = pointers.flat_map(|id| self.with_prefix(&keys::manifests(*id)));
+        let checkpoints = self.with_prefix(keys::CHANNELS).into_iter();
+        Shards {
+            keys: checkpoints.chain(pointers).collect(),
+            channels: self.channels.clone(),
+            changed: self.changed,
+        }
+    }
+
+    /// The number of collections with a note for a shard that `is_absent`. Forgets the other notes.
+    pub(super) fn count_absent(&mut self, is_absent: impl Fn(&ShardId) -> bool) -> usize {
+        let channels = &self.channels;
+        (self.noted).retain(|shard| channels.contains_key(&shard.collection) && is_absent(shard));
+        BTreeSet::from_iter(self.noted.iter().map(|shard| shard.collection)).len()
+    }
+
+    /// The timestamp for a base of [`Self::shards`].
+    pub(super) fn date_base(&mut self, now: Timestamp) -> Timestamp {
+        self.based = now.max(self.changed.max(self.based).next());
+        self.based
+    }
+}
+
+/// The shard and the manifest of a key, if it is a pointer.
+pub(super) fn pointer(
+    (key, value): &StoredKey,
+) -> Option<Result<(ShardId, ObjectInfo), manifests::LoadError>> {
+    let value = value
+        .as_ref()
+        .filter(|_| key.starts_with(keys::MANIFESTS))?;
+    Some(manifests::parse(key, value).map(|(shard, pointer)| (shard, pointer.manifest)))
+}
+
+/// The position and the timestamp in a checkpoint; zeros if it is damaged.
+pub(super) fn checkpoint(key: &str, value: &Bytes) -> (Lsn, Timestamp) {
+    let payload = envelope::open(key, value).unwrap_or_default();
+    let both = u128::from_le_bytes(payload.first_chunk().copied().unwrap_or_default());
+    (Lsn(both as u64), Timestamp((both >> 64) as u64))
+}
+
+fn is_copied(key: &str) -> bool {
+    is_mirrored(key) && key != FIRST_STORE
+}
+
+/// The definition under a key. A damaged one is copied as it is, and has no history.
+fn decode(key: &str, value: Option<&Bytes>) -> Option<Definition> {
+    let is_definition = key.starts_with(keys::DATABASES) || key.starts_with(keys::COLLECTIONS);
+    Definition::decode(key, value.filter(|_| is_definition)).ok()?
+}
+
+/// The timestamp in [`keys::LAST_CHANGE`].
+fn decode_timestamp(value: Option<&Bytes>) -> Option<Timestamp> {
+    let payload = envelope::open(keys::LAST_CHANGE, value?).ok()?;
+    Some(Timestamp(u64::from_le_bytes(*payload.first_chunk()?)))
+}

@@ -1,0 +1,401 @@
+//! A second bucket beside a first one, in virtual time: what arrives, what stays, and what is refused.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use holdfast_meta::{Catalog, MemoryStore, Txn, envelope, keys, testing::new_collection};
+use holdfast_runtime::SystemClock;
+use holdfast_types::{Epoch, FileRole, SegmentId, ShardId};
+use object_store::{ObjectMeta, ObjectStoreExt, memory::InMemory, path::Path};
+use tokio::{task::JoinHandle, time::Instant};
+
+use super::*;
+use crate::{
+    CommitError, FileEntry, NextManifest, ObjectPath, SegmentEntry,
+    archive::{Archive, ArchivedRecord},
+    manifest::sample,
+    mirror::bootstrap::Completeness,
+    paths,
+    testing::{Fault, FaultyStore},
+};
+
+const CHANNEL: ChannelId = ChannelId(0);
+const RETENTION: Duration = Duration::from_secs(40);
+/// Long enough for any lane to do what it can, and for a base.
+const A_WHILE: Duration = Duration::from_secs(15);
+
+/// Starts at the time of the machine, by which objects are dated, and follows virtual time.
+#[derive(Debug)]
+struct VirtualClock(u64, Instant);
+
+impl Clock for VirtualClock {
+    fn unix_ms(&self) -> u64 {
+        self.0 + self.monotonic().as_millis() as u64
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.1.elapsed()
+    }
+}
+
+struct FakeServer {
+    second: Arc<FaultyStore>,
+    cluster: &'static str,
+    last: AtomicU64,
+}
+
+#[async_trait]
+impl Server for FakeServer {
+    async fn connect(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
+        Ok(self.second.clone())
+    }
+
+    async fn cluster(&self) -> Result<String, Failure> {
+        Ok(self.cluster.to_owned())
+    }
+
+    async fn last_record(&self, _: ChannelId) -> Result<Lsn, Failure> {
+        Ok(Lsn(self.last.load(Ordering::SeqCst)))
+    }
+}
+
+struct World {
+    parts: SecondBucket,
+    server: Arc<FakeServer>,
+    first: Arc<FaultyStore>,
+    catalog: Arc<Catalog>,
+    running: Option<JoinHandle<Infallible>>,
+}
+
+fn bucket() -> Arc<FaultyStore> {
+    FaultyStore::new(Arc::new(InMemory::new()))
+}
+
+async fn objects(bucket: &FaultyStore, folder: &str) -> Vec<ObjectMeta> {
+    let listed = bucket.list(Some(&Path::from(folder)));
+    listed.try_collect().await.unwrap()
+}
+
+async fn wipe(bucket: &FaultyStore, folder: &str) {
+    for object in objects(bucket, folder).await {
+        bucket.delete(&object.location).await.unwrap();
+    }
+}
+
+impl World {
+    async fn new(cluster: &'static str, second: Arc<FaultyStore>) -> Self {
+        let (first, meta) = (bucket(), Arc::new(MemoryStore::new()));
+        let store = Arc::new(Store::without_cache(first.clone()));
+        let last = AtomicU64::new(0);
+        let server = Arc::new(FakeServer {
+            second,
+            cluster,
+            last,
+        });
+        Self {
+            catalog: Catalog::open(meta.clone(), Timestamp(1)).await.unwrap(),
+            parts: SecondBucket {
+                server: server.clone(),
+                manifests: Arc::new(Manifests::new(meta.clone(), store)),
+                meta,
+                channels: vec![CHANNEL],
+                clock: Arc::new(VirtualClock(SystemClock::new().unix_ms(), Instant::now())),
+                budget: MemoryBudget::new(1 << 30),
+                retention: RETENTION,
+                progress: Progress::default(),
+            },
+            server,
+            first,
+            running: None,
+        }
+    }
+
+    /// Replaces the coordinator, and gives the new one time.
+    async fn restart(&mut self) {
+        self.stop().await;
+        let parts = self.parts.clone();
+        self.running = Some(tokio::spawn(async move { parts.run().await }));
+        sleep(A_WHILE).await;
+    }
+
+    async fn stop(&mut self) {
+        if let Some(running) = self.running.take() {
+            running.abort();
+            assert!(running.await.unwrap_err().is_cancelled());
+        }
+    }
+
+    fn status(&self) -> Status {
+        self.parts.progress.status().unwrap()
+    }
+
+    #[track_caller]
+    fn check_problem(&self, expect: &str) {
+        let status = self.status();
+        assert!(status.problems.join("\n").contains(expect), "{status:?}");
+    }
+
+    fn second(&self) -> Arc<Store> {
+        Arc::new(Store::without_cache(self.server.second.clone()))
+    }
+
+    async fn has(&self, path: &ObjectPath) -> bool {
+        self.second().exists(path).await.unwrap()
+    }
+
+    async fn create(&self, name: &str) -> ShardId {
+        let (new, now) = (new_collection(name), self.parts.now());
+        let created = self.catalog.create_collection("default", &new, now).await;
+        let created = created.unwrap();
+        assert_eq!(created.shards, [CHANNEL]);
+        created.shard_ids().next().unwrap()
+    }
+
+    async fn drop_collection(&self, name: &str, shard: ShardId) {
+        let (id, now) = (shard.collection, self.parts.now());
+        let dropping = self.catalog.begin_drop_collection("default", name, now);
+        dropping.await.unwrap();
+        self.parts.manifests.delete_all(id).await.unwrap();
+        self.catalog.finish_drop_collection(id).await.unwrap();
+    }
+
+    /// Acknowledges a record, and archives it unless it `is_lost`.
+    async fn write(&self, is_lost: bool) {
+        let lsn = Lsn(self.server.last.fetch_add(1, Ordering::SeqCst) + 1);
+        let record = ArchivedRecord {
+            lsn,
+            epoch: Epoch(1),
+            payload: Bytes::from(lsn.to_string()),
+        };
+        let archive = Archive::new(Arc::clone(self.parts.manifests.store()), 0, CHANNEL);
+        if !is_lost {
+            archive.put(vec![record]).await.unwrap();
+        }
+    }
+
+    /// Replaces the rows of a shard by a new segment that covers all records. Returns one of its files.
+    async fn flush(&self, shard: ShardId) -> ObjectPath {
+        let last = self.server.last.load(Ordering::SeqCst);
+        let (id, mut files) = (SegmentId(1_000 + last as i64), Vec::new());
+        for role in [FileRole::Columns, FileRole::Keys] {
+            let path = paths::segment_file(shard, id, Epoch(1), 0, role);
+            let put = self.parts.manifests.store().put(&path, "rows".into());
+            let object = put.await.unwrap();
+            files.push(FileEntry { role, object });
+        }
+        let file = files[0].object.path.clone();
+        let segment = SegmentEntry {
+            files,
+            deletes_lsn: Lsn(last),
+            ..sample::segment(id.0)
+        };
+        let update = self.parts.manifests.update::<CommitError>(shard, |_| {
+            Ok(Some(NextManifest {
+                epoch: Epoch(1),
+                covers_lsn: Lsn(last),
+                covers_ts: Timestamp(1_000),
+                segments: vec![segment.clone()],
+                ..NextManifest::empty(Timestamp(1_000))
+            }))
+        });
+        update.await.unwrap();
+        let key = keys::channel_checkpoint(CHANNEL);
+        let value = envelope::seal(&key, &u128::from(last).to_le_bytes());
+        let moved = self.parts.meta.txn(Txn::new().put(key, value)).await;
+        moved.map(drop).unwrap();
+        file
+    }
+
+    /// The positions of the records that the second bucket has from `first` on.
+    async fn records(&self, first: u64) -> Vec<u64> {
+        let batches = Archive::new(self.second(), 0, CHANNEL).read(Lsn(first));
+        let records: Vec<ArchivedRecord> = batches.try_concat().await.unwrap();
+        records.iter().map(|record| record.lsn.0).collect()
+    }
+
+    /// What a bootstrap from the second bucket says about each collection.
+    async fn bootstrap(&self) -> BTreeMap<String, Completeness> {
+        let recovered = Mirror::new(self.second()).bootstrap().await;
+        let (recovered, logs) = (recovered.unwrap().unwrap(), BTreeMap::new());
+        assert!(recovered.undefined.is_empty());
+        let outcome = recovered.open_shards(&logs, true).await;
+        outcome.unwrap().collections
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_catches_up_after_an_outage_and_a_change_of_coordinator_and_then_rests() {
+    let mut world = World::new("ours", bucket()).await;
+    let second = Arc::clone(&world.server.second);
+    let books = world.create("books").await;
+    world.restart().await;
+    world.write(false).await;
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(world.records(1).await, [1]);
+
+    second.fail_puts(std::iter::repeat_n(Some(Fault::Unavailable), 1_000));
+    world.write(false).await;
+    world.create("later").await;
+    let file = world.flush(books).await;
+    sleep(A_WHILE).await;
+    assert!(world.status().lag >= A_WHILE, "{:?}", world.status());
+    world.check_problem("records of channel 0 can't be copied");
+    world.check_problem("definitions can't be copied");
+    second.clear_puts();
+    world.restart().await;
+    assert_eq!(world.status(), Status::default());
+    assert!(world.has(&file).await);
+    assert_eq!(world.records(1).await, [1, 2]);
+
+    sleep(RETENTION * 2).await;
+    let (before, gets) = (objects(&second, "").await, world.first.get_count());
+    sleep(RETENTION).await;
+    assert_eq!(objects(&second, "").await, before);
+    assert_eq!(world.first.get_count(), gets);
+    world.stop().await;
+    assert_eq!(world.parts.progress.status(), None);
+    let names = world.bootstrap().await.into_keys();
+    assert!(names.eq(["default.books", "default.later"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_its_own_retention_deletes() {
+    let mut world = World::new("ours", bucket()).await;
+    let (books, doomed) = (world.create("books").await, world.create("doomed").await);
+    world.restart().await;
+    world.write(false).await;
+    let (replaced, dropped) = (world.flush(books).await, world.flush(doomed).await);
+    sleep(A_WHILE).await;
+    world.write(false).await;
+    let live = world.flush(books).await;
+    world.drop_collection("doomed", doomed).await;
+    sleep(A_WHILE).await;
+    wipe(&world.first, "").await;
+    world.restart().await;
+    assert!(world.has(&replaced).await && world.has(&dropped).await);
+    assert_eq!(world.records(1).await, [1, 2]);
+
+    sleep(RETENTION * 2).await;
+    assert_eq!(world.status(), Status::default());
+    let second = &world.server.second;
+    assert!(world.has(&live).await);
+    assert_eq!(objects(second, "data").await.len(), 2);
+    assert_eq!(objects(second, "man").await.len(), 1);
+    assert_eq!(objects(second, "history").await.len(), 1);
+    let archive = Archive::new(world.second(), 0, CHANNEL).list().await;
+    assert_eq!(archive.unwrap().runs(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_it_loses_is_copied_again() {
+    let mut world = World::new("ours", bucket()).await;
+    let books = world.create("books").await;
+    world.write(false).await;
+    let file = world.flush(books).await;
+    world.restart().await;
+    for folder in ["data", "catalog", ""] {
+        wipe(&world.server.second, folder).await;
+        world.write(false).await;
+        sleep(A_WHILE * 2).await;
+        assert!(world.has(&file).await, "{folder}");
+        assert!(Mirror::new(world.second()).read().await.unwrap().is_some());
+        assert_eq!(world.status(), Status::default());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gap_is_reported_until_files_have_its_rows() {
+    let mut world = World::new("ours", bucket()).await;
+    let books = world.create("books").await;
+    world.restart().await;
+    for is_lost in [false, true, false] {
+        world.write(is_lost).await;
+    }
+    sleep(A_WHILE).await;
+    world.check_problem("has a gap there: it lacks records up to 2");
+    world.restart().await;
+    world.check_problem("has a gap there: it lacks records up to 2");
+    assert!(world.status().lag >= A_WHILE / 2);
+    assert_eq!(world.records(3).await, [3]);
+    world.flush(books).await;
+    sleep(A_WHILE).await;
+    assert_eq!(world.status(), Status::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_collection_that_has_not_arrived_is_refused_and_holds_up_no_other() {
+    let mut world = World::new("ours", bucket()).await;
+    let (books, torn) = (world.create("books").await, world.create("torn").await);
+    world.write(false).await;
+    world.flush(books).await;
+    let file = world.flush(torn).await;
+    let damage = world.first.put(&file.as_str().into(), "ruin".into()).await;
+    damage.unwrap();
+    world.restart().await;
+    world.check_problem("a bootstrap would refuse 1 of them");
+    world.check_problem(&format!("{file} is damaged"));
+    world.stop().await;
+    assert!(!world.has(&file).await);
+    assert_eq!(objects(&world.server.second, "history").await, []);
+    let found = world.bootstrap().await;
+    assert!(matches!(found["default.books"], Completeness::UpTo { .. }));
+    let refused = format!("{:?}", found["default.torn"]);
+    assert!(refused.contains("had not arrived"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_that_nobody_watched_leave_a_gap_in_the_history() {
+    let mut world = World::new("ours", bucket()).await;
+    world.restart().await;
+    world.create("watched").await;
+    sleep(A_WHILE).await;
+    let before = world.parts.now();
+    world.create("watched_too").await;
+    sleep(A_WHILE).await;
+    world.stop().await;
+    let within = world.parts.now();
+    sleep(A_WHILE).await;
+    world.create("missed").await;
+    world.restart().await;
+    let manifests = Manifests::new(Arc::clone(&world.parts.meta), world.second());
+    let listing = History::new(Arc::new(manifests)).list().await.unwrap();
+    assert!(listing.gap_at(within).is_some());
+    assert_eq!(listing.gap_at(before), None);
+    assert_eq!(listing.gap_at(world.parts.now()), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stores_of_others_and_one_that_has_more_are_left_as_they_are() {
+    let mut world = World::new("ours", bucket()).await;
+    let books = world.create("books").await;
+    for _ in 0..2 {
+        world.write(false).await;
+        world.flush(books).await;
+    }
+    world.restart().await;
+    world.stop().await;
+    let second = Arc::clone(&world.server.second);
+    for (cluster, store, expect) in [
+        ("theirs", &second, "the second bucket of cluster ours"),
+        ("ours", &second, "it has later definitions"),
+        ("ours", &world.first, "is not marked as a second bucket"),
+    ] {
+        let before = objects(store, "").await;
+        let mut other = World::new(cluster, Arc::clone(store)).await;
+        other.restart().await;
+        other.check_problem(expect);
+        assert!(other.status().lag >= A_WHILE);
+        other.stop().await;
+        assert_eq!(objects(store, "").await, before, "{expect}");
+    }
+
+    // Once a server was bootstrapped from it, the old one stops writing there.
+    world.restart().await;
+    world.bootstrap().await;
+    world.write(true).await;
+    let file = world.flush(books).await;
+    sleep(A_WHILE).await;
+    world.check_problem("is not marked as a second bucket");
+    assert!(!world.has(&file).await);
+}

@@ -1,0 +1,189 @@
+"""The second bucket is enough for `holdfast bootstrap`, and the moments before a loss can still be restored."""
+
+import json
+import re
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from backups import Operator, moment
+from cluster import ALL_ROLES, run_cluster, share_folder
+from pymilvus import MilvusClient
+from recovery import Ledger, keys, wait_for_archive
+from server import Server, run_holdfast, wait_until
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
+
+LOCATION = "HOLDFAST_SECOND_BUCKET__LOCATION"
+
+
+def report(server: Server) -> dict:
+    """What a process says about its work."""
+    return json.loads(server.get("/status")[1])
+
+
+def last_record(store: Path, channel: int) -> int:
+    """The last position in the archive of a channel."""
+    names = (re.fullmatch(r"\d+-(\d+)", path.name) for path in (store / f"archive/{channel}").rglob("*"))
+    return max((int(name[1]) for name in names if name), default=0)
+
+
+def wait_for_second(servers: list[Server], second: Path) -> None:
+    """Waits until the second bucket has all that was acknowledged. Its last definition is that of a new database."""
+    with closing(MilvusClient(servers[0].uri)) as client:
+        name = f"sentinel_{len(client.list_databases())}"
+        client.create_database(name)
+    applied = [(c["channel"], c["applied"]) for server in servers for c in report(server)["channels"]]
+
+    def has_arrived() -> bool:
+        definitions = (p for p in second.glob("catalog/*/[0-9]*") if "#" not in p.name)
+        if not any(name.encode() in path.read_bytes() for path in definitions):
+            return False
+        statuses = [status for server in servers if (status := report(server).get("second_bucket"))]
+        has_records = all(last_record(second, channel) >= last for channel, last in applied)
+        return has_records and statuses == [{"lag_ms": 0, "files_lag_ms": 0, "problems": []}]
+
+    wait_until("the second bucket has caught up", has_arrived, timeout=120, interval=0.1)
+
+
+def bootstrap(store: Path, new: Path):
+    """Makes a data directory from an object store."""
+    return run_holdfast("bootstrap", "--from", str(store), "--data-dir", str(new), timeout=120)
+
+
+def test_a_standalone_server_and_its_past_come_back_from_the_second_bucket(start_server, tmp_path):
+    second, server = tmp_path / "second", start_server()
+    with closing(MilvusClient(server.uri)) as client:
+        books, doomed = Ledger(client, "books"), Ledger(client, "doomed")
+        books.write(client)
+        client.flush("books")
+        doomed.write(client)
+    server.stop()
+    # The first store keeps no past at all.
+    server.env |= {LOCATION: str(second), "HOLDFAST_RECOVERY__WINDOW": "0s"}
+    operator = Operator(server.start(), None)
+    wait_until("it has a base", lambda: list(second.glob("history/*/*[0-9].base")), timeout=120)
+    with closing(MilvusClient(server.uri)) as client:
+        books.write(client)
+        operator.run("branch", "books", "branched")
+        wait_until("the branch has arrived", lambda: len(list(second.glob("man/*/0"))) == 2, timeout=120)
+        before_the_mistake = moment()
+        client.delete("books", filter="id >= 5")
+        client.drop_collection("doomed")
+        wait_for_second([server], second)
+    status = run_holdfast("ctl", "--http-address", f"127.0.0.1:{server.http_port}", "status").stdout
+    assert re.search("^the second bucket is (up to date|.* s behind)$", status, re.MULTILINE), status
+    assert "holdfast_second_bucket_lag_seconds " in server.get("/metrics")[1]
+    server.kill9()
+    shutil.rmtree(server.data_dir)
+
+    done = bootstrap(second, server.data_dir)
+    assert done.returncode == 0, done.stderr + done.stdout
+    assert "collection default.books: complete up to" in done.stdout
+    # The new server continues the history in the same second bucket.
+    server.env.pop("HOLDFAST_RECOVERY__WINDOW")
+    with closing(MilvusClient(server.start().uri)) as client:
+        assert sorted(client.list_collections()) == ["books", "branched"]
+        assert (keys(client, "books"), keys(client, "branched")) == (list(range(5)), list(range(20)))
+        books.write(client)
+        wait_for_second([server], second)
+    server.kill9()
+    shutil.rmtree(server.data_dir)
+
+    done = bootstrap(second, server.data_dir)
+    assert done.returncode == 0, done.stderr + done.stdout
+    server.env[LOCATION] = str(server.data_dir / "objects")
+    with closing(MilvusClient(server.start().uri)) as client:
+        assert keys(client, "books") == [*range(5), *range(20, 30)]
+        operator.run("restore", "collection", "books", "--at", before_the_mistake, "--as", "then")
+        operator.run("restore", "dropped", "doomed")
+        assert (keys(client, "then"), keys(client, "doomed")) == (list(range(20)), list(range(10)))
+    [problem] = wait_until("its own store is refused", lambda: report(server)["second_bucket"]["problems"])
+    assert "the server's own data" in problem
+
+
+def test_the_window_survives_a_bootstrap_and_a_gap_fails_it(start_server, tmp_path):
+    server = start_server()
+    store, files = server.data_dir / "objects", []
+    with closing(MilvusClient(server.uri)) as client:
+        books = Ledger(client, "books")
+        for _ in range(3):
+            before_the_last = moment()
+            books.write(client)
+            wait_for_archive(server)
+            files.append({path for path in store.glob("archive/**/*-*") if path.is_file()})
+    server.kill9()
+    shutil.copytree(store, tmp_path / "torn")
+    (server.data_dir / "meta.redb").unlink()
+    Operator(server.start(), None).run("restore", "collection", "books", "--at", before_the_last)
+    with closing(MilvusClient(server.uri)) as client:
+        assert keys(client, "books") == list(range(20))
+
+    for path in files[1] - files[0]:
+        (tmp_path / "torn" / path.relative_to(store)).unlink()
+    done = bootstrap(tmp_path / "torn", tmp_path / "new")
+    assert done.returncode == 1
+    assert "the archive has a gap" in done.stderr
+    server.kill9()
+    with closing(MilvusClient(start_server(data_dir=tmp_path / "new").uri)) as client:
+        books.check(client, done.stdout, 10)
+
+
+@pytest.fixture
+def cluster(tmp_path, _servers):
+    """Three servers that share a folder, without `log_objects.dir`, and have a second one."""
+
+    def prepare(cluster):
+        share_folder(cluster)
+        for node in cluster.nodes:
+            node.env[LOCATION] = str(tmp_path / "second")
+
+    with run_cluster(tmp_path, ALL_ROLES, _servers, prepare) as running:
+        yield running
+
+
+@pytest.mark.slow
+def test_a_cluster_on_a_folder_comes_back_from_what_two_coordinators_have_copied(cluster, tmp_path):
+    second = tmp_path / "second"
+    wait_until("it has a base", lambda: list(second.glob("history/*/*[0-9].base")), timeout=120)
+    first = cluster.active_coordinator()
+    others = [node for node in cluster.nodes if node is not first]
+    with closing(MilvusClient(others[0].uri)) as client:
+        books = Ledger(client, "books", num_shards=2)
+        books.write(client)
+        client.flush("books")
+        wait_for_second(cluster.nodes, second)
+        first.stop(timeout=120)
+        wait_until("another one copies", lambda: any("second_bucket" in report(n) for n in others), timeout=120)
+        books.write(client)
+        before_the_mistake = moment()
+        client.delete("books", filter="id >= 15")
+        wait_for_second(others, second)
+    for node in cluster.nodes:
+        if node.running():
+            node.kill9()
+        shutil.rmtree(node.data_dir)
+        node.env |= {"HOLDFAST_STORE__PATH": str(second), LOCATION: ""}
+    cluster.etcd.stop()
+    for folder in (cluster.etcd.data_dir, cluster.s3.path):
+        shutil.rmtree(folder)
+    cluster.etcd.start()
+
+    words = ("bootstrap", "--from", str(second), "--etcd", cluster.etcd.endpoint, "--assume-dead")
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(run_holdfast, *words, env={"HOLDFAST_STORE__PATH": str(second)}, timeout=200)
+        wait_until("it has begun", lambda: running.done() or cluster.etcd.value("cluster/era"), timeout=120)
+        assert not running.done(), running.result().stderr
+        cluster.start_missing()
+        done = running.result()
+    assert done.returncode == 0, done.stderr + done.stdout
+    with closing(MilvusClient(first.uri)) as client:
+        assert keys(client, "books") == list(range(15))
+        # That needs format level 2, which has come back with the definitions.
+        Operator(first, None).run("restore", "collection", "books", "--at", before_the_mistake)
+        assert keys(client, "books") == list(range(20))
+        books.write(client)
+        client.flush("books")
+        assert keys(client, "books") == list(range(30))
