@@ -101,15 +101,6 @@ pub fn from_failure(failure: &Failure) -> Status {
     }
 }
 
-/// `Ok(())` becomes success.
-#[must_use]
-pub fn from_result(result: &Result<(), Failure>) -> Status {
-    match result {
-        Ok(()) => ok(),
-        Err(failure) => from_failure(failure),
-    }
-}
-
 /// The failure as a gRPC status, for RPCs that fail as a whole.
 #[must_use]
 pub fn tonic_status(failure: &Failure) -> tonic::Status {

@@ -206,12 +206,6 @@ impl JournalThread {
         Completion(learn)
     }
 
-    /// Bytes that are waiting to be written.
-    #[must_use]
-    pub fn queued_bytes(&self) -> usize {
-        self.queue.queue().bytes
-    }
-
     /// A reader of all durable records.
     #[must_use]
     pub fn reader(&self) -> JournalReader {

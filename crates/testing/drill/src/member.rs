@@ -133,7 +133,7 @@ impl Member {
     /// It is already running, or a program is missing.
     pub fn start(&mut self, env: &ClusterEnv) -> anyhow::Result<()> {
         let command = self.command(env)?;
-        self.process.spawn(command, None)
+        self.process.spawn(command)
     }
 
     fn command(&self, env: &ClusterEnv) -> anyhow::Result<Command> {

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
-    process::{Child, ChildStdout, Command},
+    process::{Child, Command},
     time::timeout,
 };
 
@@ -38,32 +38,22 @@ impl Process {
         }
     }
 
-    /// Starts it. Standard error goes to the log, and so does standard output unless `stdout` is
-    /// given.
+    /// Starts it. Its output goes to the log.
     ///
     /// # Errors
     /// It is already running, or cannot be started.
-    pub fn spawn(&mut self, mut command: Command, stdout: Option<Stdio>) -> anyhow::Result<()> {
+    pub fn spawn(&mut self, mut command: Command) -> anyhow::Result<()> {
         ensure!(self.child.is_none(), "{} is already running", self.name);
         let log = File::options().create(true).append(true).open(&self.log)?;
-        let stdout = match stdout {
-            Some(stdout) => stdout,
-            None => log.try_clone()?.into(),
-        };
         command
             .stdin(Stdio::null())
-            .stdout(stdout)
+            .stdout(log.try_clone()?)
             .stderr(log)
             .kill_on_drop(true);
         let program = Path::new(command.as_std().get_program()).to_owned();
         let child = command.spawn();
         self.child = Some(child.with_context(|| program.display().to_string())?);
         Ok(())
-    }
-
-    /// Its standard output, if that is piped. Returned once.
-    pub fn take_stdout(&mut self) -> Option<ChildStdout> {
-        self.child.as_mut()?.stdout.take()
     }
 
     /// Its process id, while it runs.

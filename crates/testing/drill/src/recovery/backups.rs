@@ -108,7 +108,7 @@ pub(super) async fn restore_elsewhere(testbed: &mut Testbed) -> anyhow::Result<(
     ]);
     command.args(["--grpc-address", &address(port)]);
     command.args(["--http-address", &address(port + 1)]);
-    server.spawn(command, None)?;
+    server.spawn(command)?;
     let api = PublicApi::new([address(port)].into(), None)?;
     let rows = books.rows.clone();
     let here = Client::new(testbed.cluster.public_api()?, 0, ANSWER_MAX);
