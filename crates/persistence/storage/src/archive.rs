@@ -12,12 +12,14 @@
 //! |-----------|------------------------------------------------------------|
 //! | `names`   | the names of the objects                                   |
 //! | [`codec`] | their bytes                                                |
+//! | `folders` | which folders have to be listed                            |
 //! | `listing` | which files make up the history of an era                  |
 //! | `read`    | records from a position on                                 |
 //! | `cleanup` | combines small files, and deletes what is no longer needed |
 
 mod cleanup;
 pub mod codec;
+mod folders;
 mod listing;
 mod names;
 mod read;
@@ -28,6 +30,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_types::{ChannelId, Code, Coded, Epoch, Lsn, ShardId, Timestamp};
+use parking_lot::Mutex;
 
 use crate::{StorageError, Store, store::blocking};
 use codec::RecordFile;
@@ -38,6 +41,8 @@ pub use names::FOLDER;
 
 /// Larger buffers are not copied or verified on an async thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;
+/// Files that are put into one folder: a page of a bucket's listing.
+const FOLDER_FILES: usize = 1_000;
 
 /// One record of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +101,20 @@ pub struct Archive {
     store: Arc<Store>,
     era: u64,
     channel: ChannelId,
+    folder_files: usize,
+    /// `None` until [`Self::resume`] was called. Clones share it.
+    writer: Arc<Mutex<Option<Writer>>>,
+}
+
+/// What the owner of a channel remembers instead of listing it again.
+#[derive(Clone, Copy, Debug)]
+struct Writer {
+    /// The start of the folder that takes the next file, and how many files it has.
+    folder: (Lsn, usize),
+    /// Files up to here are not combined any more.
+    combined: Lsn,
+    /// Files up to here that were combined are deleted.
+    swept: Lsn,
 }
 
 impl Archive {
@@ -106,6 +125,8 @@ impl Archive {
             store,
             era,
             channel,
+            folder_files: FOLDER_FILES,
+            writer: Arc::default(),
         }
     }
 
@@ -117,19 +138,39 @@ impl Archive {
         channel: ChannelId,
     ) -> Result<Self, StorageError> {
         let archive = Self::new(store, era, channel);
-        let names = archive.names().await?.into_iter().map(|(name, _)| name);
+        let overview = archive.overview().await?;
         // A fork with nothing else was left by an abandoned attempt.
-        let used = names.filter(|name| !matches!(name.kind, Kind::Fork { .. }));
-        let era = used.map(|name| name.era).fold(era, u64::max);
+        let names = overview.names.iter().map(|(name, _)| name);
+        let marks = names.filter(|name| !matches!(name.kind, Kind::Fork { .. }));
+        let folders = overview.folders.iter().map(|folder| folder.era);
+        let era = marks
+            .map(|name| name.era)
+            .chain(folders)
+            .fold(era, u64::max);
         Ok(Self { era, ..archive })
     }
 
-    /// Lists its content.
+    /// Finds out where the archive ends, and writes from there on. Returns a listing that has at least
+    /// the files after the newest flush mark.
     ///
     /// # Errors
     /// The object store is unreachable.
-    pub async fn list(&self) -> Result<Listing, StorageError> {
-        Ok(Listing::new(self.era, self.names().await?))
+    pub async fn resume(&self) -> Result<Listing, StorageError> {
+        let overview = self.overview().await?;
+        let marked = Listing::new(self.era, overview.names.clone()).marked();
+        let listing = self.list_some(&overview, marked.next(), usize::MAX).await?;
+        let folders = listing.files.iter().filter_map(|file| file.name.folder());
+        let own: Vec<Lsn> = folders
+            .filter(|it| it.era == self.era)
+            .map(|it| it.start)
+            .collect();
+        let start = own.iter().copied().max().unwrap_or(listing.last().next());
+        *self.writer.lock() = Some(Writer {
+            folder: (start, own.iter().filter(|its| **its == start).count()),
+            combined: marked,
+            swept: marked,
+        });
+        Ok(listing)
     }
 
     /// Writes records as one file. They are durable when this returns.
@@ -140,11 +181,22 @@ impl Archive {
     /// # Panics
     /// If the records are not consecutive.
     pub async fn put(&self, records: Vec<ArchivedRecord>) -> Result<(), StorageError> {
-        let (Some(first), Some(last)) = (records.first(), records.last()) else {
+        let Some(first) = records.first().map(|record| record.lsn) else {
             return Ok(());
         };
-        let (first, last) = (first.lsn, last.lsn);
-        let name = self.name(Kind::Records { first, last }).to_string();
+        let (start, files) = match self.writer().await?.folder {
+            (start, files) if start <= first && files < self.folder_files => (start, files),
+            _ => (first, 0),
+        };
+        self.put_into(start, records).await?;
+        self.remember(|writer| writer.folder = (start, files + 1));
+        Ok(())
+    }
+
+    /// Writes at least one record as a file of the folder that begins at `start`.
+    async fn put_into(&self, start: Lsn, records: Vec<ArchivedRecord>) -> Result<(), StorageError> {
+        let (first, last) = (records[0].lsn, records[records.len() - 1].lsn);
+        let name = self.name(Kind::Records { start, first, last }).to_string();
         let size = records.iter().map(|record| record.payload.len()).sum();
         let file = RecordFile {
             channel: self.channel,
@@ -209,12 +261,19 @@ impl Archive {
         }
     }
 
-    /// The channel's objects of all eras, with their sizes.
-    async fn names(&self) -> Result<Vec<(Name, u64)>, StorageError> {
-        let listed = self.store.list_sizes(&names::folder(self.channel)).await?;
-        let parsed = listed.into_iter();
-        let parsed = parsed.filter_map(|(name, size)| Some((Name::parse(&name)?, size)));
-        Ok(parsed.collect())
+    async fn writer(&self) -> Result<Writer, StorageError> {
+        loop {
+            if let Some(writer) = *self.writer.lock() {
+                return Ok(writer);
+            }
+            self.resume().await?;
+        }
+    }
+
+    fn remember(&self, change: impl FnOnce(&mut Writer)) {
+        if let Some(writer) = self.writer.lock().as_mut() {
+            change(writer);
+        }
     }
 }
 

@@ -171,7 +171,7 @@ impl Archiver {
         let components = &channel.node.components;
         let era = Position::of(&*components.meta).await?.era;
         let archive = Archive::new(Arc::clone(&components.store), era, channel.id);
-        let listing = components.store.unless_down(PATIENCE, archive.list());
+        let listing = components.store.unless_down(PATIENCE, archive.resume());
         let listing = listing.await?;
         // Otherwise the era may be that of other metadata, or the end that of a later owner.
         if !channel.claim.is_current().await? {

@@ -51,6 +51,10 @@ pub struct Options {
     /// disks loses the writes of up to this interval plus one put.
     #[serde(with = "humantime_serde")]
     pub archive_interval: Duration,
+    /// Interval between passes that combine small files of the archive and delete old ones. What is
+    /// obsolete stays at least this long, for anyone who reads or copies the archive.
+    #[serde(with = "humantime_serde")]
+    pub archive_cleanup_period: Duration,
 }
 
 impl Default for Options {
@@ -69,6 +73,7 @@ impl Default for Options {
             future_read_max: Duration::from_secs(5),
             archive: true,
             archive_interval: Duration::from_millis(500),
+            archive_cleanup_period: Duration::from_secs(300),
         }
     }
 }
@@ -97,6 +102,12 @@ impl Options {
             return Err(format!(
                 "archive_interval: {:?} is not in 10ms..=1h; to turn the archive off, set archive = false",
                 self.archive_interval
+            ));
+        }
+        if !(least..=most).contains(&self.archive_cleanup_period) {
+            return Err(format!(
+                "archive_cleanup_period: {:?} is not in 10ms..=1h",
+                self.archive_cleanup_period
             ));
         }
         Ok(())

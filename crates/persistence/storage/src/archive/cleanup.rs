@@ -1,5 +1,8 @@
 //! Combines small files, and deletes what is no longer needed.
 //!
+//! A pass lists only the oldest folders and the newest ones. It combines only files that are new since
+//! the pass before, so a record is put twice at most, and is not kept for the sake of much newer ones.
+//!
 //! Files that were combined are deleted by the next pass, so that anyone who reads or copies the
 //! archive meanwhile finds what it has listed. Two owners may clean up at once: a file is deleted
 //! only if nobody needs its records, or a longer file has them.
@@ -7,10 +10,15 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_types::Lsn;
 
-use super::{Archive, Listing, listing::File, names::Name};
+use super::{
+    Archive, Listing, Writer,
+    folders::first_for,
+    listing::File,
+    names::{Folder, Name},
+};
 use crate::StorageError;
 
-/// Files of this size are not combined any further.
+/// Files of this size are not combined: that would put every byte twice to save few requests.
 const SMALL_BYTES: u64 = 1 << 20;
 /// Maximum bytes of the files that become one.
 const COMBINED_BYTES_MAX: u64 = 4 << 20;
@@ -21,13 +29,16 @@ const DELETES: usize = 16;
 
 impl Archive {
     /// Deletes the files whose records are all at or before `unneeded`, if a flush mark covers
-    /// them, and combines small ones among the others. Returns whether it has combined any: then
+    /// them, and combines small ones among the new ones. Returns whether it has combined any: then
     /// the next pass has something to delete.
     ///
     /// # Errors
     /// The object store is unreachable or full. No record that is needed was deleted.
     pub async fn clean_up(&self, unneeded: Lsn) -> Result<bool, StorageError> {
-        let listing = self.list().await?;
+        let Writer {
+            combined, swept, ..
+        } = self.writer().await?;
+        let listing = self.list_both_ends(unneeded, swept).await?;
         let unneeded = unneeded.min(listing.marked());
         stream::iter(self.garbage(&listing, unneeded))
             .map(|name| async move { self.store.delete_named(&name.to_string()).await })
@@ -35,11 +46,14 @@ impl Archive {
             .try_collect::<()>()
             .await?;
         let mut has_combined = false;
-        for files in groups(listing.files_from(unneeded.next())) {
+        for files in groups(listing.files_from(unneeded.max(combined).next())) {
+            let Some(folder) = files[0].name.folder().filter(|it| it.era == self.era) else {
+                continue;
+            };
             let mut records = Vec::new();
             match self.read_files(files, files[0].first, &mut records).await {
                 Ok(()) => {
-                    self.put(records).await?;
+                    self.put_into(folder.start, records).await?;
                     has_combined = true;
                 }
                 Err(error @ (StorageError::Damaged { .. } | StorageError::NotFound { .. })) => {
@@ -48,7 +62,22 @@ impl Archive {
                 Err(other) => return Err(other),
             }
         }
+        self.remember(|writer| (writer.swept, writer.combined) = (combined, listing.last()));
         Ok(has_combined)
+    }
+
+    /// Lists the folders with records up to `unneeded`, and those with records after `swept`.
+    async fn list_both_ends(&self, unneeded: Lsn, swept: Lsn) -> Result<Listing, StorageError> {
+        let overview = self.overview().await?;
+        let fork = Listing::new(self.era, overview.names.clone()).fork;
+        let history = overview.history(self.era);
+        let new = &history[first_for(&history, swept.next())..];
+        let is_old = |it: &Folder| it.start <= unneeded || it.era < self.era && fork <= unneeded;
+        let mut folders = overview.folders;
+        folders.retain(|it| it.era <= self.era && (is_old(it) || new.contains(it)));
+        let mut names = self.files_in(&folders).await?;
+        names.extend(overview.names);
+        Ok(Listing::new(self.era, names))
     }
 
     fn garbage(&self, listing: &Listing, unneeded: Lsn) -> Vec<Name> {
@@ -66,10 +95,12 @@ impl Archive {
     }
 }
 
-/// The files to combine: small ones without a gap between them.
+/// The files to combine: small ones of one folder, without a gap between them.
 fn groups(files: &[File]) -> Vec<&[File]> {
     let is_joined = |one: &File, next: &File| {
-        one.size.max(next.size) < SMALL_BYTES && next.first <= one.last.next()
+        one.size.max(next.size) < SMALL_BYTES
+            && next.first <= one.last.next()
+            && one.name.folder() == next.name.folder()
     };
     let mut groups = Vec::new();
     for mut rest in files.chunk_by(is_joined) {
@@ -80,22 +111,10 @@ fn groups(files: &[File]) -> Vec<&[File]> {
                 bytes <= COMBINED_BYTES_MAX
             });
             let (group, later) = rest.split_at(fitting.count().max(1));
-            groups.push(without_larger(group));
+            groups.push(group);
             rest = later;
         }
     }
     groups.retain(|group| group.len() > 1);
     groups
-}
-
-/// Skips leading files while one is larger than all later ones combined. So a record is rewritten
-/// only if that roughly doubles the size of its file.
-fn without_larger(mut files: &[File]) -> &[File] {
-    let mut bytes: u64 = files.iter().map(|file| file.size).sum();
-    while let [first, rest @ ..] = files
-        && first.size > bytes - first.size
-    {
-        (files, bytes) = (rest, bytes - first.size);
-    }
-    files
 }

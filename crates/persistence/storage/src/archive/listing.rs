@@ -16,7 +16,7 @@ pub(super) struct File {
     pub(super) last: Lsn,
 }
 
-/// The contents of a channel's archive at one moment.
+/// The contents of a channel's archive at one moment, or of some of its folders.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
     /// In order. Each has records that those before it lack.
@@ -29,6 +29,8 @@ pub struct Listing {
     pub(super) fork: Lsn,
     /// The other objects of earlier eras: their forks, and what they have after the fork.
     pub(super) earlier: Vec<Name>,
+    /// Whether later folders were left out.
+    pub(super) has_more: bool,
 }
 
 impl Listing {
@@ -39,12 +41,14 @@ impl Listing {
         for (name, size) in names.into_iter().filter(|(name, _)| name.era <= era) {
             let end = ends.get(&name.era).copied();
             match (name.kind, end) {
-                (Kind::Records { first, last }, Some(end)) if first <= end => files.push(File {
-                    name,
-                    size,
-                    first,
-                    last: last.min(end),
-                }),
+                (Kind::Records { first, last, .. }, Some(end)) if first <= end => {
+                    files.push(File {
+                        name,
+                        size,
+                        first,
+                        last: last.min(end),
+                    })
+                }
                 (Kind::Mark(lsn), Some(end)) if lsn <= end => listing.marks.push((lsn, name)),
                 (Kind::Fork { last, .. }, _) if name.era == era => listing.fork = last,
                 _ => listing.earlier.push(name),
@@ -108,7 +112,7 @@ impl Listing {
 }
 
 /// The eras that `era` descends from and itself, each with its last position that counts.
-fn ends(mut era: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Lsn> {
+pub(super) fn ends(mut era: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Lsn> {
     let forks = names.iter().filter_map(|(name, _)| match name.kind {
         Kind::Fork { parent, last } => Some((name.era, (parent, last))),
         Kind::Records { .. } | Kind::Mark(_) => None,

@@ -1,9 +1,9 @@
 //! The names of the archive's objects.
 //!
 //! ```text
-//! archive/<channel>/<era>/<first>-<last>        records
-//! archive/<channel>/<era>/flushed.<position>    a flush mark
-//! archive/<channel>/<era>/fork.<era>.<last>     that era's objects up to `last` belong to this one
+//! archive/<channel>/<era>.<start>/<first>-<last>  records, in a folder that begins at `start`
+//! archive/<channel>/<era>.flushed.<position>      a flush mark
+//! archive/<channel>/<era>.fork.<era>.<last>       that era's objects up to `last` belong to this one
 //! ```
 //!
 //! Eras have 10 digits, positions 20, so that names sort in numerical order.
@@ -18,7 +18,7 @@ pub const FOLDER: &str = "archive";
 /// What an object contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    Records { first: Lsn, last: Lsn },
+    Records { start: Lsn, first: Lsn, last: Lsn },
     Mark(Lsn),
     Fork { parent: u64, last: Lsn },
 }
@@ -31,51 +31,99 @@ pub(super) struct Name {
     pub(super) kind: Kind,
 }
 
+/// A folder with files of records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Folder {
+    pub(super) channel: ChannelId,
+    pub(super) era: u64,
+    /// None of its files has an earlier record.
+    pub(super) start: Lsn,
+}
+
 /// The folder with all objects of a channel.
-pub(super) fn folder(channel: ChannelId) -> String {
+pub(super) fn top(channel: ChannelId) -> String {
     format!("{FOLDER}/{channel}")
+}
+
+/// The channel and the era with which a name begins, and the parts that follow.
+fn split(text: &str) -> Option<(ChannelId, u64, Vec<&str>)> {
+    let mut parts = text.strip_prefix(FOLDER)?.split(['/', '.', '-']).skip(1);
+    let channel = ChannelId(parts.next()?.parse().ok()?);
+    Some((channel, parts.next()?.parse().ok()?, parts.collect()))
+}
+
+fn position(text: &str) -> Option<Lsn> {
+    // Every position has one after it.
+    text.parse().ok().filter(|lsn| *lsn < u64::MAX).map(Lsn)
 }
 
 impl Name {
     /// What the object of this name is; `None` if it does not belong to the archive.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let [FOLDER, channel, era, file] = text.split('/').collect::<Vec<_>>()[..] else {
-            return None;
-        };
-        let era = era.parse().ok()?;
-        // Every position has one after it.
-        let position = |text: &str| text.parse().ok().filter(|lsn| *lsn < u64::MAX).map(Lsn);
-        let kind = match file.split(['.', '-']).collect::<Vec<_>>()[..] {
+        let (channel, era, rest) = split(text)?;
+        let kind = match rest[..] {
             ["flushed", lsn] => Kind::Mark(position(lsn)?),
             ["fork", parent, last] => Kind::Fork {
                 parent: parent.parse().ok().filter(|parent| *parent < era)?,
                 last: position(last)?,
             },
-            [first, last] => {
-                let last = position(last)?;
-                let first = position(first).filter(|first| (Lsn(1)..=last).contains(first))?;
-                Kind::Records { first, last }
+            [start, first, last] => {
+                let (start, first, last) = (position(start)?, position(first)?, position(last)?);
+                let is_valid = [Lsn(1), start, first, last].is_sorted();
+                is_valid.then_some(Kind::Records { start, first, last })?
             }
             _ => return None,
         };
-        let name = Self {
-            channel: ChannelId(channel.parse().ok()?),
-            era,
-            kind,
-        };
+        let name = Self { channel, era, kind };
         // Only one spelling is valid.
         (name.to_string() == text).then_some(name)
+    }
+
+    /// The folder of a file of records.
+    pub(super) fn folder(self) -> Option<Folder> {
+        let Self { channel, era, kind } = self;
+        match kind {
+            Kind::Records { start, .. } => Some(Folder {
+                channel,
+                era,
+                start,
+            }),
+            Kind::Mark(_) | Kind::Fork { .. } => None,
+        }
+    }
+}
+
+impl Folder {
+    /// The folder of this name; `None` if it does not belong to the archive.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (channel, era, rest) = split(text)?;
+        let start = position(rest.first()?)?;
+        let folder = Self {
+            channel,
+            era,
+            start,
+        };
+        (folder.to_string() == text).then_some(folder)
     }
 }
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{:010}/", folder(self.channel), self.era)?;
+        write!(f, "{}/{:010}.", top(self.channel), self.era)?;
         match self.kind {
-            Kind::Records { first, last } => write!(f, "{:020}-{:020}", first.0, last.0),
+            Kind::Records { start, first, last } => {
+                write!(f, "{:020}/{:020}-{:020}", start.0, first.0, last.0)
+            }
             Kind::Mark(lsn) => write!(f, "flushed.{:020}", lsn.0),
             Kind::Fork { parent, last } => write!(f, "fork.{parent:010}.{:020}", last.0),
         }
+    }
+}
+
+impl fmt::Display for Folder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (top, era, start) = (top(self.channel), self.era, self.start.0);
+        write!(f, "{top}/{era:010}.{start:020}")
     }
 }
 
@@ -85,11 +133,11 @@ mod tests {
 
     #[test]
     fn names_read_as_documented() {
-        let (first, last) = (Lsn(5), Lsn(17));
+        let (start, first, last) = (Lsn(4), Lsn(5), Lsn(17));
         for (kind, file) in [
             (
-                Kind::Records { first, last },
-                "00000000000000000005-00000000000000000017",
+                Kind::Records { start, first, last },
+                "00000000000000000004/00000000000000000005-00000000000000000017",
             ),
             (Kind::Mark(last), "flushed.00000000000000000017"),
             (
@@ -102,21 +150,25 @@ mod tests {
                 era: 2,
                 kind,
             };
-            let text = format!("archive/3/0000000002/{file}");
+            let text = format!("archive/3/0000000002.{file}");
             assert_eq!(name.to_string(), text);
             assert_eq!(Name::parse(&text), Some(name));
+            let (folder, _) = text.rsplit_once('/').unwrap();
+            assert_eq!(Folder::parse(folder), name.folder());
         }
         for file in [
             "5-17",
             "00000000000000000005.00000000000000000017",
             "00000000000000000017-00000000000000000005",
             "00000000000000000000-00000000000000000005",
+            "00000000000000000003-00000000000000000005",
             "00000000000000000005-18446744073709551615",
             "00000000000000000005-00000000000000000017#1",
-            "fork.0000000002.00000000000000000017",
         ] {
-            let text = format!("archive/3/0000000002/{file}");
+            let text = format!("archive/3/0000000002.00000000000000000004/{file}");
             assert_eq!(Name::parse(&text), None, "{text}");
         }
+        let own_parent = "archive/3/0000000002.fork.0000000002.00000000000000000017";
+        assert_eq!(Name::parse(own_parent), None);
     }
 }

@@ -15,6 +15,8 @@ const READS: usize = 32;
 const BATCH_BYTES: u64 = 16 << 20;
 /// How many times the files are relisted for one batch. They change when they are combined.
 const LISTINGS_MAX: usize = 3;
+/// Later folders that are listed together with the one that has the next record.
+const FOLDERS_AHEAD: usize = 1;
 
 impl Archive {
     /// Streams the records from `from` on (0 means 1) in batches: in order, each once, none left out.
@@ -38,13 +40,19 @@ impl Archive {
         listing: &mut Option<Listing>,
         next: Lsn,
     ) -> Result<Vec<ArchivedRecord>, ArchiveError> {
+        listing.take_if(|known| known.has_more && known.files_from(next).is_empty());
         let mut listings = 0;
         loop {
+            listings += 1;
             let known = match listing.take() {
                 Some(known) => known,
-                None => self.list().await?,
+                // Before records are called missing, they are looked for in all folders.
+                None if listings == LISTINGS_MAX => self.list().await?,
+                None => {
+                    let overview = self.overview().await?;
+                    self.list_some(&overview, next, FOLDERS_AHEAD).await?
+                }
             };
-            listings += 1;
             match self.read_listed(&known, next).await {
                 // A gap is rechecked too: a listing is not a snapshot of the store.
                 Err(
@@ -63,7 +71,7 @@ impl Archive {
         listing: &Listing,
         next: Lsn,
     ) -> Result<Vec<ArchivedRecord>, ArchiveError> {
-        if next > listing.last() {
+        if next > listing.last() && !listing.has_more {
             return Ok(Vec::new());
         }
         let files = listing.files_from(next);
@@ -113,11 +121,13 @@ impl Archive {
         let bytes = self.store.get_named(&name).await?;
         let decoded = compute(&name, bytes.len(), move || codec::decode_records(&bytes)).await?;
         let mut found = decoded.map_err(|problem| StorageError::damaged(&name, problem))?;
-        let kind = Kind::Records {
-            first: found.records[0].lsn,
-            last: found.records[found.records.len() - 1].lsn,
-        };
-        if (found.channel, found.era, kind) != (self.channel, file.name.era, file.name.kind) {
+        let span = (
+            found.records[0].lsn,
+            found.records[found.records.len() - 1].lsn,
+        );
+        let is_named =
+            matches!(file.name.kind, Kind::Records { first, last, .. } if (first, last) == span);
+        if !is_named || (found.channel, found.era) != (self.channel, file.name.era) {
             let problem = "it has other records than its name says";
             return Err(StorageError::damaged(&name, problem));
         }

@@ -58,9 +58,11 @@ async fn read(archive: &Archive, from: u64) -> (Vec<ArchivedRecord>, Option<Stri
 
 /// The objects as `era/file`, without leading zeros.
 async fn objects(archive: &Archive) -> Vec<String> {
-    let names = archive.names().await.unwrap().into_iter();
+    let overview = archive.overview().await.unwrap();
+    let files = archive.files_in(&overview.folders).await.unwrap();
+    let names = files.into_iter().chain(overview.names);
     let short = names.map(|(Name { era, kind, .. }, _)| match kind {
-        Kind::Records { first, last } => format!("{era}/{first}-{last}"),
+        Kind::Records { first, last, .. } => format!("{era}/{first}-{last}"),
         Kind::Mark(lsn) => format!("{era}/flushed.{lsn}"),
         Kind::Fork { parent, last } => format!("{era}/fork.{parent}.{last}"),
     });
@@ -111,8 +113,10 @@ async fn a_damaged_or_misplaced_file_is_named() {
     let archive = archive(&dir, 0);
     put(&archive, [1..=2, 3..=4, 5..=6]).await;
     let file = |first, last| {
-        let (first, last) = (Lsn(first), Lsn(last));
-        archive.name(Kind::Records { first, last }).to_string()
+        let (start, first, last) = (Lsn(1), Lsn(first), Lsn(last));
+        archive
+            .name(Kind::Records { start, first, last })
+            .to_string()
     };
     let other = std::fs::read(dir.path().join(file(1, 2))).unwrap();
     for bytes in [&other[..], &other[..30]] {
@@ -192,6 +196,62 @@ async fn small_files_are_combined_while_somebody_reads_them() {
     put(&archive, [41..=41, 42..=42]).await;
     while archive.clean_up(Lsn(0)).await.unwrap() {}
     assert_eq!(objects(&archive).await, ["0/1-40", "0/41-42"]);
+}
+
+/// An owner that begins another folder after three files.
+fn with_small_folders(dir: &tempfile::TempDir) -> Archive {
+    Archive {
+        folder_files: 3,
+        ..archive(dir, 0)
+    }
+}
+
+#[tokio::test]
+async fn readers_owners_and_the_clean_up_never_list_the_middle_of_a_long_archive() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = with_small_folders(&dir);
+    put(&first, (1..=32).map(|lsn| lsn..=lsn)).await;
+    first.put_mark(&mark(30)).await.unwrap();
+    assert_eq!(read(&first, 1).await, (records(0, 1..=32), None));
+    // Whoever lists this folder sees a file that does not exist, and an end beyond the real one.
+    let (start, last) = (Lsn(16), Lsn(99));
+    let trap = first.name(Kind::Records {
+        start,
+        first: start,
+        last,
+    });
+    let trap = dir.path().join(trap.to_string());
+    std::fs::write(&trap, "not a file of records").unwrap();
+    assert_eq!(first.list().await.unwrap().last(), last);
+
+    assert_eq!(read(&first, 25).await, (records(0, 25..=32), None));
+    let early = first.read(Lsn(2)).next().await.unwrap().unwrap();
+    assert_eq!(early, records(0, 2..=9));
+    let next = with_small_folders(&dir);
+    assert_eq!(next.resume().await.unwrap().last(), Lsn(32));
+    put(&next, [33..=33, 34..=34]).await;
+    while next.clean_up(Lsn(7)).await.unwrap() {}
+    std::fs::remove_file(trap).unwrap();
+    let left = objects(&next).await;
+    assert!(left.contains(&"0/31-33".to_owned()) && !left.contains(&"0/32-32".to_owned()));
+    assert_eq!(next.list().await.unwrap().runs(), [Lsn(8)..=Lsn(34)]);
+    assert_eq!(next.overview().await.unwrap().folders.len(), 10);
+}
+
+#[tokio::test]
+async fn a_folder_that_a_replaced_owner_or_a_crash_has_begun_hides_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (old, new) = (with_small_folders(&dir), with_small_folders(&dir));
+    put(&old, [1..=1]).await;
+    put(&new, [2..=6, 7..=9]).await;
+    put(&old, [2..=2, 3..=3, 4..=4]).await;
+    assert_eq!(read(&new, 8).await, (records(0, 8..=9), None));
+    for start in [10, 11] {
+        let empty = format!("archive/3/0000000000.{start:020}");
+        std::fs::create_dir(dir.path().join(empty)).unwrap();
+    }
+    assert_eq!(read(&new, 2).await, (records(0, 2..=9), None));
+    assert_eq!(read(&new, 9).await, (records(0, 9..=9), None));
 }
 
 proptest! {

@@ -70,6 +70,24 @@ impl Store {
         Ok(sizes)
     }
 
+    /// What is directly in a folder: the names and sizes of objects, and the names of folders.
+    pub(crate) async fn list_top(
+        &self,
+        folder: &str,
+    ) -> Result<(Vec<(String, u64)>, Vec<String>), StorageError> {
+        let place = Location::from(folder);
+        let found = match self.objects.list_with_delimiter(Some(&place)).await {
+            Ok(found) => found,
+            // The folder does not exist yet.
+            Err(Error::NotFound { .. }) => return Ok(Default::default()),
+            Err(e) => return Err(StorageError::of_store("list", &folder, e)),
+        };
+        let objects = found.objects.iter();
+        let objects = objects.map(|object| (object.location.to_string(), object.size));
+        let folders = found.common_prefixes.iter().map(ToString::to_string);
+        Ok((objects.collect(), folders.collect()))
+    }
+
     /// Deletes an object. Succeeds if there is none.
     pub(crate) async fn delete_named(&self, name: &str) -> Result<(), StorageError> {
         match self.objects.delete(&Location::from(name)).await {

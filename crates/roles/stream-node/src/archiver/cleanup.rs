@@ -9,9 +9,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::Archiver;
 use crate::channel::{Applied, Channel};
 
-/// Interval between passes. Obsolete objects are kept at least this long, for anyone reading or
-/// copying the archive.
-const PERIOD: Duration = Duration::from_secs(300);
 /// Time between two attempts to close a gap.
 const GAP_PERIOD: Duration = Duration::from_millis(500);
 
@@ -28,18 +25,19 @@ pub(super) struct LastPass {
 impl Archiver {
     /// Cleans up at regular intervals, and closes gaps. Never returns.
     pub(super) async fn run_cleanup(&self) {
-        let (mut last, mut due) = (LastPass::default(), Instant::now() + PERIOD);
+        let period = self.channel.node.options.archive_cleanup_period;
+        let (mut last, mut due) = (LastPass::default(), Instant::now() + period);
         loop {
             tokio::select! {
                 biased;
                 () = sleep_until(due) => {
                     if let Err(error) = self.clean_up(&mut last).await {
                         tracing::warn!(
-                            channel = %self.channel.id, %error, again_in = ?PERIOD,
+                            channel = %self.channel.id, %error, again_in = ?period,
                             "the archive could not be cleaned up"
                         );
                     }
-                    due = Instant::now() + PERIOD;
+                    due = Instant::now() + period;
                 }
                 () = self.backlog.has_gap() => {
                     if let Err(error) = self.mark().await {

@@ -22,7 +22,7 @@ pub(crate) async fn restore_log(id: ChannelId, node: &Node) -> Result<(), Failur
     let components = &node.components;
     let era = Position::of(&*components.meta).await?.era;
     let archive = Archive::new(Arc::clone(&components.store), era, id);
-    let archived = archive.list().await?.last();
+    let archived = archive.resume().await?.last();
     let logged = components.wal.committed(id).await;
     let last = logged.map_err(|e| Failure::from(e).within(format_args!("channel {id}")))?;
     if archived <= last {

@@ -97,15 +97,24 @@ impl Owner {
         Archive::new(Arc::clone(&self.node.components.store), 0, CHANNEL)
     }
 
-    /// The folder of the archive's objects.
+    /// The first folder of the archive's files.
     pub(super) fn folder(&self) -> PathBuf {
-        self.dir.path().join("objects/archive/0/0000000000")
+        let folder = format!("objects/archive/0/0000000000.{:020}", 1);
+        self.dir.path().join(folder)
     }
 
     /// The names of the archive's objects, in order.
     pub(super) fn objects(&self) -> Vec<String> {
-        let entries = std::fs::read_dir(self.folder()).into_iter().flatten();
-        let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        let entries = |folder| std::fs::read_dir(folder).into_iter().flatten().flatten();
+        let mut names = Vec::new();
+        for top in entries(self.dir.path().join("objects/archive/0")) {
+            match top.path().is_dir() {
+                true => names.extend(entries(top.path()).map(|file| file.file_name())),
+                false => names.push(top.file_name()),
+            }
+        }
+        let names = names.iter().map(|name| name.to_str().unwrap());
+        let names = names.map(|name| name.trim_start_matches("0000000000.").to_owned());
         let mut names: Vec<String> = names.collect();
         names.sort();
         names

@@ -1,6 +1,7 @@
 //! What the owner of a channel archives, keeps and deletes.
 
-use holdfast_types::Lsn;
+use holdfast_storage::history::History;
+use holdfast_types::{Lsn, Timestamp};
 
 use super::{
     cleanup::LastPass,
@@ -93,6 +94,34 @@ async fn files_are_deleted_one_pass_after_their_records_were_flushed() {
     archiver.clean_up(&mut last).await.unwrap();
     let left = [format!("{0:020}-{0:020}", 3), format!("flushed.{:020}", 2)];
     assert_eq!(owner.objects(), left);
+}
+
+#[tokio::test]
+async fn flushed_records_stay_from_the_oldest_base_on_and_all_go_with_the_last_one() {
+    let owner = Owner::start(true).await;
+    let (archiver, mut last) = (owner.archiver(), LastPass::default());
+    let history = History::new(Arc::clone(&owner.node.components.manifests));
+    let books = collection(&owner.node, "books").await;
+    for ts in [1, 2, 3] {
+        let base = history.present_base(None).await.unwrap();
+        history
+            .write_base(Timestamp(ts), None, &base)
+            .await
+            .unwrap();
+        owner.write(books, 1).await;
+        owner.flush(books).await;
+        archiver.catch_up().await.unwrap();
+        archiver.clean_up(&mut last).await.unwrap();
+    }
+    for (horizon, kept_from) in [(Some(1), Some(1)), (Some(2), Some(3)), (None, None)] {
+        let (listing, now) = (history.list().await.unwrap(), Timestamp(3));
+        let pruned = history.prune(listing, horizon.map(Timestamp), now).await;
+        pruned.unwrap();
+        archiver.clean_up(&mut last).await.unwrap();
+        let kept = kept_from.map(|first| Lsn(first)..=Lsn(6));
+        let runs = owner.archive().list().await.unwrap().runs();
+        assert_eq!(runs, Vec::from_iter(kept), "{horizon:?}");
+    }
 }
 
 /// As after a rollback to a release without an archive.
