@@ -17,7 +17,6 @@ from cluster import Cluster
 from control_group import memory_limited
 from pymilvus import DataType, MilvusClient, MilvusException
 from pymilvus.grpc_gen import common_pb2, milvus_pb2, schema_pb2
-from recovery import NO_ARCHIVE
 from server import run_holdfast, wait_until
 
 pytestmark = pytest.mark.process
@@ -75,8 +74,7 @@ def small_disk(tmp_path):
 def test_a_full_disk_refuses_writes_and_recovers(start_server, small_disk):
     ballast = small_disk / "ballast"
     ballast.write_bytes(b"\0" * (64 << 20))
-    # With the archive on the same disk, the ballast would make no room for another file of the log.
-    server = start_server(data_dir=small_disk / "data", env=NO_ARCHIVE)
+    server = start_server(data_dir=small_disk / "data")
     client = MilvusClient(server.uri)
     make(client)
     acknowledged, refusal = 0, None

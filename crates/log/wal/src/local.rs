@@ -32,6 +32,7 @@ mod tests;
 
 use std::{
     collections::HashMap,
+    io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
@@ -47,7 +48,7 @@ use self::{
     format::BLOCK,
     log_file::failed,
 };
-use crate::wal::{TailStream, Wal, WalError, WalWriter};
+use crate::wal::{AppendError, TailStream, Wal, WalError, WalWriter};
 
 pub use self::remains::Remains;
 
@@ -59,7 +60,7 @@ pub struct Options {
     /// file of its own.
     pub segment_bytes: u64,
     /// Free space in bytes that the log leaves on its disk, for metadata that must be written even
-    /// on a full disk.
+    /// on a full disk. With less, writes are refused.
     pub reserve_bytes: u64,
     /// Approximate maximum number of bytes that one sync makes durable.
     pub batch_bytes_max: usize,
@@ -206,6 +207,22 @@ impl Wal for LocalWal {
         // A record that is not durable yet must not be trimmed.
         let upto = upto.min(channel.progress().borrow().committed);
         self.blocking(move || channel.files.trim(upto)).await
+    }
+
+    fn check_reserve(&self) -> Result<(), AppendError> {
+        let reserve = self.options.reserve_bytes;
+        // The kernel answers from memory. A disk that fails is noticed by the append.
+        match self.disk.space(&self.root) {
+            Ok(space) if space.free < reserve => {
+                let problem = format!(
+                    "{} bytes are free, but {reserve} must stay free",
+                    space.free
+                );
+                let full = io::Error::new(io::ErrorKind::StorageFull, problem);
+                Err(AppendError::Full(Arc::new(full)))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     async fn writer_lost(&self, _channel: ChannelId) -> Epoch {

@@ -57,6 +57,15 @@ pub trait Wal: Send + Sync {
     /// If the log cannot be read or changed.
     async fn trim(&self, channel: ChannelId, upto: Lsn) -> Result<(), WalError>;
 
+    /// Checks that the log's disk has the free space that it is to leave. Clients' writes are to be
+    /// refused otherwise: the log may have room for them, but what is made of them has none.
+    ///
+    /// # Errors
+    /// [`AppendError::Full`].
+    fn check_reserve(&self) -> Result<(), AppendError> {
+        Ok(())
+    }
+
     /// Resolves when the channel's writer counts as dead, and returns its epoch: a good moment to
     /// take the channel over. This is only a hint: the writer may still be alive, and another
     /// process may be faster. Never resolves if no other process can write the log.

@@ -111,7 +111,7 @@ impl Channel {
         }
     }
 
-    fn refused(&self, error: &AppendError) -> Failure {
+    pub(super) fn refused(&self, error: &AppendError) -> Failure {
         let failure = error.to_failure();
         match error {
             AppendError::Full(_) => failure.within(

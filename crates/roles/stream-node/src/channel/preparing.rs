@@ -118,6 +118,8 @@ impl Channel {
         bytes: u64,
     ) -> Result<WriteAck, Failure> {
         let node = &self.node;
+        let has_room = node.components.wal.check_reserve();
+        has_room.map_err(|full| self.refused(&full))?;
         let budget = &node.components.budget;
         let memory = budget
             .reserve(MemoryKind::Growing, bytes, node.options.memory_wait_max)
