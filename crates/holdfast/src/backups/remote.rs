@@ -25,8 +25,9 @@ use crate::{cli::RemoteFlags, ctl::authorization};
 
 type Client = BackupsClient<InterceptedService<Channel, Login>>;
 
-/// Polling interval for a task: short at first, because many tasks finish quickly.
-const ASK_FIRST: Duration = Duration::from_millis(10);
+/// Polling interval for a task: short at first, because many tasks finish quickly. It grows by a
+/// sixty-fourth, which is the most that waiting adds to a longer task.
+const ASK_FIRST: Duration = Duration::from_millis(5);
 const ASK_MAX: Duration = Duration::from_millis(500);
 /// How long a server may be silent while a task runs.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -81,7 +82,7 @@ pub(super) async fn run(
             () = tokio::time::sleep(pause) => {}
             _ = &mut cancelled, if !is_cancelled => is_cancelled = true,
         }
-        pause = (pause * 2).min(ASK_MAX);
+        pause = (pause + pause / 64).min(ASK_MAX);
         job = match ask(&mut client, id, is_cancelled).await {
             // A coordinator of an earlier release loses its tasks when it stops.
             Err(lost) if is_unknown(&lost) && !is_cancelled && can_repeat(&task) => {

@@ -310,15 +310,26 @@ impl Manifests {
         if read.is_none() && self.is_dropped(shard.collection).await? {
             return Err(CommitError::Dropped { shard });
         }
+        let object = self.put(&manifest).await?;
+        self.point_to(manifest, object, read, condition).await
+    }
+
+    async fn put(&self, manifest: &Manifest) -> Result<ObjectInfo, LoadError> {
         let (nonce, _) = uuid::Uuid::new_v4().as_u64_pair();
-        let path = paths::manifest(shard, manifest.version, manifest.epoch, nonce);
-        let bytes = codec::encode_manifest(&manifest);
-        let cost = bytes.len() as u64;
-        let object = self
-            .store
-            .put(&path, bytes)
-            .await
-            .map_err(LoadError::from)?;
+        let path = paths::manifest(manifest.shard, manifest.version, manifest.epoch, nonce);
+        let bytes = codec::encode_manifest(manifest);
+        Ok(self.store.put(&path, bytes).await?)
+    }
+
+    /// Moves the pointer from where it was read to a manifest that was written as `object`.
+    async fn point_to(
+        &self,
+        manifest: Manifest,
+        object: ObjectInfo,
+        read: Option<StoredPointer>,
+        condition: Option<&Compare>,
+    ) -> Result<Arc<Manifest>, CommitError> {
+        let (shard, path, cost) = (manifest.shard, object.path.clone(), object.size);
         let pointer = Pointer {
             version: manifest.version,
             epoch: manifest.epoch,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{try_join_all, try_join3};
 use holdfast_types::ShardId;
 
 use super::{CommitError, LoadError, Manifests, NextManifest, successor};
@@ -25,12 +25,17 @@ impl Manifests {
         first: NextManifest,
     ) -> Result<Arc<Manifest>, CommitError> {
         let manifest = successor(shard, None, None, first)?;
-        // Notes first, so that no manifest shares files without one.
         let ancestors = manifest.ancestors().into_iter();
         let notes: Vec<_> = ancestors.map(|id| paths::ancestor(shard, id)).collect();
         let puts = notes.iter().map(|note| self.store.put(note, Bytes::new()));
         let puts: Vec<_> = puts.collect();
-        try_join_all(puts).await.map_err(LoadError::from)?;
-        self.write(manifest, None, None).await
+        let noting = async { Ok::<_, LoadError>(try_join_all(puts).await?) };
+        // One round trip. The pointer comes last, so no manifest in use shares files without a note.
+        let checking = self.is_dropped(shard.collection);
+        let (_, is_dropped, object) = try_join3(noting, checking, self.put(&manifest)).await?;
+        if is_dropped {
+            return Err(CommitError::Dropped { shard });
+        }
+        self.point_to(manifest, object, None, None).await
     }
 }

@@ -3,7 +3,8 @@
 //! The order is: a check that the object store answers, the transaction, the object, the answer. So
 //! a change that is requested while the object store is down is refused, and leaves nothing behind.
 //! A change that was made and is not mirrored yet stays in the outbox. Several changes that wait at
-//! the same time share one object.
+//! the same time share one object. The note that a restore has begun acknowledges nothing to a client,
+//! so it is written while the restore goes on.
 //!
 //! Every change begins with `get`, which waits until the outbox is empty: a retried call that finds
 //! its change made is not acknowledged before that is mirrored. If no other process uses the
@@ -20,7 +21,8 @@ use std::{
 use async_trait::async_trait;
 use futures::StreamExt;
 use holdfast_meta::{
-    MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned, WatchStream, keys::NEXT_ID,
+    MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned, WatchStream,
+    keys::{LAST_CHANGE, NEXT_ID, RESTORING},
 };
 use parking_lot::Mutex;
 use tokio::{sync, time::sleep};
@@ -291,8 +293,11 @@ impl Shared {
             return Ok(());
         }
         let count = changes.len();
+        let is_acknowledged = !changes.iter().all(is_note_of_restore);
         sink.mirror.write_changes(sink.era, changes).await?;
-        self.confirm_era(sink).await?;
+        if is_acknowledged {
+            self.confirm_era(sink).await?;
+        }
         // Nobody else takes anything out, and this was not interrupted since.
         self.outbox.lock().changes.drain(..count);
         Ok(())
@@ -375,6 +380,10 @@ fn log_waiting(error: &MirrorError) {
     );
 }
 
+fn is_note_of_restore(change: &KeyChange) -> bool {
+    change.key.starts_with(RESTORING) && change.value.is_some()
+}
+
 /// The keys that a transaction changes and the mirror has. Ids are left out: a bootstrap continues
 /// far above them.
 fn mirrored_changes(txn: &Txn) -> Vec<KeyChange> {
@@ -412,7 +421,15 @@ impl MetaStore for MirroredStore {
         if changes.is_empty() {
             return self.0.inner.txn(txn).await;
         }
-        if let Some(sink) = self.0.sink.get() {
+        let begins_restore = txn.compares.is_empty() && changes.iter().all(is_note_of_restore);
+        // A change that has a timestamp was put into the history a moment ago.
+        let has_answered = changes.iter().any(|change| change.key == LAST_CHANGE);
+        if let Some(sink) = self
+            .0
+            .sink
+            .get()
+            .filter(|_| !begins_restore && !has_answered)
+        {
             let answers = sink.mirror.store.check_answers().await;
             answers.map_err(|error| MirrorError::from(error).of_refusal())?;
         }
@@ -432,6 +449,16 @@ impl MetaStore for MirroredStore {
         self.0.outbox.lock().changes.append(&mut changes);
         undecided.resolve();
         drop(changing);
+        if begins_restore {
+            let store = Arc::clone(&self.0);
+            drop(tokio::spawn(async move {
+                // It stays in the outbox, for the next change.
+                if let Err(error) = store.settle_for_call().await {
+                    log_waiting(&error);
+                }
+            }));
+            return Ok(TxnOutcome::Done { revision });
+        }
         let settled = self.0.settle_for_call().await;
         settled.map_err(MirrorError::of_change)?;
         Ok(TxnOutcome::Done { revision })

@@ -484,3 +484,30 @@ proptest! {
         runtime.block_on(run(steps));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_note_of_a_branch_and_its_first_manifest_share_one_round_trip() {
+    let put = Duration::from_millis(100);
+    let delays = ThrottleConfig {
+        wait_put_per_call: put,
+        wait_get_per_call: Duration::from_millis(63),
+        ..ThrottleConfig::default()
+    };
+    let bucket = Bucket::over(Arc::new(ThrottledStore::new(InMemory::new(), delays)));
+    let meta: Arc<dyn MetaStore> = Arc::new(bucket.attached(Arc::new(MemoryStore::new())).await);
+    let catalog = Catalog::open(Arc::clone(&meta), NOW).await.unwrap();
+    let manifests = Manifests::new(meta, Arc::clone(&bucket.store));
+    let began = tokio::time::Instant::now();
+    let collection = catalog.begin_restore(0).await.unwrap();
+    let shard = ShardId {
+        collection,
+        index: 0,
+    };
+    let first = NextManifest::empty(NOW);
+    manifests.commit_branch(shard, first).await.unwrap();
+    // This waits until the note is mirrored.
+    assert_eq!(catalog.unfinished_restores().await.unwrap(), [collection]);
+    assert!(began.elapsed() < put * 3 / 2, "{:?}", began.elapsed());
+    let mirrored = bucket.mirror().read().await.unwrap().unwrap();
+    assert!(mirrored.keys.contains_key(&keys::restoring(collection)));
+}

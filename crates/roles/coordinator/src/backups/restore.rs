@@ -6,6 +6,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
+use futures::future::try_join_all;
 use holdfast_backup::{BackedUpCollection, Backup, Location, Placement, Progress, RestoreTarget};
 use holdfast_jobs::Claim;
 use holdfast_meta::{
@@ -24,8 +25,6 @@ use crate::CoordinatorService;
 
 /// How long a restore waits until query-nodes serve the collection. After that they keep loading.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(60);
-/// The same for a branch, which nobody is waiting to read. Reads that come earlier wait for the load.
-const BRANCH_LOAD_WAIT_MAX: Duration = Duration::from_millis(300);
 /// Time between two looks at whether they do.
 const LOAD_POLL: Duration = Duration::from_millis(20);
 
@@ -258,13 +257,12 @@ impl CoordinatorService {
         &self,
         ts: Timestamp,
     ) -> Result<HashMap<ChannelId, Lsn>, Failure> {
-        let mut points = HashMap::new();
-        for channel in &self.parts.channels {
-            let point = self.parts.streams.point_of_channel(*channel, ts).await?;
-            points.insert(*channel, point.lsn);
-        }
+        let (channels, streams) = (self.parts.channels.iter().copied(), &self.parts.streams);
+        let asked = channels.clone().map(|id| streams.point_of_channel(id, ts));
+        let asked: Vec<_> = asked.collect();
+        let points = try_join_all(asked).await?;
         self.hlc.observe(ts);
-        Ok(points)
+        Ok(channels.zip(points.iter().map(|point| point.lsn)).collect())
     }
 
     pub(super) async fn copy_collection(
@@ -378,12 +376,9 @@ impl CoordinatorService {
             database,
             collection,
         } = to.clone();
-        let (previous_name, wait) = match naming {
-            Naming::Replace => (
-                Some(name_of_state(&collection, "before", now)),
-                LOAD_WAIT_MAX,
-            ),
-            Naming::New => (None, BRANCH_LOAD_WAIT_MAX),
+        let previous_name = match naming {
+            Naming::Replace => Some(name_of_state(&collection, "before", now)),
+            Naming::New => None,
         };
         let unpublished = Unpublished {
             previous_name,
@@ -402,7 +397,7 @@ impl CoordinatorService {
             previous: published.previous.map(|previous| previous.name.clone()),
         });
         self.announce_segments(id);
-        if published.meta.load.is_some() && !self.serve(&published.meta, wait).await {
+        if published.meta.load.is_some() && !self.serve(id, naming).await {
             report
                 .notes
                 .push(format!("collection {collection} is still being loaded"));
@@ -410,31 +405,40 @@ impl CoordinatorService {
         Ok(())
     }
 
-    /// Loads a restored collection on the query-nodes. Returns whether they serve it.
-    async fn serve(&self, meta: &CollectionMeta, wait: Duration) -> bool {
-        match tokio::time::timeout(wait, self.load_fully(meta.id)).await {
+    /// Loads a restored collection on the query-nodes. Returns whether they have it, or for a branch
+    /// whether they were told: nobody is waiting to read that, and early reads wait for the load.
+    async fn serve(&self, id: CollectionId, naming: Naming) -> bool {
+        let loading = async {
+            match naming {
+                Naming::Replace => self.load_fully(id).await,
+                Naming::New => self.begin_load(id).await,
+            }
+        };
+        match tokio::time::timeout(LOAD_WAIT_MAX, loading).await {
             Ok(Ok(())) => true,
             Ok(Err(failure)) => {
-                tracing::warn!(collection = %meta.id, error = %failure, "a restored collection could not be loaded yet; it is tried again");
-                self.reconcile_work.announce(meta.id);
+                tracing::warn!(collection = %id, error = %failure, "a restored collection could not be loaded yet; it is tried again");
+                self.reconcile_work.announce(id);
                 false
             }
             Err(_) => {
                 // It may not have begun.
-                self.reconcile_work.announce(meta.id);
+                self.reconcile_work.announce(id);
                 false
             }
         }
     }
 
+    async fn begin_load(&self, id: CollectionId) -> Result<(), Failure> {
+        let _loads = self.load_lock.lock().await;
+        self.parts.queries.load(id).await
+    }
+
     /// Loads a collection, and waits until all of its segments answer.
     pub(super) async fn load_fully(&self, id: CollectionId) -> Result<(), Failure> {
-        let queries = &self.parts.queries;
-        let loads = self.load_lock.lock().await;
-        queries.load(id).await?;
-        drop(loads);
+        self.begin_load(id).await?;
         loop {
-            let progress = queries.progress(id).await?;
+            let progress = self.parts.queries.progress(id).await?;
             if progress.loaded >= progress.total {
                 return Ok(());
             }

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use async_trait::async_trait;
-use futures::future::{join_all, try_join_all};
+use futures::future::{join_all, try_join, try_join_all};
 use holdfast_meta::{
     ChangeRecorder, CollectionMeta, Definition, DefinitionChange, FormatLevel, MetaError,
 };
@@ -115,16 +115,17 @@ impl CoordinatorService {
         let bases = bases.iter();
         let bases = bases.map(|(id, base)| history.write_base(ts, Some(*id), base));
         let bases: Vec<_> = bases.collect();
-        // First, so that no collection enters the history without its rows.
-        try_join_all(bases).await?;
+        let mut puts = Vec::new();
         for change in changes {
             let subject = match change.before.as_ref().or(change.after.as_ref()) {
                 Some(Definition::Database(database)) => Subject::Database(database.id),
                 Some(Definition::Collection(meta)) => Subject::Collection(meta.id),
                 None => continue,
             };
-            history.write_change(ts, subject, &change.stored).await?;
+            puts.push(history.write_change(ts, subject, &change.stored));
         }
+        // In any order: unless all of them are there, the change is not made.
+        try_join(try_join_all(bases), try_join_all(puts)).await?;
         Ok(Some(ts))
     }
 
