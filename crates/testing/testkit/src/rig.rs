@@ -54,6 +54,8 @@ pub struct Settings {
     pub text_keys: bool,
     /// Number of stream-nodes that are standbys at the start.
     pub standbys: usize,
+    /// The clock of each stream-node, beginning with the first owner. Others have the machine's.
+    pub stream_clocks: Vec<Arc<dyn Clock>>,
 }
 
 impl Default for Settings {
@@ -85,6 +87,7 @@ impl Default for Settings {
             partitions: 1,
             text_keys: false,
             standbys: 0,
+            stream_clocks: Vec::new(),
         }
     }
 }
@@ -275,6 +278,7 @@ impl Rig {
         let budget = MemoryBudget::new(self.settings.budget);
         let shutdown = Shutdown::new();
         let channels: Vec<ChannelId> = (0..self.settings.channels).map(ChannelId).collect();
+        let clock_of = |node| Arc::clone(self.settings.stream_clocks.get(node).unwrap_or(&clock));
         let components = holdfast_stream_node::Components {
             dead_rows_retention: None,
             meta: Arc::clone(&meta),
@@ -282,7 +286,7 @@ impl Rig {
             wal: Arc::clone(&wal) as _,
             store: Arc::clone(&store),
             manifests: Arc::clone(&manifests),
-            clock: Arc::clone(&clock),
+            clock: clock_of(0_usize),
             pool: Arc::clone(&pool),
             budget: Arc::clone(&budget),
         };
@@ -306,6 +310,7 @@ impl Rig {
                 catalog: catalog.expect("the catalog opens"),
                 manifests: Arc::new(Manifests::new(Arc::clone(&meta), Arc::clone(&store))),
                 store,
+                clock: clock_of(n + 1),
                 budget: MemoryBudget::new(self.settings.budget),
                 ..components.clone()
             };

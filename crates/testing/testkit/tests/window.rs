@@ -1,17 +1,20 @@
-//! Random histories in which random moments are restored, against an exact model. The coordinator's
-//! clock differs from that of the stream-nodes, and jumps so that the window passes.
+//! Random histories in which random moments are restored, against an exact model. The clocks of
+//! the coordinator and the stream-nodes differ, and jump so that the window passes.
 //!
-//! `HOLDFAST_HISTORIES` sets the number of histories of each test.
+//! `HOLDFAST_HISTORIES` sets the least number of histories of each test, and `HOLDFAST_MOMENTS` that
+//! of the moments which each compares.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
+
+#[path = "window/clocks.rs"]
+mod clocks;
+#[path = "window/leftovers.rs"]
+mod leftovers;
 
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicI64, Ordering::SeqCst},
-    },
+    sync::{Arc, atomic::Ordering::SeqCst},
     time::Duration,
 };
 
@@ -19,40 +22,30 @@ use holdfast_backup::testing::Folders;
 use holdfast_coordinator::{CoordinatorService, RecoveryOptions};
 use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE};
 use holdfast_node_api::{Coordinator, StreamNode, coordinator::CollectionName};
-use holdfast_runtime::{Clock, MemoryBudget, Shutdown, SystemClock};
-use holdfast_storage::paths::FOLDERS;
+use holdfast_runtime::{Clock, MemoryBudget, Shutdown};
+use holdfast_storage::archive::Archive;
 use holdfast_testkit::{Change, Fleet, Model, Rig, Settings, rows, until};
 use holdfast_types::{
-    ChannelId, Code, Epoch, Failure, Timestamp,
-    backup::{BackupJobRequest, BackupOutcome, BackupReport, BackupScope, BackupTask, RestoreAt},
+    ChannelId, Code, CollectionId, Epoch, Failure, Timestamp,
+    backup::{
+        BackupJobRequest, BackupOutcome, BackupReport, BackupScope, BackupTask, Branch, RestoreAt,
+    },
 };
 use holdfast_worker::WorkerService;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
+use self::clocks::{NodeClock, OffsetClock};
+
 const THINGS: &str = "things";
+const BRANCH: &str = "branch";
 const MINUTE_MS: i64 = 60_000;
 const WINDOW_MS: i64 = 120 * MINUTE_MS;
 const SKEW_MS: i64 = 2_000;
 const KEYS: i64 = 24;
+const MOMENTS: &str = "moments equal to the model";
 
-/// The machine's clock with an offset. Only jumps forward count as time that has passed.
-#[derive(Debug, Default)]
-struct OffsetClock {
-    machine: SystemClock,
-    skew_ms: AtomicI64,
-    jumped_ms: AtomicI64,
-}
-
-impl Clock for OffsetClock {
-    fn unix_ms(&self) -> u64 {
-        let offset = self.skew_ms.load(SeqCst) + self.jumped_ms.load(SeqCst);
-        self.machine.unix_ms().saturating_add_signed(offset)
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.machine.monotonic() + Duration::from_millis(self.jumped_ms.load(SeqCst).unsigned_abs())
-    }
-}
+/// How often each kind of event has happened.
+type Counts = BTreeMap<&'static str, u64>;
 
 type Rows = BTreeMap<i64, i64>;
 
@@ -76,6 +69,9 @@ struct World {
     moments: Vec<Timestamp>,
     last_write: Timestamp,
     number: i64,
+    /// A branch that lives on beside `things`, and its rows.
+    branch: Option<(CollectionId, Rows)>,
+    counts: Counts,
 }
 
 fn scope() -> BackupScope {
@@ -95,16 +91,26 @@ impl World {
     async fn new(mut settings: Settings, seed: u64) -> Self {
         settings.stream.archive = true;
         settings.stream.archive_interval = Duration::from_millis(10);
+        settings.stream.unflushed_age_max = Duration::from_secs(365 * 24 * 3_600);
+        let clock = Arc::<OffsetClock>::default();
+        // A standby is behind the first owner in some histories, and ahead of it in others.
+        for skew_ms in [0, if seed % 2 == 0 { -SKEW_MS } else { SKEW_MS }] {
+            let jumps = Arc::clone(&clock);
+            let clocks = &mut settings.stream_clocks;
+            clocks.push(Arc::new(NodeClock { jumps, skew_ms }));
+        }
         let mut world = Self {
             rig: Rig::new(settings).await,
             rng: StdRng::seed_from_u64(seed),
-            clock: Arc::default(),
+            clock,
             coordinator: None,
             lives: vec![Vec::new()],
             definitions: BTreeMap::new(),
             moments: Vec::new(),
             last_write: Timestamp::ZERO,
             number: 0,
+            branch: None,
+            counts: Counts::new(),
         };
         world.start_coordinator().await;
         world.coordinator().write_base().await.unwrap();
@@ -113,6 +119,18 @@ impl World {
         // Nothing before the first base can be restored.
         world.jump(10 * SKEW_MS).await;
         world
+    }
+
+    fn count(&mut self, event: &'static str) {
+        *self.counts.entry(event).or_default() += 1;
+    }
+
+    /// As a proxy has every node wait for the definitions that it knows.
+    async fn wait_for_standbys(&self) {
+        let revision = self.rig.catalog.last_change_revision();
+        for catalog in &self.rig.standby_catalogs {
+            catalog.wait_for_revision(revision).await.unwrap();
+        }
     }
 
     fn channels(&self) -> Vec<ChannelId> {
@@ -206,6 +224,7 @@ impl World {
             outcome.is_some()
         })
         .await;
+        self.wait_for_standbys().await;
         match outcome.unwrap() {
             BackupOutcome::Done(report) => Ok(report),
             BackupOutcome::Failed { code, message } => Err((code, message)),
@@ -218,6 +237,7 @@ impl World {
             collection: name.to_owned(),
         };
         self.coordinator().drop_collection(&name).await.unwrap();
+        self.wait_for_standbys().await;
     }
 
     fn find(&self, name: &str) -> Option<Arc<CollectionMeta>> {
@@ -248,11 +268,7 @@ impl World {
         let named = self.find(THINGS).map(|meta| Named { meta, life });
         assert!(self.definitions.insert(ts, named).is_none());
         self.moments.extend([Timestamp(ts.0 - 1), ts]);
-        // As a proxy has every node wait for the definitions that it knows.
-        let revision = self.rig.catalog.last_change_revision();
-        for catalog in &self.rig.standby_catalogs {
-            catalog.wait_for_revision(revision).await.unwrap();
-        }
+        self.wait_for_standbys().await;
         ts
     }
 
@@ -301,11 +317,13 @@ impl World {
         let age = self.clock.unix_ms().cast_signed() - at.unix_ms().cast_signed();
         match (outcome, named.clone()) {
             (Ok(_), Some(named)) => {
+                self.count(MOMENTS);
                 let rows = rows_at(self.lives[named.life].iter(), at);
                 Some((named, rows))
             }
             (Err((_, why)), _) if why.contains("outside the recovery window") => {
                 assert!(age > WINDOW_MS - 3 * SKEW_MS, "{why}");
+                self.count("moments refused as too old");
                 None
             }
             (Err((code, _)), None) if code == Code::CollectionNotFound.name() => None,
@@ -326,6 +344,41 @@ impl World {
         self.drop_collection("copy").await;
     }
 
+    /// Checks the branch, whatever has happened to its parent since. Then replaces it by a new one,
+    /// and writes to that.
+    async fn branch(&mut self) {
+        self.check_and_drop_branch().await;
+        let task = BackupTask::Branch(Branch {
+            database: DEFAULT_DATABASE.to_owned(),
+            collection: THINGS.to_owned(),
+            to_database: DEFAULT_DATABASE.to_owned(),
+            to_collection: BRANCH.to_owned(),
+            at: None,
+        });
+        self.run(task).await.unwrap();
+        let mut rows = rows_at(self.life().iter(), Timestamp::MAX);
+        let (id, present) = (self.find(BRANCH).unwrap().id, self.rig.collection);
+        let written: Vec<(i64, i64)> = self.keys().into_iter().map(|key| (key, -1)).collect();
+        self.rig.switch_to(id);
+        self.rig.put(&written, 2, true).await.unwrap();
+        self.rig.switch_to(present);
+        rows.extend(written);
+        self.branch = Some((id, rows));
+        self.count("branches");
+    }
+
+    async fn check_and_drop_branch(&mut self) {
+        let Some((id, rows)) = self.branch.take() else {
+            return;
+        };
+        let present = self.rig.collection;
+        self.rig.reads.load(id).await.unwrap();
+        self.rig.switch_to(id);
+        assert_eq!(self.rig.strong().await.1, rows);
+        self.rig.switch_to(present);
+        self.drop_collection(BRANCH).await;
+    }
+
     async fn restore_dropped(&self, partition: Option<&str>) -> Result<(), (String, String)> {
         let task = BackupTask::RestoreDropped {
             scope: scope(),
@@ -342,6 +395,7 @@ impl World {
                 .alter(|meta| meta.partitions.retain(|p| p.id != id))
                 .await;
             assert!(ts > self.last_write, "a drop is later than its rows");
+            self.count("drops of a partition");
             let (divisor, remainder) = (2, 1);
             self.life()
                 .push((ts, Change::DropKeys { divisor, remainder }));
@@ -371,10 +425,11 @@ impl World {
         }
         self.alter(|meta| meta.schema = Arc::new(next.clone()))
             .await;
+        self.count("schema changes");
     }
 
     async fn step(&mut self) {
-        match self.rng.random_range(0..40) {
+        match self.rng.random_range(0..46) {
             0..10 => {
                 self.number += 1;
                 let keys = self.keys().into_iter();
@@ -397,23 +452,37 @@ impl World {
                 self.wrote(ts.unwrap(), Change::Truncate);
             }
             15..19 => self.rig.flush().await.unwrap(),
-            19..21 => self.rig.compact(self.last_write).await.unwrap(),
+            19..21 => {
+                if self
+                    .rig
+                    .newest()
+                    .await
+                    .iter()
+                    .any(|it| !it.segments.is_empty())
+                {
+                    self.count("merges");
+                }
+                self.rig.compact(self.last_write).await.unwrap();
+            }
             21 => self.rig.build_indexes().await.unwrap(),
             22 => {
                 self.stop_coordinator().await;
                 self.rig.crash().await;
                 self.start_coordinator().await;
+                self.count("crashes");
             }
-            23 => {
+            23 | 33 => {
                 let next = (self.rig.fleet.owner(None).await + 1) % self.rig.fleet.nodes().len();
                 if self.rig.settings.standbys > 0 {
                     self.rig.fleet.take_over(next).await.unwrap();
+                    self.count("take-overs");
                 }
             }
             24..26 => self.coordinator().write_base().await.unwrap(),
             26..28 => {
                 self.jump(50 * MINUTE_MS).await;
                 self.collect_garbage().await;
+                self.count("garbage collections");
             }
             28..30 => self.drop_or_restore_partition().await,
             30 => self.add_or_drop_field().await,
@@ -425,42 +494,26 @@ impl World {
                 self.restore_dropped(None).await.unwrap();
                 let rows = rows_at(self.life().iter(), Timestamp::MAX);
                 self.replaced(rows).await;
+                self.count("drops of a collection");
             }
             32 => {
                 if let Some((_, rows)) = self.restore(THINGS).await {
                     self.replaced(rows).await;
                 }
             }
+            34..36 => self.branch().await,
             _ => self.check_moment().await,
         }
         let rows = rows_at(self.life().iter(), Timestamp::MAX);
         assert_eq!(self.rig.strong().await.1, rows);
-    }
-
-    /// Drops everything and lets the window pass: no object may be left.
-    async fn check_nothing_is_left(&mut self) {
-        let snapshot = self.rig.catalog.snapshot();
-        for meta in snapshot.collections() {
-            self.drop_collection(&meta.name).await;
-        }
-        self.collect_garbage().await;
-        self.jump(WINDOW_MS).await;
-        let (_, why) = self.restore_dropped(None).await.unwrap_err();
-        assert!(why.contains("recovery window"), "{why}");
-        // The proofs of the drops go after everything else.
-        self.collect_garbage().await;
-        self.collect_garbage().await;
-        for folder in FOLDERS {
-            let left = files_in(&self.rig.objects().join(folder));
-            assert!(left.is_empty(), "{left:?}");
-        }
     }
 }
 
 fn files_in(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {
         Ok(entries) => entries
-            .flat_map(|entry| files_in(&entry.unwrap().path()))
+            .flatten()
+            .flat_map(|entry| files_in(&entry.path()))
             .collect(),
         Err(_) => path
             .is_file()
@@ -470,19 +523,30 @@ fn files_in(path: &Path) -> Vec<PathBuf> {
     }
 }
 
-async fn histories(settings: Settings) {
-    let count = std::env::var_os("HOLDFAST_HISTORIES");
-    let count = count.map_or(2, |count| count.to_str().unwrap().parse().unwrap());
-    for seed in 0..count {
+async fn histories(mut settings: Settings) {
+    let setting = |name, default: u64| {
+        std::env::var_os(name).map_or(default, |count| count.to_str().unwrap().parse().unwrap())
+    };
+    let (histories, moments) = (
+        setting("HOLDFAST_HISTORIES", 2),
+        setting("HOLDFAST_MOMENTS", 0),
+    );
+    settings.stream.archive_cleanup_period = Duration::from_millis(100);
+    let (mut seed, mut counts) = (0, Counts::from([(MOMENTS, 0)]));
+    while seed < histories || counts[MOMENTS] < moments {
         println!("seed {seed}");
         let mut world = World::new(settings.clone(), seed).await;
+        world.counts = counts;
         for _ in 0..60 {
             Box::pin(world.step()).await;
         }
+        Box::pin(world.check_only_live_objects_are_left()).await;
         world.check_nothing_is_left().await;
         world.stop_coordinator().await;
         world.rig.stop().await;
+        (seed, counts) = (seed + 1, world.counts);
     }
+    println!("{seed} histories, none of which differs from the model: {counts:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -502,6 +566,7 @@ async fn any_moment_of_several_channels_equals_the_model() {
         channels: 2,
         partitions: 2,
         text_keys: true,
+        standbys: 1,
         ..Settings::default()
     };
     histories(settings).await;
@@ -515,7 +580,7 @@ async fn a_gap_in_the_archive_is_refused_by_name() {
     };
     let mut world = World::new(settings, 0).await;
     let store = Arc::clone(world.rig.manifests.store());
-    let archive = holdfast_storage::archive::Archive::new(store, 0, ChannelId(0));
+    let archive = Archive::new(store, 0, ChannelId(0));
     let archived = async |rig: &Rig, key| {
         rig.put(&[(key, 1)], 2, false).await.unwrap();
         let point = rig
