@@ -46,6 +46,15 @@ drill *words:
     cargo build -p holdfast -p holdfast-drill
     target/debug/holdfast-drill run {{words}}
 
+# The same with a release build, for figures: just drill-release region-lost --repeat 20
+drill-release *words:
+    cargo build --release -p holdfast -p holdfast-drill
+    target/release/holdfast-drill run {{words}}
+
+# Restore random moments of random histories and compare them with a model, 500 in each of two tests
+moments count="500":
+    HOLDFAST_MOMENTS={{count}} cargo test -p holdfast-testkit --test window any_moment -- --nocapture
+
 # Run log-nodes as processes with random faults, by default for half an hour: just drill-log --seconds 600 --seed 7
 drill-log *flags="--seconds 1800":
     cargo build -p holdfast -p holdfast-drill
@@ -83,7 +92,7 @@ run *flags:
 embeddings *flags:
     .venv/bin/python examples/real_embeddings.py {{flags}}
 
-# Measure backups and the recovery from a bucket: just bench-recovery --rows 100000
+# Measure backups, branches, restores and the archive: just bench-recovery branch restore --rows 100000
 bench-recovery *flags:
     cargo build --release --bin holdfast
     .venv/bin/python benches/recovery.py --bin target/release/holdfast {{flags}}

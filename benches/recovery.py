@@ -1,11 +1,19 @@
-"""Measures backups and the recovery from a bucket with a large collection.
+"""Measures backups, branches, restores and the archive with a large collection.
 
     pip install -r tests/requirements.txt
-    python benches/recovery.py --bin target/release/holdfast [--rows N]
+    python benches/recovery.py --bin target/release/holdfast [--rows N] [PART ...]
 
-A standalone server keeps its objects in SeaweedFS on this machine, or with `--store folder` in a folder. It is backed
-up and killed, and a server with an empty data directory takes over. The exit code is 1 if that one has other rows or
-finds other hits.
+Standalone servers keep their objects in SeaweedFS on this machine. The parts, all by default:
+
+    backups       a server is backed up and killed, and one with an empty data directory takes over
+    branch        branches of flushed and indexed rows
+    restore       a dropped collection and a moment come back from the archive; shares its rows with `branch`
+    large-branch  branches of ten times as many rows, without an index
+    inserts       inserts with the archive and the recovery window, and without them, in turns
+    idle          puts for a channel that nobody writes to
+
+For all but `backups`, a proxy delays reads by 63 ms and writes by 100 ms, as S3 does, and a table compares the results
+with their targets. The exit code is 1 if an answer is wrong or a target is missed.
 """
 
 from __future__ import annotations
@@ -15,11 +23,13 @@ import contextlib
 import hashlib
 import os
 import shutil
+import statistics
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import numpy as np
@@ -32,12 +42,17 @@ sys.path[:0] = [str(HERE / "ann"), str(HERE.parent / "tests" / "e2e")]
 
 import bulk  # noqa: E402 - found by the line above
 import sets  # noqa: E402
-from backups import Operator  # noqa: E402
-from s3 import BUCKET, SeaweedFS  # noqa: E402
+from backups import Operator, moment  # noqa: E402
+from recovery import NO_ARCHIVE, wait_for_archive  # noqa: E402
+from s3 import BUCKET, S3Proxy, SeaweedFS  # noqa: E402
 from server import Server, run_holdfast, wait_until  # noqa: E402
 
 NAME = "large"
 BATCH = 10_000
+DIM = 128
+PARTS = ("backups", "branch", "restore", "large-branch", "inserts", "idle")
+#: Seconds that S3 typically takes for a get and for a put.
+S3_DELAYS = 0.063, 0.1
 
 
 @contextlib.contextmanager
@@ -48,25 +63,40 @@ def timed(what: str) -> Iterator[None]:
     print(f"{what}: {time.monotonic() - began:.2f} s", flush=True)
 
 
-def fill(client: MilvusClient, operator: Operator, base: np.ndarray) -> None:
-    """Inserts, flushes and indexes the rows, with backups by reference on the way."""
+def create(client: MilvusClient) -> None:
+    """Creates the collection, without an index and without merges."""
     schema = client.create_schema()
     schema.add_field("id", DataType.INT64, is_primary=True)
-    schema.add_field("v", DataType.FLOAT_VECTOR, dim=base.shape[1])
+    schema.add_field("v", DataType.FLOAT_VECTOR, dim=DIM)
     client.create_collection(NAME, schema=schema, properties={"collection.autocompaction.enabled": "false"})
-    flushed = 0
-    for end in (len(base) * 9 // 10, len(base)):
-        for first in range(flushed, end, BATCH):
-            bulk.insert(client, NAME, first, base[first : min(end, first + BATCH)])
-        with timed(f"backup by reference, {end - flushed:,} of {end:,} rows not flushed"):
-            operator.run("backup", "create", f"at-{end}")
-        client.flush(NAME)
-        flushed = end
+
+
+def insert(client: MilvusClient, first_id: int, vectors: np.ndarray) -> None:
+    """Inserts rows with consecutive keys."""
+    for first in range(0, len(vectors), BATCH):
+        bulk.insert(client, NAME, first_id + first, vectors[first : first + BATCH])
+
+
+def index_and_load(client: MilvusClient) -> None:
+    """Builds the index of the flushed rows, and loads the collection."""
     index = client.prepare_index_params()
     index.add_index("v", index_type="HNSW", metric_type="L2", params={"M": 16, "efConstruction": 24})
     client.create_index(NAME, index)
     wait_until("the index is built", lambda: not client.describe_index(NAME, "v")["pending_index_rows"], 3_600)
     client.load_collection(NAME)
+
+
+def fill(client: MilvusClient, operator: Operator, base: np.ndarray) -> None:
+    """Inserts, flushes and indexes the rows, with backups by reference on the way."""
+    create(client)
+    flushed = 0
+    for end in (len(base) * 9 // 10, len(base)):
+        insert(client, flushed, base[flushed:end])
+        with timed(f"backup by reference, {end - flushed:,} of {end:,} rows not flushed"):
+            operator.run("backup", "create", f"at-{end}")
+        client.flush(NAME)
+        flushed = end
+    index_and_load(client)
     with timed("backup by reference, all rows flushed and indexed"):
         operator.run("backup", "create", "flushed")
 
@@ -114,7 +144,7 @@ def copy_beside_searches(client: MilvusClient, operator: Operator, queries: np.n
     print(f"{what}; p99 of searches {during:.2f} ms, {during / before:.2f} times the quiet {before:.2f} ms", flush=True)
 
 
-def run(options: argparse.Namespace, folder: Path, stack: contextlib.ExitStack) -> bool:
+def backups(options: argparse.Namespace, folder: Path, stack: contextlib.ExitStack) -> bool:
     """Returns whether the new server answers like the old one."""
     env, source = {}, [str(folder / "old" / "objects")]
     if options.store == "bucket":
@@ -141,15 +171,192 @@ def run(options: argparse.Namespace, folder: Path, stack: contextlib.ExitStack) 
     return is_same
 
 
+@dataclass
+class Figures:
+    """Measures against a bucket that is as slow as S3, and collects the results."""
+
+    rows: int
+    folder: Path
+    s3: SeaweedFS
+    proxy: S3Proxy
+    #: What was measured, its target, its result, and whether that meets the target.
+    results: list[tuple[str, str, str, bool]] = field(default_factory=list)
+
+    def add(self, what: str, target: str, result: str, is_met: bool) -> None:
+        """Adds a line to the table."""
+        print(f"{what}: {result}", flush=True)
+        self.results.append((what, target, result, is_met))
+
+    def table(self) -> str:
+        """The results in Markdown."""
+        lines = [f"| {' | '.join(texts)} | {'met' if is_met else 'MISSED'} |" for *texts, is_met in self.results]
+        return "\n".join(["", "| what | target | result | |", "|---|---|---|---|", *lines])
+
+    @contextlib.contextmanager
+    def serving(self, name: str, env: dict[str, str] | None = None) -> Iterator[tuple[Server, MilvusClient]]:
+        """A new server with an empty collection."""
+        env = self.s3.env(prefix=name) | self.s3.behind(self.proxy) | (env or {})
+        server = Server(self.folder / name, self.folder / f"{name}.log", env=env).start(timeout=120)
+        try:
+            with contextlib.closing(MilvusClient(server.uri)) as client:
+                create(client)
+                yield server, client
+        except Exception:
+            print(server.tail(), file=sys.stderr)
+            raise
+        finally:
+            server.kill9()
+            shutil.rmtree(server.data_dir)
+
+    def indexed(self, parts: list[str], replayed_rows: int) -> None:
+        """The parts that need flushed and indexed rows."""
+        base, _ = sets.synthetic(self.rows + replayed_rows, 1)
+        with self.serving("indexed") as (server, client):
+            insert(client, 0, base[: self.rows])
+            client.flush(NAME)
+            index_and_load(client)
+            wait_for_archive(server)
+            if "branch" in parts:
+                self.branches(server, client, self.rows)
+            if "restore" in parts:
+                self.restores(server, client, base[self.rows :])
+
+    def large_branch(self) -> None:
+        """Only the branch is measured, so the rows repeat, and are not archived."""
+        vectors, _ = sets.synthetic(min(self.rows, 10 * BATCH), 1)
+        firsts = range(0, 10 * self.rows, len(vectors))
+        with self.serving("large", NO_ARCHIVE) as (server, client):
+            for first in firsts:
+                insert(client, first, vectors)
+            client.flush(NAME, timeout=600)
+            self.branches(server, client, len(firsts) * len(vectors))
+
+    def branches(self, server: Server, client: MilvusClient, rows: int) -> None:
+        """Times the command, from its start to its exit."""
+        operator, taken, put = Operator(server, self.folder), [], 0
+        for _ in range(5):
+            began, puts = time.monotonic(), len(self.proxy.puts)
+            operator.run("branch", NAME, "branch")
+            taken.append(time.monotonic() - began)
+            put = max(put, sum(size for _, size in self.proxy.puts[puts:]))
+            check("rows of the branch", client.get_collection_stats("branch")["row_count"], rows)
+            if client.list_indexes("branch"):
+                check("rows that a query counts", count(client, "branch"), rows)
+            client.drop_collection("branch")
+            # A drop goes on changing definitions after its answer.
+            time.sleep(1.5)
+        median = statistics.median(taken)
+        result = f"{median:.3f} s (median of 5, worst {max(taken):.3f} s), {put / 1e3:.0f} kB put"
+        self.add(f"branch of {rows:,} flushed rows", "0.4 s, no rows copied", result, median <= 0.4 and put < 1e6)
+
+    def restores(self, server: Server, client: MilvusClient, vectors: np.ndarray) -> None:
+        """Writes rows that are not flushed, drops the collection, and gets it back in two ways."""
+        # The drop of a partition writes a base, which would otherwise take up to a minute.
+        client.create_partition(NAME, "empty")
+        client.release_partitions(NAME, ["empty"])
+        client.drop_partition(NAME, "empty")
+        insert(client, self.rows, vectors)
+        at = moment()
+        client.drop_collection(NAME)
+        wait_for_archive(server)
+        rows = self.rows + len(vectors)
+        for what, words in (("undrop", ["dropped", NAME]), ("restore", ["collection", NAME, "--at", at])):
+            began, puts = time.monotonic(), len(self.proxy.puts)
+            Operator(server, self.folder).run("restore", *words)
+            found = client.search(NAME, [vectors[-1]], limit=1, consistency_level="Strong")
+            taken = time.monotonic() - began
+            put = sum(size for path, size in self.proxy.puts[puts:] if "/data/" in path)
+            indexed = client.describe_index(NAME, "v")["indexed_rows"]
+            check("the nearest row", found[0][0]["id"], rows - 1)
+            check("restored rows", count(client, NAME), rows)
+            client.drop_collection(NAME)
+            time.sleep(1.5)
+            self.add(
+                f"{what} with {vectors.nbytes >> 20} MiB to replay, until the first answer",
+                f"10 s, {self.rows:,} rows keep their index",
+                f"{taken:.2f} s, {indexed:,} rows indexed, {put >> 20} MiB of segments put",
+                taken <= 10 and indexed >= self.rows,
+            )
+
+    def inserts(self) -> None:
+        """The bucket shares the cores, so the server's own processor time is shown too."""
+        vectors, _ = sets.synthetic(min(self.rows, 1_000), 1)
+        firsts = range(0, self.rows, len(vectors))
+        settings = {"on": {}, "off": NO_ARCHIVE | {"HOLDFAST_RECOVERY__WINDOW": "0s"}}
+        rates, cpu = {"on": [], "off": []}, {"on": [], "off": []}
+        for turn, archive in enumerate(["off", "on", "on", "off", "off", "on"]):
+            with self.serving(f"inserts-{turn}", settings[archive]) as (server, client):
+                began, used = time.monotonic(), server.cpu_seconds()
+                for first in firsts:
+                    insert(client, first, vectors)
+                rates[archive].append(len(firsts) * len(vectors) / (time.monotonic() - began))
+                client.flush(NAME)
+                if archive == "on":
+                    wait_for_archive(server)
+                cpu[archive].append(server.cpu_seconds() - used)
+        on, off, cpu_on, cpu_off = (statistics.median(of[archive]) for of in (rates, cpu) for archive in settings)
+        result = f"{1 - on / off:.0%}: {on:,.0f} instead of {off:,.0f} rows/s"
+        result += f"; the server's CPU time, with a flush, {cpu_on:.1f} s instead of {cpu_off:.1f} s"
+        self.add("cost of archive and window for inserts", "10% of throughput", result, on >= 0.9 * off)
+
+    def idle(self) -> None:
+        """The clean-up is made to run every second, so that many of its passes are seen."""
+        with self.serving("idle", {"HOLDFAST_STREAM_NODE__ARCHIVE_CLEANUP_PERIOD": "1s"}) as (server, client):
+            insert(client, 0, sets.synthetic(100, 1)[0])
+            client.flush(NAME)
+            wait_for_archive(server)
+            time.sleep(5)
+            before = len(self.proxy.puts)
+            time.sleep(15)
+            puts = [path for path, _ in self.proxy.puts[before:]]
+        self.add("puts for an idle channel in 15 s", "none", ", ".join(puts) or "none", not puts)
+
+
+def count(client: MilvusClient, name: str) -> int:
+    """The number of rows that a query sees."""
+    return client.query(name, output_fields=["count(*)"], consistency_level="Strong", timeout=120)[0]["count(*)"]
+
+
+def check(what: str, found: int, expected: int) -> None:
+    """A figure of a wrong answer is worth nothing."""
+    if found != expected:
+        raise RuntimeError(f"{what}: {found} instead of {expected}")
+
+
+def figures(options: argparse.Namespace, folder: Path, stack: contextlib.ExitStack) -> bool:
+    """Returns whether all targets are met."""
+    s3 = SeaweedFS(folder).start()
+    stack.callback(s3.stop)
+    proxy = S3Proxy(s3)
+    stack.callback(proxy.stop)
+    proxy.read_delay, proxy.write_delay = S3_DELAYS
+    measure, parts = Figures(options.rows, folder, s3, proxy), options.parts
+    stack.callback(lambda: print(measure.table()))
+    if "branch" in parts or "restore" in parts:
+        measure.indexed(parts, (options.replay_mib << 20) // (4 * DIM))
+    for part, run in (("idle", measure.idle), ("inserts", measure.inserts), ("large-branch", measure.large_branch)):
+        if part in parts:
+            run()
+    return all(is_met for *_, is_met in measure.results)
+
+
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", default=list(PARTS), metavar="PART", help="what to measure")
     parser.add_argument("--bin", type=Path, required=True, help="the holdfast binary")
     parser.add_argument("--rows", type=int, default=1_000_000, help="rows of 128 dimensions")
-    parser.add_argument("--store", choices=("bucket", "folder"), default="bucket")
+    parser.add_argument("--replay-mib", type=int, default=256, help="size of the rows that `restore` replays")
+    parser.add_argument("--store", choices=("bucket", "folder"), default="bucket", help="for `backups`")
     options = parser.parse_args()
+    if unknown := set(options.parts) - set(PARTS):
+        parser.error(f"there is no part {min(unknown)}: choose from {', '.join(PARTS)}")
     os.environ["HOLDFAST_BIN"] = str(options.bin.resolve())
-    with tempfile.TemporaryDirectory(prefix="recovery-") as folder, contextlib.ExitStack() as stack:
-        return 0 if run(options, Path(folder), stack) else 1
+    is_good = True
+    for run, is_wanted in ((backups, "backups" in options.parts), (figures, set(options.parts) != {"backups"})):
+        if is_wanted:
+            with tempfile.TemporaryDirectory(prefix="recovery-") as folder, contextlib.ExitStack() as stack:
+                is_good &= run(options, Path(folder), stack)
+    return 0 if is_good else 1
 
 
 if __name__ == "__main__":

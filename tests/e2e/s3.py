@@ -1,14 +1,16 @@
 """S3 servers, each in its own process: moto, which keeps objects in memory, and SeaweedFS.
 
-An `S3Proxy` in front of one of them imitates other S3 implementations and interrupts downloads.
+An `S3Proxy` in front of one of them imitates other S3 implementations, delays requests and interrupts downloads.
 """
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import re
 import sys
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -87,7 +89,7 @@ class SeaweedFS(S3):
         # It listens only on the loopback address, and sends no telemetry.
         flags = {"ip": "127.0.0.1", "ip.bind": "127.0.0.1", "master.telemetry": "false", "master.telemetry.url": ""}
         flags |= {"dir": self.folder, "filer": "true", "s3": "true", "s3.port": self.port}
-        flags |= {"s3.port.iceberg": 0, "s3.port.lance": 0, "volume.max": 200, "master.volumeSizeLimitMB": 64}
+        flags |= {"s3.port.iceberg": 0, "s3.port.lance": 0, "volume.max": 400, "master.volumeSizeLimitMB": 64}
         for part in ("master", "volume", "filer"):
             flags |= {f"{part}.port": free_port(), f"{part}.port.grpc": free_port()}
         flags |= {"s3.port.grpc": free_port()}
@@ -130,8 +132,14 @@ class S3Proxy:
         self.interrupts_after: int | None = None
         #: For each interrupted answer, the first byte that was requested.
         self.interrupted_at: list[int] = []
+        #: Seconds by which gets, heads and listings are delayed, and by which all other requests are.
+        self.read_delay = self.write_delay = 0.0
+        #: The path and the size of each put.
+        self.puts: list[tuple[str, int]] = []
         self._server = server
         self._http = ThreadingHTTPServer(("127.0.0.1", free_port()), self._handler())
+        # Holdfast opens many connections at once, and one that finds no room waits a second.
+        self._http.socket.listen(256)
         threading.Thread(target=self._http.serve_forever, daemon=True).start()
 
     @property
@@ -147,9 +155,18 @@ class S3Proxy:
     def _handler(proxy):
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
+            disable_nagle_algorithm = True
+
+            def handle(self):
+                # A client may be killed at any moment.
+                with contextlib.suppress(ConnectionError):
+                    super().handle()
 
             def forward(self):
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                if self.command == "PUT":
+                    proxy.puts.append((self.path, len(body)))
+                time.sleep(proxy.read_delay if self.command in ("GET", "HEAD") else proxy.write_delay)
                 if self.command in proxy.unavailable_for and proxy.unavailable_path in self.path:
                     text = b"<Error><Code>ServiceUnavailable</Code><Message>Down.</Message></Error>"
                     return self.answer(503, [], b"" if self.command == "HEAD" else text)

@@ -33,7 +33,7 @@ use crate::{
     public_api::{PublicApi, Service},
 };
 
-/// Dimension of all vectors.
+/// Dimension of the vectors that are checked.
 const DIM: usize = 8;
 /// Error codes that mean that nothing was written: unavailable, quota exceeded, not the owner.
 const REFUSALS: [i32; 4] = [2, 8, 9, 503];
@@ -77,6 +77,8 @@ pub struct CollectionSpec {
     pub keys: KeySource,
     /// Number of shards.
     pub shards: u32,
+    /// Dimension of its vectors. Only [`Client::insert_any`] writes another than the default.
+    pub dim: usize,
     /// Type of the vector index.
     pub index: &'static str,
     /// Number of replicas.
@@ -88,6 +90,7 @@ impl Default for CollectionSpec {
         Self {
             keys: KeySource::Client,
             shards: 1,
+            dim: DIM,
             // This type finds exactly the nearest vectors.
             index: "FLAT",
             replicas: 1,
@@ -217,7 +220,7 @@ impl Client {
         id.is_primary_key = true;
         id.auto_id = spec.keys == KeySource::Server;
         let mut vector = field("vector", DataType::FloatVector);
-        vector.type_params = vec![pair("dim", DIM.to_string())];
+        vector.type_params = vec![pair("dim", spec.dim.to_string())];
         let schema = CollectionSchema {
             name: name.to_owned(),
             fields: vec![id, field("serial", DataType::Int64), vector],
@@ -372,6 +375,31 @@ impl Client {
                 "keys of the rows are missing: {other:?}"
             ))),
         }
+    }
+
+    /// Inserts this many rows with any values and generated keys.
+    ///
+    /// # Errors
+    /// The server's error.
+    pub async fn insert_any(
+        &mut self,
+        name: &str,
+        rows: usize,
+        dim: usize,
+    ) -> Result<(), ClientError> {
+        let vectors = (0..rows * dim).map(|at| at as f32).collect();
+        let request = InsertRequest {
+            collection_name: name.to_owned(),
+            fields_data: vec![long("serial", vec![0; rows]), floats(dim, vectors)],
+            num_rows: rows as u32,
+            ..InsertRequest::default()
+        };
+        self.call(|mut s| {
+            let request = request.clone();
+            async move { s.insert(request).await }
+        })
+        .await
+        .map(drop)
     }
 
     /// Replaces rows.
@@ -563,8 +591,8 @@ fn vector(serial: i64) -> [f32; DIM] {
     std::array::from_fn(|_| rng.random_range(-1.0..1.0))
 }
 
-fn columns(keys: KeySource, rows: &[Row]) -> Vec<FieldData> {
-    let long = |name: &str, data: Vec<i64>| FieldData {
+fn long(name: &str, data: Vec<i64>) -> FieldData {
+    FieldData {
         r#type: DataType::Int64.into(),
         field_name: name.to_owned(),
         field: Some(Field::Scalars(ScalarField {
@@ -572,22 +600,27 @@ fn columns(keys: KeySource, rows: &[Row]) -> Vec<FieldData> {
             ..ScalarField::default()
         })),
         ..FieldData::default()
-    };
+    }
+}
+
+fn floats(dim: usize, data: Vec<f32>) -> FieldData {
+    FieldData {
+        r#type: DataType::FloatVector.into(),
+        field_name: "vector".to_owned(),
+        field: Some(Field::Vectors(VectorField {
+            dim: dim as i64,
+            data: Some(vector_field::Data::FloatVector(FloatArray { data })),
+            ..VectorField::default()
+        })),
+        ..FieldData::default()
+    }
+}
+
+fn columns(keys: KeySource, rows: &[Row]) -> Vec<FieldData> {
     let vectors = rows.iter().flat_map(|row| vector(row.serial)).collect();
     let mut columns = vec![
         long("serial", rows.iter().map(|row| row.serial).collect()),
-        FieldData {
-            r#type: DataType::FloatVector.into(),
-            field_name: "vector".to_owned(),
-            field: Some(Field::Vectors(VectorField {
-                dim: DIM as i64,
-                data: Some(vector_field::Data::FloatVector(FloatArray {
-                    data: vectors,
-                })),
-                ..VectorField::default()
-            })),
-            ..FieldData::default()
-        },
+        floats(DIM, vectors),
     ];
     if keys == KeySource::Client {
         columns.push(long("id", rows.iter().map(|row| row.key).collect()));

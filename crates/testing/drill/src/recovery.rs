@@ -7,9 +7,11 @@
 //! | `bucket`  | only the bucket is left, or a copy of it               |
 //! | `backups` | making backups under load, and restoring them          |
 //! | `mistakes` | a wrong delete and a drop, undone without a backup    |
+//! | `ballast` | a client that writes many bytes                        |
 //! | `books`   | a collection whose definition and rows must come back  |
 
 mod backups;
+mod ballast;
 mod books;
 mod bucket;
 mod etcd;

@@ -258,6 +258,12 @@ impl Testbed {
         self.measure(name, time.as_millis() as u64);
     }
 
+    /// Adds a time in milliseconds to the report, unless an earlier injection took longer.
+    pub(crate) fn measure_worst(&mut self, name: &'static str, time: Duration) {
+        let earlier = self.measured.get(name).and_then(Value::as_u64);
+        self.measure_time(name, time.max(Duration::from_millis(earlier.unwrap_or(0))));
+    }
+
     /// Opens a connection to an etcd that has replaced the one before.
     ///
     /// # Errors

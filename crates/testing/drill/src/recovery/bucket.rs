@@ -6,12 +6,13 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use anyhow::ensure;
 use futures::future::try_join_all;
 use holdfast_runtime::{Clock, SystemClock};
 use rand::Rng;
 use tokio::{task::spawn_blocking, time::Instant};
 
-use super::{Testbed, books::Books, bootstrap, copy_folder, replace_etcd};
+use super::{Testbed, ballast::Ballast, books::Books, bootstrap, copy_folder, replace_etcd};
 use crate::{
     fault::bucket_index,
     load::CopyOf,
@@ -35,10 +36,15 @@ pub(super) async fn log_disks_lost(testbed: &mut Testbed) -> anyhow::Result<()> 
 /// Loses everything but the bucket. No client has flushed, so all rows come from the archive.
 pub(super) async fn region_lost(testbed: &mut Testbed) -> anyhow::Result<()> {
     let books = Books::create_unflushed(testbed).await?;
+    let ballast = Ballast::start(testbed).await?;
     // The loss is to come at any moment between two puts.
     let wait = BEHIND + Duration::from_millis(testbed.rng.random_range(0..1_000));
     testbed.wait(wait).await?;
+    ensure!(!ballast.has_stopped(), "an insert failed before the loss");
     let lost = lose(testbed, books, is_holdfast, None).await?;
+    let lost = lost.max(ballast.finish(testbed).await?);
+    testbed.measure_worst("lost_span_worst_ms", lost);
+    testbed.measure_time("lost_span_target_ms", LOSS_MAX);
     tracing::info!("lost the last {:.2} s of writes", lost.as_secs_f64());
     if lost > LOSS_MAX {
         let text = format!("writes of {lost:.2?} are lost, more than {LOSS_MAX:?}");
