@@ -566,7 +566,6 @@ async fn any_moment_of_several_channels_equals_the_model() {
         channels: 2,
         partitions: 2,
         text_keys: true,
-        standbys: 1,
         ..Settings::default()
     };
     histories(settings).await;

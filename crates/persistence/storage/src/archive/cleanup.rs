@@ -111,10 +111,22 @@ fn groups(files: &[File]) -> Vec<&[File]> {
                 bytes <= COMBINED_BYTES_MAX
             });
             let (group, later) = rest.split_at(fitting.count().max(1));
-            groups.push(group);
+            groups.push(without_larger(group));
             rest = later;
         }
     }
     groups.retain(|group| group.len() > 1);
     groups
+}
+
+/// Skips leading files while one is larger than all later ones combined. So a record is rewritten
+/// only if that roughly doubles the size of its file.
+fn without_larger(mut files: &[File]) -> &[File] {
+    let mut bytes: u64 = files.iter().map(|file| file.size).sum();
+    while let [first, rest @ ..] = files
+        && first.size > bytes - first.size
+    {
+        (files, bytes) = (rest, bytes - first.size);
+    }
+    files
 }
