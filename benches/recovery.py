@@ -11,6 +11,7 @@ Standalone servers keep their objects in SeaweedFS on this machine. The parts, a
     large-branch  branches of ten times as many rows, without an index
     inserts       inserts with the archive and the recovery window, and without them, in turns
     idle          puts for a channel that nobody writes to
+    loss          a server that takes 5 MB/s is killed, and another one is made from its bucket; worst of `--losses`
 
 For all but `backups`, a proxy delays reads by 63 ms and writes by 100 ms, as S3 does, and a table compares the results
 with their targets. The exit code is 1 if an answer is wrong or a target is missed.
@@ -22,6 +23,7 @@ import argparse
 import contextlib
 import hashlib
 import os
+import random
 import shutil
 import statistics
 import sys
@@ -50,7 +52,7 @@ from server import Server, run_holdfast, wait_until  # noqa: E402
 NAME = "large"
 BATCH = 10_000
 DIM = 128
-PARTS = ("backups", "branch", "restore", "large-branch", "inserts", "idle")
+PARTS = ("backups", "branch", "restore", "large-branch", "inserts", "idle", "loss")
 #: Seconds that S3 typically takes for a get and for a put.
 S3_DELAYS = 0.063, 0.1
 
@@ -205,8 +207,9 @@ class Figures:
             print(server.tail(), file=sys.stderr)
             raise
         finally:
-            server.kill9()
-            shutil.rmtree(server.data_dir)
+            if server.running():
+                server.kill9()
+            shutil.rmtree(server.data_dir, ignore_errors=True)
 
     def indexed(self, parts: list[str], replayed_rows: int) -> None:
         """The parts that need flushed and indexed rows."""
@@ -299,6 +302,33 @@ class Figures:
         result += f"; the server's CPU time, with a flush, {cpu_on:.1f} s instead of {cpu_off:.1f} s"
         self.add("cost of archive and window for inserts", "10% of throughput", result, on >= 0.9 * off)
 
+    def loss(self, times: int) -> None:
+        """Each loss comes at a random moment between two puts."""
+        vectors, _ = sets.synthetic(500, 1)
+        spans, rates, chance = [], [], random.Random(1)
+        for turn in range(times):
+            with self.serving(f"loss-{turn}") as (server, client):
+                began, acknowledged = time.monotonic(), []
+                end = began + 2 + chance.random()
+                while time.monotonic() < end:
+                    insert(client, len(acknowledged) * len(vectors), vectors)
+                    acknowledged.append(time.monotonic())
+                    due = began + len(acknowledged) * vectors.nbytes / 5e6
+                    time.sleep(max(0, min(due, end) - time.monotonic()))
+                lost_at = time.monotonic()
+                server.kill9()
+                rates.append(len(acknowledged) * vectors.nbytes / 1e6 / (lost_at - began))
+                shutil.rmtree(server.data_dir)
+                words = ("--from", f"s3://{BUCKET}/loss-{turn}", "--data-dir", str(server.data_dir), "--assume-dead")
+                made = run_holdfast("bootstrap", *words, env=server.env, timeout=120)
+                if made.returncode:
+                    raise RuntimeError(made.stderr)
+                with contextlib.closing(MilvusClient(server.start(timeout=120).uri, dedicated=True)) as again:
+                    missing = acknowledged[again.get_collection_stats(NAME)["row_count"] // len(vectors) :]
+            spans.append(lost_at - missing[0] if missing else 0)
+        what = f"writes that are missing after the disk is lost, at {statistics.mean(rates):.1f} MB/s, worst of {times}"
+        self.add(what, "1 s", f"{max(spans):.2f} s (median {statistics.median(spans):.2f} s)", max(spans) <= 1)
+
     def idle(self) -> None:
         """The clean-up is made to run every second, so that many of its passes are seen."""
         with self.serving("idle", {"HOLDFAST_STREAM_NODE__ARCHIVE_CLEANUP_PERIOD": "1s"}) as (server, client):
@@ -334,6 +364,8 @@ def figures(options: argparse.Namespace, folder: Path, stack: contextlib.ExitSta
     stack.callback(lambda: print(measure.table()))
     if "branch" in parts or "restore" in parts:
         measure.indexed(parts, (options.replay_mib << 20) // (4 * DIM))
+    if "loss" in parts:
+        measure.loss(options.losses)
     for part, run in (("idle", measure.idle), ("inserts", measure.inserts), ("large-branch", measure.large_branch)):
         if part in parts:
             run()
@@ -346,6 +378,7 @@ def main() -> int:
     parser.add_argument("--bin", type=Path, required=True, help="the holdfast binary")
     parser.add_argument("--rows", type=int, default=1_000_000, help="rows of 128 dimensions")
     parser.add_argument("--replay-mib", type=int, default=256, help="size of the rows that `restore` replays")
+    parser.add_argument("--losses", type=int, default=20, help="how often `loss` kills a server")
     parser.add_argument("--store", choices=("bucket", "folder"), default="bucket", help="for `backups`")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
