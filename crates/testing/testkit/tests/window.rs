@@ -475,6 +475,8 @@ impl World {
                 let next = (self.rig.fleet.owner(None).await + 1) % self.rig.fleet.nodes().len();
                 if self.rig.settings.standbys > 0 {
                     self.rig.fleet.take_over(next).await.unwrap();
+                    // The old owner is asked first, and must know that it has lost every channel.
+                    self.jump(0).await;
                     self.count("take-overs");
                 }
             }
@@ -566,6 +568,7 @@ async fn any_moment_of_several_channels_equals_the_model() {
         channels: 2,
         partitions: 2,
         text_keys: true,
+        standbys: 1,
         ..Settings::default()
     };
     histories(settings).await;
