@@ -13,7 +13,7 @@ const FILES_MAX: usize = 1_024;
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// Where clients may import files from: the full path of a folder on the server's machine, or
-    /// `s3://bucket/prefix` at the endpoint of the object store's settings. Empty: nowhere.
+    /// `s3://bucket/prefix` with the settings of `store.s3`; likewise `gs://` and `az://`. Empty: nowhere.
     pub location: String,
     /// Whether a database may import only the files in the folder named after it within `location`.
     pub by_database: bool,
@@ -47,7 +47,8 @@ impl Options {
     /// # Errors
     /// The key and what is wrong with its value.
     pub fn validate(&self) -> Result<(), String> {
-        let is_place = self.location.starts_with("s3://") || self.location.starts_with('/');
+        let starts = ["/", "s3://", "gs://", "az://"];
+        let is_place = starts.iter().any(|it| self.location.starts_with(it));
         if !self.location.is_empty() && !is_place {
             return Err(format!(
                 "location: {:?} is neither the full path of a folder nor like s3://bucket/prefix",

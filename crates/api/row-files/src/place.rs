@@ -27,8 +27,8 @@ pub enum Place {
     Bucket {
         /// The bucket, whose objects are seen without the prefix.
         objects: Arc<dyn ObjectStore>,
-        /// Name of the bucket.
-        bucket: String,
+        /// The bucket with its scheme, such as `s3://books`.
+        url: String,
         /// The prefix, without a trailing slash. Empty for all objects.
         prefix: String,
     },
@@ -52,10 +52,10 @@ impl Place {
             Self::Folder(folder) => open_file(folder, name, within),
             Self::Bucket {
                 objects,
-                bucket,
+                url,
                 prefix,
             } => {
-                let location = in_bucket(name, bucket, prefix, within)?;
+                let location = in_bucket(name, url, prefix, within)?;
                 Source::object(name, Arc::clone(objects), location)
             }
         };
@@ -113,15 +113,16 @@ fn elsewhere(within: &str) -> String {
 /// The object that a client means, below the prefix.
 fn in_bucket(
     name: &str,
-    bucket: &str,
+    url: &str,
     prefix: &str,
     within: Option<&str>,
 ) -> Result<Location, Failure> {
     let refused = |problem: String| Failure::invalid(format!("file {name}: {problem}"));
-    let key = match name.strip_prefix("s3://") {
-        None => name.trim_start_matches('/'),
-        Some(rest) => rest
-            .strip_prefix(bucket)
+    let bucket = url.rsplit('/').next().unwrap_or(url);
+    let key = match name.contains("://") {
+        false => name.trim_start_matches('/'),
+        true => name
+            .strip_prefix(url)
             .and_then(|rest| rest.strip_prefix('/'))
             .ok_or_else(|| refused(format!("it is not in the bucket {bucket}")))?,
     };
@@ -210,8 +211,9 @@ mod tests {
 
     #[test]
     fn only_objects_below_the_prefix_are_opened() {
-        let open =
-            |name| in_bucket(name, "books", "live/imports", None).map(|found| found.to_string());
+        let open = |name| {
+            in_bucket(name, "s3://books", "live/imports", None).map(|found| found.to_string())
+        };
         for name in [
             "live/imports/a/1.parquet",
             "/live/imports/a/1.parquet",
@@ -224,11 +226,12 @@ mod tests {
             "live/importsx/1.parquet",
             "live/imports/../data/1",
             "s3://other/live/imports/1.parquet",
+            "gs://books/live/imports/1.parquet",
             "s3://books",
         ] {
             assert!(open(name).is_err(), "{name}");
         }
-        let is_open = |name| in_bucket(name, "books", "in", Some("a")).is_ok();
+        let is_open = |name| in_bucket(name, "s3://books", "in", Some("a")).is_ok();
         assert!(is_open("in/a/1.json"));
         for name in ["in/a", "in/ab/1.json", "in/b/a/1.json", "in/a/../b/1.json"] {
             assert!(!is_open(name), "{name}");

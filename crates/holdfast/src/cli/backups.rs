@@ -92,7 +92,7 @@ pub(crate) enum BackupCommand {
 #[derive(Debug, Args)]
 pub(crate) struct CreateFlags {
     /// Where to keep it: a folder on the server's machine (in a cluster, one that all coordinators
-    /// share), s3://bucket/prefix, or the name of a location in the server's settings. An empty or
+    /// share), s3://bucket/prefix (or gs://, az://), or the name of a location in the server's settings. An empty or
     /// new location, or one that already holds backups, in which case only what is new is copied.
     /// Without this, the backup stays in the server's own store and names its objects instead of
     /// copying them. That takes a moment, and protects against mistakes, but not against the loss
@@ -353,7 +353,7 @@ pub(crate) fn parse_backup(text: &str) -> Result<BackupName, &'static str> {
         Some(parts) => parts,
         None => ("", text),
     };
-    if name.is_empty() || location.ends_with("s3:/") {
+    if name.is_empty() || location.ends_with(":/") {
         return Err(
             "it takes the place of the backup, a slash and its name, such as /backups/nightly; or only the name if it is in the server's own store",
         );

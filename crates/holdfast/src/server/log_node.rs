@@ -18,7 +18,7 @@ use holdfast_quorum_wal::{TcpConnect, survey::ask_node};
 use holdfast_recovery::last_change;
 use holdfast_runtime::Shutdown;
 use holdfast_settings::Config;
-use holdfast_stores::{ClaimState, Claimant, DataDir, StoreKind};
+use holdfast_stores::{ClaimState, Claimant, DataDir};
 use holdfast_tls::{Connector, Listener};
 use holdfast_wal_protocol::{
     Zone,
@@ -214,8 +214,7 @@ pub(super) async fn open(
         tracing::error!(?damage, "the journal is damaged");
     }
     refuse_second_log_node(&*store, &config.node, place.listener, &connect).await?;
-    let has_bucket =
-        config.log_objects.dir.as_os_str().is_empty() && config.store.kind == StoreKind::S3;
+    let has_bucket = config.log_objects.dir.as_os_str().is_empty() && config.store.kind.is_bucket();
     let mut confirming = Box::pin({
         let (config, store) = (config.clone(), Arc::clone(&store));
         async move {

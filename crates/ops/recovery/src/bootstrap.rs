@@ -24,11 +24,11 @@ mod summary;
 mod uploads;
 mod waiting;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, ensure};
 use futures::StreamExt;
-use holdfast_stores::{StoreConfig, StoreKind, options_at};
+use holdfast_stores::{StoreConfig, StoreKind};
 use object_store::{ObjectStore, path::Path as Location};
 
 pub use backup::{FromBackup, from_backup, warn_of_unknown_logins};
@@ -66,24 +66,23 @@ pub async fn find_store(from: &str, config: &StoreConfig) -> anyhow::Result<Opti
 
 /// The settings of an object store at `from`, which is a folder or a URL.
 fn store_at(from: &str, config: &StoreConfig) -> anyhow::Result<StoreConfig> {
-    let mut store = config.clone();
-    if let Some(place) = from.strip_prefix("s3://") {
-        store.kind = StoreKind::S3;
-        store.path = PathBuf::new();
-        store.s3 = options_at(place, &config.s3);
-    } else {
-        store.kind = StoreKind::Local;
-        store.path = std::path::absolute(from)?;
-    }
+    let store = match config.options_at(from) {
+        Some(bucket) => config.with_bucket(bucket),
+        None => StoreConfig {
+            kind: StoreKind::Local,
+            path: std::path::absolute(from)?,
+            ..config.clone()
+        },
+    };
     store.validate().with_context(|| format!("--from {from}"))?;
     Ok(store)
 }
 
 /// Whether both settings mean the same place.
 fn is_same_place(one: &StoreConfig, other: &StoreConfig) -> bool {
-    match (one.kind, other.kind) {
-        (StoreKind::S3, StoreKind::S3) => one.s3.name() == other.s3.name(),
-        (StoreKind::Local, StoreKind::Local) => {
+    match (one.bucket_options(), other.bucket_options()) {
+        (Some(one), Some(other)) => one.name() == other.name(),
+        (None, None) => {
             let real = |path: &Path| path.canonicalize().ok();
             real(&one.path).is_some_and(|path| Some(path) == real(&other.path))
         }
@@ -93,12 +92,10 @@ fn is_same_place(one: &StoreConfig, other: &StoreConfig) -> bool {
 
 /// Refuses a store other than that of the configuration.
 fn check_configured(from: &StoreConfig, configured: &StoreConfig) -> anyhow::Result<()> {
-    let name = |store: &StoreConfig| match store.kind {
-        StoreKind::S3 => store.s3.name(),
-        StoreKind::Local if store.path.as_os_str().is_empty() => {
-            "a folder in the data directory".to_owned()
-        }
-        StoreKind::Local => store.path.display().to_string(),
+    let name = |store: &StoreConfig| match store.bucket_options() {
+        Some(bucket) => bucket.name(),
+        None if store.path.as_os_str().is_empty() => "a folder in the data directory".to_owned(),
+        None => store.path.display().to_string(),
     };
     ensure!(
         is_same_place(from, configured),

@@ -17,7 +17,7 @@ use holdfast_storage::{
     Mirror, MirroredStore, Store,
     mirror::{AttachError, MirrorError},
 };
-use holdfast_stores::{Claimant, DataDir, StoreKind};
+use holdfast_stores::{Claimant, DataDir};
 use holdfast_wal_protocol::messages::ClusterId;
 use object_store::ObjectStore;
 
@@ -119,7 +119,7 @@ impl Metadata {
         };
         let folder = data.objects();
         let store = config.store.open(&folder, data.cache(), claimant).await?;
-        if config.store.kind == StoreKind::S3 {
+        if config.store.kind.is_bucket() {
             let bucket = config.store.bucket()?;
             last_change_in_bucket::compare(&*bucket, self.cluster, &self.etcd).await?;
             self.bucket = Some(bucket);

@@ -299,7 +299,7 @@ impl Config {
         }
         let opened = LogStore::open(&options, cluster)
             .with_context(|| format!("objects.dir: {}", options.dir.display()))?;
-        if opened.is_some() || self.store.kind != StoreKind::S3 {
+        if opened.is_some() || !self.store.kind.is_bucket() {
             return Ok(opened);
         }
         let (bucket, options) = (self.store.bucket()?, self.log_objects.clone());
@@ -316,6 +316,11 @@ impl Config {
         if let Some(keys) = shown.as_object_mut() {
             keys.retain(|key, _| !self.kind.foreign_keys().contains(&key.as_str()));
             remove_unset(keys);
+        }
+        // These tables have the keys of `store.s3`, and most servers use neither.
+        let unused = serde_json::to_value(StoreConfig::default())?;
+        if let Some(store) = shown["store"].as_object_mut() {
+            store.retain(|key, it| !matches!(&**key, "gcs" | "azure") || *it != unused[key]);
         }
         toml::to_string(&shown).context("cannot convert the configuration to TOML")
     }

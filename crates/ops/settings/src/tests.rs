@@ -42,6 +42,11 @@ fn a_wrong_key_or_value_is_refused_by_name() {
     check("channels = 0", "channels: 0");
     check("[store]\nkind = \"ftp\"", "kind");
     check("[store]\nkind = \"s3\"", "store: s3: bucket");
+    check("[store]\nkind = \"gcs\"", "store: gcs: bucket");
+    check(
+        "[store]\nkind = \"azure\"\nazure.bucket = \"books\"",
+        "store: azure: account",
+    );
     check("[store.s3]\nsecret_key = \"x\"", "secret_key");
     check("[tls]\ncert_file = \"x\"", "tls: key_file");
     check(

@@ -18,4 +18,4 @@ pub use data_dir::DataDir;
 pub use locations::Locations;
 pub use second_bucket::SecondBucketConfig;
 pub use size::Size;
-pub use store::{ClaimState, Claimant, StoreConfig, StoreKind, options_at};
+pub use store::{ClaimState, Claimant, StoreConfig, StoreKind};

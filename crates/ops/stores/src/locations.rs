@@ -16,17 +16,14 @@ use holdfast_storage_s3::{Credentials, Options, lifecycle};
 use holdfast_types::{Code, Failure};
 use object_store::{ObjectStore, local::LocalFileSystem};
 
-use crate::store::{StoreConfig, StoreKind, credentials, options_at, place_credentials};
+use crate::store::{StoreConfig, credentials, place_credentials};
 
-/// Folders on this machine, buckets at the endpoint of the object store's settings, and the places
+/// Folders on this machine, buckets with the store's settings for their provider, and the places
 /// that have settings of their own.
 pub struct Locations {
     /// Folders with the data of this server.
     own: Vec<PathBuf>,
-    s3: Options,
-    /// The bucket with the data of this server: its endpoint, and its name with the prefix.
-    own_bucket: Option<(String, String)>,
-    named: BTreeMap<String, Options>,
+    store: StoreConfig,
 }
 
 impl Locations {
@@ -38,9 +35,7 @@ impl Locations {
         }
         Self {
             own,
-            s3: store.s3.clone(),
-            own_bucket: (store.kind == StoreKind::S3).then(|| identity(&store.s3)),
-            named: store.backup_places.clone(),
+            store: store.clone(),
         }
     }
 
@@ -50,8 +45,10 @@ impl Locations {
     /// # Errors
     /// The location is unknown, unreachable, or has no backups.
     pub async fn open_here(&self, location: &str) -> Result<Location, Failure> {
-        let objects = match Place::of(location)? {
-            Place::Named(name) if !self.named.contains_key(name) && Path::new(name).is_dir() => {
+        let objects = match self.place(location)? {
+            Place::Named(name)
+                if !self.store.backup_places.contains_key(name) && Path::new(name).is_dir() =>
+            {
                 self.folder(Path::new(name))?
             }
             _ => self.existing(location)?,
@@ -64,12 +61,9 @@ impl Locations {
         &self,
         location: &str,
     ) -> anyhow::Result<Option<(Options, Credentials)>> {
-        Ok(match Place::of(location)? {
+        Ok(match self.place(location)? {
             Place::Folder(_) => None,
-            Place::Bucket(place) => {
-                let options = options_at(place, &self.s3);
-                Some((options.clone(), credentials(&options)?))
-            }
+            Place::Bucket(options) => Some((Options::clone(&options), credentials(&options)?)),
             Place::Named(name) => {
                 let options = self.options_of(name)?;
                 Some((options.clone(), place_credentials(name, options)?))
@@ -112,35 +106,37 @@ impl Locations {
 
     /// The location that files are imported from, by `import.location`.
     fn for_imports(&self, location: &str) -> Result<ImportPlace, Failure> {
-        let place = match Place::of(location)? {
+        let options = match self.place(location)? {
             Place::Folder(path) => {
                 self.apart(path)?;
                 // Not its real path: clients name files by the path in the settings.
                 return Ok(ImportPlace::Folder(path.to_owned()));
             }
-            Place::Bucket(place) => place,
+            Place::Bucket(options) => *options,
             Place::Named(name) => {
                 return Err(Failure::invalid(format!(
                     "import.location: {name:?} is neither the full path of a folder nor like s3://bucket/prefix"
                 )));
             }
         };
-        let options = options_at(place, &self.s3);
-        let is_ours = self.own_bucket.is_some() && options.bucket == self.s3.bucket;
-        if is_ours && may_have_own_objects(&options.prefix, &self.s3.prefix) {
+        if let Some(own) = self.store.bucket_options()
+            && (own.provider, &own.bucket) == (options.provider, &options.bucket)
+            && may_have_own_objects(&options.prefix, &own.prefix)
+        {
             return Err(Failure::invalid(format!(
                 "import.location: {location} may have the server's own objects: choose another bucket, or a prefix beside \
-                 store.s3.prefix; if that is empty, one that begins with import"
+                 store.{}.prefix; if that is empty, one that begins with import",
+                own.provider.name()
             )));
         }
         Ok(ImportPlace::Bucket {
             objects: self.bucket(location, &options)?,
-            bucket: options.bucket,
+            url: format!("{}://{}", options.provider.scheme(), options.bucket),
             prefix: options.prefix,
         })
     }
 
-    /// A bucket at the endpoint of the object store.
+    /// A bucket that a URL names.
     fn bucket(&self, location: &str, options: &Options) -> Result<Arc<dyn ObjectStore>, Failure> {
         self.open(location, options, || credentials(options))
     }
@@ -152,15 +148,20 @@ impl Locations {
     }
 
     fn options_of(&self, name: &str) -> Result<&Options, Failure> {
-        if let Some(options) = self.named.get(name) {
+        if let Some(options) = self.store.backup_places.get(name) {
             return Ok(options);
         }
-        let mut known: Vec<&str> = self.named.keys().map(String::as_str).collect();
+        let mut known: Vec<&str> = self
+            .store
+            .backup_places
+            .keys()
+            .map(String::as_str)
+            .collect();
         if known.is_empty() {
             known.push("none");
         }
         Err(Failure::invalid(format!(
-            "{name:?} is no place for backups: it takes s3://bucket/prefix, the full path of a folder on the server's machine, or the name of one of store.backup_places in its settings, which has {}",
+            "{name:?} is no place for backups: it takes s3://bucket/prefix or the same with gs:// or az://, the full path of a folder on the server's machine, or the name of one of store.backup_places in its settings, which has {}",
             known.join(", ")
         )))
     }
@@ -173,7 +174,7 @@ impl Locations {
     ) -> Result<Arc<dyn ObjectStore>, Failure> {
         let refused = |problem: String| Failure::invalid(format!("{location}: {problem}"));
         options.validate().map_err(refused)?;
-        if self.own_bucket.as_ref() == Some(&identity(options)) {
+        if self.store.bucket_options().as_ref().map(identity) == Some(identity(options)) {
             return Err(refused(
                 "this is where the server's own data is: choose another bucket or prefix"
                     .to_owned(),
@@ -214,16 +215,16 @@ fn identity(options: &Options) -> (String, String) {
 /// Where a location is.
 enum Place<'l> {
     Folder(&'l Path),
-    /// The text after `s3://`.
-    Bucket(&'l str),
+    /// The bucket that a URL names.
+    Bucket(Box<Options>),
     /// The name of a place in the settings.
     Named(&'l str),
 }
 
-impl<'l> Place<'l> {
-    fn of(location: &'l str) -> Result<Self, Failure> {
-        if let Some(place) = location.strip_prefix("s3://") {
-            return Ok(Self::Bucket(place));
+impl Locations {
+    fn place<'l>(&self, location: &'l str) -> Result<Place<'l>, Failure> {
+        if let Some(options) = self.store.options_at(location) {
+            return Ok(Place::Bucket(Box::new(options)));
         }
         if location.is_empty() {
             return Err(Failure::invalid(
@@ -232,17 +233,17 @@ impl<'l> Place<'l> {
         }
         let folder = Path::new(location);
         Ok(match folder.is_absolute() {
-            true => Self::Folder(folder),
-            false => Self::Named(location),
+            true => Place::Folder(folder),
+            false => Place::Named(location),
         })
     }
 }
 
 impl OpenLocation for Locations {
     fn existing(&self, location: &str) -> Result<Arc<dyn ObjectStore>, Failure> {
-        match Place::of(location)? {
+        match self.place(location)? {
             Place::Folder(path) => self.folder(path),
-            Place::Bucket(place) => self.bucket(location, &options_at(place, &self.s3)),
+            Place::Bucket(options) => self.bucket(location, &options),
             Place::Named(name) => self.named(name),
         }
     }
@@ -250,7 +251,7 @@ impl OpenLocation for Locations {
     fn for_backups(&self, location: &str) -> Result<Arc<dyn ObjectStore>, Failure> {
         // Only the last folder is created: if a disk is not mounted, the backup must not end up
         // below its mount point.
-        if let Place::Folder(path) = Place::of(location)?
+        if let Place::Folder(path) = self.place(location)?
             && let Err(e) = std::fs::create_dir(path)
             && e.kind() != std::io::ErrorKind::AlreadyExists
         {
@@ -296,6 +297,7 @@ pub(crate) async fn rules_of_place(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::StoreKind;
 
     #[track_caller]
     fn refused(opened: Result<Arc<dyn ObjectStore>, Failure>, expect: &str) {

@@ -10,7 +10,7 @@ use anyhow::{Context, bail, ensure};
 use holdfast_meta::{MetaStore, keys};
 use holdfast_storage::{CacheOptions, Store};
 use holdfast_storage_s3::{
-    BucketError, Credentials,
+    BucketError, Credentials, Options, Provider,
     check::{self, ConditionalPuts, Need, ProbeResult, Report},
     lifecycle,
 };
@@ -45,7 +45,8 @@ const KEEP_OBJECTS: &str = "remove the rule, or limit it to other prefixes: an o
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreConfig {
-    /// Kind of object store: `local` for a folder, `s3` for a bucket.
+    /// Kind of object store: `local` for a folder; `s3`, `gcs` or `azure` for a bucket, whose
+    /// settings are in the table of that name.
     pub kind: StoreKind,
     /// The folder, if kind is `local`. Empty: `objects` in the data directory.
     pub path: PathBuf,
@@ -53,10 +54,14 @@ pub struct StoreConfig {
     /// collections must fit.
     pub cache_bytes_max: Size,
     /// The bucket, if kind is `s3`.
-    pub s3: holdfast_storage_s3::Options,
+    pub s3: Options,
+    /// The bucket, if kind is `gcs`.
+    pub gcs: Options,
+    /// The container, if kind is `azure`.
+    pub azure: Options,
     /// Buckets for backups at other endpoints, or with other credentials, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub backup_places: BTreeMap<String, holdfast_storage_s3::Options>,
+    pub backup_places: BTreeMap<String, Options>,
 }
 
 /// The cluster that a store must belong to.
@@ -86,8 +91,29 @@ pub enum StoreKind {
     /// A local folder, or one that several machines share.
     #[default]
     Local,
-    /// A bucket.
+    /// A bucket of S3, or of a server with its API.
     S3,
+    /// A bucket of Google Cloud Storage.
+    Gcs,
+    /// A container of Azure Blob Storage.
+    Azure,
+}
+
+impl StoreKind {
+    /// Whether the store is a bucket.
+    #[must_use]
+    pub fn is_bucket(self) -> bool {
+        self.provider().is_some()
+    }
+
+    fn provider(self) -> Option<Provider> {
+        match self {
+            Self::Local => None,
+            Self::S3 => Some(Provider::S3),
+            Self::Gcs => Some(Provider::Gcs),
+            Self::Azure => Some(Provider::Azure),
+        }
+    }
 }
 
 impl Default for StoreConfig {
@@ -96,7 +122,9 @@ impl Default for StoreConfig {
             kind: StoreKind::default(),
             path: PathBuf::new(),
             cache_bytes_max: Size(64 << 30),
-            s3: holdfast_storage_s3::Options::default(),
+            s3: Options::default(),
+            gcs: Options::default(),
+            azure: Options::default(),
             backup_places: BTreeMap::new(),
         }
     }
@@ -117,17 +145,69 @@ impl StoreConfig {
             let valid = options.validate().map_err(anyhow::Error::msg);
             valid.with_context(|| format!("backup_places.{name}"))?;
         }
-        match self.kind {
-            StoreKind::Local => Ok(()),
-            StoreKind::S3 => {
-                ensure!(
-                    self.path.as_os_str().is_empty(),
-                    "path: {} is a folder, and kind is \"s3\"",
-                    self.path.display()
-                );
-                let s3 = self.s3.validate();
-                s3.map_err(anyhow::Error::msg).context("s3")
-            }
+        for provider in Provider::ALL {
+            ensure!(
+                [Provider::default(), provider].contains(&self.table(provider).provider),
+                "{0}: provider: this table is for {0}; kind selects the table",
+                provider.name()
+            );
+        }
+        let Some(options) = self.bucket_options() else {
+            return Ok(());
+        };
+        let kind = options.provider.name();
+        ensure!(
+            self.path.as_os_str().is_empty(),
+            "path: {} is a folder, and kind is {kind:?}",
+            self.path.display()
+        );
+        options.validate().map_err(anyhow::Error::msg).context(kind)
+    }
+
+    /// The settings of the store's bucket. `None` for a folder.
+    #[must_use]
+    pub fn bucket_options(&self) -> Option<Options> {
+        self.kind.provider().map(|provider| self.options(provider))
+    }
+
+    /// The settings of the bucket and prefix in a URL such as `s3://bucket/prefix`. The others are
+    /// those in the table of its provider. `None` if it is no such URL.
+    #[must_use]
+    pub fn options_at(&self, url: &str) -> Option<Options> {
+        let (provider, place) = Provider::of_url(url)?;
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        Some(Options {
+            bucket: bucket.to_owned(),
+            prefix: prefix.trim_end_matches('/').to_owned(),
+            ..self.options(provider)
+        })
+    }
+
+    /// These settings, with that bucket as the store.
+    #[must_use]
+    pub fn with_bucket(&self, options: Options) -> Self {
+        let mut store = self.clone();
+        store.path = PathBuf::new();
+        match options.provider {
+            Provider::S3 => (store.kind, store.s3) = (StoreKind::S3, options),
+            Provider::Gcs => (store.kind, store.gcs) = (StoreKind::Gcs, options),
+            Provider::Azure => (store.kind, store.azure) = (StoreKind::Azure, options),
+        }
+        store
+    }
+
+    fn options(&self, provider: Provider) -> Options {
+        Options {
+            provider,
+            ..self.table(provider).clone()
+        }
+    }
+
+    fn table(&self, provider: Provider) -> &Options {
+        match provider {
+            Provider::S3 => &self.s3,
+            Provider::Gcs => &self.gcs,
+            Provider::Azure => &self.azure,
         }
     }
 
@@ -156,11 +236,9 @@ impl StoreConfig {
             true => folder.to_owned(),
             false => self.path.clone(),
         };
-        match self.kind {
-            StoreKind::Local => {
-                Ok(tokio::task::spawn_blocking(move || Store::open_local(&path)).await??)
-            }
-            StoreKind::S3 => self.open_bucket(cache).await,
+        match self.bucket_options() {
+            None => Ok(tokio::task::spawn_blocking(move || Store::open_local(&path)).await??),
+            Some(options) => self.open_bucket(&options, cache).await,
         }
     }
 
@@ -193,7 +271,7 @@ impl StoreConfig {
     /// Whether objects are stored separately from the metadata, so that the settings can point to
     /// the wrong place.
     pub fn is_separate(&self) -> bool {
-        self.kind == StoreKind::S3 || !self.path.as_os_str().is_empty()
+        self.kind.is_bucket() || !self.path.as_os_str().is_empty()
     }
 
     /// Checks whether the configured store belongs to the cluster. Writes nothing except the
@@ -217,14 +295,12 @@ impl StoreConfig {
 
     /// A client of a store that is separate from the metadata.
     fn objects(&self) -> anyhow::Result<Arc<dyn ObjectStore>> {
-        match self.kind {
-            StoreKind::Local => {
-                let files = LocalFileSystem::new_with_prefix(&self.path);
-                let files = files.with_context(|| self.name())?;
-                Ok(Arc::new(files.with_fsync(true)))
-            }
-            StoreKind::S3 => self.bucket(),
+        if self.kind.is_bucket() {
+            return self.bucket();
         }
+        let files = LocalFileSystem::new_with_prefix(&self.path);
+        let files = files.with_context(|| self.name())?;
+        Ok(Arc::new(files.with_fsync(true)))
     }
 
     fn location<'p>(&self, objects: &'p dyn ObjectStore) -> StoreLocation<'p> {
@@ -236,9 +312,9 @@ impl StoreConfig {
     }
 
     fn name(&self) -> String {
-        match self.kind {
-            StoreKind::Local => format!("folder {}", self.path.display()),
-            StoreKind::S3 => format!("{} at {}", self.s3.name(), self.s3.endpoint_name()),
+        match self.bucket_options() {
+            None => format!("folder {}", self.path.display()),
+            Some(options) => format!("{} at {}", options.name(), options.endpoint_name()),
         }
     }
 
@@ -246,43 +322,36 @@ impl StoreConfig {
         match self.kind {
             StoreKind::Local => "store.path, or mount what belongs there",
             StoreKind::S3 => "store.s3.bucket, store.s3.prefix and store.s3.endpoint",
+            StoreKind::Gcs => "store.gcs.bucket and store.gcs.prefix",
+            StoreKind::Azure => "store.azure.account, store.azure.bucket and store.azure.prefix",
         }
     }
 
     /// Whether the error only means that the bucket does not answer now.
     pub fn is_unavailable(&self, error: &anyhow::Error) -> bool {
-        let fault = error.chain().find_map(|cause| {
-            let known = cause.downcast_ref::<BucketError>().cloned();
-            known
-                .or_else(|| BucketError::of(cause.downcast_ref::<object_store::Error>()?, &self.s3))
-        });
-        matches!(
-            fault,
-            Some(
-                BucketError::Busy { .. }
-                    | BucketError::Unreachable { .. }
-                    | BucketError::TimedOut { .. }
-            )
-        )
+        let mut faults = error.chain().filter_map(|it| it.downcast_ref());
+        faults.any(BucketError::is_transient)
     }
 
     /// A client of the bucket, without cache. All such clients are created here.
     ///
     /// # Errors
-    /// Its settings or credentials are invalid.
+    /// The store is a folder, or its settings or credentials are invalid.
     pub fn bucket(&self) -> anyhow::Result<Arc<dyn ObjectStore>> {
-        let bucket = holdfast_storage_s3::open(&self.s3, &credentials(&self.s3)?)?;
+        let options = self.bucket_options().context("the store is no bucket")?;
+        let bucket = holdfast_storage_s3::open(&options, &credentials(&options)?)?;
         Ok(bucket)
     }
 
-    async fn open_bucket(&self, folder: PathBuf) -> anyhow::Result<Store> {
-        let name = self.s3.name();
+    async fn open_bucket(&self, options: &Options, folder: PathBuf) -> anyhow::Result<Store> {
+        let name = options.name();
         let bucket = self.bucket()?;
         let found = check::probe(&*bucket).await;
         let ProbeResult {
             conditional,
-            report,
+            mut report,
         } = found.with_context(|| format!("object store {name}"))?;
+        report.advise_for(options.provider);
         for finding in report.findings {
             if let Some(problem) = finding.problem {
                 tracing::warn!(
@@ -294,7 +363,7 @@ impl StoreConfig {
                 );
             }
         }
-        if let Ok(Some(rules)) = rules_of_store(&self.s3, &credentials(&self.s3)?).await {
+        if let Ok(Some(rules)) = rules_of_store(options, &credentials(options)?).await {
             tracing::warn!(
                 bucket = name,
                 rules,
@@ -302,14 +371,14 @@ impl StoreConfig {
                 "the bucket will take away objects that are in use"
             );
         }
-        let options = CacheOptions {
+        let cache = CacheOptions {
             folder,
             bytes_max: self.cache_bytes_max.0,
         };
-        let store = tokio::task::spawn_blocking(move || Store::new(bucket, &options)).await??;
+        let store = tokio::task::spawn_blocking(move || Store::new(bucket, &cache)).await??;
         tracing::info!(
             bucket = name,
-            endpoint = self.s3.endpoint_name(),
+            endpoint = options.endpoint_name(),
             ?conditional,
             "objects are in a bucket"
         );
@@ -326,29 +395,15 @@ impl StoreConfig {
 }
 
 /// The credentials for a bucket.
-pub(crate) fn credentials(options: &holdfast_storage_s3::Options) -> anyhow::Result<Credentials> {
+pub(crate) fn credentials(options: &Options) -> anyhow::Result<Credentials> {
     Credentials::load(options, variable)
         .map_err(anyhow::Error::msg)
-        .context("store.s3")
-}
-
-/// The settings of the bucket and prefix in `place`, which is what follows `s3://`. Others are those of
-/// `s3`.
-pub fn options_at(place: &str, s3: &holdfast_storage_s3::Options) -> holdfast_storage_s3::Options {
-    let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-    holdfast_storage_s3::Options {
-        bucket: bucket.to_owned(),
-        prefix: prefix.trim_end_matches('/').to_owned(),
-        ..s3.clone()
-    }
+        .with_context(|| format!("store.{}", options.provider.name()))
 }
 
 /// The credentials for a backup location: from its file, from variables that begin with its name
 /// such as `OFFSITE_AWS_ACCESS_KEY_ID`, or those of the store.
-pub(crate) fn place_credentials(
-    name: &str,
-    options: &holdfast_storage_s3::Options,
-) -> anyhow::Result<Credentials> {
+pub(crate) fn place_credentials(name: &str, options: &Options) -> anyhow::Result<Credentials> {
     let prefix = name.to_uppercase().replace('-', "_");
     let own = Credentials::load(options, |name| variable(&format!("{prefix}_{name}")));
     let own = own.map_err(anyhow::Error::msg)?;
@@ -361,17 +416,14 @@ pub(crate) fn place_credentials(
 /// Credentials are not settings, because `config show` prints all settings.
 #[expect(
     clippy::disallowed_methods,
-    reason = "credentials come from the variables that every S3 tool reads, not from settings"
+    reason = "credentials come from the variables that the provider's tools read, not from settings"
 )]
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
 /// What the lifecycle rules of a bucket do to the objects of a store.
-async fn rules_of_store(
-    options: &holdfast_storage_s3::Options,
-    credentials: &Credentials,
-) -> lifecycle::Found {
+async fn rules_of_store(options: &Options, credentials: &Credentials) -> lifecycle::Found {
     lifecycle::read(options, credentials, &FOLDERS, "cluster").await
 }
 
@@ -382,13 +434,13 @@ impl StoreConfig {
     /// # Errors
     /// It is a folder, or its settings or credentials are invalid.
     pub async fn check(&self, place: Option<&str>) -> anyhow::Result<(String, Report)> {
-        let (options, credentials) = match place {
-            Some(place) => {
+        let (options, credentials) = match (place, self.bucket_options()) {
+            (Some(place), _) => {
                 let found = Locations::new(self, Path::new("")).bucket_of(place)?;
                 found.context("--place: it is a folder, so there is no bucket to check")?
             }
-            None if self.kind == StoreKind::S3 => (self.s3.clone(), credentials(&self.s3)?),
-            None => bail!(
+            (None, Some(options)) => (options.clone(), credentials(&options)?),
+            (None, None) => bail!(
                 "store.kind is \"local\": there is no bucket to check; --place names one for backups"
             ),
         };
@@ -411,6 +463,7 @@ impl StoreConfig {
             let found = rules_of_store(&options, &credentials).await;
             report.add_lifecycle(found, Need::Required, KEEP_OBJECTS);
         }
+        report.advise_for(options.provider);
         let location = format!("{} at {}", options.name(), options.endpoint_name());
         Ok((location, report))
     }
@@ -437,6 +490,23 @@ mod tests {
         config.path = "/srv/objects".into();
         let error = format!("{:#}", config.validate().unwrap_err());
         assert!(error.starts_with("path: /srv/objects"), "{error}");
+    }
+
+    #[test]
+    fn a_url_takes_the_settings_of_its_provider() {
+        let mut config = StoreConfig::default();
+        config.s3.endpoint = "http://s3".to_owned();
+        config.azure.account = "shelf".to_owned();
+        let store = config.with_bucket(config.options_at("az://books/live/").unwrap());
+        store.validate().unwrap();
+        let name = "az://books/live at https://shelf.blob.core.windows.net";
+        assert_eq!((store.kind, &*store.name()), (StoreKind::Azure, name));
+        let google = config.options_at("gs://books").unwrap();
+        assert_eq!(google.endpoint_name(), "https://storage.googleapis.com");
+        assert_eq!(config.options_at("ftp://books"), None);
+        config.s3.provider = Provider::Azure;
+        let error = config.validate().unwrap_err().to_string();
+        assert!(error.starts_with("s3: provider"), "{error}");
     }
 
     #[tokio::test]

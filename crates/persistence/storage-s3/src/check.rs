@@ -9,7 +9,7 @@ use object_store::{
     path::Path,
 };
 
-use crate::lifecycle::Found;
+use crate::{Provider, lifecycle::Found};
 
 /// Minimum size of a part of a multipart upload, except the last.
 const PART_BYTES: usize = 5 << 20;
@@ -86,11 +86,7 @@ impl Report {
         let (need, problem, advice) = match found {
             Ok(None) => return,
             Ok(Some(rules)) => (need, rules, advice),
-            Err(problem) => (
-                Need::Guard,
-                problem,
-                "allow s3:GetLifecycleConfiguration for these credentials, or look at the rules yourself",
-            ),
+            Err(problem) => (Need::Guard, problem, Provider::S3.lifecycle_advice()),
         };
         self.findings.push(Finding {
             what: "lifecycle: no rule of the bucket deletes or archives these objects",
@@ -98,6 +94,17 @@ impl Report {
             problem: Some(problem),
             advice,
         });
+    }
+
+    /// Replaces the advice about permissions, which names those of S3, with that of the provider.
+    pub fn advise_for(&mut self, provider: Provider) {
+        for Finding { advice, .. } in &mut self.findings {
+            if *advice == Provider::S3.lifecycle_advice() {
+                *advice = provider.lifecycle_advice();
+            } else if provider != Provider::S3 && advice.starts_with("allow s3:") {
+                *advice = provider.access_advice();
+            }
+        }
     }
 
     /// Records a result. `right` is the advice if the credentials lack a permission, `advice` in
@@ -239,7 +246,7 @@ async fn run_checks(bucket: &dyn ObjectStore, folder: &Path, report: &mut Report
         check_multipart(bucket, folder).await,
         "allow s3:PutObject and s3:AbortMultipartUpload for these credentials",
         "no change needed while the link is fast: objects of more than 16 MiB are written in parts if possible. Here they \
-         are sent whole, and each must be sent within store.s3.request_timeout",
+         are sent whole, and each must be sent within request_timeout",
     );
     report.record(
         "delete: an object is deleted, and deleting it again is no error",

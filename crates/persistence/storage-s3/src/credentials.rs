@@ -1,10 +1,13 @@
-//! The credentials for the bucket, from the environment or a profile file.
+//! The credentials for the bucket, from the environment or a file.
+
+mod azure;
+mod gcs;
 
 use std::{collections::BTreeMap, fmt, fs};
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 
-use crate::Options;
+use crate::{Options, Provider};
 
 /// Variables that contain a secret or say where to get one. The AWS tools read the same.
 const VARIABLES: [(&str, AmazonS3ConfigKey); 10] = [
@@ -51,8 +54,8 @@ impl fmt::Debug for Credentials {
 
 impl Credentials {
     /// Loads the credentials from the file in the options, or else from the environment. `variable`
-    /// reads an environment variable. If there are none, the client uses the role that AWS gives
-    /// the machine.
+    /// reads an environment variable. If there are none, the client uses the identity that the
+    /// provider gives the machine.
     ///
     /// # Errors
     /// A message that says which half is missing or what is wrong with the file. It never shows the
@@ -61,16 +64,19 @@ impl Credentials {
         options: &Options,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, String> {
+        match options.provider {
+            Provider::S3 => Self::load_s3(options, variable),
+            Provider::Gcs => gcs::load(options, variable),
+            Provider::Azure => azure::load(options, variable),
+        }
+    }
+
+    fn load_s3(
+        options: &Options,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, String> {
         let file = &options.credentials_file;
-        let (found, origin) = if file.as_os_str().is_empty() {
-            let given = VARIABLES.iter().filter_map(|(name, _)| {
-                let value = variable(name)?;
-                (!value.is_empty()).then_some((*name, value))
-            });
-            (Self(given.collect()), "the environment".to_owned())
-        } else {
-            let text = fs::read_to_string(file)
-                .map_err(|e| format!("credentials_file {}: {e}", file.display()))?;
+        let (found, origin) = if let Some(text) = read_file(options)? {
             let origin = format!("profile {:?} of {}", options.profile, file.display());
             let found = profile(&text, &options.profile).ok_or_else(|| {
                 format!(
@@ -83,6 +89,9 @@ impl Credentials {
                 return Err(format!("{origin} has no aws_access_key_id"));
             }
             (found, origin)
+        } else {
+            let found = Self::of_variables(VARIABLES.map(|(name, _)| name), variable);
+            (found, "the environment".to_owned())
         };
         let has = |name| found.0.contains_key(name);
         match (has("AWS_ACCESS_KEY_ID"), has("AWS_SECRET_ACCESS_KEY")) {
@@ -98,14 +107,43 @@ impl Credentials {
         self.0.is_empty()
     }
 
-    pub(crate) fn apply_to(&self, mut builder: AmazonS3Builder) -> AmazonS3Builder {
-        for (name, key) in VARIABLES {
-            if let Some(value) = self.0.get(name) {
-                builder = builder.with_config(key, value);
-            }
-        }
-        builder
+    pub(crate) fn for_s3(&self, builder: AmazonS3Builder) -> AmazonS3Builder {
+        let given = self.values_of(VARIABLES);
+        given.fold(builder, |builder, (key, value)| {
+            builder.with_config(key, value)
+        })
     }
+
+    /// Those of these variables that are set.
+    fn of_variables(
+        names: impl IntoIterator<Item = &'static str>,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Self {
+        let given = names.into_iter().filter_map(|name| {
+            let value = variable(name)?;
+            (!value.is_empty()).then_some((name, value))
+        });
+        Self(given.collect())
+    }
+
+    /// The values that are known, each with the library's key for its variable.
+    fn values_of<K, const N: usize>(
+        &self,
+        variables: [(&'static str, K); N],
+    ) -> impl Iterator<Item = (K, &String)> {
+        let variables = variables.into_iter();
+        variables.filter_map(|(name, key)| Some((key, self.0.get(name)?)))
+    }
+}
+
+/// The text of `credentials_file`, if that is set.
+fn read_file(options: &Options) -> Result<Option<String>, String> {
+    let file = &options.credentials_file;
+    if file.as_os_str().is_empty() {
+        return Ok(None);
+    }
+    let text = fs::read_to_string(file).map(Some);
+    text.map_err(|e| format!("credentials_file {}: {e}", file.display()))
 }
 
 /// The keys of one profile. `None` if the text does not contain the profile.

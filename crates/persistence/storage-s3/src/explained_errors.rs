@@ -1,19 +1,22 @@
-//! A layer over a bucket that explains its errors and keeps large puts off async threads.
+//! A layer over a bucket that explains its errors, keeps large puts off async threads, and hides
+//! the differences between providers.
 
 use std::{fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, stream::BoxStream};
+use futures::{StreamExt, TryStreamExt, future::ready, stream::BoxStream};
 use object_store::{
-    CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload,
-    ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
-    aws::AmazonS3, path::Path,
+    CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload, ListResult,
+    MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMultipartOptions, PutOptions,
+    PutPayload, PutResult, Result, path::Path,
 };
 
 use tokio::runtime::Handle;
 
-use crate::{BucketError, Options, download::resumable, writer::Writer};
+use crate::{
+    BucketError, Options, Provider, download::resumable, fault::unsupported, writer::Writer,
+};
 
 /// Signing a put means hashing its bytes. More bytes than this would block an async thread for too
 /// long.
@@ -23,13 +26,13 @@ const HASH_INLINE_BYTES: usize = 256 << 10;
 /// do.
 #[derive(Debug)]
 pub(crate) struct ExplainedErrors {
-    bucket: AmazonS3,
+    bucket: Arc<dyn ObjectStore>,
     writer: Arc<Writer>,
     options: Options,
 }
 
 impl ExplainedErrors {
-    pub(crate) fn new(bucket: AmazonS3, writer: Writer, options: Options) -> Self {
+    pub(crate) fn new(bucket: Arc<dyn ObjectStore>, writer: Writer, options: Options) -> Self {
         let writer = Arc::new(writer);
         Self {
             bucket,
@@ -50,7 +53,11 @@ fn explain(error: Error, options: &Options) -> Error {
             source: Box::new(archived),
         },
         Some(fault) => Error::Generic {
-            store: "S3",
+            store: match options.provider {
+                Provider::S3 => "S3",
+                Provider::Gcs => "GCS",
+                Provider::Azure => "Azure",
+            },
             source: Box::new(fault),
         },
         None => error,
@@ -94,10 +101,17 @@ impl ObjectStore for ExplainedErrors {
         self.explain(self.writer.put_in_parts(location, opts).await)
     }
 
-    async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
+    async fn get_opts(&self, location: &Path, mut options: GetOptions) -> Result<GetResult> {
+        // Azure has no ranges that count from the end.
+        if self.options.provider == Provider::Azure
+            && let Some(GetRange::Suffix(bytes)) = options.range
+        {
+            let size = self.explain(self.bucket.head(location).await)?.size;
+            options.range = (bytes < size).then(|| GetRange::Offset(size - bytes));
+        }
         let found = self.bucket.get_opts(location, options.clone()).await;
         let found = self.explain(found)?;
-        let (bucket, breaks_max) = (self.bucket.clone(), self.options.retries_max);
+        let (bucket, breaks_max) = (Arc::clone(&self.bucket), self.options.retries_max);
         let found = resumable(bucket, location, options, breaks_max, found);
         Ok(match found.payload {
             GetResultPayload::Stream(chunks) => GetResult {
@@ -128,7 +142,10 @@ impl ObjectStore for ExplainedErrors {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        explain_all(self.bucket.list_with_offset(prefix, offset), &self.options)
+        let (listed, offset) = (self.bucket.list_with_offset(prefix, offset), offset.clone());
+        // Servers that imitate Azure may ignore the offset.
+        let listed = listed.try_filter(move |found| ready(found.location > offset));
+        explain_all(listed.boxed(), &self.options)
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
@@ -136,6 +153,10 @@ impl ObjectStore for ExplainedErrors {
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        // Azure may answer before it has copied the bytes, and the library does not wait for them.
+        if self.options.provider == Provider::Azure {
+            return Err(unsupported("a copy within the bucket"));
+        }
         self.explain(self.bucket.copy_opts(from, to, options).await)
     }
 }

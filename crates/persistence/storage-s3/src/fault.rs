@@ -4,7 +4,7 @@ use std::error::Error;
 
 use object_store::client::{HttpError, HttpErrorKind};
 
-use crate::Options;
+use crate::{Options, Provider};
 
 /// Maximum length in bytes of the bucket's own message that is quoted.
 const ANSWER_BYTES_MAX: usize = 300;
@@ -13,21 +13,20 @@ const ANSWER_BYTES_MAX: usize = 300;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BucketError {
     /// The bucket does not exist.
-    #[error(
-        "there is no bucket {bucket:?} at {endpoint}: create it, or correct bucket, endpoint and region"
-    )]
+    #[error("there is no bucket {bucket:?} at {endpoint}: create it, or correct {settings}")]
     NoBucket {
         /// The bucket.
         bucket: String,
         /// The endpoint that was asked.
         endpoint: String,
+        /// The settings that say where it is.
+        settings: &'static str,
     },
     /// No credentials were found.
-    #[error(
-        "no credentials for bucket {bucket:?}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or credentials_file, \
-         or run where AWS gives the machine a role ({problem})"
-    )]
+    #[error("no credentials for bucket {bucket:?}: {remedy} ({problem})")]
     NoCredentials {
+        /// What to do.
+        remedy: &'static str,
         /// The bucket.
         bucket: String,
         /// What was tried.
@@ -55,11 +54,10 @@ pub enum BucketError {
         answer: String,
     },
     /// The credentials are valid, but lack a permission.
-    #[error(
-        "bucket {bucket:?} refuses access ({answer}): allow s3:GetObject, s3:PutObject, s3:DeleteObject and \
-         s3:ListBucket for these credentials"
-    )]
+    #[error("bucket {bucket:?} refuses access ({answer}): {remedy}")]
     Denied {
+        /// What to do.
+        remedy: &'static str,
         /// The bucket.
         bucket: String,
         /// The bucket's answer.
@@ -67,10 +65,11 @@ pub enum BucketError {
     },
     /// The object is in a storage class that can't be read immediately.
     #[error(
-        "bucket {bucket:?} has moved it to an archive ({answer}): have the bucket restore it, as with `aws s3api restore-object`, \
-         and keep lifecycle rules from archiving what must be readable"
+        "bucket {bucket:?} has moved it to an archive ({answer}): {remedy}, and keep lifecycle rules from archiving what must be readable"
     )]
     Archived {
+        /// What to do.
+        remedy: &'static str,
         /// The bucket.
         bucket: String,
         /// The bucket's answer.
@@ -125,34 +124,103 @@ impl BucketError {
     /// object.
     #[must_use]
     pub fn of(error: &object_store::Error, options: &Options) -> Option<Self> {
+        use object_store::Error::{
+            AlreadyExists, NotFound, NotImplemented, NotModified, Precondition,
+        };
         let text = chain(error);
         let code = between(&text, "<Code>", "</Code>");
-        let by_code = code.and_then(|code| Self::of_code(code, &text, options));
-        if by_code.is_some() {
-            return by_code;
+        let is_recognised = match error {
+            // The library gives this kind to every conflict, and Azure has many.
+            AlreadyExists { .. } if options.provider == Provider::Azure => {
+                matches!(code, None | Some("BlobAlreadyExists" | "ConditionNotMet"))
+            }
+            _ => matches!(
+                error,
+                NotFound { .. }
+                    | AlreadyExists { .. }
+                    | Precondition { .. }
+                    | NotModified { .. }
+                    | NotImplemented { .. }
+            ),
+        };
+        match is_recognised {
+            true => Self::of_code(code?, &text, options),
+            false => Some(Self::of_failed(error, options)),
         }
-        if matches!(
-            error,
-            object_store::Error::NotFound { .. }
-                | object_store::Error::AlreadyExists { .. }
-                | object_store::Error::Precondition { .. }
-                | object_store::Error::NotModified { .. }
-                | object_store::Error::NotImplemented { .. }
-        ) {
+    }
+
+    /// Whether the same request may succeed later.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::Busy { .. } | Self::Unreachable { .. } | Self::TimedOut { .. }
+        )
+    }
+
+    /// What the error means, whatever its kind.
+    pub(crate) fn of_failed(error: &object_store::Error, options: &Options) -> Self {
+        let text = chain(error);
+        let code = between(&text, "<Code>", "</Code>");
+        Self::of_token(error, &text, options)
+            .or_else(|| Self::of_code(code?, &text, options))
+            .unwrap_or_else(|| Self::of_status(error, &text, options))
+    }
+
+    /// Google or Azure gave no access token. Their answer is left out, because it may contain one.
+    fn of_token(error: &object_store::Error, text: &str, options: &Options) -> Option<Self> {
+        let markers = ["token request", "token response", "federated token"];
+        if options.provider == Provider::S3 || !markers.iter().any(|it| text.contains(it)) {
             return None;
         }
-        Some(Self::of_status(error, &text, options))
+        let (bucket, endpoint) = (options.bucket.clone(), "the identity provider".to_owned());
+        let remedy = options.provider.credentials_advice();
+        let missing = |problem: &str| Self::NoCredentials {
+            remedy,
+            bucket: options.bucket.clone(),
+            problem: problem.to_owned(),
+        };
+        // Only the machine's own identity is fetched with a GET.
+        if text.contains("token request: Error performing GET") {
+            return Some(missing("this machine has no identity either"));
+        }
+        let answer = |status| format!("{status} instead of an access token");
+        Some(match (find::<HttpError>(error), status(text)) {
+            _ if text.contains("federated token") => {
+                missing("AZURE_FEDERATED_TOKEN_FILE can't be read")
+            }
+            _ if text.contains("token response") => missing("the access token can't be read"),
+            (Some(http), _) => Self::Unreachable {
+                endpoint,
+                problem: innermost(http),
+            },
+            (None, Some(status @ (429 | 500..))) => Self::Busy {
+                bucket,
+                answer: answer(status),
+            },
+            (None, status) => Self::BadCredentials {
+                bucket,
+                endpoint,
+                answer: answer(status.unwrap_or_default()),
+            },
+        })
     }
 
     fn of_code(code: &str, text: &str, options: &Options) -> Option<Self> {
         let bucket = options.bucket.clone();
         let answer = answer(text);
         Some(match code {
-            "NoSuchBucket" => Self::NoBucket {
+            "NoSuchBucket" | "ContainerNotFound" => Self::NoBucket {
                 bucket,
+                settings: options.provider.address_settings(),
                 endpoint: options.endpoint_name(),
             },
+            "AuthenticationFailed" if text.contains("date header too old") => {
+                Self::WrongClock { bucket, answer }
+            }
             "InvalidAccessKeyId"
+            | "AuthenticationFailed"
+            | "InvalidAuthenticationInfo"
             | "SignatureDoesNotMatch"
             | "ExpiredToken"
             | "InvalidToken"
@@ -162,11 +230,17 @@ impl BucketError {
                 endpoint: options.endpoint_name(),
                 answer,
             },
-            "InvalidObjectState" => Self::Archived { bucket, answer },
+            "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated" => Self::Archived {
+                remedy: options.provider.thaw_advice(),
+                bucket,
+                answer,
+            },
             "RequestTimeTooSkewed" => Self::WrongClock { bucket, answer },
-            "AccessDenied" | "AllAccessDisabled" | "AccountProblem" => {
-                Self::Denied { bucket, answer }
-            }
+            "AccessDenied" | "AllAccessDisabled" | "AccountProblem" => Self::Denied {
+                remedy: options.provider.access_advice(),
+                bucket,
+                answer,
+            },
             "PermanentRedirect"
             | "AuthorizationHeaderMalformed"
             | "IllegalLocationConstraintException" => Self::WrongRegion {
@@ -192,7 +266,11 @@ impl BucketError {
             || text.contains("169.254.170.23");
         if asked_for_machine_role {
             let problem = "this machine has no role either".to_owned();
-            return Self::NoCredentials { bucket, problem };
+            return Self::NoCredentials {
+                remedy: options.provider.credentials_advice(),
+                bucket,
+                problem,
+            };
         }
         if let Some(http) = http {
             let problem = innermost(http);
@@ -214,7 +292,11 @@ impl BucketError {
                 endpoint,
                 answer,
             },
-            Some(403) => Self::Denied { bucket, answer },
+            Some(403) => Self::Denied {
+                remedy: options.provider.access_advice(),
+                bucket,
+                answer,
+            },
             Some(301 | 307 | 308) => Self::WrongRegion {
                 bucket,
                 region: options.region.clone(),
@@ -284,9 +366,10 @@ pub(crate) fn between<'a>(text: &'a str, open: &str, close: &str) -> Option<&'a 
     rest.split_once(close).map(|(inside, _)| inside)
 }
 
-/// The HTTP status in the error's message.
+/// The HTTP status in the error's message. The second form is that of one of Azure's batched deletes.
 fn status(text: &str) -> Option<u16> {
-    let (_, rest) = text.split_once("status code: ")?;
+    let found = text.split_once("status code: ");
+    let (_, rest) = found.or_else(|| text.split_once("(code: "))?;
     rest.get(..3)?.parse().ok()
 }
 
@@ -295,7 +378,10 @@ fn status(text: &str) -> Option<u16> {
 fn answer(text: &str) -> String {
     let status = status(text).map(|status| status.to_string());
     let code = between(text, "<Code>", "</Code>").map(str::to_owned);
-    let message = between(text, "<Message>", "</Message>").map(|m| format!("{m:?}"));
+    let message = between(text, "<Message>", "</Message>");
+    // Azure adds lines with the id and the time of the request.
+    let message = message.and_then(|m| m.lines().next());
+    let message = message.map(|m| format!("{m:?}"));
     let parts: Vec<String> = [status, code, message].into_iter().flatten().collect();
     let parts = match parts.is_empty() {
         true => text.to_owned(),

@@ -2,17 +2,15 @@
 //!
 //! They count from the time at which an object was written, whether or not it is still needed.
 
+mod gcs;
+
 use http::{Method, StatusCode};
-use object_store::{
-    aws::AwsAuthorizer,
-    client::{HttpConnector, HttpRequestBody, HttpResponse, ReqwestConnector},
-};
 use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{
-    Credentials, Options,
-    bucket::{builder, client_options},
+    Credentials, Options, Provider,
     fault::between,
+    requests::{Request, Requests},
 };
 
 /// What the rules do to the objects, in words; `None` if they leave them readable. The error says why
@@ -66,78 +64,50 @@ pub async fn read(
     folders: &[&str],
     sample: &str,
 ) -> Found {
-    let whole = |name: &str| match options.prefix.as_str() {
-        "" => name.to_owned(),
-        prefix => format!("{prefix}/{name}"),
-    };
-    let unknown = |why: String| format!("the lifecycle rules can't be read: {why}");
-    let answer = ask(options, credentials, Method::GET, "?lifecycle=").await;
-    let answer = answer.map_err(unknown)?;
-    let status = answer.status();
-    let body = answer.into_body().bytes().await;
-    let body = body.map_err(|e| unknown(e.to_string()))?;
-    let body = String::from_utf8_lossy(&body);
-    let problem = match status {
-        StatusCode::OK => {
-            let folders: Vec<String> = folders.iter().map(|folder| whole(folder)).collect();
-            match removals(&body, &folders) {
-                Ok(found) => return Ok(found),
-                Err(error) => error.to_string(),
-            }
+    let folders: Vec<String> = folders.iter().map(|folder| options.key(folder)).collect();
+    let requests = || Requests::new(options, credentials);
+    let found = async {
+        match options.provider {
+            Provider::S3 => read_s3(&requests()?, &folders, sample).await,
+            Provider::Gcs => gcs::read(&requests()?, &folders).await,
+            Provider::Azure => Err("Azure shows them only to managers of the account".to_owned()),
         }
+    };
+    let found = found.await;
+    found.map_err(|why| format!("the lifecycle rules can't be read: {why}"))
+}
+
+async fn read_s3(requests: &Requests, folders: &[String], sample: &str) -> Found {
+    let bucket = requests.options.bucket_url();
+    let url = format!("{bucket}?lifecycle=");
+    let answer = requests.send(Request::new(&Method::GET, &url)).await;
+    let answer = answer.map_err(|e| e.to_string())?;
+    let problem = match answer.status {
+        StatusCode::OK => match removals(&answer.body, folders) {
+            Ok(found) => return Ok(found),
+            Err(error) => error.to_string(),
+        },
         // It has no rules, or does not support them.
         StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED | StatusCode::METHOD_NOT_ALLOWED => {
             return Ok(None);
         }
-        refused => match between(&body, "<Code>", "</Code>") {
+        refused => match between(&answer.body, "<Code>", "</Code>") {
             Some("NotImplemented") => return Ok(None),
             _ => format!("the bucket answers {refused}"),
         },
     };
-    let head = ask(
-        options,
-        credentials,
-        Method::HEAD,
-        &format!("/{}", whole(sample)),
-    )
-    .await;
-    let head = head.ok();
-    let expiration = head
-        .as_ref()
-        .and_then(|head| head.headers().get("x-amz-expiration"));
-    match expiration.and_then(|value| value.to_str().ok()) {
+    let url = format!("{bucket}/{}", requests.options.key(sample));
+    let head = requests.send(Request::new(&Method::HEAD, &url)).await.ok();
+    match head.as_ref().and_then(|it| it.header("x-amz-expiration")) {
         Some(when) => Ok(Some(format!("a lifecycle rule deletes objects ({when})"))),
-        None => Err(unknown(problem)),
+        None => Err(problem),
     }
 }
 
-/// Sends one signed request. `rest` follows the address of the bucket.
-async fn ask(
-    options: &Options,
-    credentials: &Credentials,
-    method: Method,
-    rest: &str,
-) -> Result<HttpResponse, String> {
-    let Options { bucket, region, .. } = options;
-    let address = match (options.endpoint.trim_end_matches('/'), options.path_style) {
-        ("", true) => format!("https://s3.{region}.amazonaws.com/{bucket}"),
-        ("", false) => format!("https://{bucket}.s3.{region}.amazonaws.com"),
-        (endpoint, true) => format!("{endpoint}/{bucket}"),
-        (endpoint, false) => endpoint.to_owned(),
-    };
-    let text = |error: object_store::Error| error.to_string();
-    let store = builder(options, credentials).build().map_err(text)?;
-    // The error could echo what a source of credentials has answered.
-    let credential = store.credentials().get_credential().await;
-    let credential = credential.map_err(|_| "there are no credentials".to_owned())?;
-    let request = http::Request::builder().method(method).uri(address + rest);
-    let request = request.body(HttpRequestBody::empty());
-    let mut request = request.map_err(|e| e.to_string())?;
-    let authorizer = AwsAuthorizer::new(&credential, "s3", region);
-    authorizer.try_authorize(&mut request, None).map_err(text)?;
-    let client = ReqwestConnector::default().connect(&client_options(options));
-    let answer = client.map_err(text)?.execute(request).await;
-    answer.map_err(|e| e.to_string())
+/// Whether some names with this prefix are in one of these folders.
+fn overlaps(prefix: &str, folders: &[String]) -> bool {
+    let mut folders = folders.iter();
+    folders.any(|folder| folder.starts_with(prefix) || prefix.starts_with(folder))
 }
 
 /// What the rules of a configuration do to objects in these folders.
@@ -165,11 +135,10 @@ impl Rule {
         let filters = || std::iter::successors(self.filter.as_ref(), |f| f.and.as_deref());
         let prefix = filters().find_map(|filter| filter.prefix.as_deref());
         let prefix = prefix.or(self.prefix.as_deref()).unwrap_or_default();
-        let overlaps = |folder: &String| folder.starts_with(prefix) || prefix.starts_with(folder);
         // No object of ours has tags.
         self.status == "Enabled"
             && filters().all(|filter| filter.tag.is_empty())
-            && folders.iter().any(overlaps)
+            && overlaps(prefix, folders)
     }
 }
 

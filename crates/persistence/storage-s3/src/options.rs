@@ -5,10 +5,18 @@ use std::{path::PathBuf, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use crate::Provider;
+
 /// Where the bucket is, and how long its client waits and retries.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
+    /// The protocol of the bucket. The tables of the store imply it.
+    #[serde(skip_serializing_if = "is_s3")]
+    pub provider: Provider,
+    /// The storage account, on Azure.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub account: String,
     /// The bucket. It must exist.
     pub bucket: String,
     /// Prefix of all object names, followed by a slash. Empty: no prefix; then no other cluster may
@@ -42,9 +50,15 @@ pub struct Options {
     pub retry_time_max: Duration,
 }
 
+fn is_s3(provider: &Provider) -> bool {
+    *provider == Provider::S3
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {
+            provider: Provider::S3,
+            account: String::new(),
             bucket: String::new(),
             prefix: String::new(),
             endpoint: String::new(),
@@ -73,6 +87,7 @@ impl Options {
                 self.bucket
             ));
         }
+        self.validate_provider()?;
         let parts = || self.prefix.split('/');
         let plain = |part: &str| {
             !part.is_empty() && part != "." && part != ".." && part.chars().all(letters)
@@ -101,7 +116,14 @@ impl Options {
                         .to_owned(),
                 );
             }
-            Some(host) if !host.is_empty() && !host.contains(['?', '#', ' ']) => {}
+            _ if self.endpoint.contains(['?', ';']) => {
+                return Err(
+                    "endpoint: it takes no query and no connection string; set credentials in the environment or \
+                     credentials_file"
+                        .to_owned(),
+                );
+            }
+            Some(host) if !host.is_empty() && !host.contains(['#', ' ']) => {}
             _ => {
                 return Err(format!(
                     "endpoint: {:?} is not like https://host or http://host:9000",
@@ -145,20 +167,78 @@ impl Options {
         Ok(())
     }
 
+    /// Refuses the settings of other providers, which would have no effect.
+    fn validate_provider(&self) -> Result<(), String> {
+        let default = Self::default();
+        let of_s3 = [
+            ("region", self.region != default.region),
+            ("path_style", self.path_style != default.path_style),
+            ("profile", self.profile != default.profile),
+        ];
+        if self.provider != Provider::S3
+            && let Some((name, _)) = of_s3.iter().find(|(_, is_set)| *is_set)
+        {
+            return Err(format!("{name}: only S3 has this setting; remove it"));
+        }
+        let letters = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+        let is_account =
+            (3..=24).contains(&self.account.len()) && self.account.chars().all(letters);
+        match self.provider {
+            // The value is not repeated: it may be a connection string.
+            Provider::Azure if !is_account => Err(
+                "account: it takes the name of the storage account, 3 to 24 lowercase letters and digits"
+                    .to_owned(),
+            ),
+            Provider::S3 | Provider::Gcs if !self.account.is_empty() => {
+                Err("account: only Azure has this setting; remove it".to_owned())
+            }
+            Provider::S3 | Provider::Gcs | Provider::Azure => Ok(()),
+        }
+    }
+
     /// The bucket and prefix in the usual notation.
     #[must_use]
     pub fn name(&self) -> String {
         let slash = if self.prefix.is_empty() { "" } else { "/" };
-        format!("s3://{}{slash}{}", self.bucket, self.prefix)
+        let scheme = self.provider.scheme();
+        format!("{scheme}://{}{slash}{}", self.bucket, self.prefix)
     }
 
     /// The endpoint, for messages.
     #[must_use]
     pub fn endpoint_name(&self) -> String {
-        if self.endpoint.is_empty() {
-            format!("AWS in {}", self.region)
-        } else {
-            self.endpoint.clone()
+        match (self.endpoint.as_str(), self.provider) {
+            ("", Provider::S3) => format!("AWS in {}", self.region),
+            ("", Provider::Gcs | Provider::Azure) => self.service_url(),
+            (endpoint, _) => endpoint.to_owned(),
+        }
+    }
+
+    /// The endpoint, or else that of the provider.
+    pub(crate) fn service_url(&self) -> String {
+        let Self { bucket, region, .. } = self;
+        match (self.endpoint.trim_end_matches('/'), self.provider) {
+            ("", Provider::S3) if self.path_style => format!("https://s3.{region}.amazonaws.com"),
+            ("", Provider::S3) => format!("https://{bucket}.s3.{region}.amazonaws.com"),
+            ("", Provider::Gcs) => "https://storage.googleapis.com".to_owned(),
+            ("", Provider::Azure) => format!("https://{}.blob.core.windows.net", self.account),
+            (endpoint, _) => endpoint.to_owned(),
+        }
+    }
+
+    /// The address of the bucket.
+    pub(crate) fn bucket_url(&self) -> String {
+        match self.path_style {
+            true => format!("{}/{}", self.service_url(), self.bucket),
+            false => self.service_url(),
+        }
+    }
+
+    /// The whole name of an object below the prefix.
+    pub(crate) fn key(&self, name: &str) -> String {
+        match self.prefix.as_str() {
+            "" => name.to_owned(),
+            prefix => format!("{prefix}/{name}"),
         }
     }
 }
@@ -209,6 +289,16 @@ mod tests {
                 "endpoint: \"https://books.here/",
             );
         }
+        check(
+            |o| o.endpoint = "https://here/?sig=hunter2".to_owned(),
+            "endpoint",
+        );
+        check(|o| o.provider = Provider::Azure, "account");
+        check(|o| o.account = "hunter2".to_owned(), "account");
+        check(
+            |o| (o.provider, o.region) = (Provider::Gcs, "eu".to_owned()),
+            "region: only S3",
+        );
         check(|o| o.region = String::new(), "region");
         check(|o| o.request_timeout = Duration::ZERO, "request_timeout");
         check(

@@ -10,7 +10,7 @@ use object_store::{
 
 use crate::fault::is_unsupported;
 
-/// Size of a part. S3 allows at least 5 MiB, and at most 10,000 parts.
+/// Size of a part. S3 and Google allow at least 5 MiB and at most 10,000 parts, Azure 50,000.
 pub(crate) const PART_BYTES: usize = 8 << 20;
 /// Maximum size of an object that is sent whole.
 pub(crate) const WHOLE_BYTES_MAX: usize = 2 * PART_BYTES;
@@ -22,7 +22,7 @@ const PARTS_AT_ONCE: usize = 4;
 /// Multipart uploads can't be conditional. If the object must be new, its name is checked first.
 /// That is not atomic, but names are never used twice, so it only guards against bugs.
 pub(crate) async fn put(
-    bucket: &impl ObjectStore,
+    bucket: &dyn ObjectStore,
     location: &Path,
     payload: PutPayload,
     options: PutOptions,

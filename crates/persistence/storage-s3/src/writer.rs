@@ -4,7 +4,10 @@
 //! providers refuse puts with one. Some refuse conditions. None says so beforehand, so the first
 //! refusal decides, for all later puts of this client.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use object_store::{
     Error, MultipartUpload, ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload,
@@ -19,14 +22,15 @@ use crate::{
 /// Writes objects to a bucket.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    plain: AmazonS3,
-    with_checksums: AmazonS3,
+    plain: Arc<dyn ObjectStore>,
+    /// Only S3 may ask for checksums.
+    with_checksums: Option<AmazonS3>,
     needs_checksums: AtomicBool,
     refuses_conditions: AtomicBool,
 }
 
 impl Writer {
-    pub(crate) fn new(plain: AmazonS3, with_checksums: AmazonS3) -> Self {
+    pub(crate) fn new(plain: Arc<dyn ObjectStore>, with_checksums: Option<AmazonS3>) -> Self {
         Self {
             plain,
             with_checksums,
@@ -64,9 +68,9 @@ impl Writer {
         location: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        let bucket = match self.needs_checksums.load(Relaxed) {
-            true => &self.with_checksums,
-            false => &self.plain,
+        let bucket: &dyn ObjectStore = match &self.with_checksums {
+            Some(with_checksums) if self.needs_checksums.load(Relaxed) => with_checksums,
+            _ => &*self.plain,
         };
         match bucket.put_multipart_opts(location, options).await {
             Err(error) if is_unsupported(&error) => Err(unsupported("an upload in parts")),
@@ -88,14 +92,18 @@ impl Writer {
                 options.clone(),
             ))
         };
+        let Some(with_checksums) = &self.with_checksums else {
+            return put(&*self.plain).await;
+        };
+        let with_checksums: &dyn ObjectStore = with_checksums;
         if self.needs_checksums.load(Relaxed) {
-            return put(&self.with_checksums).await;
+            return put(with_checksums).await;
         }
-        let refused = match put(&self.plain).await {
+        let refused = match put(&*self.plain).await {
             Err(error) if is_bad_request(&error) && !is_unsupported(&error) => error,
             done => return done,
         };
-        match put(&self.with_checksums).await {
+        match put(with_checksums).await {
             // The checksum was not the reason.
             Err(error) if is_bad_request(&error) && !is_unsupported(&error) => Err(refused),
             done => {

@@ -32,7 +32,6 @@ use holdfast_storage::{
         bootstrap::{Recovered, write},
     },
 };
-use holdfast_stores::StoreKind;
 use holdfast_types::Timestamp;
 use holdfast_wal_protocol::{meta::NodeState, place::CopyRule};
 
@@ -118,7 +117,7 @@ pub async fn in_etcd(
         synced.with_context(creating)?;
     }
     begin(&etcd, &recovered).await?;
-    if place.kind == StoreKind::S3 {
+    if place.kind.is_bucket() {
         last_change_in_bucket::forget(&*place.bucket()?).await?;
     }
     let objects = config.log_store(cluster_id(&etcd).await?)?;

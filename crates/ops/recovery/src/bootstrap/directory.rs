@@ -78,7 +78,7 @@ async fn fill(
 /// Copies all objects into a folder.
 async fn copy(from: &StoreConfig, folder: &Path) -> anyhow::Result<()> {
     let source: Arc<dyn ObjectStore> = match from.kind {
-        StoreKind::S3 => from.bucket()?,
+        StoreKind::S3 | StoreKind::Gcs | StoreKind::Azure => from.bucket()?,
         StoreKind::Local => Arc::new(LocalFileSystem::new_with_prefix(&from.path)?),
     };
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
