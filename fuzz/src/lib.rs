@@ -14,6 +14,7 @@
 //! | [`wire`]      | `proto_field_data`, `placeholder`, `proto_schema`, `proto_template`          |
 //! | [`node`]      | `node_request`, `log_node`                                                   |
 //! | [`import`]    | `import_text`, `import_numpy`, `import_parquet`                              |
+//! | [`schedule`]  | `schedule_text`                                                              |
 //! | [`edits`]     | an input as a file: raw, or a valid file with changes                        |
 //! | [`checksums`] | making the checksums of a changed file right, so that deeper code is reached |
 //! | [`caught`]    | panics that are caught where foreign code is called                          |
@@ -29,6 +30,7 @@ pub mod journal;
 pub mod log;
 pub mod node;
 pub mod sample;
+pub mod schedule;
 pub mod segment;
 pub mod stored;
 pub mod text;

@@ -253,4 +253,5 @@ targets! {
     proto_template: Form::Bytes, fuzz::wire::template;
     node_request: Form::Bytes, fuzz::node::request;
     log_node: Form::Bytes, fuzz::node::log_node;
+    schedule_text: Form::Text, fuzz::schedule::texts;
 }

@@ -1,0 +1,6 @@
+//! See `holdfast_fuzz::schedule::texts`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    holdfast_fuzz::schedule::texts(input);
+});
