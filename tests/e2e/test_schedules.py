@@ -77,7 +77,10 @@ def test_failures_are_shown_and_a_schedule_comes_back_from_the_store(start_serve
         (("add", "x", "--cron", "0 24 * * *"), "no hour"),
         (("add", "x", "--every", "1h", "--keep", "yearly=1"), "hourly=24"),
         (("add", "x", "--every", "1h", "--to", "s3://key:secret@bucket"), "has no keys"),
-        (("add", "x", "--every", "1h", "--storage-class", "GLACIER"), "not built"),
+        (("add", "x", "--every", "1h", "--storage-class", "GLACIER"), "must be thawed"),
+        (("add", "x", "--every", "1h", "--storage-class", "Cool", "--to", "gs://b"), "one of NEARLINE"),
+        (("add", "x", "--every", "1h", "--storage-class", "Cool", "--to", "/backups"), "a folder has no storage"),
+        (("add", "x", "--every", "1h", "--storage-class", "Cool"), "own store"),
         (("remove", "x"), "no schedule x"),
     ]:
         with pytest.raises(RuntimeError, match=why):

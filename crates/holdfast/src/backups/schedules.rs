@@ -10,6 +10,7 @@ use holdfast_proto::{
     backup,
 };
 use holdfast_runtime::escape::one_line;
+use holdfast_storage_s3::{Provider, storage_class};
 use holdfast_types::backup::BackupTask;
 use humantime_serde::re::humantime::{format_duration, parse_duration};
 use serde_json::json;
@@ -52,9 +53,14 @@ pub(crate) struct AddFlags {
     /// Interval between trial restores of the newest backup, such as 7d.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     trial_every: Option<Duration>,
-    /// Refused, with the reason.
-    #[arg(long, hide = true)]
+    /// A cheaper storage class for the objects that only old backups need, such as STANDARD_IA,
+    /// NEARLINE or Cool.
+    #[arg(long, value_name = "CLASS")]
     storage_class: Option<String>,
+    /// The age at which a backup is old.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(default_value = "30d", requires = "storage_class")]
+    storage_class_after: Duration,
     #[command(flatten)]
     create: CreateFlags,
 }
@@ -73,24 +79,29 @@ pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow
 
 fn to_wire(add: AddFlags) -> anyhow::Result<pb::Schedule> {
     ensure!(
-        add.storage_class.is_none(),
-        "--storage-class is not built in this version of Holdfast: give the bucket a lifecycle rule that moves old objects to a class that can be read at once"
-    );
-    ensure!(
         add.trial_every.is_none_or(|every| every.as_secs() > 0),
         "--trial-every: it must be at least 1s; leave it out for no trials"
     );
-    let task = backup::task_to_wire(BackupTask::Create(add.create.named(add.name)));
+    let template = add.create.named(add.name);
+    // Only the server knows the provider of a named location.
+    let provider = Provider::of_url(&template.backup.location);
+    let providers = provider.map_or(Provider::ALL.to_vec(), |(provider, _)| vec![provider]);
+    let find = |name: String| storage_class::find(&name, &providers);
+    let class = add.storage_class.map(find).transpose();
+    let class = class.map_err(anyhow::Error::msg)?.unwrap_or_default();
+    let task = backup::task_to_wire(BackupTask::Create(template));
     let (Some(pb::task::Task::Create(create)), Some(when)) = (task.task, add.every.or(add.cron))
     else {
         bail!("a schedule needs --every or --cron");
     };
-    let trial_every_ms = add.trial_every.unwrap_or_default().as_millis();
+    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Ok(pb::Schedule {
         create: Some(create),
         when: when.to_string(),
         keep: add.keep.unwrap_or_default().to_string(),
-        trial_every_ms: u64::try_from(trial_every_ms).unwrap_or(u64::MAX),
+        trial_every_ms: ms(add.trial_every.unwrap_or_default()),
+        storage_class: class.to_owned(),
+        storage_class_after_ms: ms(add.storage_class_after),
     })
 }
 
@@ -111,6 +122,8 @@ fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
         let pb::BackupName { location, name } = create.backup.unwrap_or_default();
         let (backup, trial) = (info.backup_ms.map(utc), info.trial_ms.map(utc));
         let trial_every = Duration::from_millis(schedule.trial_every_ms);
+        let class = Some(schedule.storage_class).filter(|class| !class.is_empty());
+        let after = format_duration(Duration::from_millis(schedule.storage_class_after_ms));
         let scopes = create.scopes.iter();
         let scopes = scopes.map(|it| json!({"database": it.database, "collection": it.collection}));
         listed.push(json!({
@@ -118,6 +131,7 @@ fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
             "only": scopes.collect::<Vec<_>>(), "users": create.with_users, "full": create.is_full,
             "rate": create.bytes_per_second,
             "trial_every": (!trial_every.is_zero()).then(|| format_duration(trial_every).to_string()),
+            "storage_class": class, "storage_class_after": class.as_ref().map(|_| after.to_string()),
             "next": utc(info.next_ms), "newest_backup": backup, "newest_trial": trial,
             "problems": info.problems,
         }));
@@ -135,7 +149,10 @@ fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
             name,
             schedule.when,
             or(schedule.keep, "all"),
-            or(location, "own store"),
+            match class {
+                Some(class) => format!("{location}, {class} after {after}"),
+                None => or(location, "own store"),
+            },
             utc(info.next_ms),
             backup.unwrap_or_default(),
             trial.unwrap_or_default(),

@@ -4,17 +4,16 @@
 //! is empty or already holds backups, and never to one with its own data.
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use holdfast_backup::{Lifecycle, Location, OpenLocation};
+use holdfast_backup::{Lifecycle, Location, OpenLocation, StorageClass};
 use holdfast_row_files::{Files, Place as ImportPlace};
 use holdfast_storage_s3::{Credentials, Options, lifecycle};
 use holdfast_types::{Code, Failure};
-use object_store::{ObjectStore, local::LocalFileSystem};
+use object_store::{ObjectStore, local::LocalFileSystem, path::Path as ObjectPath};
 
 use crate::store::{StoreConfig, credentials, place_credentials};
 
@@ -276,6 +275,35 @@ impl OpenLocation for Locations {
             }
         }
         .boxed()
+    }
+
+    fn storage_class(&self, location: &str, name: &str) -> Result<Box<dyn StorageClass>, Failure> {
+        let refused = |problem: String| Failure::invalid(format!("{location}: {problem}"));
+        let bucket = self.bucket_of(location);
+        let (options, credentials) = bucket
+            .map_err(|e| refused(format!("{e:#}")))?
+            .ok_or_else(|| refused("a folder has no storage classes".to_owned()))?;
+        options.validate().map_err(refused)?;
+        let class = holdfast_storage_s3::StorageClass::open(&options, &credentials, name);
+        Ok(Box::new(BucketClass(class.map_err(refused)?)))
+    }
+}
+
+/// A storage class of a bucket.
+struct BucketClass(holdfast_storage_s3::StorageClass);
+
+impl StorageClass for BucketClass {
+    fn move_object<'s>(
+        &'s self,
+        path: &'s ObjectPath,
+        bytes: u64,
+    ) -> BoxFuture<'s, Result<bool, Failure>> {
+        let moving = self.0.move_object(path.as_ref(), bytes);
+        let failure = |error: holdfast_storage_s3::BucketError| match error.is_transient() {
+            true => Failure::new(Code::Unavailable, error.to_string()),
+            false => Failure::invalid(error.to_string()),
+        };
+        moving.map(move |moved| moved.map_err(failure)).boxed()
     }
 }
 

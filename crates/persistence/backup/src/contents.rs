@@ -49,6 +49,11 @@ impl Contents {
         self.objects.iter().map(|(digest, o)| (*digest, o.size))
     }
 
+    /// Whether there is a note about an object, even an outdated one.
+    pub(crate) fn has_note(&self, digest: Digest) -> bool {
+        self.notes.contains_key(&digest)
+    }
+
     /// The notes that don't apply to any existing object.
     pub(crate) fn outdated_notes(&self) -> impl Iterator<Item = Digest> {
         let notes = self.notes.keys().copied();
@@ -104,6 +109,10 @@ impl Location {
     async fn unreadable(&self, digest: Digest) -> Result<Option<Digest>, Failure> {
         let is_readable = self.is_readable(&object(digest)).await?;
         Ok((!is_readable).then_some(digest))
+    }
+
+    pub(crate) async fn has_damage_note(&self, digest: Digest) -> Result<bool, Failure> {
+        self.exists(&damage_note(digest)).await
     }
 
     /// Has the next backup copy an object again.

@@ -49,10 +49,10 @@ pub struct Deleted {
 /// The objects that backups need. Those of a backup that is deleted meanwhile stay in it, which
 /// keeps them until the next deletion.
 #[derive(Debug, Default)]
-struct Needed {
-    objects: HashSet<Digest>,
+pub(crate) struct Needed {
+    pub(crate) objects: HashSet<Digest>,
     /// The manifests whose objects are in it.
-    manifests: HashSet<Digest>,
+    pub(crate) manifests: HashSet<Digest>,
 }
 
 /// How a round ended.
@@ -178,7 +178,11 @@ impl Location {
     }
 
     /// Adds the objects of a backup that are in this place.
-    async fn mark_needed(&self, backup: &Backup, needed: &mut Needed) -> Result<(), Failure> {
+    pub(crate) async fn mark_needed(
+        &self,
+        backup: &Backup,
+        needed: &mut Needed,
+    ) -> Result<(), Failure> {
         let mut unread = Vec::new();
         for (content, shard) in backup.manifests() {
             if needed.manifests.insert(content.blake3) {

@@ -16,6 +16,7 @@
 //! | [`verify`]     | reads a whole backup and finds damage                               |
 //! | `reports`      | what `list`, `show` and `verify` say, with or without a server      |
 //! | [`delete`]     | deletes a backup, and the objects that no other one needs           |
+//! | `transition`   | moves what only old backups need to a cheaper storage class         |
 //! | [`restore`]    | a new collection from a backup or a state: a copy, or a branch      |
 //! | [`own`]        | backups in the server's own store, and what they keep from deletion |
 //! | `testing`      | folders as places of backups (feature `testing`)                    |
@@ -39,6 +40,7 @@ mod requests;
 pub mod restore;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod transition;
 pub mod verify;
 
 pub use create::{BackedUpState, Begun, ExportedCollection};
@@ -48,4 +50,5 @@ pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;
 pub use progress::Progress;
 pub use restore::{Placement, RestoreTarget};
+pub use transition::StorageClass;
 pub use verify::Findings;

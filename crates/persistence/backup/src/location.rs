@@ -12,7 +12,7 @@ use holdfast_types::{Code, Failure};
 use object_store::{ObjectStore, path::Path};
 
 use crate::{
-    Backup,
+    Backup, StorageClass,
     layout::{
         MARKER, OWN_MARKER, begun, check_name, document, is_of_backups, name_of_folder, object,
     },
@@ -54,6 +54,15 @@ pub trait OpenLocation: Send + Sync {
     /// What the location does to backup objects as they age.
     fn lifecycle<'l>(&'l self, _location: &'l str) -> BoxFuture<'l, Lifecycle> {
         std::future::ready(Lifecycle::Keeps).boxed()
+    }
+
+    /// A cheaper storage class of the location.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if it has none of this name, or its objects could not be read at once.
+    fn storage_class(&self, location: &str, _name: &str) -> Result<Box<dyn StorageClass>, Failure> {
+        let none = format!("{location} has no storage classes");
+        Err(Failure::invalid(none))
     }
 }
 

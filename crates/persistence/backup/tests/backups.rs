@@ -10,9 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::{FutureExt, future::BoxFuture};
 use holdfast_backup::{
     BackedUpState, Backup, ExportedCollection, Location, OpenLocation, Placement, Progress,
-    RestoreTarget, testing::Folders,
+    RestoreTarget, StorageClass, testing::Folders,
 };
 use holdfast_meta::{
     Catalog, CollectionMeta, DEFAULT_DATABASE, MemoryStore, MetaStore, RestoredCollection,
@@ -20,7 +21,8 @@ use holdfast_meta::{
 };
 use holdfast_storage::{FileEntry, Manifest, Manifests, NextManifest, SegmentEntry, Store, paths};
 use holdfast_types::{
-    ChannelId, Code, Epoch, FileRole, Lsn, ManifestVersion, Pk, SegmentId, ShardId, Timestamp,
+    ChannelId, Code, Epoch, Failure, FileRole, Lsn, ManifestVersion, Pk, SegmentId, ShardId,
+    Timestamp,
 };
 
 const TS: Timestamp = Timestamp(1_000);
@@ -64,11 +66,21 @@ impl World {
 
     /// A segment of ten rows, two of them deleted, whose files contain its number.
     async fn segment(&self, id: i64) -> SegmentEntry {
+        self.padded_segment(id, 0).await
+    }
+
+    /// The same, with this many more bytes of columns.
+    async fn padded_segment(&self, id: i64, padding: usize) -> SegmentEntry {
         let shard = self.shard();
         let mut files = Vec::new();
         for role in [FileRole::Columns, FileRole::Keys, FileRole::Deletes] {
             let path = paths::segment_file(shard, SegmentId(id), Epoch(1), 0, role);
-            let bytes = Bytes::from(format!("{role} of segment {id}"));
+            let padding = " ".repeat(if role == FileRole::Columns {
+                padding
+            } else {
+                0
+            });
+            let bytes = Bytes::from(format!("{role} of segment {id}{padding}"));
             let object = self.store().put(&path, bytes).await.unwrap();
             files.push(FileEntry { role, object });
         }
@@ -445,4 +457,62 @@ async fn a_place_with_other_files_is_refused() {
         let refused = location.begin(name).await.unwrap_err();
         assert_eq!(refused.code, Code::InvalidArgument, "{name}");
     }
+}
+
+/// Records the names of the objects that it is asked to move.
+#[derive(Default)]
+struct Recorded(parking_lot::Mutex<Vec<String>>);
+
+impl StorageClass for Recorded {
+    fn move_object<'s>(
+        &'s self,
+        path: &'s object_store::path::Path,
+        _bytes: u64,
+    ) -> BoxFuture<'s, Result<bool, Failure>> {
+        self.0.lock().push(path.filename().unwrap().to_owned());
+        std::future::ready(Ok(true)).boxed()
+    }
+}
+
+#[tokio::test]
+async fn only_what_no_recent_backup_needs_goes_to_a_cheaper_class() {
+    let world = World::new().await;
+    let mut segments = Vec::new();
+    for id in 0..4 {
+        segments.push(world.padded_segment(id + 1, 128 << 10).await);
+    }
+    // Each backup shares a segment with the next one.
+    for (ms, both) in [10, 20, 30].into_iter().zip(segments.windows(2)) {
+        let mut state = world.state(both.to_vec());
+        state.ts = Timestamp::from_unix_ms(ms);
+        let begun = world.location.begin(&format!("at-{ms}")).await.unwrap();
+        let progress = Progress::new(None);
+        let made = world
+            .location
+            .complete(&begun, &state, world.store(), &progress);
+        made.await.unwrap();
+    }
+    let columns = |at: usize| segments[at].files[0].object.blake3.to_string();
+    let moved = async |before_ms| {
+        let (class, progress) = (Recorded::default(), Progress::new(None));
+        let count = world.location.transition(&class, before_ms, &progress);
+        let (count, moved) = (count.await.unwrap(), class.0.lock().clone());
+        assert_eq!(count, moved.len() as u64);
+        let found = (0..4).filter(|at| moved.contains(&columns(*at)));
+        let found: Vec<usize> = found.collect();
+        assert_eq!(found.len(), moved.len(), "small objects stay");
+        found
+    };
+    assert!(moved(10).await.is_empty());
+    assert_eq!(moved(11).await, [0]);
+    assert_eq!(moved(1_000).await, [0, 1]);
+    // Moving a damaged object would make it look repaired.
+    let mut files = world.objects().into_iter();
+    fs::write(
+        files.find(|it| it.ends_with(columns(0))).unwrap(),
+        vec![0; 200 << 10],
+    )
+    .unwrap();
+    assert!(!world.damage("at-10").await.is_empty());
+    assert_eq!(moved(1_000).await, [1]);
 }

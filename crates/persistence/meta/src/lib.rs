@@ -40,7 +40,7 @@ pub use catalog::{
     database_not_found,
     ids::{band_above_keys, ids_above},
     imports::{Import, ImportFile, KEY_BLOCK_ROWS},
-    jobs::{Compaction, Job, JobState, Work, check_no_secret},
+    jobs::{Compaction, Job, JobState, Transition, Work, check_no_secret},
     protected::{ProtectedTimestamp, protection_timestamp},
     recording::{ChangeRecorder, Definition, DefinitionChange},
     restored::{AliasChanges, PublishedCollection, RestoredCollection, UndoneRestore},
@@ -63,7 +63,7 @@ pub use model::{
     SegmentIndex,
 };
 pub use names::{NameOf, check_name};
-pub use schedule::{Retention, Schedule, ScheduleStatus, ScheduleStep, Timing};
+pub use schedule::{Retention, Schedule, ScheduleStatus, ScheduleStep, Tiering, Timing};
 pub use store::{
     Changes, Compare, Event, Expect, MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned,
     WatchStream,

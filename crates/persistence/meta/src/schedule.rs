@@ -20,8 +20,12 @@ use crate::check_no_secret;
 const NAME_LENGTH_MAX: usize = 64;
 /// Time after which a backup that has failed is tried again, if the next one is not due before.
 const BACKUP_RETRY_MS: u64 = 15 * 60_000;
-/// The same for a trial, which costs more.
+/// The same for a trial or a transition, which cost more.
 const TRIAL_RETRY_MS: u64 = 60 * 60_000;
+/// Maximum time between two transitions. Each costs a request for every object of the old backups.
+const TRANSITION_EVERY_MS: u64 = 24 * 60 * 60_000;
+/// Maximum length of the name of a storage class.
+const CLASS_LENGTH_MAX: usize = 32;
 
 /// A schedule. It is a definition, so the mirror has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,8 +38,44 @@ pub struct Schedule {
     pub retention: Retention,
     /// Milliseconds between two trial restores, if there are any.
     pub trial_every_ms: Option<u64>,
+    /// Where old backups go, if they don't stay where they are.
+    pub tiering: Option<Tiering>,
     /// When it was added, in Unix milliseconds.
     pub created_ms: u64,
+}
+
+/// A cheaper storage class for the objects that only old backups need.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tiering {
+    /// Its name.
+    pub class: String,
+    /// The age at which a backup is old, in milliseconds.
+    pub after_ms: u64,
+}
+
+impl Tiering {
+    /// `None` if no class is named.
+    #[must_use]
+    pub fn new(class: String, after_ms: u64) -> Option<Self> {
+        (!class.is_empty()).then_some(Self { class, after_ms })
+    }
+
+    /// Whether the bucket has the class is for the job to find out: only it knows the location.
+    fn check(&self, location: &str) -> Result<(), Failure> {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        let problem = if location.is_empty() {
+            "a backup in the server's own store shares its objects with the live data, so it can't have a storage class: back up to a bucket"
+        } else if location.starts_with('/') {
+            "a folder has no storage classes: back up to a bucket"
+        } else if self.class.len() > CLASS_LENGTH_MAX || !self.class.chars().all(is_allowed) {
+            "that is not the name of a storage class"
+        } else if self.after_ms < 1_000 {
+            "the age at which backups go to a storage class must be at least 1s"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::invalid(problem))
+    }
 }
 
 /// What a schedule has done. It is not a definition: without it, the schedule starts over.
@@ -47,6 +87,8 @@ pub struct ScheduleStatus {
     pub trial: ScheduleStep,
     /// Deleting backups. Its `good_ms` is that of the backup after which nothing was left to do.
     pub deletion: ScheduleStep,
+    /// Moving objects to a cheaper storage class.
+    pub transition: ScheduleStep,
 }
 
 /// The jobs of one kind that a schedule starts. Times are Unix milliseconds, and 0 for none.
@@ -78,7 +120,9 @@ impl Schedule {
                 "the name of a schedule takes 1 to {NAME_LENGTH_MAX} letters, digits, hyphens and underscores"
             )));
         }
-        check_no_secret(&self.template.backup.location)
+        let location = &self.template.backup.location;
+        check_no_secret(location)?;
+        self.tiering.iter().try_for_each(|it| it.check(location))
     }
 
     /// Its backup that began at this time, with a name such as `hourly-20270105T100000Z`.
@@ -135,6 +179,15 @@ impl Schedule {
     pub fn next_trial(&self, status: &ScheduleStatus, now_ms: u64) -> Option<u64> {
         let step = &status.trial;
         let due = self.trial_after(step.started_ms)?;
+        (status.backup.good_ms > 0).then(|| step.next(due, TRIAL_RETRY_MS, now_ms))
+    }
+
+    /// When the next transition begins. `None` without a storage class, or without a backup.
+    #[must_use]
+    pub fn next_transition(&self, status: &ScheduleStatus, now_ms: u64) -> Option<u64> {
+        let step = &status.transition;
+        let every = self.tiering.as_ref()?.after_ms.min(TRANSITION_EVERY_MS);
+        let due = step.started_ms.saturating_add(every);
         (status.backup.good_ms > 0).then(|| step.next(due, TRIAL_RETRY_MS, now_ms))
     }
 }

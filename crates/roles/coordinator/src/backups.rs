@@ -13,6 +13,7 @@
 //! | `rows`    | restoring some rows to a moment                          |
 //! | `snapshots` | Milvus's snapshots, as backups in the own store        |
 //! | `schedules` | the loop that starts the jobs of schedules             |
+//! | `transition` | moving old backups to a cheaper storage class         |
 //! | `trial`   | proving a backup by restoring it on trial                |
 //! | `users`   | users and roles in backups                               |
 //! | `compare` | comparing what nodes answer with the rows in files       |
@@ -28,6 +29,7 @@ mod rows;
 mod schedules;
 mod snapshots;
 mod state;
+mod transition;
 mod trial;
 mod users;
 

@@ -118,6 +118,7 @@ impl Executor for CoordinatorService {
             match &claim.job().work {
                 Work::Backup(task, _) => self.run_backup_task(task, claim).await.map(Some),
                 Work::Compaction(it) => self.run_compaction(it, claim).await.map(|()| None),
+                Work::Transition(it) => self.run_transition(it, claim).await.map(|()| None),
                 Work::Import(_) => Err(Failure::internal("the coordinator imports nothing")),
             }
         };
@@ -139,7 +140,7 @@ impl Executor for CoordinatorService {
                 }
             }
             Work::Compaction(_) => self.compactions.lock().cancel(crate::merges::plan_of(job)),
-            Work::Import(_) => {}
+            Work::Import(_) | Work::Transition(_) => {}
         }
         failure.message.clone()
     }
@@ -151,7 +152,7 @@ fn failed(Failure { code, message }: Failure) -> BackupOutcome {
 }
 
 /// Saves the progress of a task until another process has claimed it.
-async fn save_progress(claim: &Claim, progress: &Progress) -> Failure {
+pub(crate) async fn save_progress(claim: &Claim, progress: &Progress) -> Failure {
     let (mut saved, mut unsaved) = (BackupProgress::default(), 0);
     loop {
         tokio::time::sleep(SAVE_PERIOD).await;

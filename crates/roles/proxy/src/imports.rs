@@ -94,7 +94,7 @@ impl Executor for Proxy {
 pub(crate) fn import_of(work: &Work) -> Option<&Import> {
     match work {
         Work::Import(import) => Some(import),
-        Work::Backup(..) | Work::Compaction(_) => None,
+        Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) => None,
     }
 }
 

@@ -101,6 +101,10 @@ fn info(job: &Job) -> pb::JobInfo {
         }
         (JobState::Running, Work::Backup(_, progress)) => progress.phase.clone(),
         (JobState::Running, Work::Compaction(_)) => "merging".to_owned(),
+        (JobState::Running, Work::Transition(it)) => format!("moving objects to {}", it.class),
+        (JobState::Completed, Work::Transition(it)) => {
+            format!("{} objects were moved to {}", it.moved, it.class)
+        }
         (JobState::Completed, Work::Backup(..) | Work::Compaction(_)) => String::new(),
     };
     pb::JobInfo {

@@ -1,6 +1,6 @@
 //! Calls of administrators about schedules of backups. The coordinator finds them in the metadata store.
 
-use holdfast_meta::{Schedule, StoredSchedule};
+use holdfast_meta::{Schedule, StoredSchedule, Tiering};
 use holdfast_proto::{
     admin::{
         self as pb,
@@ -86,6 +86,8 @@ fn from_wire(wire: pb::Schedule, created_ms: u64) -> Result<Schedule, Failure> {
         when,
         keep,
         trial_every_ms,
+        storage_class,
+        storage_class_after_ms,
     } = wire;
     let task = create.map(pb::task::Task::Create);
     let BackupTask::Create(template) = backup::task_from_wire(pb::Task { task })? else {
@@ -100,6 +102,7 @@ fn from_wire(wire: pb::Schedule, created_ms: u64) -> Result<Schedule, Failure> {
             .parse()
             .map_err(|e| Failure::invalid(format!("keep: {e}")))?,
         trial_every_ms: (trial_every_ms > 0).then_some(trial_every_ms),
+        tiering: Tiering::new(storage_class, storage_class_after_ms),
         created_ms,
     })
 }
@@ -121,16 +124,20 @@ fn info(
         ("backup", status.backup),
         ("trial", status.trial),
         ("deletion", status.deletion),
+        ("transition", status.transition),
     ];
     let problems = steps
         .into_iter()
         .filter_map(|(what, step)| Some(format!("the last {what} has failed: {}", step.problem?)));
+    let tiering = schedule.tiering.unwrap_or_default();
     pb::ScheduleInfo {
         schedule: Some(pb::Schedule {
             create,
             when: schedule.timing.to_string(),
             keep: schedule.retention.to_string(),
             trial_every_ms: schedule.trial_every_ms.unwrap_or(0),
+            storage_class: tiering.class,
+            storage_class_after_ms: tiering.after_ms,
         }),
         next_ms,
         backup_ms,

@@ -52,6 +52,21 @@ pub enum Work {
     Backup(BackupTask, BackupProgress),
     /// Merges segments.
     Compaction(Compaction),
+    /// Moves the objects that only old backups need to a cheaper storage class.
+    Transition(Transition),
+}
+
+/// The work of a job that moves objects to a cheaper storage class.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transition {
+    /// The location of the backups.
+    pub location: String,
+    /// The storage class.
+    pub class: String,
+    /// Backups from before this time are old, in Unix milliseconds.
+    pub before_ms: u64,
+    /// How many objects were moved, once it has completed.
+    pub moved: u64,
 }
 
 /// The work of a job that merges segments.
@@ -132,7 +147,9 @@ impl Job {
     pub(super) fn key(&self) -> String {
         match self.work {
             Work::Import(_) => keys::job(keys::IMPORTS, self.id),
-            Work::Backup(..) | Work::Compaction(_) => keys::job(keys::JOBS, self.id),
+            Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) => {
+                keys::job(keys::JOBS, self.id)
+            }
         }
     }
 }
@@ -165,6 +182,7 @@ impl Work {
                 "compaction",
                 format!("{}.{}", it.database, it.collection_name),
             ),
+            Self::Transition(it) => ("transition", it.location.clone()),
             Self::Backup(task, _) => match task {
                 BackupTask::Create(new) => ("backup", path(&new.backup)),
                 BackupTask::List { location, .. } => ("list", location.clone()),

@@ -5,7 +5,9 @@ use holdfast_types::{CollectionId, backup::BackupJob};
 use prost::Message;
 
 use super::{InvalidField, Stored, positive};
-use crate::{Compaction, Import, ImportFile, Job, JobState, MetaError, Work, envelope::Version};
+use crate::{
+    Compaction, Import, ImportFile, Job, JobState, MetaError, Transition, Work, envelope::Version,
+};
 
 impl Stored for Job {
     type Wire = pb::Job;
@@ -54,7 +56,9 @@ impl Stored for Job {
     fn version(&self) -> Version {
         match &self.work {
             Work::Import(import) if !import.null_key.is_empty() => Version::V3,
-            Work::Import(_) | Work::Backup(..) | Work::Compaction(_) => Version::V1,
+            Work::Import(_) | Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) => {
+                Version::V1
+            }
         }
     }
 
@@ -155,6 +159,21 @@ fn work_to_wire(work: Work) -> pb::Job {
             collection: collection.0,
             ..pb::Job::default()
         },
+        Work::Transition(Transition {
+            location,
+            class,
+            before_ms,
+            moved,
+        }) => pb::Job {
+            kind: pb::JobKind::Transition.into(),
+            transition: Some(pb::Transition {
+                location,
+                storage_class: class,
+                before_ms,
+                moved,
+            }),
+            ..pb::Job::default()
+        },
     }
 }
 
@@ -188,6 +207,16 @@ fn work_from_wire(wire: pb::Job) -> Result<Work, InvalidField> {
             collection: collection?,
             is_forced: kind == pb::JobKind::ForcedCompaction,
         }),
+        pb::JobKind::Transition => {
+            let missing = || invalid("transition", &"it is missing");
+            let it = wire.transition.ok_or_else(missing)?;
+            Work::Transition(Transition {
+                location: it.location,
+                class: it.storage_class,
+                before_ms: it.before_ms,
+                moved: it.moved,
+            })
+        }
     })
 }
 

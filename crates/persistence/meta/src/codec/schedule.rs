@@ -5,7 +5,7 @@ use holdfast_types::backup::BackupTask;
 use prost::Message;
 
 use super::{InvalidField, Stored};
-use crate::{Schedule, ScheduleStatus, ScheduleStep};
+use crate::{Schedule, ScheduleStatus, ScheduleStep, Tiering};
 
 impl Stored for Schedule {
     type Wire = pb::Schedule;
@@ -16,8 +16,10 @@ impl Stored for Schedule {
             timing,
             retention,
             trial_every_ms,
+            tiering,
             created_ms,
         } = self.clone();
+        let tiering = tiering.unwrap_or_default();
         let task = backup::task_to_wire(BackupTask::Create(template));
         pb::Schedule {
             task: task.encode_to_vec().into(),
@@ -25,6 +27,8 @@ impl Stored for Schedule {
             keep: retention.to_string(),
             trial_every_ms: trial_every_ms.unwrap_or(0),
             created_ms,
+            storage_class: tiering.class,
+            storage_class_after_ms: tiering.after_ms,
         }
     }
 
@@ -35,6 +39,8 @@ impl Stored for Schedule {
             keep,
             trial_every_ms,
             created_ms,
+            storage_class,
+            storage_class_after_ms,
         } = wire;
         let task = admin::Task::decode(task).map(backup::task_from_wire);
         let Ok(Ok(BackupTask::Create(template))) = task else {
@@ -49,6 +55,7 @@ impl Stored for Schedule {
                 .parse()
                 .map_err(|e: String| InvalidField::new("keep", e))?,
             trial_every_ms: (trial_every_ms > 0).then_some(trial_every_ms),
+            tiering: Tiering::new(storage_class, storage_class_after_ms),
             created_ms,
         })
     }
@@ -70,6 +77,7 @@ impl Stored for ScheduleStatus {
             backup: step(&self.backup),
             trial: step(&self.trial),
             deletion: step(&self.deletion),
+            transition: step(&self.transition).filter(|it| it.started_ms > 0),
         }
     }
 
@@ -87,6 +95,7 @@ impl Stored for ScheduleStatus {
             backup: step(wire.backup),
             trial: step(wire.trial),
             deletion: step(wire.deletion),
+            transition: step(wire.transition),
         })
     }
 }

@@ -34,6 +34,7 @@ fn hourly() -> Schedule {
         timing: "1h".parse().unwrap(),
         retention: "last=2".parse().unwrap(),
         trial_every_ms: Some(9),
+        tiering: None,
         created_ms: 5,
     }
 }
@@ -170,6 +171,26 @@ fn keys_and_bytes_stay_the_same() {
         codec::decode::<ScheduleStatus>(&key, &value).unwrap(),
         status
     );
+}
+
+#[test]
+fn a_storage_class_is_stored_and_applied_daily() {
+    let mut schedule = hourly();
+    schedule.tiering = crate::Tiering::new("Cool".to_owned(), 30 * 24 * HOUR);
+    assert!(schedule.check().unwrap_err().message.contains("a folder"));
+    let key = keys::schedule("h");
+    let value = codec::encode(&key, &schedule).unwrap();
+    let fields = b"\x28\x05\x32\x04Cool\x38\x80\x90\xfb\xd3\x09";
+    assert!(value.windows(fields.len()).any(|bytes| bytes == fields));
+    assert_eq!(codec::decode::<Schedule>(&key, &value).unwrap(), schedule);
+
+    let mut status = ScheduleStatus::default();
+    assert_eq!(schedule.next_transition(&status, HOUR), None);
+    status.backup.good_ms = 1;
+    assert_eq!(schedule.next_transition(&status, HOUR), Some(HOUR));
+    assert_eq!(hourly().next_transition(&status, HOUR), None);
+    status.transition.started_ms = HOUR;
+    assert_eq!(schedule.next_transition(&status, HOUR), Some(25 * HOUR));
 }
 
 #[tokio::test]

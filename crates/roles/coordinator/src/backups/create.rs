@@ -147,7 +147,7 @@ impl CoordinatorService {
 
 /// Resolves a location on a dedicated thread. A network folder whose server is gone answers after
 /// minutes, and the coordinator's other work must continue meanwhile.
-async fn may_block<T: Send + 'static>(
+pub(super) async fn may_block<T: Send + 'static>(
     look: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     let found = tokio::task::spawn_blocking(look).await;

@@ -1,4 +1,5 @@
-//! The loop that starts the jobs of schedules: backups, trials, and deletions of what has expired.
+//! The loop that starts the jobs of schedules: backups, trials, deletions of what has expired, and
+//! transitions to a cheaper storage class.
 //!
 //! They are ordinary jobs. A schedule's status names each one until its outcome is noted, and is
 //! saved in the transaction that adds it. So the next coordinator resumes where this one stopped.
@@ -10,7 +11,7 @@ use std::{
 
 use futures::future::join_all;
 use holdfast_backup::Progress;
-use holdfast_meta::{Job, Schedule, ScheduleStep, StoredSchedule, Work};
+use holdfast_meta::{Job, JobState, Schedule, ScheduleStep, StoredSchedule, Transition, Work};
 use holdfast_runtime::Shutdown;
 use holdfast_types::{
     Code, Failure,
@@ -64,7 +65,11 @@ impl CoordinatorService {
         let (schedule, mut status) = (&read.schedule, read.status.clone());
         let now_ms = self.parts.clock.unix_ms();
         metrics::schedule(schedule, &status, now_ms);
-        for step in [&mut status.backup, &mut status.trial] {
+        for step in [
+            &mut status.backup,
+            &mut status.trial,
+            &mut status.transition,
+        ] {
             if self.note_outcome(schedule, step).await? == Some(true) {
                 step.good_ms = step.started_ms;
             }
@@ -75,12 +80,14 @@ impl CoordinatorService {
             status.deletion.good_ms = newest_ms;
         }
         let mut jobs = Vec::new();
-        if status.deletion.job.is_none() && status.deletion.good_ms != newest_ms {
+        // A transition reads all backups, so it takes turns with deletions.
+        let is_reading = status.transition.job.is_some();
+        if !is_reading && status.deletion.job.is_none() && status.deletion.good_ms != newest_ms {
             let silent = |_| Err(Failure::new(Code::Unavailable, "its place does not answer"));
             let expired = timeout(LIST_MAX, self.next_expired(schedule, newest_ms)).await;
             match expired.unwrap_or_else(silent) {
                 Ok(Some(backup)) => {
-                    let task = BackupTask::Delete(backup);
+                    let task = work_of(BackupTask::Delete(backup));
                     jobs.push(self.job_of(&mut status.deletion, task, now_ms).await?);
                 }
                 done => {
@@ -92,16 +99,31 @@ impl CoordinatorService {
         // A deletion yields to a backup, so back-to-back backups would leave all objects.
         let is_idle = status.backup.job.is_none() && status.deletion.job.is_none();
         if is_idle && schedule.next_backup(&status, now_ms) <= now_ms {
-            let task = BackupTask::Create(NewBackup {
+            let task = work_of(BackupTask::Create(NewBackup {
                 backup: schedule.backup_at(now_ms),
                 ..schedule.template.clone()
-            });
+            }));
             jobs.push(self.job_of(&mut status.backup, task, now_ms).await?);
         }
         let next_trial = schedule.next_trial(&status, now_ms);
         if status.trial.job.is_none() && next_trial.is_some_and(|at| at <= now_ms) {
-            let task = BackupTask::VerifyByRestore(schedule.backup_at(newest_ms));
+            let task = work_of(BackupTask::VerifyByRestore(schedule.backup_at(newest_ms)));
             jobs.push(self.job_of(&mut status.trial, task, now_ms).await?);
+        }
+        let next_transition = schedule.next_transition(&status, now_ms);
+        if let Some(tiering) = &schedule.tiering
+            && !is_reading
+            && status.deletion.job.is_none()
+            && next_transition.is_some_and(|at| at <= now_ms)
+        {
+            let age = Duration::from_millis(tiering.after_ms);
+            let work = Work::Transition(Transition {
+                location: schedule.template.backup.location.clone(),
+                class: tiering.class.clone(),
+                before_ms: self.parts.clock.unix_ms_ago(age),
+                moved: 0,
+            });
+            jobs.push(self.job_of(&mut status.transition, work, now_ms).await?);
         }
         if status == read.status {
             return Ok(());
@@ -116,16 +138,12 @@ impl CoordinatorService {
     async fn job_of(
         &self,
         step: &mut ScheduleStep,
-        task: BackupTask,
+        work: Work,
         now_ms: u64,
     ) -> Result<Job, Failure> {
         let id = self.parts.catalog.allocate_ids(1).await?;
         (step.job, step.started_ms) = (Some(id), now_ms);
-        Ok(Job::new(
-            id,
-            Work::Backup(task, Progress::new(None).now()),
-            now_ms,
-        ))
+        Ok(Job::new(id, work, now_ms))
     }
 
     /// If the job of a step has ended, notes that and returns whether it has succeeded.
@@ -137,15 +155,19 @@ impl CoordinatorService {
         let (catalog, Some(id)) = (&self.parts.catalog, step.job) else {
             return Ok(None);
         };
-        let state = match catalog.job(id).await? {
-            Some(job) => catalog.backup_job(&job).await?,
-            None => None,
-        };
-        let problem = match state.map(|state| state.outcome) {
-            Some(None) => return Ok(None),
-            Some(Some(BackupOutcome::Done(report))) => report.damage.into_iter().next(),
-            Some(Some(BackupOutcome::Failed { message, .. })) => Some(message),
+        let problem = match catalog.job(id).await? {
             None => Some("its outcome is forgotten".to_owned()),
+            Some(job) => match &job.state {
+                JobState::Pending | JobState::Running => return Ok(None),
+                JobState::Failed { reason, .. } => Some(reason.clone()),
+                JobState::Completed => {
+                    match catalog.backup_job(&job).await?.and_then(|it| it.outcome) {
+                        Some(BackupOutcome::Done(report)) => report.damage.into_iter().next(),
+                        Some(BackupOutcome::Failed { message, .. }) => Some(message),
+                        None => None,
+                    }
+                }
+            },
         };
         if problem.is_some() {
             tracing::warn!(
@@ -184,4 +206,8 @@ impl CoordinatorService {
         }
         Ok(expired.into_iter().next())
     }
+}
+
+fn work_of(task: BackupTask) -> Work {
+    Work::Backup(task, Progress::new(None).now())
 }

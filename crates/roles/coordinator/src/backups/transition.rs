@@ -1,0 +1,35 @@
+//! The job that moves the objects of old backups to a cheaper storage class.
+
+use std::sync::Arc;
+
+use holdfast_backup::Progress;
+use holdfast_jobs::Claim;
+use holdfast_meta::{Transition, Work};
+use holdfast_types::Failure;
+
+use super::create::may_block;
+use crate::{CoordinatorService, jobs::save_progress};
+
+impl CoordinatorService {
+    /// A later attempt starts over, and finds some objects moved already.
+    pub(crate) async fn run_transition(
+        &self,
+        transition: &Transition,
+        claim: &Claim,
+    ) -> Result<(), Failure> {
+        let (locations, it) = (Arc::clone(&self.parts.locations), transition.clone());
+        let class = may_block(move || locations.storage_class(&it.location, &it.class)).await?;
+        let location = self.open_location(&transition.location).await?;
+        let progress = Progress::new(None);
+        let moved = tokio::select! {
+            moved = location.transition(&*class, transition.before_ms, &progress) => moved?,
+            lost = save_progress(claim, &progress) => return Err(lost),
+        };
+        let saving = claim.save(|job| {
+            if let Work::Transition(transition) = &mut job.work {
+                transition.moved = moved;
+            }
+        });
+        saving.await.map(drop)
+    }
+}
