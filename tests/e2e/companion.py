@@ -26,11 +26,10 @@ class Companion:
         environment: dict[str, str] | None = None,
     ) -> None:
         """Starts it and waits until `url` gives a healthy answer. Without `environment` it gets that of this process."""
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment, start_new_session=True)
+        self.spawn(command, environment)
 
         def answers():
-            assert self.process.poll() is None, f"{self.name} ended\n{self.log.read_text('utf-8', 'replace')[-2000:]}"
+            self.check_running()
             try:
                 with urllib.request.urlopen(url, timeout=1) as answer:
                     return healthy(answer.read())
@@ -38,6 +37,15 @@ class Companion:
                 return False
 
         wait_until(f"{self.name} is healthy", answers, timeout=60)
+
+    def spawn(self, command: list[str], environment: dict[str, str] | None) -> None:
+        """Starts it, and does not wait."""
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment, start_new_session=True)
+
+    def check_running(self) -> None:
+        """Fails with the end of its output if it has ended."""
+        assert self.process.poll() is None, f"{self.name} ended\n{self.log.read_text('utf-8', 'replace')[-2000:]}"
 
     def stop(self) -> None:
         """Kills it."""
