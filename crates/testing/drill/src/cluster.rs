@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use futures::future::join_all;
+use holdfast_storage_s3::testing::BUCKET;
 use rand::Rng;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -26,7 +27,7 @@ use crate::{
     programs,
     public_api::PublicApi,
     security::Security,
-    topology::{self, ProcessKind, ProcessSpec},
+    topology::{self, ProcessKind, ProcessSpec, SECOND_BUCKET},
 };
 
 /// Maximum time until everything is ready. Only a failing start waits this long.
@@ -131,12 +132,23 @@ fn cluster_env(
         (format!("HOLDFAST_{name}"), value.clone())
     };
     let security_settings = security.as_ref().map_or_else(Vec::new, Security::settings);
+    let second = members.iter().find(|m| m.spec.name == SECOND_BUCKET);
+    let second_settings = second.map_or_else(Vec::new, |second| {
+        let endpoint = format!("http://{}", second.address(Port::Api));
+        let settings = [
+            ("store.backup_places.second.endpoint", &*endpoint),
+            ("store.backup_places.second.bucket", BUCKET),
+            ("second_bucket.location", "second"),
+        ];
+        Vec::from(settings.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    });
     let mut env = ClusterEnv {
         etcd_peers: etcd.clone().map(peer).collect::<Vec<_>>().join(","),
         etcd: String::new(),
         objects,
         settings: security_settings
             .iter()
+            .chain(&second_settings)
             .chain(settings)
             .map(variable)
             .collect(),

@@ -290,6 +290,14 @@ pub const ALL: &[Drill] = &[
         short: false,
     },
     Drill {
+        name: "second-bucket",
+        description: "only the second bucket is left, and nothing was flushed; measures the seconds that are lost",
+        fault: Fault::Recovery(Recovery::SecondBucket),
+        expect: &[],
+        replicas: 1,
+        short: false,
+    },
+    Drill {
         name: "bucket-copied",
         description: "only a copy of the bucket is left, which was behind",
         fault: Fault::Recovery(Recovery::BucketCopied),

@@ -4,7 +4,7 @@
 //! | module    | responsibility                                         |
 //! |-----------|--------------------------------------------------------|
 //! | `etcd`    | an etcd that is empty or old, with nothing else lost   |
-//! | `bucket`  | only the bucket is left, or a copy of it               |
+//! | `bucket`  | only the bucket is left, the second one, or a copy     |
 //! | `backups` | making backups under load, and restoring them          |
 //! | `mistakes` | a wrong delete and a drop, undone without a backup    |
 //! | `ballast` | a client that writes many bytes                        |
@@ -44,6 +44,8 @@ pub enum Recovery {
     LogDisksLost,
     /// Everything is lost but the bucket, and nothing was flushed.
     RegionLost,
+    /// Everything is lost but the second bucket, and nothing was flushed.
+    SecondBucket,
     /// Everything is lost but a copy of the bucket.
     BucketCopied,
     /// Backups are copied while clients are measured.
@@ -67,6 +69,7 @@ impl Recovery {
             Self::EtcdOld => etcd::old(testbed).await,
             Self::LogDisksLost => bucket::log_disks_lost(testbed).await,
             Self::RegionLost => bucket::region_lost(testbed).await,
+            Self::SecondBucket => bucket::only_the_second_left(testbed).await,
             Self::BucketCopied => bucket::only_a_copy_left(testbed).await,
             Self::BackupUnderLoad => backups::under_load(testbed).await,
             Self::RestoreElsewhere => backups::restore_elsewhere(testbed).await,

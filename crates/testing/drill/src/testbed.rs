@@ -125,10 +125,13 @@ fn setup(drill: &Drill, plan: &Plan) -> Setup {
             spec.has_fake_clock = matches!(spec.kind, topology::ProcessKind::Holdfast(_));
         }
     }
-    if let Fault::Recovery(Recovery::RegionLost) = drill.fault {
+    if let Fault::Recovery(Recovery::RegionLost | Recovery::SecondBucket) = drill.fault {
         for spec in &mut setup.processes {
             spec.delays = Delays::S3;
         }
+    }
+    if let Fault::Recovery(Recovery::SecondBucket) = drill.fault {
+        topology::add_second_bucket(&mut setup.processes);
     }
     setup.dir.clone_from(&plan.dir);
     setup.port_base = plan.port_base;
@@ -144,7 +147,7 @@ async fn attempt(drill: &Drill, plan: &Plan, outcome: &mut Outcome) -> anyhow::R
         // That one measures latencies, which needs many requests.
         Fault::Recovery(Recovery::BackupUnderLoad) => plan.profile.clone(),
         // Only the archive has its rows, and frequent writes show how far that is behind.
-        Fault::Recovery(Recovery::RegionLost) => LoadProfile {
+        Fault::Recovery(Recovery::RegionLost | Recovery::SecondBucket) => LoadProfile {
             write_every: Duration::from_millis(100),
             flush_every: None,
             ..LoadProfile::gentle()

@@ -1,6 +1,11 @@
 //! The processes of a cluster, and the zone of each.
 
+use std::time::Duration;
+
 use holdfast_storage_s3::testing::Delays;
+
+/// The name of the S3 server with the second bucket.
+pub(crate) const SECOND_BUCKET: &str = "s3-second";
 
 /// The kind of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +94,18 @@ pub fn shared_roles() -> Vec<ProcessSpec> {
     let processes = kinds.into_iter();
     let processes = processes.flat_map(|(name, kind, zones)| in_zones(name, kind, zones));
     processes.collect()
+}
+
+/// Adds an S3 server for a second bucket after the first one, as far away as another region.
+pub(crate) fn add_second_bucket(processes: &mut Vec<ProcessSpec>) {
+    if let Some(at) = processes.iter().position(|p| p.kind == ProcessKind::Bucket) {
+        let second = ProcessSpec {
+            name: SECOND_BUCKET.to_owned(),
+            delays: processes[at].delays.plus(Duration::from_millis(80)),
+            ..processes[at].clone()
+        };
+        processes.insert(at + 1, second);
+    }
 }
 
 /// One etcd, and this many log-nodes in three zones. The last log-node can get a small disk.

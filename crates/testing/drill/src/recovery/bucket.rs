@@ -1,4 +1,4 @@
-//! Only the bucket is left, or a copy of it. Measures what is missing then: it must be at most what was
+//! Only the bucket is left, the second one, or a copy. Measures what is missing then: it must be at most what was
 //! written after the last flush, and after the moments that `holdfast bootstrap` names.
 
 use std::{
@@ -10,19 +10,25 @@ use anyhow::ensure;
 use futures::future::try_join_all;
 use holdfast_runtime::{Clock, SystemClock};
 use rand::Rng;
+use serde_json::json;
 use tokio::{task::spawn_blocking, time::Instant};
 
-use super::{Testbed, ballast::Ballast, books::Books, bootstrap, copy_folder, replace_etcd};
+use super::{
+    POLL_EVERY, Testbed, ballast::Ballast, books::Books, bootstrap, copy_folder, replace_etcd,
+};
 use crate::{
+    cluster::READY_TIMEOUT,
     fault::bucket_index,
     load::CopyOf,
-    topology::{ProcessKind, ProcessSpec},
+    topology::{ProcessKind, ProcessSpec, SECOND_BUCKET},
 };
 
 /// The copy of the bucket is behind by this time when the region is lost.
 const BEHIND: Duration = Duration::from_secs(3);
 /// What the archive promises with default settings.
 const LOSS_MAX: Duration = Duration::from_secs(1);
+/// What a second bucket promises while nothing is merged.
+const SECOND_LOSS_MAX: Duration = Duration::from_secs(3);
 /// How the command says up to when a collection has all rows.
 const COMPLETE: &str = ": complete up to ";
 
@@ -35,19 +41,50 @@ pub(super) async fn log_disks_lost(testbed: &mut Testbed) -> anyhow::Result<()> 
 
 /// Loses everything but the bucket. No client has flushed, so all rows come from the archive.
 pub(super) async fn region_lost(testbed: &mut Testbed) -> anyhow::Result<()> {
+    lose_unflushed(testbed, None, LOSS_MAX).await
+}
+
+/// The same, and loses the bucket too. What the second one has becomes the store of the cluster, which
+/// gets an empty second bucket.
+pub(super) async fn only_the_second_left(testbed: &mut Testbed) -> anyhow::Result<()> {
+    // A new second bucket begins with what exists.
+    let began = Instant::now();
+    loop {
+        let status = testbed.cluster.ctl(&["status"]).await?;
+        let second = &status["second_bucket"];
+        let lag = second["lag_ms"].as_u64().map(Duration::from_millis);
+        if second["problems"] == json!([]) && lag.is_some_and(|lag| lag < SECOND_LOSS_MAX) {
+            break;
+        }
+        let is_in_time = began.elapsed() < READY_TIMEOUT;
+        ensure!(is_in_time, "the second bucket does not catch up: {second}");
+        testbed.wait(10 * POLL_EVERY).await?;
+    }
+    let second = testbed.cluster.index_of(SECOND_BUCKET)?;
+    let objects = testbed.cluster.members[second].data.clone();
+    lose_unflushed(testbed, Some((began, &objects)), SECOND_LOSS_MAX).await
+}
+
+/// Loses everything but the bucket or `copy` while many bytes are written, and fails if more than
+/// the writes of `max` are missing.
+async fn lose_unflushed(
+    testbed: &mut Testbed,
+    copy: Option<(Instant, &Path)>,
+    max: Duration,
+) -> anyhow::Result<()> {
     let books = Books::create_unflushed(testbed).await?;
     let ballast = Ballast::start(testbed).await?;
-    // The loss is to come at any moment between two puts.
-    let wait = BEHIND + Duration::from_millis(testbed.rng.random_range(0..1_000));
+    // The loss is to come at any moment between two puts, and late enough for a backlog to show.
+    let wait = 3 * max + Duration::from_millis(testbed.rng.random_range(0..1_000));
     testbed.wait(wait).await?;
     ensure!(!ballast.has_stopped(), "an insert failed before the loss");
-    let lost = lose(testbed, books, is_holdfast, None).await?;
+    let lost = lose(testbed, books, is_holdfast, copy).await?;
     let lost = lost.max(ballast.finish(testbed).await?);
     testbed.measure_worst("lost_span_worst_ms", lost);
-    testbed.measure_time("lost_span_target_ms", LOSS_MAX);
+    testbed.measure_time("lost_span_target_ms", max);
     tracing::info!("lost the last {:.2} s of writes", lost.as_secs_f64());
-    if lost > LOSS_MAX {
-        let text = format!("writes of {lost:.2?} are lost, more than {LOSS_MAX:?}");
+    if lost > max {
+        let text = format!("writes of {lost:.2?} are lost, more than {max:?}");
         testbed.fault_failures.push(text);
     }
     Ok(())
