@@ -191,6 +191,16 @@ impl Spares {
         self.stock().spares.push(spare);
     }
 
+    /// Removes all files of the stock, and with them what recycled ones still hold.
+    ///
+    /// # Errors
+    /// The disk's own. The next start finds the files that are left.
+    pub fn discard(&self) -> io::Result<()> {
+        let spares = std::mem::take(&mut self.stock().spares);
+        let mut paths = spares.iter().map(|spare| &spare.path);
+        paths.try_for_each(|path| self.disk.remove(path))
+    }
+
     /// Creates files until `wanted` are in stock.
     ///
     /// # Errors

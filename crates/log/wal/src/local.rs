@@ -35,6 +35,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -68,6 +69,10 @@ pub struct Options {
     pub queue_bytes_max: usize,
     /// Bytes of the newest records that are kept in memory for readers, per channel.
     pub ring_bytes_max: usize,
+    /// How often a log that is written to begins a new file and removes its recycled ones, so that
+    /// trimmed records leave the disk.
+    #[serde(with = "humantime_serde")]
+    pub file_age_max: Duration,
 }
 
 impl Default for Options {
@@ -78,6 +83,7 @@ impl Default for Options {
             batch_bytes_max: 8 << 20,
             queue_bytes_max: 64 << 20,
             ring_bytes_max: 64 << 20,
+            file_age_max: Duration::from_secs(3_600),
         }
     }
 }
@@ -206,7 +212,7 @@ impl Wal for LocalWal {
         let channel = self.channel(channel).await?;
         // A record that is not durable yet must not be trimmed.
         let upto = upto.min(channel.progress().borrow().committed);
-        self.blocking(move || channel.files.trim(upto)).await
+        self.blocking(move || channel.trim(upto)).await
     }
 
     fn check_reserve(&self) -> Result<(), AppendError> {

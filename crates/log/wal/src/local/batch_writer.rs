@@ -70,6 +70,21 @@ impl BatchWriter {
         }
     }
 
+    /// Begins the next file, unless the current one has no records yet. After an error the next
+    /// write begins it.
+    pub(super) fn end_file(&mut self) -> Result<(), WriteError> {
+        let (last, active) = (self.last, &mut self.active);
+        if active
+            .take_if(|(file, _)| file.header.first <= last)
+            .is_some()
+        {
+            let file = self.files.roll(last.next(), 0)?;
+            let start = file.start();
+            self.active = Some((file, start));
+        }
+        Ok(())
+    }
+
     fn free_bytes(&self) -> u64 {
         self.active
             .as_ref()

@@ -45,6 +45,8 @@ pub(super) struct Channel {
     batches: Mutex<BatchWriter>,
     /// Held during a takeover, so that only one happens at a time.
     epoch_file: Mutex<EpochFile>,
+    /// Held during a trim.
+    renewal: Mutex<Renewal>,
     spares: Mutex<SpareWork>,
     spares_wanted: Condvar,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -102,6 +104,18 @@ struct Pending {
     outcome: oneshot::Sender<Result<Lsn, AppendError>>,
 }
 
+/// Trimmed records stay on the disk in the newest file and in recycled ones, for ever if little is
+/// written. A renewal replaces these files.
+#[derive(Debug)]
+struct Renewal {
+    /// When the last one began.
+    began: Instant,
+    /// Whether it waits for a new spare file.
+    is_waiting: bool,
+    /// The end of the log at the last one that is complete.
+    last: Option<Lsn>,
+}
+
 #[derive(Debug, PartialEq, Eq)]
 enum SpareWork {
     Idle,
@@ -149,6 +163,11 @@ impl Channel {
             changed: Condvar::new(),
             space_freed: Notify::new(),
             epoch_file: Mutex::new(epoch_file),
+            renewal: Mutex::new(Renewal {
+                began: Instant::now(),
+                is_waiting: false,
+                last: None,
+            }),
             spares: Mutex::new(SpareWork::Idle),
             spares_wanted: Condvar::new(),
             threads: Mutex::new(Vec::new()),
@@ -244,6 +263,49 @@ impl Channel {
             epoch,
         };
         Ok((writer, batches.last()))
+    }
+
+    /// Removes the files that only have records up to `upto`, and takes the next step of a renewal.
+    pub(super) fn trim(&self, upto: Lsn) -> Result<(), WalError> {
+        let mut renewal = lock(&self.renewal);
+        let committed = self.progress.borrow().committed;
+        if renewal.is_waiting && !self.files.wants_spare() {
+            renewal.is_waiting = false;
+            renewal.last = Some(self.end_file()?);
+        } else if renewal.last != Some(committed)
+            && renewal.began.elapsed() >= self.options.file_age_max
+        {
+            (renewal.began, renewal.is_waiting) = (Instant::now(), false);
+            let stopped = self.files.stop_recycling();
+            self.request_spare();
+            stopped?;
+            renewal.is_waiting = true;
+        }
+        self.files.trim(upto)
+    }
+
+    /// Ends the newest file, and returns its last record. Only later files are recycled.
+    fn end_file(&self) -> Result<Lsn, WalError> {
+        let mut batches = lock(&self.batches);
+        self.queue().check()?;
+        match batches.end_file() {
+            Ok(()) => {}
+            Err(WriteError::Full(e)) => return Err(failed("begin a file in", self.files.dir())(e)),
+            Err(WriteError::Fatal(e)) => {
+                let mut queue = self.queue();
+                queue.state = State::Poisoned;
+                self.reject_waiting(&mut queue, "poisoned", || AppendError::Poisoned);
+                tracing::error!(
+                    error = %e,
+                    "the log's disk failed: the channel takes no more writes until the server is \
+                     restarted"
+                );
+                return Err(WalError::Poisoned);
+            }
+        }
+        self.files.recycle_from(batches.last().next());
+        self.request_spare();
+        Ok(batches.last())
     }
 
     fn append(&self, epoch: Epoch, payload: Bytes) -> (Lsn, AppendDone) {

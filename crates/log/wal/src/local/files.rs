@@ -55,6 +55,8 @@ struct FileSet {
     log: VecDeque<Arc<LogFile>>,
     /// The first LSN of the newest file, according to the marker file `newest-<LSN>`.
     newest_marked: Option<Lsn>,
+    /// Files that begin before this record are removed, not recycled. `None`: all of them.
+    recycled_from: Option<Lsn>,
 }
 
 /// The end of a recovered log.
@@ -82,6 +84,7 @@ impl Files {
         let mut set = FileSet {
             log: VecDeque::new(),
             newest_marked: None,
+            recycled_from: Some(Lsn(0)),
         };
         let spares = Spares::new(Arc::clone(&disk), &dir, sizes, SPARES_MAX);
         let (mut firsts, mut marked) = (Vec::new(), Vec::new());
@@ -235,6 +238,20 @@ impl Files {
         self.spares.prepare_gently(1)
     }
 
+    /// Removes the spare files, and recycles none until [`Self::recycle_from`]. So the next files hold
+    /// no old records.
+    pub(super) fn stop_recycling(&self) -> Result<(), WalError> {
+        let _no_trim = lock(&self.trimming);
+        self.set().recycled_from = None;
+        let discarded = self.spares.discard();
+        discarded.map_err(failed("remove spare files of", &self.dir))
+    }
+
+    /// Allows files to be recycled that begin with record `first` or a later one.
+    pub(super) fn recycle_from(&self, first: Lsn) {
+        self.set().recycled_from = Some(first);
+    }
+
     /// Removes or recycles all files that only have records up to `upto`. The newest file stays.
     pub(super) fn trim(&self, upto: Lsn) -> Result<(), WalError> {
         let mut trimming = lock(&self.trimming);
@@ -248,8 +265,11 @@ impl Files {
                 return Ok(());
             }
             let oldest = set.log.pop_front().expect("there are two files");
+            let may_recycle = set
+                .recycled_from
+                .is_some_and(|from| oldest.header.first >= from);
             // A file that a reader still has open must not change.
-            let spare_path = (Arc::strong_count(&oldest) == 1)
+            let spare_path = (may_recycle && Arc::strong_count(&oldest) == 1)
                 .then(|| self.spares.path_for_recycling(oldest.header.capacity))
                 .flatten();
             drop(set);

@@ -116,6 +116,46 @@ async fn a_large_record_gets_a_file_of_its_own_and_the_log_goes_on() {
 }
 
 #[tokio::test]
+async fn trimmed_records_leave_the_newest_file_and_the_recycled_ones() {
+    let disk = SimDisk::new(1);
+    let is_on_disk = |byte: u8| {
+        let mut files = disk.durable_files().into_values();
+        files.any(|file| file.windows(64).any(|run| run == [byte; 64]))
+    };
+    let wal = open_on(&disk, small_files());
+    let (writer, _) = wal.open_writer(CHANNEL, Epoch(1)).await.unwrap();
+    for _ in 0..5 {
+        writer.append(vec![7; 30_000].into()).1.await.unwrap();
+    }
+    wal.trim(CHANNEL, Lsn(5)).await.unwrap();
+    assert!(is_on_disk(7));
+    drop((writer, wal));
+
+    let options = Options {
+        file_age_max: Duration::ZERO,
+        ..small_files()
+    };
+    let wal = open_on(&disk, options);
+    let (writer, _) = wal.open_writer(CHANNEL, Epoch(2)).await.unwrap();
+    let erased = async {
+        while is_on_disk(7) {
+            wal.trim(CHANNEL, Lsn(5)).await.unwrap();
+        }
+    };
+    let erased = tokio::time::timeout(Duration::from_secs(120), erased).await;
+    erased.expect("the records stay on the disk");
+    assert_eq!(append(&*writer, 6).await, Lsn(6));
+    for _ in 0..20 {
+        wal.trim(CHANNEL, Lsn(5)).await.unwrap();
+    }
+    drop((writer, wal));
+    disk.cut_power();
+    let wal = open_on(&disk, small_files());
+    let entries = read_all(&wal, Lsn(6)).await.unwrap();
+    assert_eq!(entries[0].payload, payload(6), "it was not trimmed");
+}
+
+#[tokio::test]
 async fn a_record_that_is_too_large_takes_no_lsn() {
     let disk = SimDisk::new(1);
     let wal = open_on(&disk, small_files());
