@@ -126,6 +126,38 @@ pub struct DeleteLogEntry {
 }
 
 impl Manifest {
+    /// A shard as it was at `at`, outside of its versions: the segments show exactly the rows of that
+    /// timestamp. `None` if there are none.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub fn exported(
+        shard: ShardId,
+        segments: Vec<SegmentEntry>,
+        covers_lsn: Lsn,
+        at: Timestamp,
+        created: Timestamp,
+    ) -> Result<Option<Self>, String> {
+        if segments.is_empty() {
+            return Ok(None);
+        }
+        let manifest = Self {
+            shard,
+            version: ManifestVersion(1),
+            epoch: Epoch(0),
+            covers_lsn,
+            covers_ts: at,
+            segments,
+            delete_logs: Vec::new(),
+            truncated: None,
+            complete_from: at,
+            created,
+            previous: None,
+        };
+        manifest.check()?;
+        Ok(Some(manifest))
+    }
+
     /// The objects that this version names: files, indexes and delete logs, but not the manifest
     /// itself.
     pub fn objects(&self) -> impl Iterator<Item = &ObjectInfo> {
@@ -169,6 +201,15 @@ impl SegmentEntry {
     #[must_use]
     pub fn live_rows(&self) -> u64 {
         self.rows.saturating_sub(self.deleted_rows)
+    }
+
+    /// Replaces its Deletes file by one that marks this many rows.
+    pub fn set_deletes(&mut self, object: ObjectInfo, deleted_rows: u64) {
+        let role = FileRole::Deletes;
+        self.files.retain(|file| file.role != role);
+        self.files.push(FileEntry { role, object });
+        self.deleted_rows = deleted_rows;
+        self.bytes = self.files.iter().map(|file| file.object.size).sum();
     }
 
     /// The objects of the segment: its files, then its indexes.

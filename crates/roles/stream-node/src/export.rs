@@ -7,11 +7,10 @@
 use std::sync::Arc;
 
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_segment::{PastDeletes, SealedRows, SegmentFile, StoredDeletes};
-use holdfast_storage::{FileEntry, Manifest, SegmentEntry, delete_log, paths};
-use holdfast_types::{
-    Code, Epoch, Failure, FileRole, ManifestVersion, Pk, PkList, ShardId, Timestamp,
-};
+use holdfast_scan::DeletesAt;
+use holdfast_segment::{PastDeletes, SealedRows};
+use holdfast_storage::{Manifest, SegmentEntry, delete_log, paths};
+use holdfast_types::{Code, Failure, FileRole, ManifestVersion, Pk, PkList, ShardId, Timestamp};
 
 use crate::{
     flush::Flusher,
@@ -19,23 +18,24 @@ use crate::{
 };
 
 /// Deletes with their timestamps, and the memory that they take.
-#[derive(Clone)]
 struct Deletes {
-    all: Arc<Vec<(Timestamp, PkList)>>,
+    all: DeletesAt,
     /// The smallest and the greatest key in `all`.
     span: Option<(Pk, Pk)>,
     /// The segments' own files have deletes up to this timestamp.
     in_files: Timestamp,
-    _memory: Arc<Reservation>,
+    _memory: Reservation,
 }
 
 impl Deletes {
-    /// Whether the segment may have changed since `at`, or lack deletes. If not, its files need not
+    /// Whether the segment may have changed since then, or lack deletes. If not, its files need not
     /// be read, so an export takes about as long as there are recent writes.
-    fn may_change(&self, entry: &SegmentEntry, at: Timestamp) -> bool {
+    fn may_change(&self, entry: &SegmentEntry) -> bool {
         let overlaps =
             |(least, greatest): &(Pk, Pk)| *least <= entry.pk_max && *greatest >= entry.pk_min;
-        self.in_files > at || self.span.as_ref().is_some_and(overlaps)
+        self.all.cuts(entry)
+            || self.in_files > self.all.at
+            || self.span.as_ref().is_some_and(overlaps)
     }
 }
 
@@ -74,33 +74,16 @@ impl Flusher {
                 )));
             }
             truncated = truncated.max(base.truncated.unwrap_or_default());
-            let deletes = self.deletes_since(base, &unflushed, at).await?;
+            let deletes = self.deletes_since(base, &unflushed, truncated, at).await?;
             for entry in &base.segments {
-                let past = self.past_segment(shard.id, entry, &deletes, truncated, at);
-                segments.extend(past.await?);
+                segments.extend(self.past_segment(shard.id, entry, &deletes).await?);
             }
         }
         let rows = SealedRows::VisibleAt(at);
         let stored = self.store_segments(shard.id, &unflushed.segments, rows, unflushed.lsn);
         segments.extend(stored.await?.entries);
-        if segments.is_empty() {
-            return Ok(None);
-        }
-        let manifest = Manifest {
-            shard: shard.id,
-            version: ManifestVersion(1),
-            epoch: Epoch(0),
-            covers_lsn: unflushed.lsn,
-            covers_ts: at,
-            segments,
-            delete_logs: Vec::new(),
-            truncated: None,
-            complete_from: at,
-            created: Timestamp::from_unix_ms(self.clock().unix_ms()),
-            previous: None,
-        };
-        manifest.check().map_err(Failure::internal)?;
-        Ok(Some(manifest))
+        let now = Timestamp::from_unix_ms(self.clock().unix_ms());
+        Manifest::exported(shard.id, segments, unflushed.lsn, at, now).map_err(Failure::internal)
     }
 
     /// The deletes up to `at` that the files of the flushed segments may lack: those of the delete
@@ -109,6 +92,7 @@ impl Flusher {
         &self,
         base: &Manifest,
         unflushed: &Unflushed,
+        truncated: Timestamp,
         at: Timestamp,
     ) -> Result<Deletes, Failure> {
         let mut all: Vec<(Timestamp, PkList)> = Vec::new();
@@ -138,87 +122,37 @@ impl Flusher {
         let bytes = all.iter().map(|(_, keys)| keys.bytes()).sum();
         let budget = &self.channel.node.components.budget;
         Ok(Deletes {
-            all: Arc::new(all),
+            all: DeletesAt {
+                keys: Arc::new(all),
+                truncated,
+                at,
+            },
             span,
             in_files: base.covers_ts,
-            _memory: Arc::new(budget.charge(MemoryKind::Build, bytes)),
+            _memory: budget.charge(MemoryKind::Build, bytes),
         })
     }
 
-    /// A flushed segment as it was at `at`; `None` if it had no visible rows.
+    /// A flushed segment as it was then; `None` if it had no visible rows.
     async fn past_segment(
         &self,
         shard: ShardId,
         entry: &SegmentEntry,
         deletes: &Deletes,
-        truncated: Timestamp,
-        at: Timestamp,
     ) -> Result<Option<SegmentEntry>, Failure> {
-        let rows_differ = entry.max_ts > at || entry.min_ts <= truncated;
-        if !rows_differ && !deletes.may_change(entry, at) {
-            return Ok((entry.live_rows() > 0).then(|| entry.clone()));
-        }
-        let (keys, stored) = (
-            self.segment_file(entry, FileRole::Keys).await?,
-            self.segment_file(entry, FileRole::Deletes).await?,
-        );
-        let pool = &self.channel.node.components.pool;
-        let later = Arc::clone(&deletes.all);
-        let (stored, is_same) = pool
-            .run(move || {
-                let stored = StoredDeletes::open(&keys, &stored)?;
-                let is_same = !rows_differ
-                    && !stored.has_later_than(at)
-                    && !later.iter().any(|(_, keys)| stored.has_any(keys));
-                Ok::<_, Failure>((stored, is_same))
-            })
-            .await??;
-        if is_same {
-            return Ok((entry.live_rows() > 0).then(|| entry.clone()));
-        }
-        let columns = self.segment_file(entry, FileRole::Columns).await?;
-        let later = Arc::clone(&deletes.all);
-        let past = pool.run(move || stored.at(&columns, &later, truncated, at));
-        let PastDeletes { file, rows } = past.await??;
-        if rows == entry.rows {
-            return Ok(None);
-        }
-        let name = |attempt| {
+        let (mut past, pool) = (entry.clone(), &self.channel.node.components.pool);
+        if deletes.may_change(entry)
+            && let Some(PastDeletes { file, rows }) =
+                deletes.all.file_for(self.store(), pool, entry).await?
+        {
+            if rows == entry.rows {
+                return Ok(None);
+            }
             let (epoch, role) = (self.channel.epoch, FileRole::Deletes);
-            paths::segment_file(shard, entry.id, epoch, attempt, role)
-        };
-        let object = self.put(name, file).await?;
-        let mut past = SegmentEntry {
-            deleted_rows: rows,
-            ..entry.clone()
-        };
-        past.files.retain(|file| file.role != FileRole::Deletes);
-        past.files.push(FileEntry {
-            role: FileRole::Deletes,
-            object,
-        });
-        past.bytes = past.files.iter().map(|file| file.object.size).sum();
-        Ok(Some(past))
-    }
-
-    async fn segment_file(
-        &self,
-        entry: &SegmentEntry,
-        role: FileRole,
-    ) -> Result<SegmentFile, Failure> {
-        let found = entry.files.iter().find(|file| file.role == role);
-        let object = &found
-            .ok_or_else(|| Failure::internal(format!("segment {} has no file {role}", entry.id)))?
-            .object;
-        let bytes = self.store().map(object).await?;
-        let (checked, mapped) = (object.clone(), bytes.clone());
-        let pool = &self.channel.node.components.pool;
-        pool.run(move || checked.check(&mapped)).await??;
-        Ok(SegmentFile {
-            role,
-            name: object.path.to_string(),
-            bytes,
-        })
+            let name = |attempt| paths::segment_file(shard, entry.id, epoch, attempt, role);
+            past.set_deletes(self.put(name, file).await?, rows);
+        }
+        Ok((past.live_rows() > 0).then_some(past))
     }
 }
 

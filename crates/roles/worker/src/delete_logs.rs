@@ -6,9 +6,10 @@
 use std::{collections::HashMap, sync::Arc};
 
 use holdfast_node_api::worker::JobOutcome;
-use holdfast_segment::{PastDeletes, SegmentFile, StoredDeletes};
+use holdfast_scan::DeletesAt;
+use holdfast_segment::PastDeletes;
 use holdfast_storage::{
-    DeleteLogEntry, FileEntry, Manifest, NextManifest, SegmentEntry, delete_log, paths,
+    DeleteLogEntry, Manifest, NextManifest, ObjectInfo, SegmentEntry, delete_log, paths,
 };
 use holdfast_types::{Failure, FileRole, Lsn, Pk, PkList, SegmentId, ShardId, Timestamp};
 use metrics::counter;
@@ -36,7 +37,7 @@ struct Folded {
     /// Its `deletes_lsn` before.
     from: Lsn,
     /// The new Deletes file and its number of rows, unless the logs delete none of the segment.
-    deletes: Option<(FileEntry, u64)>,
+    deletes: Option<(ObjectInfo, u64)>,
 }
 
 impl WorkerService {
@@ -60,7 +61,7 @@ impl WorkerService {
                 let role = FileRole::Deletes;
                 let path = paths::segment_file(shard, entry.id, self.parts.epoch, attempt, role);
                 let object = self.parts.store.put(&path, file).await?;
-                deletes = Some((FileEntry { role, object }, rows));
+                deletes = Some((object, rows));
             }
             let from = entry.deletes_lsn;
             folded.insert(entry.id, Folded { from, deletes });
@@ -109,42 +110,12 @@ impl WorkerService {
         if pending.is_empty() {
             return Ok(None);
         }
-        let keys = self.segment_file(entry, FileRole::Keys).await?;
-        let before = self.segment_file(entry, FileRole::Deletes).await?;
-        let opened = pool.run(move || {
-            let stored = StoredDeletes::open(&keys, &before)?;
-            let is_reached = pending.iter().any(|(_, keys)| stored.has_any(keys));
-            Ok::<_, Failure>(is_reached.then_some((stored, pending, before)))
-        });
-        let Some((stored, pending, before)) = opened.await?? else {
-            return Ok(None);
+        let deletes = DeletesAt {
+            keys: Arc::new(pending),
+            truncated: Timestamp::ZERO,
+            at: Timestamp::MAX,
         };
-        let columns = self.segment_file(entry, FileRole::Columns).await?;
-        let written = pool.run(move || {
-            let after = stored.at(&columns, &pending, Timestamp::ZERO, Timestamp::MAX)?;
-            Ok::<_, Failure>((after.file != before.bytes).then_some(after))
-        });
-        written.await?
-    }
-
-    /// One file of a segment, verified.
-    async fn segment_file(
-        &self,
-        entry: &SegmentEntry,
-        role: FileRole,
-    ) -> Result<SegmentFile, Failure> {
-        let found = entry.files.iter().find(|file| file.role == role);
-        let missing = || Failure::internal(format!("segment {} has no file {role}", entry.id));
-        let object = &found.ok_or_else(missing)?.object;
-        let bytes = self.parts.store.map(object).await?;
-        let (checked, mapped) = (object.clone(), bytes.clone());
-        let checking = self.parts.pool.run(move || checked.check(&mapped));
-        checking.await??;
-        Ok(SegmentFile {
-            role,
-            name: object.path.to_string(),
-            bytes,
-        })
+        deletes.file_for(&self.parts.store, pool, entry).await
     }
 }
 
@@ -192,11 +163,8 @@ fn with_folded(
             continue;
         };
         entry.deletes_lsn = upto;
-        if let Some((file, rows)) = &folded.deletes {
-            entry.files.retain(|file| file.role != FileRole::Deletes);
-            entry.files.push(file.clone());
-            entry.deleted_rows = *rows;
-            entry.bytes = entry.files.iter().map(|file| file.object.size).sum();
+        if let Some((object, rows)) = &folded.deletes {
+            entry.set_deletes(object.clone(), *rows);
         }
     }
     remove_absorbed(&mut next);

@@ -11,10 +11,12 @@
 //! | [`search`](mod@search) | searches many segments, with one exact comparison for the sealed ones |
 //! | [`query`]      | finds the rows of all segments that a query returns, then reads their fields |
 //! | [`open`]       | opens the segment of a manifest entry, with its deletes                    |
+//! | [`deletes`]    | another Deletes file for a stored segment                                  |
 //! | [`index_kind`] | how a segment builds an index of the catalog, and what a manifest calls it |
 //! | [`segment_size`] | how large a segment may be within the memory budget                      |
 
 mod best_hits;
+mod deletes;
 mod fan_out;
 mod index_kind;
 mod open;
@@ -23,6 +25,7 @@ mod readable;
 mod search;
 mod segment_size;
 
+pub use deletes::DeletesAt;
 pub use fan_out::{count, fetch, term_statistics};
 pub use holdfast_index::{Cancel, GraphBuilder};
 pub use holdfast_segment::CancelOnDrop;

@@ -4,18 +4,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::{CpuPool, MemoryKind};
-use holdfast_scan::{Cancel, segment_size_max};
-use holdfast_segment::{
-    GrowingSegment, PastDeletes, SealedRows, SegmentFile, SegmentFiles, StoredDeletes,
-};
+use holdfast_scan::{Cancel, DeletesAt, segment_size_max};
+use holdfast_segment::{GrowingSegment, PastDeletes, SealedRows, SegmentFile, SegmentFiles};
 use holdfast_storage::{
     DeleteLogEntry, FileEntry, Manifest, SegmentEntry, delete_log,
     gc::{Pin, Pins},
     paths,
 };
 use holdfast_types::{
-    Epoch, Failure, FileRole, Lsn, ManifestVersion, PartitionId, PkList, SegmentId, ShardId,
-    Timestamp, columns,
+    Epoch, Failure, FileRole, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp, columns,
 };
 use holdfast_wal::record::Record;
 
@@ -148,24 +145,8 @@ impl ShardReplay {
         output: &mut Output<'_>,
     ) -> Result<Option<Manifest>, Failure> {
         self.write(output).await?;
-        if self.segments.is_empty() {
-            return Ok(None);
-        }
-        let manifest = Manifest {
-            shard: self.id,
-            version: ManifestVersion(1),
-            epoch: Epoch(0),
-            covers_lsn: self.applied,
-            covers_ts: self.at,
-            segments: self.segments,
-            delete_logs: Vec::new(),
-            truncated: None,
-            complete_from: self.at,
-            created: output.now(),
-            previous: None,
-        };
-        manifest.check().map_err(Failure::internal)?;
-        Ok(Some(manifest))
+        Manifest::exported(self.id, self.segments, self.applied, self.at, output.now())
+            .map_err(Failure::internal)
     }
 
     /// Writes what is in memory: deletes into the stored segments, and rows as further ones.
@@ -178,12 +159,15 @@ impl ShardReplay {
         }
         let bytes = deletes.iter().map(|(_, keys)| keys.bytes()).sum();
         let _memory = output.parts.budget.charge(MemoryKind::Build, bytes);
-        let deletes = Arc::new(deletes);
+        let deletes = DeletesAt {
+            keys: Arc::new(deletes),
+            truncated: std::mem::take(&mut self.truncated),
+            at: self.at,
+        };
         for entry in std::mem::take(&mut self.segments) {
             let left = self.with_deletes(entry, &deletes, output).await?;
             self.segments.extend(left);
         }
-        self.truncated = Timestamp::ZERO;
         for segment in std::mem::take(&mut self.growing).into_values() {
             self.write_rows(segment, output).await?;
         }
@@ -194,29 +178,16 @@ impl ShardReplay {
     async fn with_deletes(
         &self,
         mut entry: SegmentEntry,
-        deletes: &Arc<Deletes>,
+        deletes: &DeletesAt,
         output: &mut Output<'_>,
     ) -> Result<Option<SegmentEntry>, Failure> {
-        let (truncated, at) = (self.truncated, self.at);
-        let is_truncated = entry.min_ts <= truncated;
-        if deletes.is_empty() && !is_truncated {
+        if deletes.keys.is_empty() && !deletes.cuts(&entry) {
             return Ok(Some(entry));
         }
-        let keys = output.read(&entry, FileRole::Keys).await?;
-        let own = output.read(&entry, FileRole::Deletes).await?;
-        let later = Arc::clone(deletes);
-        let reached = output.pool.run(move || {
-            let stored = StoredDeletes::open(&keys, &own)?;
-            let is_reached = is_truncated || later.iter().any(|(_, keys)| stored.has_any(keys));
-            Ok::<_, Failure>(is_reached.then_some(stored))
-        });
-        let Some(stored) = reached.await?? else {
+        let changed = deletes.file_for(&output.parts.store, output.pool, &entry);
+        let Some(PastDeletes { file, rows }) = changed.await? else {
             return Ok(Some(entry));
         };
-        let columns = output.read(&entry, FileRole::Columns).await?;
-        let later = Arc::clone(deletes);
-        let past = move || stored.at(&columns, &later, truncated, at);
-        let PastDeletes { file, rows } = output.pool.run(past).await??;
         if rows == entry.rows {
             return Ok(None);
         }
@@ -225,11 +196,9 @@ impl ShardReplay {
             name: String::new(),
             bytes: file,
         };
-        entry.files.retain(|file| file.role != FileRole::Deletes);
-        let written = output.put(self.id, entry.id, vec![file]).await?;
-        entry.files.extend(written);
-        entry.deleted_rows = rows;
-        entry.bytes = entry.files.iter().map(|file| file.object.size).sum();
+        for written in output.put(self.id, entry.id, vec![file]).await? {
+            entry.set_deletes(written.object, rows);
+        }
         Ok(Some(entry))
     }
 
@@ -275,21 +244,6 @@ impl ShardReplay {
 impl Output<'_> {
     fn now(&self) -> Timestamp {
         Timestamp::from_unix_ms(self.parts.clock.unix_ms())
-    }
-
-    /// One file of a segment, verified.
-    async fn read(&self, entry: &SegmentEntry, role: FileRole) -> Result<SegmentFile, Failure> {
-        let found = entry.files.iter().find(|file| file.role == role);
-        let missing = || Failure::internal(format!("segment {} has no file {role}", entry.id));
-        let object = &found.ok_or_else(missing)?.object;
-        let bytes = self.parts.store.map(object).await?;
-        let (checked, mapped) = (object.clone(), bytes.clone());
-        self.pool.run(move || checked.check(&mapped)).await??;
-        Ok(SegmentFile {
-            role,
-            name: object.path.to_string(),
-            bytes,
-        })
     }
 
     /// Stores files of a segment under names that were never used, and pins them.

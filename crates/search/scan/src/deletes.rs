@@ -1,0 +1,78 @@
+//! Gives a stored segment another Deletes file, so that it shows its rows at some timestamp.
+
+use std::sync::Arc;
+
+use holdfast_runtime::CpuPool;
+use holdfast_segment::{PastDeletes, SegmentFile, StoredDeletes};
+use holdfast_storage::{SegmentEntry, Store};
+use holdfast_types::{Failure, FileRole, PkList, Timestamp};
+
+/// What has happened to the rows of stored segments up to a timestamp.
+#[derive(Clone, Debug)]
+pub struct DeletesAt {
+    /// Keys whose older rows are deleted, each with its timestamp. The segments' files may lack them.
+    pub keys: Arc<Vec<(Timestamp, PkList)>>,
+    /// Rows with this or an earlier timestamp are gone.
+    pub truncated: Timestamp,
+    /// Later rows are not there yet, and later deletes do not count.
+    pub at: Timestamp,
+}
+
+impl DeletesAt {
+    /// Whether a segment has rows that are hidden for their timestamps alone.
+    #[must_use]
+    pub fn cuts(&self, entry: &SegmentEntry) -> bool {
+        entry.max_ts > self.at || entry.min_ts <= self.truncated
+    }
+
+    /// The Deletes file with which a segment shows this state. `None` if its own does. Reads the
+    /// columns only if some row may change.
+    ///
+    /// # Errors
+    /// A file is damaged, or the store is unreachable.
+    pub async fn file_for(
+        &self,
+        store: &Store,
+        pool: &CpuPool,
+        entry: &SegmentEntry,
+    ) -> Result<Option<PastDeletes>, Failure> {
+        let keys = verified_file(store, pool, entry, FileRole::Keys).await?;
+        let own = verified_file(store, pool, entry, FileRole::Deletes).await?;
+        let (state, is_cut) = (self.clone(), self.cuts(entry));
+        let opened = pool.run(move || {
+            let stored = StoredDeletes::open(&keys, &own)?;
+            let may_differ = is_cut
+                || stored.has_later_than(state.at)
+                || state.keys.iter().any(|(_, keys)| stored.has_any(keys));
+            Ok::<_, Failure>(may_differ.then_some((stored, state, own)))
+        });
+        let Some((stored, state, own)) = opened.await?? else {
+            return Ok(None);
+        };
+        let columns = verified_file(store, pool, entry, FileRole::Columns).await?;
+        let written = pool.run(move || {
+            let new = stored.at(&columns, &state.keys, state.truncated, state.at)?;
+            Ok::<_, Failure>((new.file != own.bytes).then_some(new))
+        });
+        written.await?
+    }
+}
+
+async fn verified_file(
+    store: &Store,
+    pool: &CpuPool,
+    entry: &SegmentEntry,
+    role: FileRole,
+) -> Result<SegmentFile, Failure> {
+    let found = entry.files.iter().find(|file| file.role == role);
+    let missing = || Failure::internal(format!("segment {} has no file {role}", entry.id));
+    let object = &found.ok_or_else(missing)?.object;
+    let bytes = store.map(object).await?;
+    let (checked, mapped) = (object.clone(), bytes.clone());
+    pool.run(move || checked.check(&mapped)).await??;
+    Ok(SegmentFile {
+        role,
+        name: object.path.to_string(),
+        bytes,
+    })
+}
