@@ -121,6 +121,7 @@ pub(crate) async fn restore(
             partition,
             database,
             to,
+            ttl,
         } => {
             let (to_database, to_collection) = match (&database, to.as_deref()) {
                 (None, Some(to)) => {
@@ -136,6 +137,7 @@ pub(crate) async fn restore(
                 partition,
                 to_database: to_database.map(str::to_owned),
                 to_collection: to_collection.map(str::to_owned),
+                drops_ttl: ttl.drop_ttl,
             }
         }
         RestoreCommand::Undo { collection } => {
@@ -176,13 +178,19 @@ pub(crate) async fn branch(
         database,
         collection,
         at: branch.at,
+        drops_ttl: branch.ttl.drop_ttl,
     });
     run(flags, None, task).await
 }
 
 /// A restore without users.
 fn restore_task(
-    Source { from, at, rate }: Source,
+    Source {
+        from,
+        at,
+        rate,
+        ttl,
+    }: Source,
     scope: Option<BackupScope>,
     to_database: Option<String>,
     to_collection: Option<String>,
@@ -195,12 +203,14 @@ fn restore_task(
             to_collection,
             with_users: false,
             bytes_per_second: rate,
+            drops_ttl: ttl.drop_ttl,
         }),
         (None, Some(at)) => BackupTask::RestoreAt(RestoreAt {
             at,
             scope,
             to_database,
             to_collection,
+            drops_ttl: ttl.drop_ttl,
         }),
         _ => anyhow::bail!("a restore takes either --from or --at"),
     })

@@ -45,6 +45,7 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
             to_collection,
             with_users,
             bytes_per_second,
+            drops_ttl,
         }) => Task::Restore(pb::Restore {
             backup: Some(name_to_wire(backup)),
             scope: scope.map(scope_to_wire),
@@ -52,6 +53,7 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
             to_collection,
             with_users,
             bytes_per_second,
+            drops_ttl,
         }),
         BackupTask::Undo {
             database,
@@ -66,23 +68,27 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
             to_database,
             to_collection,
             at,
+            drops_ttl,
         }) => Task::Branch(pb::Branch {
             database,
             collection,
             to_database,
             to_collection,
             at: at.map(|at| at.0),
+            drops_ttl,
         }),
         BackupTask::RestoreAt(RestoreAt {
             at,
             scope,
             to_database,
             to_collection,
+            drops_ttl,
         }) => Task::RestoreAt(pb::RestoreAt {
             at: at.0,
             scope: scope.map(scope_to_wire),
             to_database,
             to_collection,
+            drops_ttl,
         }),
         BackupTask::RestoreRows(RestoreRows {
             database,
@@ -124,11 +130,13 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
             partition,
             to_database,
             to_collection,
+            drops_ttl,
         } => Task::RestoreDropped(pb::RestoreDropped {
             scope: Some(scope_to_wire(scope)),
             partition,
             to_database,
             to_collection,
+            drops_ttl,
         }),
         BackupTask::History {
             database,
@@ -175,6 +183,7 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
             to_collection,
             with_users,
             bytes_per_second,
+            drops_ttl,
         }) => BackupTask::Restore(Restore {
             backup: required(backup)?,
             scope: scope.map(scope_from_wire),
@@ -182,6 +191,7 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
             to_collection,
             with_users,
             bytes_per_second: check_rate(bytes_per_second)?,
+            drops_ttl,
         }),
         Task::Undo(pb::CollectionName {
             database,
@@ -196,23 +206,27 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
             to_database,
             to_collection,
             at,
+            drops_ttl,
         }) => BackupTask::Branch(Branch {
             database,
             collection,
             to_database,
             to_collection,
             at: at.map(Timestamp),
+            drops_ttl,
         }),
         Task::RestoreAt(pb::RestoreAt {
             at,
             scope,
             to_database,
             to_collection,
+            drops_ttl,
         }) => BackupTask::RestoreAt(RestoreAt {
             at: Timestamp(at),
             scope: scope.map(scope_from_wire),
             to_database,
             to_collection,
+            drops_ttl,
         }),
         Task::RestoreRows(pb::RestoreRows {
             database,
@@ -254,11 +268,13 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
             partition,
             to_database,
             to_collection,
+            drops_ttl,
         }) => BackupTask::RestoreDropped {
             scope: scope_from_wire(scope.ok_or_else(|| Failure::invalid("scope: absent"))?),
             partition,
             to_database,
             to_collection,
+            drops_ttl,
         },
         Task::History(pb::GetHistory {
             database,
@@ -361,6 +377,7 @@ mod tests {
                 to_collection: Some("old".to_owned()),
                 with_users: true,
                 bytes_per_second: None,
+                drops_ttl: true,
             }),
             BackupTask::Undo {
                 database: "shop".to_owned(),
@@ -372,12 +389,14 @@ mod tests {
                 to_database: "c".to_owned(),
                 to_collection: "d".to_owned(),
                 at: Some(Timestamp(7)),
+                drops_ttl: true,
             }),
             BackupTask::RestoreAt(RestoreAt {
                 at: Timestamp(7),
                 scope: Some(collection()),
                 to_database: Some("c".to_owned()),
                 to_collection: None,
+                drops_ttl: true,
             }),
             BackupTask::RestoreRows(RestoreRows {
                 database: "a".to_owned(),
@@ -403,6 +422,7 @@ mod tests {
                 partition: Some("p".to_owned()),
                 to_database: None,
                 to_collection: Some("d".to_owned()),
+                drops_ttl: true,
             },
             BackupTask::History {
                 database: "a".to_owned(),

@@ -70,6 +70,8 @@ pub struct Restore {
     pub to_collection: Option<String>,
     /// Whether users, roles, privilege groups and API keys are restored.
     pub with_users: bool,
+    /// Whether rows stop expiring: the new collection has no time to live.
+    pub drops_ttl: bool,
     /// Maximum bytes that are copied per second.
     pub bytes_per_second: Option<u64>,
 }
@@ -87,6 +89,8 @@ pub struct Branch {
     pub to_collection: String,
     /// The moment that it begins with; `None` means the present.
     pub at: Option<Timestamp>,
+    /// Whether rows stop expiring: the new collection has no time to live.
+    pub drops_ttl: bool,
 }
 
 /// A restore to a moment.
@@ -100,6 +104,8 @@ pub struct RestoreAt {
     pub to_database: Option<String>,
     /// The name that the collection gets, instead of its own.
     pub to_collection: Option<String>,
+    /// Whether rows stop expiring: the new collection has no time to live.
+    pub drops_ttl: bool,
 }
 
 /// A restore of some rows to a moment, within their collection.
@@ -190,6 +196,8 @@ pub enum BackupTask {
         to_database: Option<String>,
         /// The name that the collection gets, instead of its own.
         to_collection: Option<String>,
+        /// Whether rows stop expiring: the new collection has no time to live.
+        drops_ttl: bool,
     },
     /// Says to which moments a collection can be restored, and what happened when.
     History {

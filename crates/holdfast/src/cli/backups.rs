@@ -226,6 +226,8 @@ pub(crate) enum RestoreCommand {
         /// Restore it under this name.
         #[arg(long = "as", value_name = "[DATABASE.]NAME")]
         to: Option<String>,
+        #[command(flatten)]
+        ttl: TtlFlag,
     },
     /// Bring back the collection that was replaced by a restore. The restored one is kept under
     /// another name.
@@ -249,6 +251,17 @@ pub(crate) struct Source {
     /// Maximum copy rate in bytes per second, such as 50MB.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) rate: Option<u64>,
+    #[command(flatten)]
+    pub(crate) ttl: TtlFlag,
+}
+
+/// The flag that keeps restored rows from expiring.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct TtlFlag {
+    /// Remove the time to live. Otherwise it counts from when each row was first written, so rows
+    /// may expire at once.
+    #[arg(long)]
+    pub(crate) drop_ttl: bool,
 }
 
 /// What `holdfast branch` takes.
@@ -263,6 +276,8 @@ pub(crate) struct BranchFlags {
     /// Begin with the rows of this moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) at: Option<Timestamp>,
+    #[command(flatten)]
+    pub(crate) ttl: TtlFlag,
 }
 
 /// What `holdfast history` takes.

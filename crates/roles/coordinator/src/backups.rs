@@ -95,9 +95,10 @@ impl CoordinatorService {
                 partition,
                 to_database,
                 to_collection,
+                drops_ttl,
             } => {
                 let (database, collection) = (to_database.as_deref(), to_collection.as_deref());
-                let to = Destination::of(Some(scope), database, collection)?;
+                let to = Destination::of(Some(scope), database, collection, *drops_ttl)?;
                 let partition = partition.as_deref();
                 Box::pin(self.restore_dropped(scope, partition, to, progress, claim)).await
             }

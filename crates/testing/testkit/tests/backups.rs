@@ -253,6 +253,7 @@ impl World {
     async fn restore(&self, backup: &BackupName, name: &str) -> CollectionId {
         let report = self
             .run(BackupTask::Restore(Restore {
+                drops_ttl: false,
                 backup: backup.clone(),
                 scope: Some(BackupScope::Collection {
                     database: DEFAULT_DATABASE.to_owned(),

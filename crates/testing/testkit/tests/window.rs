@@ -311,6 +311,7 @@ impl World {
             scope: Some(scope()),
             to_database: None,
             to_collection: Some(name.to_owned()),
+            drops_ttl: false,
         });
         let outcome = self.run(task).await;
         let (_, named) = self.definitions.range(..=at).next_back().unwrap();
@@ -385,6 +386,7 @@ impl World {
             partition: partition.map(str::to_owned),
             to_database: None,
             to_collection: None,
+            drops_ttl: false,
         };
         self.run(task).await.map(drop)
     }

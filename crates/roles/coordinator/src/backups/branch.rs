@@ -16,7 +16,10 @@ use holdfast_types::{
     backup::{BackupReport, BackupScope, Branch},
 };
 
-use super::{restore::Naming, resume::note_branch};
+use super::{
+    restore::{Naming, settle_ttl},
+    resume::note_branch,
+};
 use crate::CoordinatorService;
 
 /// Number of concurrent object lookups.
@@ -61,6 +64,7 @@ impl CoordinatorService {
         self.check_shared_files(&meta, since).await?;
         // They go on leading to the parent.
         meta.aliases.clear();
+        report.notes.extend(settle_ttl(&mut meta, branch.drops_ttl));
         let noted = note_branch(parent.meta.id, meta.id, parent.rows());
         claim.add_to_checkpoint(&noted).await?;
         let published = self.publish_as(&to, Naming::New, meta, parent.rows(), &mut report);

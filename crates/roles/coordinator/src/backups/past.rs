@@ -2,18 +2,18 @@
 
 use holdfast_backup::{BackedUpState, Progress};
 use holdfast_jobs::Claim;
-use holdfast_meta::{CatalogSnapshot, CollectionMeta, FormatLevel, NameOf, check_name};
+use holdfast_meta::{CatalogSnapshot, FormatLevel, NameOf, check_name};
 use holdfast_types::{
     Code, Failure, Timestamp,
     backup::{BackupReport, BackupScope, RestoreAt},
 };
 
 use super::{
-    restore::{Destination, Naming},
+    restore::{Destination, Naming, settle_ttl},
     resume::{Published, note_branch},
     state::{PinnedState, select},
 };
-use crate::{CoordinatorService, flush::STORE_WAIT, properties};
+use crate::{CoordinatorService, flush::STORE_WAIT};
 
 impl CoordinatorService {
     /// Collections as they were at `at`: all that existed then in these scopes, or anywhere if there
@@ -103,11 +103,13 @@ impl CoordinatorService {
             scope,
             to_database,
             to_collection,
+            drops_ttl,
         } = restore;
         let to = Destination::of(
             scope.as_ref(),
             to_database.as_deref(),
             to_collection.as_deref(),
+            *drops_ttl,
         )?;
         let before = self.published_before(claim).await?;
         if before.is_all {
@@ -238,11 +240,11 @@ impl CoordinatorService {
         let (mut report, mut noted) = (before.report, Vec::new());
         let mut ready = Vec::with_capacity(named.len());
         for (collection, name) in named {
-            let meta = self
+            let mut meta = self
                 .branch_of(state, collection, &name, &points, &mut report)
                 .await?;
             self.check_shared_files(&meta, since).await?;
-            report.notes.extend(about_ttl(&meta));
+            report.notes.extend(settle_ttl(&mut meta, to.drops_ttl));
             noted.extend(note_branch(collection.meta.id, meta.id, collection.rows()));
             ready.push((name, meta, collection.rows()));
         }
@@ -262,13 +264,4 @@ impl CoordinatorService {
         }
         Ok(report)
     }
-}
-
-fn about_ttl(meta: &CollectionMeta) -> Option<String> {
-    let seconds = properties::ttl(&meta.properties)?.as_secs();
-    Some(format!(
-        "rows of collection {} expire {seconds} s after they were first written: drop its property {} to keep them",
-        meta.name,
-        properties::TTL
-    ))
 }

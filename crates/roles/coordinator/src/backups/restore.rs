@@ -21,7 +21,7 @@ use holdfast_types::{
 };
 
 use super::{restore_users, resume::note_copies, users_of};
-use crate::CoordinatorService;
+use crate::{CoordinatorService, properties};
 
 /// How long a restore waits until query-nodes serve the collection. After that they keep loading.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -34,11 +34,12 @@ pub(super) struct Selected<'b> {
     pub(super) to: CollectionName,
 }
 
-/// Where restored collections go, if not back to their own names.
+/// Where restored collections go, if not back to their own names, and whether their rows expire there.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Destination<'d> {
     pub(super) database: Option<&'d str>,
     pub(super) collection: Option<&'d str>,
+    pub(super) drops_ttl: bool,
 }
 
 impl<'d> Destination<'d> {
@@ -47,6 +48,7 @@ impl<'d> Destination<'d> {
         scope: Option<&BackupScope>,
         database: Option<&'d str>,
         collection: Option<&'d str>,
+        drops_ttl: bool,
     ) -> Result<Self, Failure> {
         if collection.is_some() && !matches!(scope, Some(BackupScope::Collection { .. })) {
             return Err(Failure::invalid("only one collection can get another name"));
@@ -59,6 +61,7 @@ impl<'d> Destination<'d> {
         Ok(Self {
             database,
             collection,
+            drops_ttl,
         })
     }
 
@@ -121,7 +124,10 @@ impl CoordinatorService {
         let mut ready: Vec<(Selected<'_>, CollectionMeta)> = Vec::with_capacity(selected.len());
         for selected in selected {
             let restored = self.copy_collection(&location, &backup, &selected, &points, progress);
-            let (meta, note) = restored.await?;
+            let (mut meta, note) = restored.await?;
+            report
+                .notes
+                .extend(settle_ttl(&mut meta, restore.drops_ttl));
             self.check_shared_files(&meta, pinned).await?;
             report.notes.extend(note);
             ready.push((selected, meta));
@@ -460,6 +466,21 @@ pub(super) fn name_of_state(collection: &str, what: &str, now: Timestamp) -> Str
     format!("{}{suffix}", &collection[..kept])
 }
 
+/// Removes the time to live of a new collection if that was asked for, or else says that it has one.
+/// Call it before the collection is published, because from then on merges drop expired rows.
+pub(super) fn settle_ttl(meta: &mut CollectionMeta, drops_ttl: bool) -> Option<String> {
+    let (name, seconds) = (&meta.name, properties::ttl(&meta.properties)?.as_secs());
+    if !drops_ttl {
+        return Some(format!(
+            "rows of collection {name} expire {seconds} s after they were first written: repeat the command with --drop-ttl to keep them"
+        ));
+    }
+    meta.properties.remove(properties::TTL);
+    Some(format!(
+        "collection {name} has lost its time to live of {seconds} s"
+    ))
+}
+
 /// Says what happened to the aliases of a collection.
 fn about_aliases(of: &CollectionName, changes: &AliasChanges) -> Vec<String> {
     let AliasChanges {
@@ -515,6 +536,7 @@ fn select<'b>(backup: &'b Backup, restore: &Restore) -> Result<Vec<Selected<'b>>
         scope.as_ref(),
         to_database.as_deref(),
         to_collection.as_deref(),
+        restore.drops_ttl,
     )?;
     let mut selected = Vec::new();
     for collection in &backup.collections {

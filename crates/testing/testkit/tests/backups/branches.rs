@@ -256,6 +256,7 @@ impl Family {
                     to_database: DEFAULT_DATABASE.to_owned(),
                     to_collection: self.new_name(),
                     at,
+                    drops_ttl: false,
                 });
                 let rows = self.world.model.at(at.unwrap_or(Timestamp::MAX));
                 self.add(task, rows).await;
@@ -267,6 +268,7 @@ impl Family {
                     scope: Some(scope_of(&name)),
                     to_database: None,
                     to_collection: None,
+                    drops_ttl: false,
                 });
                 self.add(task, self.world.model.at(at)).await;
             }
@@ -309,6 +311,7 @@ impl Family {
                     to_collection: Some(self.new_name()),
                     with_users: false,
                     bytes_per_second: None,
+                    drops_ttl: false,
                 });
                 self.add(task, rows).await;
             }
@@ -389,6 +392,7 @@ fn branch_of_things(name: &str) -> BackupTask {
         to_database: DEFAULT_DATABASE.to_owned(),
         to_collection: name.to_owned(),
         at: None,
+        drops_ttl: false,
     })
 }
 
@@ -416,6 +420,7 @@ async fn a_branch_whose_outcome_was_not_saved_is_made_once() {
             scope: Some(scope_of("things")),
             to_database: None,
             to_collection: None,
+            drops_ttl: false,
         }),
     ];
     for task in tasks {
