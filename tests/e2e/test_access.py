@@ -129,6 +129,25 @@ def test_the_past_is_read_with_the_privileges_of_today(root, books, new_user):
         reader.query(past, filter="id >= 0")
 
 
+def test_a_hidden_branch_needs_the_privileges_of_today_for_its_own_collection(root, books, new_user):
+    reader, _, role = new_user(("CollectionReadOnly", books))
+    past = f"{books}@{moment()}"
+    root.truncate_collection(books)
+    assert len(reader.query(past, filter="id >= 0")) == 3
+    root.revoke_privilege_v2(role, "CollectionReadOnly", books, db_name="default")
+    with denied("PrivilegeQuery"):
+        reader.query(past, filter="id >= 0")
+    with denied("PrivilegeSearch"):
+        reader.search(past, [[1, 1, 1, 1]], limit=1)
+
+    root.drop_collection(books)
+    root.create_collection(books, dimension=4)
+    root.grant_privilege_v2(role, "CollectionReadOnly", books, db_name="default")
+    with refused(PARAMETER, "only the role admin may read what had its name before"):
+        reader.query(past, filter="id >= 0")
+    assert len(root.query(past, filter="id >= 0")) == 3
+
+
 def test_a_snapshot_is_restored_only_under_a_name_that_the_user_may_have(root, books, new_user):
     owner, *_ = new_user(("CollectionAdmin", books))
     owner.create_snapshot("s", books)

@@ -6,10 +6,11 @@ from contextlib import closing
 import pytest
 from backups import Operator, definition, fingerprint, moment
 from conftest import simple_rows, wait_for_indexes
-from expect import PARAMETER, refused
-from pymilvus import DataType, MilvusClient
+from expect import COLLECTION_NOT_FOUND, PARAMETER, refused
+from pymilvus import AnnSearchRequest, DataType, MilvusClient, RRFRanker
 from server import run_holdfast, wait_until
 from stored_data import store
+from test_rest import Rest
 
 
 @pytest.fixture
@@ -143,6 +144,56 @@ def test_the_past_is_read_by_its_name_and_never_written(client, books):
         with refused(PARAMETER, why):
             numbers(client, f"{books}@{when}")
     assert numbers(client, books) == AFTER
+
+
+def test_a_moment_is_read_with_its_definition_whatever_has_happened_since(server, client, books):
+    then, described = moment(), client.describe_collection(books)
+    make_mistakes(client, books)
+    client.add_collection_field(books, "more", DataType.INT64, nullable=True)
+    client.truncate_collection(books)
+    client.release_collection(books)
+    renamed = f"{books}_renamed"
+    client.rename_collection(books, renamed)
+    past, listed = f"{renamed}@{then}", set(client.list_collections())
+
+    assert client.has_collection(past)
+    assert client.describe_collection(past) == described
+    assert numbers(client, past) == BEFORE
+    [row] = simple_rows([17])
+    assert client.get(past, ids=[17], output_fields=["*"])[0].keys() == row.keys()
+    assert client.search(past, [row["vector"]], limit=1)[0][0]["id"] == 17
+    nearest = AnnSearchRequest([row["vector"]], "vector", {}, limit=1)
+    assert client.hybrid_search(past, [nearest, nearest], RRFRanker(), limit=1)[0][0]["id"] == 17
+    for pages in (client.query_iterator(past, batch_size=20), client.search_iterator(past, [row["vector"]], 20)):
+        assert sorted(hit["id"] for _ in range(2) for hit in pages.next()) == list(BEFORE)
+    with closing(Rest(server.uri)) as rest:
+        assert rest("entities/get", collectionName=past, id=[17]) == [row]
+        assert rest("entities/search", collectionName=past, data=[row["vector"]], limit=1)[0]["id"] == 17
+    with refused(PARAMETER, "past can only be searched"):
+        client.insert(past, [row])
+    assert {name for name in client.list_collections() if name.startswith(books)} == {renamed} <= listed
+    with refused(PARAMETER, "outside the recovery window"):
+        numbers(client, f"{renamed}@2020-01-01T00:00:00Z")
+
+    client.drop_collection(renamed)
+    assert numbers(client, f"{books}@{then}") == BEFORE
+    with refused(COLLECTION_NOT_FOUND, "not found"):
+        numbers(client, past)
+
+
+def test_rows_that_have_expired_since_a_moment_are_read_and_restored_without_their_ttl(client, operator, books):
+    client.alter_collection_properties(books, {"collection.ttl.seconds": "3600"})
+    then = moment()
+    client.alter_collection_properties(books, {"collection.ttl.seconds": "1"})
+    wait_until("the rows expire", lambda: not numbers(client, books))
+    assert numbers(client, f"{books}@{then}") == BEFORE
+    assert "--drop-ttl" in operator.run("branch", books, f"{books}_expired")
+    assert numbers(client, f"{books}_expired") == {}
+    for words in (("branch", books), ("restore", "collection", books, "--as")):
+        copy = f"{books}_{words[0]}"
+        assert "has lost its time to live" in operator.run(*words, copy, "--at", then, "--drop-ttl")
+        assert numbers(client, copy) == BEFORE
+        assert "collection.ttl.seconds" not in client.describe_collection(copy)["properties"]
 
 
 @pytest.mark.process

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from backups import Operator
+from backups import Operator, moment
 from cluster import ALL_ROLES, Cluster, share_folder
 from importing import Importer
 from pymilvus import DataType, MilvusClient, MilvusException
@@ -76,6 +76,15 @@ def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_serve
         with pytest.raises(RuntimeError, match=FINISH):
             operator.restore("collection newer", "newer")
         assert not client.has_collection("newer")
+        then = moment()
+        with pytest.raises(MilvusException, match=FINISH):
+            client.query(f"first@{then}", filter="id >= 0")
+        client.drop_collection("named")
+        for words in (["history", "first"], ["restore", "dropped", "named"], ["restore", "cluster", "--at", then]):
+            with pytest.raises(RuntimeError, match=FINISH):
+                operator.run(*words)
+        create(client, "named", version=1, type="english")
+    assert not (data / "objects" / "history").exists()
     assert b"analyzer_version" not in (data / "meta.redb").read_bytes()
 
     def lose_metadata() -> dict:

@@ -4,7 +4,7 @@ import json
 from contextlib import closing
 
 import pytest
-from backups import Operator
+from backups import Operator, moment
 from pymilvus import DataType, MilvusClient
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(240)]
@@ -79,3 +79,14 @@ def test_mistakes_are_found_and_undone(operator):
         assert client.describe_database("shop")["timezone"] == "UTC"
         assert client.list_collections() == ["orders"]
         assert keys(client, "orders") == [0, 1, 2]
+
+        past = f"orders@{moment()}"
+        client.truncate_collection("orders")
+        client.insert("orders", rows(range(5, 6)))
+        assert keys(client, past) == [0, 1, 2]
+    # A hidden branch is no part of what a server recovers.
+    operator.server.kill9()
+    (operator.server.data_dir / "meta.redb").unlink()
+    with closing(MilvusClient(operator.server.start().uri, db_name="shop")) as client:
+        assert client.list_collections() == ["orders"]
+        assert keys(client, "orders") == [5]

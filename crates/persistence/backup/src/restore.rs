@@ -233,7 +233,8 @@ impl RestoreTarget {
     ) -> Result<CollectionMeta, Failure> {
         let meta = source.meta;
         // A generated key that already exists in the collection would overwrite its row.
-        let floor = match meta.schema.fields.iter().any(|field| field.auto_id) {
+        let generates_keys = meta.moment.is_none() && meta.schema.fields.iter().any(|f| f.auto_id);
+        let floor = match generates_keys {
             true => band_above_keys(meta.id, source.next_id),
             false => 0,
         };

@@ -23,6 +23,7 @@
 //! | [`protected`] | old timestamps at which iterators still read               |
 //! | [`recording`] | tells a recorder about changes before they are committed   |
 //! | [`restored`]  | collections that come from a backup, and their undoing     |
+//! | `hidden`      | branches that only answer reads of the past                |
 //! | `collection_snapshots` | Milvus's snapshots of collections, and their pins |
 //! | [`jobs`]      | long work that a client has asked for, and how far it is   |
 //! | [`schedules`] | schedules of backups, and what they have done              |
@@ -35,6 +36,7 @@ mod collections;
 mod databases;
 mod follow;
 mod groups;
+mod hidden;
 pub(crate) mod ids;
 pub mod imports;
 pub mod jobs;

@@ -59,8 +59,8 @@ pub use groups::{
 };
 pub use model::{
     AliasMeta, CollectionMeta, CollectionState, DEFAULT_DATABASE, DEFAULT_DATABASE_ID,
-    DatabaseMeta, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, NewCollection, PartitionMeta,
-    SegmentIndex,
+    DatabaseMeta, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, Moment, NewCollection,
+    PartitionMeta, SegmentIndex,
 };
 pub use names::{NameOf, check_name};
 pub use schedule::{Retention, Schedule, ScheduleStatus, ScheduleStep, Tiering, Timing};

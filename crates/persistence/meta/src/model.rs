@@ -83,9 +83,27 @@ pub struct CollectionMeta {
     /// Rows written at or before this timestamp were removed by a truncate; zero when there was
     /// none.
     pub truncated: Timestamp,
+    /// What it shows, if it is a hidden branch. Such a branch only answers reads of the past: no name
+    /// leads to it, and neither lists nor the recovery window have it.
+    pub moment: Option<Moment>,
+}
+
+/// A collection at a timestamp of the past.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moment {
+    /// The collection, which may have been dropped since.
+    pub collection: CollectionId,
+    /// The timestamp.
+    pub at: Timestamp,
 }
 
 impl CollectionMeta {
+    /// The id that clients know. For a hidden branch, that of the collection that it shows.
+    #[must_use]
+    pub fn public_id(&self) -> CollectionId {
+        self.moment.map_or(self.id, |moment| moment.collection)
+    }
+
     /// The partition of this name.
     #[must_use]
     pub fn partition(&self, name: &str) -> Option<&PartitionMeta> {

@@ -10,6 +10,7 @@
 //! | `resume`  | how a task that was interrupted takes effect once        |
 //! | `branch`  | writable copies that share files                         |
 //! | `past`    | the state at a moment of the past, and restoring to it   |
+//! | `hidden`  | branches that answer reads of the past                   |
 //! | `rows`    | restoring some rows to a moment                          |
 //! | `snapshots` | Milvus's snapshots, as backups in the own store        |
 //! | `schedules` | the loop that starts the jobs of schedules             |
@@ -21,6 +22,7 @@
 mod branch;
 mod compare;
 mod create;
+mod hidden;
 mod own;
 mod past;
 mod restore;
@@ -40,6 +42,7 @@ use holdfast_types::{
     backup::{BackupReport, BackupTask},
 };
 
+pub(crate) use self::hidden::Moments;
 use self::restore::Destination;
 pub(crate) use self::state::{PinnedState, Selection, select};
 pub use self::users::{restore_users, users_of};

@@ -23,6 +23,11 @@ pub struct Options {
     /// How long dead rows are kept for reads at older timestamps.
     #[serde(with = "humantime_serde")]
     pub dead_rows_retention: Duration,
+    /// A segment with dead or expired rows is rewritten when it is this old, however few they are.
+    #[serde(with = "humantime_serde")]
+    pub erase_after: Duration,
+    /// Maximum number of older moments that are open for reads, each as a hidden branch.
+    pub open_moments_max: usize,
     /// Maximum pause between two pages of an iterator. After a longer pause it counts as abandoned,
     /// and the dead rows that it reads are no longer kept.
     #[serde(with = "humantime_serde")]
@@ -59,6 +64,8 @@ impl Default for Options {
             small_segments_min: 4,
             dead_fraction_max: 0.2,
             dead_rows_retention: Duration::from_secs(600),
+            erase_after: Duration::from_secs(24 * 3_600),
+            open_moments_max: 8,
             iterator_pause_max: Duration::from_secs(600),
             iterator_age_max: Duration::from_secs(6 * 3_600),
             index_rows_min: 1_024,
@@ -80,6 +87,7 @@ impl Options {
         for (key, period) in [
             ("scheduling_period", self.scheduling_period),
             ("retry_min", self.retry_min),
+            ("erase_after", self.erase_after),
             ("gc_grace", self.gc_grace),
             ("gc_period", self.gc_period),
         ] {

@@ -19,6 +19,7 @@ use holdfast_types::{
 use parking_lot::Mutex;
 
 use crate::{
+    backups::Moments,
     compactions::Compactions,
     failures::Failures,
     gc,
@@ -87,6 +88,8 @@ pub struct CoordinatorService {
     pub(crate) pins: Pins,
     pub(crate) collector: tokio::sync::Mutex<Collector>,
     pub(crate) window: Window,
+    /// The moments that clients read.
+    pub(crate) moments: Moments,
     /// The last answers to reads about backups, the newest first.
     pub(crate) backup_reads: Mutex<VecDeque<BackupJob>>,
     /// Held while a task about backups is started, so that the same one is not started twice.
@@ -140,6 +143,7 @@ impl CoordinatorService {
             pins,
             collector: tokio::sync::Mutex::new(collector),
             window: Window::new(Arc::clone(&parts.manifests)),
+            moments: Moments::default(),
             restore_lock: tokio::sync::Mutex::default(),
             branch_lock: tokio::sync::RwLock::default(),
             snapshot_lock: tokio::sync::RwLock::default(),
@@ -179,6 +183,7 @@ impl CoordinatorService {
             self.run_reconciliation(&shutdown),
             self.delete_unreachable_objects(&shutdown),
             self.write_bases(&shutdown),
+            stop.run_until_cancelled(self.serve_moments()),
             self.follow_manifests(&shutdown),
             stop.run_until_cancelled(self.remove_remains()),
             self.run_schedules(&shutdown),

@@ -89,14 +89,14 @@ pub(crate) fn parse_window(value: &str) -> Result<Duration, Failure> {
 
 impl CoordinatorService {
     /// The window of a collection. An invalid stored value counts as unset.
-    fn window_of(&self, meta: &CollectionMeta) -> Duration {
+    pub(crate) fn window_of(&self, meta: &CollectionMeta) -> Duration {
         let own = meta.properties.get(WINDOW);
         let own = own.and_then(|value| parse_window(value).ok());
         own.unwrap_or(self.parts.recovery.window)
     }
 
     /// Where a window of this length begins now.
-    fn start_of_window(&self, window: Duration) -> Timestamp {
+    pub(crate) fn start_of_window(&self, window: Duration) -> Timestamp {
         Timestamp::from_unix_ms(self.parts.clock.unix_ms_ago(window))
     }
 }

@@ -83,14 +83,17 @@ impl Worklist {
         waiting.changed.extend(next);
     }
 
-    /// Takes the collections to look at, sorted by id. Those that do not exist any more are left
-    /// out.
+    /// Takes the collections to look at, sorted by id. Leaves out those that do not exist any more,
+    /// and hidden branches, which last too briefly for any work to pay off.
     pub(crate) fn take(&self, catalog: &CatalogSnapshot) -> Vec<Arc<CollectionMeta>> {
         let Waiting { changed, all, .. } = &mut *self.waiting.lock();
         let changed = std::mem::take(changed);
         if !std::mem::take(all) {
             let existing = changed.iter().filter_map(|id| catalog.collection(*id));
-            return existing.cloned().collect();
+            return existing
+                .filter(|meta| meta.moment.is_none())
+                .cloned()
+                .collect();
         }
         let mut metas: Vec<_> = catalog.collections().cloned().collect();
         metas.sort_unstable_by_key(|meta| meta.id);

@@ -1,11 +1,13 @@
 //! Names of a collection as it was at a moment, such as `books@2027-01-05T10:31:07.250Z`.
 //!
 //! They let any client search and query the past. Privileges are those for the collection itself.
+//! The coordinator says which collection answers: the named one, or a hidden branch of it.
 
 use std::sync::Arc;
 
 use holdfast_meta::{CollectionMeta, FormatLevel};
-use holdfast_types::{Failure, Timestamp};
+use holdfast_node_api::coordinator::{CollectionName, OpenMomentRequest};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use crate::{Proxy, resolve, session::Caller};
 
@@ -19,20 +21,20 @@ pub(crate) fn split(name: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// The collection that a read names, and the timestamp of the past at which it is read: that in the
+/// The collection that answers a read, and the timestamp of the past at which it is read: that in the
 /// name, or else `travel_timestamp`, which is 0 for none.
-pub(crate) fn collection(
+pub(crate) async fn collection(
     proxy: &Proxy,
     caller: &Caller,
     database: &str,
     name: &str,
     travel_timestamp: u64,
 ) -> Result<(Arc<CollectionMeta>, u64), Failure> {
-    let (name, time) = split(name);
-    let meta = resolve::collection(proxy, caller, database, name)?;
-    let Some(time) = time else {
+    let (name, Some(time)) = split(name) else {
+        let meta = resolve::collection(proxy, caller, database, name)?;
         return Ok((meta, travel_timestamp));
     };
+    let target = resolve::target(caller, database, name)?;
     if travel_timestamp != 0 {
         return Err(Failure::invalid(
             "travel_timestamp: the name of the collection has a time already",
@@ -55,8 +57,56 @@ pub(crate) fn collection(
     proxy
         .snapshot()
         .require_level(FormatLevel::V2, "going back to a moment")?;
-    meta.check_moment(at)?;
-    Ok((meta, at.0))
+    let request = OpenMomentRequest {
+        collection: id_at(proxy, caller, &target, at)?.map_or(0, |id| id.0),
+        name: target,
+        at: at.0,
+    };
+    let id = CollectionId(proxy.coordinator.open_moment(&request).await?);
+    let meta = proxy.snapshot().collection(id).cloned();
+    Ok((meta.ok_or_else(|| closed(name, at))?, at.0))
+}
+
+/// The collection that has the name today, if it existed at `at`. Otherwise the name stands for the
+/// collection that had it then. Only an administrator may read that one, because the privileges for a
+/// name are meant for the collection that has it.
+fn id_at(
+    proxy: &Proxy,
+    caller: &Caller,
+    name: &CollectionName,
+    at: Timestamp,
+) -> Result<Option<CollectionId>, Failure> {
+    match resolve::collection(proxy, caller, &name.database, &name.collection) {
+        Ok(meta) if meta.created <= at => Ok(Some(meta.id)),
+        Ok(meta) if !caller.is_admin() => Err(Failure::invalid(format!(
+            "collection {} can't be read as it was at {}, because it was created or restored at {}: only the role admin may read what had its name before",
+            meta.name,
+            at.to_utc(),
+            meta.created.to_utc()
+        ))),
+        Err(failure) if failure.code != Code::CollectionNotFound || !caller.is_admin() => {
+            Err(failure)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Says why a read failed if its hidden branch was dropped meanwhile.
+pub(crate) fn explain(proxy: &Proxy, meta: &CollectionMeta, failure: Failure) -> Failure {
+    match meta.moment {
+        Some(moment) if proxy.snapshot().collection(meta.id).is_none() => {
+            closed(&meta.name, moment.at)
+        }
+        _ => failure,
+    }
+}
+
+fn closed(name: &str, at: Timestamp) -> Failure {
+    let problem = format!(
+        "{name}@{} was closed while it was read: try again",
+        at.to_utc()
+    );
+    Failure::new(Code::Unavailable, problem)
 }
 
 /// Refuses a name of the past in a call that is not a read.

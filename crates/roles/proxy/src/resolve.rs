@@ -77,7 +77,7 @@ pub(crate) fn collection_or_id(
     let database_id = snapshot.database(database)?.id;
     snapshot
         .collection(CollectionId(id))
-        .filter(|c| c.database == database_id && caller.sees(database, c))
+        .filter(|c| c.moment.is_none() && c.database == database_id && caller.sees(database, c))
         .cloned()
         .ok_or_else(|| {
             Failure::new(
@@ -159,9 +159,13 @@ pub(crate) fn field<'a>(meta: &'a CollectionMeta, name: &str) -> Result<&'a Fiel
         .ok_or_else(|| Failure::invalid(format!("field {name} not exist")))
 }
 
-/// Rows written at or before this timestamp have outlived the collection's TTL.
+/// Rows written at or before this timestamp have outlived the collection's TTL. In a hidden
+/// branch, time stands still.
 pub(crate) fn expired_before(proxy: &Proxy, meta: &CollectionMeta) -> Option<Timestamp> {
-    Some(Timestamp::from_unix_ms(proxy.clock.unix_ms_ago(ttl(meta)?)))
+    match meta.moment {
+        Some(moment) => expired_at(proxy, moment.at, meta),
+        None => Some(Timestamp::from_unix_ms(proxy.clock.unix_ms_ago(ttl(meta)?))),
+    }
 }
 
 /// The same at the timestamp of a view, so that it is the same for every read of that view. `None`

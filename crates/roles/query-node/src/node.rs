@@ -148,7 +148,8 @@ impl Node {
     pub(crate) fn serve_loaded(self: &Arc<Self>) -> Arc<CatalogSnapshot> {
         let _comparing = self.comparing.lock();
         let snapshot = self.components.catalog.snapshot();
-        for meta in snapshot.collections().filter(|meta| meta.load.is_some()) {
+        let all = snapshot.collections_with_hidden();
+        for meta in all.filter(|meta| meta.load.is_some()) {
             self.start_serving(meta);
         }
         let served: Vec<CollectionId> = self.collections.read().keys().copied().collect();

@@ -10,6 +10,8 @@
 mod clocks;
 #[path = "window/leftovers.rs"]
 mod leftovers;
+#[path = "window/past.rs"]
+mod past;
 
 use std::{
     collections::BTreeMap,
@@ -176,6 +178,7 @@ impl World {
         let options = holdfast_coordinator::Options {
             small_segments_min: usize::MAX,
             dead_fraction_max: 1.0,
+            erase_after: Duration::from_secs(10 * 365 * 24 * 3_600),
             gc_grace: Duration::from_secs(1),
             ..holdfast_coordinator::Options::default()
         };
@@ -355,6 +358,7 @@ impl World {
             to_database: DEFAULT_DATABASE.to_owned(),
             to_collection: BRANCH.to_owned(),
             at: None,
+            drops_ttl: false,
         });
         self.run(task).await.unwrap();
         let mut rows = rows_at(self.life().iter(), Timestamp::MAX);

@@ -40,6 +40,7 @@ fn sample() -> Backup {
         created: Timestamp(5),
         updated: Timestamp(6),
         redefined: Timestamp(6),
+        moment: None,
         next_field_id: FieldId(101),
         state: CollectionState::Active,
         truncated: Timestamp::ZERO,

@@ -119,6 +119,7 @@ impl Catalog {
             created: now,
             updated: now,
             redefined: now,
+            moment: None,
             next_field_id: last_field
                 .map_or(FIRST_USER_FIELD, |last| FieldId(last.saturating_add(1)))
                 .max(FIRST_USER_FIELD),

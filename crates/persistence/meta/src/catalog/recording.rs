@@ -46,7 +46,7 @@ pub struct DefinitionChange {
 
 impl Definition {
     /// Decodes the value of a key of a database or a collection. `None` without a value, and for a
-    /// collection that is being dropped.
+    /// collection that is hidden or being dropped.
     ///
     /// # Errors
     /// [`MetaError::Damaged`].
@@ -58,7 +58,8 @@ impl Definition {
             return Ok(Some(Self::Database(codec::decode(key, value)?)));
         }
         let meta: CollectionMeta = codec::decode(key, value)?;
-        Ok((meta.state == CollectionState::Active).then(|| Self::Collection(Box::new(meta))))
+        let is_seen = meta.state == CollectionState::Active && meta.moment.is_none();
+        Ok(is_seen.then(|| Self::Collection(Box::new(meta))))
     }
 
     /// The collection, if this is one.

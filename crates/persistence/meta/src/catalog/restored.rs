@@ -18,8 +18,8 @@ use super::{
     renaming::{Move, Moved},
 };
 use crate::{
-    CollectionMeta, CollectionState, NameOf, Txn, TxnOutcome, check_name, codec::Replaced,
-    envelope, keys,
+    CollectionMeta, CollectionState, NameOf, Txn, TxnOutcome, Versioned, check_name,
+    codec::Replaced, envelope, keys,
 };
 
 /// The payload of the note about a restore that will not be published. It is empty otherwise.
@@ -167,6 +167,17 @@ impl Catalog {
         )))
     }
 
+    /// The note of a restore that may still be published.
+    pub(super) async fn read_restore_note(&self, key: &str) -> Result<Versioned, Failure> {
+        match self.store.get(key).await? {
+            Some(noted) if envelope::open(key, &noted.value)?.is_empty() => Ok(noted),
+            _ => Err(Failure::new(
+                Code::Conflict,
+                "the restore was given up, because another coordinator has taken over",
+            )),
+        }
+    }
+
     async fn try_publish(
         &self,
         restored: &RestoredCollection,
@@ -174,14 +185,7 @@ impl Catalog {
     ) -> Result<Option<PublishedCollection>, Failure> {
         let (database, database_version) = self.read_database(&restored.database).await?;
         let note = keys::restoring(restored.meta.id);
-        let given_up = || {
-            let gone = "the restore was given up, because another coordinator has taken over";
-            Failure::new(Code::Conflict, gone)
-        };
-        let noted = self.store.get(&note).await?.ok_or_else(given_up)?;
-        if !envelope::open(&note, &noted.value)?.is_empty() {
-            return Err(given_up());
-        }
+        let noted = self.read_restore_note(&note).await?;
         let mut meta = restored.meta.clone();
         meta.database = database.id;
         let replaced = keys::replaced(meta.id);

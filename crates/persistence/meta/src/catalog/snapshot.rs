@@ -156,6 +156,18 @@ impl CatalogSnapshot {
 
     /// All active collections of all databases, in no particular order.
     pub fn collections(&self) -> impl Iterator<Item = &Arc<CollectionMeta>> {
+        let all = self.collections_with_hidden();
+        all.filter(|meta| meta.moment.is_none())
+    }
+
+    /// The hidden branches: see [`CollectionMeta::moment`].
+    pub fn hidden(&self) -> impl Iterator<Item = &Arc<CollectionMeta>> {
+        let all = self.collections_with_hidden();
+        all.filter(|meta| meta.moment.is_some())
+    }
+
+    /// All that nodes serve: [`Self::collections`] and [`Self::hidden`].
+    pub fn collections_with_hidden(&self) -> impl Iterator<Item = &Arc<CollectionMeta>> {
         let all = self.collections.iter().map(|(_, meta)| meta);
         all.filter(|meta| meta.state == CollectionState::Active)
     }
@@ -319,6 +331,9 @@ impl CatalogSnapshot {
             Arc::make_mut(&mut self.dropping).remove(&id);
             return;
         }
+        if old.moment.is_some() {
+            return;
+        }
         for channel in &old.shards {
             self.shards.entry(*channel).and_modify(|count| *count -= 1);
         }
@@ -338,6 +353,9 @@ impl CatalogSnapshot {
         self.highest_id = self.highest_id.max(meta.id);
         if meta.state == CollectionState::Dropping {
             Arc::make_mut(&mut self.dropping).insert(meta.id, Arc::clone(meta));
+            return;
+        }
+        if meta.moment.is_some() {
             return;
         }
         for channel in &meta.shards {

@@ -10,8 +10,8 @@ use holdfast_types::{
 
 use super::{InvalidField, pairs_from_wire, pairs_to_wire, positive, schema};
 use crate::{
-    CollectionMeta, CollectionState, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, PartitionMeta,
-    model::CONSISTENCY_MAX,
+    CollectionMeta, CollectionState, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, Moment,
+    PartitionMeta, model::CONSISTENCY_MAX,
 };
 
 pub(super) fn to_wire(meta: &CollectionMeta) -> pb::Collection {
@@ -34,6 +34,7 @@ pub(super) fn to_wire(meta: &CollectionMeta) -> pb::Collection {
         next_field_id,
         state,
         truncated,
+        moment,
     } = meta;
     pb::Collection {
         id: id.0,
@@ -58,6 +59,10 @@ pub(super) fn to_wire(meta: &CollectionMeta) -> pb::Collection {
         }
         .into(),
         truncated: truncated.0,
+        moment: moment.map(|Moment { collection, at }| pb::Moment {
+            collection: collection.0,
+            at: at.0,
+        }),
     }
 }
 
@@ -81,6 +86,7 @@ pub(super) fn from_wire(wire: pb::Collection) -> Result<CollectionMeta, InvalidF
         next_field_id,
         state,
         truncated,
+        moment,
     } = wire;
     let schema = schema.ok_or_else(|| InvalidField::new("schema", "absent"))?;
     if shards.is_empty() {
@@ -114,6 +120,10 @@ pub(super) fn from_wire(wire: pb::Collection) -> Result<CollectionMeta, InvalidF
         next_field_id: FieldId(positive("next_field_id", next_field_id)?),
         state: state_from_wire(state)?,
         truncated: Timestamp(truncated),
+        moment: moment.map(|pb::Moment { collection, at }| Moment {
+            collection: CollectionId(collection),
+            at: Timestamp(at),
+        }),
     })
 }
 

@@ -129,6 +129,7 @@ pub(crate) fn full_collection() -> CollectionMeta {
         created: Timestamp(1 << 60),
         updated: Timestamp(u64::MAX),
         redefined: Timestamp(u64::MAX),
+        moment: None,
         next_field_id: FieldId(105),
         state: CollectionState::Dropping,
         truncated: Timestamp(9),

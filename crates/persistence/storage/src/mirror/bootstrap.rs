@@ -134,8 +134,13 @@ fn database_of<'c>(catalog: &'c CatalogSnapshot, collection: &CollectionMeta) ->
 }
 
 /// Drops the collections that were dropped after the definitions were copied: their objects are about
-/// to be deleted, and no manifest can be committed for them. Returns their names.
+/// to be deleted, and no manifest can be committed for them. Returns their names. Hidden branches
+/// are dropped in any case, because nothing checks whether their objects are complete.
 async fn repeat_drops(catalog: &Catalog, found: &FoundManifests) -> Result<Vec<String>, Failure> {
+    let hidden: Vec<_> = catalog.snapshot().hidden().map(|meta| meta.id).collect();
+    for id in hidden {
+        catalog.begin_drop_hidden(id).await?;
+    }
     let snapshot = catalog.snapshot();
     let mut names = Vec::new();
     for id in &found.dropped {

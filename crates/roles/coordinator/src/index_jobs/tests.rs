@@ -52,6 +52,7 @@ fn meta(indexes: Vec<IndexMeta>) -> CollectionMeta {
         created: Timestamp::ZERO,
         updated: Timestamp::ZERO,
         redefined: Timestamp::ZERO,
+        moment: None,
         next_field_id: FieldId(200),
         state: holdfast_meta::CollectionState::Active,
         truncated: Timestamp::ZERO,

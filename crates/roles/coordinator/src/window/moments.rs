@@ -18,6 +18,7 @@ use super::{READS, WINDOW, replay::Target};
 use crate::{
     CoordinatorService,
     backups::{PinnedState, Selection, select},
+    properties,
 };
 
 /// The catalog, and the history that leads to it.
@@ -45,16 +46,6 @@ impl CoordinatorService {
         at: Timestamp,
     ) -> Result<PinnedState, Failure> {
         let past = self.past().await?;
-        if at < past.begin {
-            return Err(outside(at, "the recovery window", past.begin));
-        }
-        if let Some((after, until)) = past.listing.gap_at(at) {
-            let (at, after, until) = (at.to_utc(), after.to_utc(), until.to_utc());
-            let problem = format!(
-                "{at} is in a gap of the history: the second bucket missed when definitions changed between {after} and {until}; choose a time before or after that"
-            );
-            return Err(Failure::new(Code::SnapshotTooOld, problem));
-        }
         let then = self.catalog_at(&past, at).await?;
         let Selection {
             databases,
@@ -65,8 +56,9 @@ impl CoordinatorService {
         for meta in collections {
             let changes = self.changes_of(&past, meta.id, at).await?;
             self.check_in_window(&past, &meta, &changes, at)?;
-            // The owners of its shards have the newest segments and indexes, and need no replay.
-            if changes.is_empty() {
+            // The owners of its shards have the newest segments and indexes, and need no replay. But
+            // they can't tell whether merges have dropped rows that expired since.
+            if changes.is_empty() && properties::ttl(&meta.properties).is_none() {
                 match self.export(Arc::clone(&meta), at).await {
                     Ok((collection, kept)) => {
                         exported.push(collection);
@@ -111,7 +103,28 @@ impl CoordinatorService {
         })
     }
 
+    /// The catalog at a moment of the window.
+    ///
+    /// # Errors
+    /// As [`Self::state_in_window`].
+    pub(crate) async fn catalog_in_window(
+        &self,
+        at: Timestamp,
+    ) -> Result<CatalogSnapshot, Failure> {
+        self.catalog_at(&self.past().await?, at).await
+    }
+
     async fn catalog_at(&self, past: &Past, at: Timestamp) -> Result<CatalogSnapshot, Failure> {
+        if at < past.begin {
+            return Err(outside(at, "the recovery window", past.begin));
+        }
+        if let Some((after, until)) = past.listing.gap_at(at) {
+            let (at, after, until) = (at.to_utc(), after.to_utc(), until.to_utc());
+            let problem = format!(
+                "{at} is in a gap of the history: the second bucket missed when definitions changed between {after} and {until}; choose a time before or after that"
+            );
+            return Err(Failure::new(Code::SnapshotTooOld, problem));
+        }
         let mut reads = Vec::new();
         for (subject, _) in past.listing.changed() {
             let next = past.listing.changes(subject, at).next();

@@ -176,8 +176,8 @@ pub(crate) async fn has(
     caller: &Caller,
     request: milvus::HasCollectionRequest,
 ) -> Result<milvus::BoolResponse, Failure> {
-    let (name, _) = past::split(&request.collection_name);
-    let value = match resolve::collection(proxy, caller, &request.db_name, name) {
+    let (database, name) = (&request.db_name, &request.collection_name);
+    let value = match past::collection(proxy, caller, database, name, 0).await {
         Ok(_) => true,
         Err(failure) if failure.code == Code::CollectionNotFound => false,
         Err(failure) => return Err(failure),
@@ -201,7 +201,10 @@ pub(crate) async fn describe(
     );
     let found = match past::split(name) {
         (_, None) => resolve::collection_or_id(proxy, caller, database, name, id),
-        (_, Some(_)) => past::collection(proxy, caller, database, name, 0).map(|(meta, _)| meta),
+        (_, Some(_)) => {
+            let found = past::collection(proxy, caller, database, name, 0).await;
+            found.map(|(meta, _)| meta)
+        }
     };
     let meta = found.map_err(|failure| {
         if failure.code != Code::CollectionNotFound {
@@ -229,7 +232,7 @@ fn description(
     milvus::DescribeCollectionResponse {
         status: Some(status::ok()),
         schema: Some(schema::to_wire(&as_sent(&meta.schema), &meta.name)),
-        collection_id: meta.id.0,
+        collection_id: meta.public_id().0,
         virtual_channel_names: channel::virtual_names(meta),
         physical_channel_names: channel::physical_names(meta),
         created_timestamp: meta.created.0,

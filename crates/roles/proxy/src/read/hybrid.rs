@@ -39,7 +39,7 @@ pub(crate) async fn hybrid_search(
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
     let (database, name) = (&request.db_name, &request.collection_name);
     let (meta, travel_timestamp) =
-        past::collection(proxy, caller, database, name, request.travel_timestamp)?;
+        past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     let output = Output::resolve(&meta, &request.output_fields)?;
     check_namespace(request.namespace.as_deref())?;

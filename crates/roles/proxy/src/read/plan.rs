@@ -194,11 +194,12 @@ pub(crate) fn window(limit: u64, offset: u64) -> Result<(usize, usize), Failure>
 /// Refuses a request that was meant for an earlier collection of the same name.
 pub(crate) fn check_collection(meta: &CollectionMeta, params: &Params) -> Result<(), Failure> {
     match params.number::<i64>("collection_id")? {
-        Some(id) if id != 0 && id != meta.id.0 => Err(params.invalid(
+        Some(id) if id != 0 && id != meta.public_id().0 => Err(params.invalid(
             "collection_id",
             format_args!(
                 "{id} is not collection {} ({}): it was dropped or renamed while it was iterated",
-                meta.name, meta.id
+                meta.name,
+                meta.public_id()
             ),
         )),
         _ => Ok(()),

@@ -64,7 +64,7 @@ pub(crate) async fn query(
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
     let (database, name) = (&request.db_name, &request.collection_name);
     let (meta, travel_timestamp) =
-        past::collection(proxy, caller, database, name, request.travel_timestamp)?;
+        past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     check_namespace(request.namespace.as_deref())?;
     let params = Params::new("query_params", &request.query_params)?;

@@ -101,7 +101,7 @@ pub(crate) async fn search(
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
     let (database, name) = (&request.db_name, &request.collection_name);
     let (meta, travel_timestamp) =
-        past::collection(proxy, caller, database, name, request.travel_timestamp)?;
+        past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     let output = Output::resolve(&meta, &request.output_fields)?;
     let collection_name = request.collection_name.clone();

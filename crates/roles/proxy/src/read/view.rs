@@ -223,10 +223,12 @@ macro_rules! with_view {
         let mut retries = $crate::read::view::ViewRetries::new();
         let scope = $crate::read::view::Scope::from($partitions.clone());
         loop {
-            let view = $crate::read::view::choose($proxy, $meta, scope.clone(), $guarantee).await?;
+            let explain = |failure| $crate::past::explain($proxy, $meta, failure);
+            let view = $crate::read::view::choose($proxy, $meta, scope.clone(), $guarantee).await;
+            let view = view.map_err(explain)?;
             let $view = &view;
             match $read.await {
-                Err(failure) => retries.retry(failure, $guarantee)?,
+                Err(failure) => retries.retry(explain(failure), $guarantee)?,
                 Ok(done) => break Ok::<_, holdfast_types::Failure>(done),
             }
         }

@@ -81,7 +81,7 @@ impl ChannelState {
             last_ts: AtomicU64::new(0),
         };
         let mut placed: Vec<ShardId> = Vec::new();
-        for meta in catalog.collections() {
+        for meta in catalog.collections_with_hidden() {
             node.hlc.observe(meta.updated);
             let shards = meta.shard_ids().zip(&meta.shards);
             placed.extend(shards.filter(|&(_, &on)| on == id).map(|(shard, _)| shard));

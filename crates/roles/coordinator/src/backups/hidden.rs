@@ -1,0 +1,343 @@
+//! Hidden branches, which answer reads of moments that a collection can't answer itself.
+//!
+//! One loop makes and drops them, one at a time: readers of the same moment share the work, and it
+//! goes on when they give up. Which branches are in use is known only in memory. The loop drops all
+//! others, so those of an earlier coordinator go too, and the next read makes its branch again.
+//!
+//! | module | what it knows                                       |
+//! |--------|-----------------------------------------------------|
+//! | `open` | the branches in use, and which of them have to yield |
+
+mod open;
+
+use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+
+use holdfast_backup::ExportedCollection;
+use holdfast_meta::{CollectionMeta, LoadSpec, Moment};
+use holdfast_node_api::coordinator::{CollectionName, OpenMomentRequest};
+use holdfast_types::{
+    Code, CollectionId, Failure, Timestamp,
+    backup::{BackupReport, BackupScope},
+};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use self::open::{Limits, Open, OpenBranches};
+use crate::{CoordinatorService, properties};
+
+/// Maximum number of moments that wait for their branches.
+const WAITING_MAX: usize = 64;
+/// All branches together may take the memory budget divided by this.
+const BUDGET_DIVISOR: u64 = 16;
+/// About the memory that a query-node needs for a deleted row, and for the cached filters of any row.
+const DEAD_ROW_BYTES: u64 = 60;
+const ROW_BYTES: u64 = 2;
+/// How long a new branch waits for others to fall out of use, and how often it looks.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
+const ROOM_POLL: Duration = Duration::from_millis(100);
+/// How long the loop waits until query-nodes serve a branch. After that, its readers wait.
+const LOAD_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The branch that answers a moment, once that is known.
+type Outcome = Option<Result<CollectionId, Failure>>;
+
+/// The moments that clients read.
+#[derive(Default)]
+pub(crate) struct Moments {
+    state: Mutex<State>,
+    wanted: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    open: OpenBranches,
+    /// The moments that have no branch yet. The first one is getting it.
+    waiting: VecDeque<(OpenMomentRequest, watch::Sender<Outcome>)>,
+    is_stopped: bool,
+}
+
+/// Sends waiting readers away when the loop ends.
+struct Serving<'m>(&'m Moments);
+
+impl Drop for Serving<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.is_stopped = true;
+        state.waiting.clear();
+    }
+}
+
+impl CoordinatorService {
+    pub(crate) async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
+        let snapshot = self.parts.catalog.snapshot();
+        let today = snapshot.collection(CollectionId(request.collection));
+        if today.is_some_and(|meta| self.answers_itself(meta, Timestamp(request.at))) {
+            return Ok(request.collection);
+        }
+        let mut outcome = {
+            let state = &mut *self.moments.state.lock();
+            state.open.retain(|open| self.may_stay(open));
+            if let Some(id) = state.open.read(request, self.parts.clock.monotonic()) {
+                return Ok(id.0);
+            }
+            state.wait_for(request)?
+        };
+        self.moments.wanted.notify_one();
+        let known = outcome.wait_for(Option::is_some).await;
+        let known = known.ok().and_then(|known| known.clone());
+        Ok(known.ok_or_else(stopping)??.0)
+    }
+
+    /// Whether a collection still has all that it had at `at`, and will for as long as a read takes.
+    fn answers_itself(&self, meta: &CollectionMeta, at: Timestamp) -> bool {
+        let is_whole = |load: &LoadSpec| load.fields.is_empty() && load.partitions.is_empty();
+        at >= self.start_of_window(self.options.dead_rows_retention / 2)
+            && meta.check_moment(at).is_ok()
+            && meta.load.as_ref().is_some_and(is_whole)
+            && meta.indexes.iter().all(|index| index.created <= at)
+            && properties::ttl(&meta.properties).is_none()
+    }
+
+    /// Whether a branch exists, is in use, and shows a moment that has not left the window.
+    fn may_stay(&self, open: &Open) -> bool {
+        let snapshot = self.parts.catalog.snapshot();
+        let Some(branch) = snapshot.collection(open.id) else {
+            return false;
+        };
+        let shown = snapshot.collection(branch.public_id()).unwrap_or(branch);
+        let kept = self.window_of(shown).max(self.options.dead_rows_retention);
+        Timestamp(open.request.at) >= self.start_of_window(kept)
+            && !open.is_abandoned(self.parts.clock.monotonic())
+    }
+
+    /// Makes the branches that readers wait for, and drops those that are not needed any more.
+    pub(crate) async fn serve_moments(&self) -> Infallible {
+        let moments = &self.moments;
+        let _serving = Serving(moments);
+        loop {
+            if let Err(error) = self.drop_unused_branches().await {
+                tracing::warn!(%error, "a hidden branch could not be dropped yet; it is tried again");
+            }
+            let next = moments.state.lock().next();
+            let Some(request) = next else {
+                let period = self.options.scheduling_period;
+                timeout(period, moments.wanted.notified())
+                    .await
+                    .unwrap_or_default();
+                continue;
+            };
+            let made = Box::pin(self.make_hidden_branch(&request)).await;
+            let state = &mut *moments.state.lock();
+            let outcome = made.map(|(id, bytes)| {
+                state.open.add(Open {
+                    request,
+                    id,
+                    bytes,
+                    last_read: self.parts.clock.monotonic(),
+                });
+                id
+            });
+            if let Some((_, readers)) = state.waiting.pop_front() {
+                readers.send_replace(Some(outcome));
+            }
+        }
+    }
+
+    async fn drop_unused_branches(&self) -> Result<(), Failure> {
+        let (catalog, state) = (&self.parts.catalog, &self.moments.state);
+        state.lock().open.retain(|open| self.may_stay(open));
+        let mut unused: Vec<_> = catalog.snapshot().hidden().cloned().collect();
+        unused.retain(|meta| !state.lock().open.has(meta.id));
+        for meta in unused {
+            catalog.begin_drop_hidden(meta.id).await?;
+            // If this fails, reconciliation finishes the drop.
+            self.clean_up(&meta).await?;
+            tracing::info!(collection = %meta.id, "hidden branch dropped");
+        }
+        Ok(())
+    }
+
+    /// Returns the id of a new branch, and the memory that it takes.
+    async fn make_hidden_branch(
+        &self,
+        request: &OpenMomentRequest,
+    ) -> Result<(CollectionId, u64), Failure> {
+        let at = Timestamp(request.at);
+        let today = self.parts.catalog.snapshot();
+        let today = match request.collection {
+            0 => None,
+            id => Some(&**today.require_collection(CollectionId(id))?),
+        };
+        let name = self.name_at(&request.name, today, at).await?;
+        let scope = BackupScope::Collection {
+            database: name.database.clone(),
+            collection: name.collection.clone(),
+        };
+        let pinned = self.state_at(&[scope], at).await?;
+        let (then, since) = (pinned.only()?, self.parts.clock.monotonic());
+        // The caller's privileges are for this collection only.
+        if today.is_some_and(|today| today.id != then.meta.id) {
+            let (name, at) = (&name.collection, at.to_utc());
+            let problem = format!("collection {name} did not have its name yet at {at}");
+            return Err(Failure::invalid(problem));
+        }
+        let bytes = memory_of(then);
+        self.make_room(bytes).await?;
+        let source = ExportedCollection {
+            meta: Arc::new(hidden_definition(&then.meta, today, at)),
+            manifests: then.manifests.clone(),
+        };
+        let to = CollectionName {
+            collection: source.meta.name.clone(),
+            ..name
+        };
+        let not_given_up = self.branch_lock.read().await;
+        let points = self.points_after(pinned.state.ts).await?;
+        let notes = &mut BackupReport::default();
+        let branch = self.branch_of(&pinned.state, &source, &to, &points, notes);
+        let meta = CollectionMeta {
+            created: then.meta.created,
+            updated: then.meta.updated,
+            ..branch.await?
+        };
+        if let Err(failure) = self.publish_hidden(&meta, since).await {
+            if let Err(error) = self.restore_target().give_up(meta.id).await {
+                tracing::warn!(%error, "an unfinished branch could not be removed yet; the next restore tries again");
+            }
+            return Err(failure);
+        }
+        drop(not_given_up);
+        tracing::info!(collection = %meta.id, of = %then.meta.id, at = at.to_utc(), "hidden branch made");
+        if let Ok(loaded) = timeout(LOAD_WAIT_MAX, self.load_fully(meta.id)).await {
+            loaded?;
+        }
+        Ok((meta.id, bytes))
+    }
+
+    async fn publish_hidden(&self, meta: &CollectionMeta, since: Duration) -> Result<(), Failure> {
+        self.check_shared_files(meta, since).await?;
+        self.parts.catalog.publish_hidden(meta).await
+    }
+
+    /// The name that the collection of `today` had at `at`; without one, the name that was asked for.
+    async fn name_at(
+        &self,
+        asked: &CollectionName,
+        today: Option<&CollectionMeta>,
+        at: Timestamp,
+    ) -> Result<CollectionName, Failure> {
+        let Some(today) = today else {
+            return Ok(asked.clone());
+        };
+        if today.updated > at {
+            match self.catalog_in_window(at).await {
+                Ok(then) => {
+                    if let Some(meta) = then.collection(today.id)
+                        && let Some(database) = then.database_by_id(meta.database)
+                    {
+                        return Ok(CollectionName {
+                            database: database.name.clone(),
+                            collection: meta.name.clone(),
+                        });
+                    }
+                }
+                // The last minutes may be known without the window, by the name of today.
+                Err(failure) if failure.code == Code::SnapshotTooOld => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(CollectionName {
+            database: asked.database.clone(),
+            collection: today.name.clone(),
+        })
+    }
+
+    /// Drops branches until one of this size fits.
+    async fn make_room(&self, bytes: u64) -> Result<(), Failure> {
+        let limits = Limits {
+            branches: self.options.open_moments_max,
+            bytes: self.parts.budget.total() / BUDGET_DIVISOR,
+        };
+        limits.check_one(bytes)?;
+        let deadline = Instant::now() + ROOM_WAIT_MAX;
+        loop {
+            let now = self.parts.clock.monotonic();
+            let room = self.moments.state.lock().open.make_room(bytes, limits, now);
+            match room {
+                Ok(()) => return self.drop_unused_branches().await,
+                Err(failure) if Instant::now() >= deadline => return Err(failure),
+                Err(_) => sleep(ROOM_POLL).await,
+            }
+        }
+    }
+}
+
+impl State {
+    /// Joins the readers that wait for the branch of a moment.
+    fn wait_for(
+        &mut self,
+        request: &OpenMomentRequest,
+    ) -> Result<watch::Receiver<Outcome>, Failure> {
+        if self.is_stopped {
+            return Err(stopping());
+        }
+        if let Some((_, readers)) = self.waiting.iter().find(|(other, _)| other == request) {
+            return Ok(readers.subscribe());
+        }
+        if self.waiting.len() >= WAITING_MAX {
+            let problem = format!("{WAITING_MAX} moments wait to be opened: read fewer at a time");
+            return Err(Failure::new(Code::QuotaExceeded, problem));
+        }
+        let (readers, reader) = watch::channel(None);
+        self.waiting.push_back((request.clone(), readers));
+        Ok(reader)
+    }
+
+    /// The first moment for which somebody still waits.
+    fn next(&mut self) -> Option<OpenMomentRequest> {
+        self.waiting.retain(|(_, readers)| !readers.is_closed());
+        self.waiting.front().map(|(request, _)| request.clone())
+    }
+}
+
+/// The definition of `then` for its hidden branch: loaded as a whole, where the collection is loaded.
+/// A field that had no index yet gets that of today, so that it can be searched.
+fn hidden_definition(
+    then: &CollectionMeta,
+    today: Option<&CollectionMeta>,
+    at: Timestamp,
+) -> CollectionMeta {
+    let mut meta = then.clone();
+    let collection = then.id;
+    meta.moment = Some(Moment { collection, at });
+    meta.aliases.clear();
+    let load = today.and_then(|today| today.load.as_ref());
+    let groups = load.or(then.load.as_ref()).map(|load| &load.groups);
+    meta.load = Some(LoadSpec {
+        groups: groups.into_iter().flatten().take(1).cloned().collect(),
+        ..LoadSpec::whole(1)
+    });
+    let later = today.into_iter().flat_map(|today| &today.indexes);
+    let later = later.filter(|index| {
+        index.metric.is_some()
+            && then.schema.field_by_id(index.field).is_some()
+            && then.indexes_on(index.field).next().is_none()
+    });
+    meta.indexes.extend(later.cloned());
+    meta
+}
+
+/// About the memory that query-nodes need for a collection, besides its mapped files.
+fn memory_of(collection: &ExportedCollection) -> u64 {
+    let manifests = collection.manifests.iter().flatten();
+    let segments = manifests.flat_map(|manifest| &manifest.segments);
+    let bytes = segments.map(|s| s.rows * ROW_BYTES + s.deleted_rows * DEAD_ROW_BYTES);
+    bytes.sum()
+}
+
+fn stopping() -> Failure {
+    Failure::new(Code::Unavailable, "the coordinator is stopping")
+}
