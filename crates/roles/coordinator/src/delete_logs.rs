@@ -32,7 +32,7 @@ impl CoordinatorService {
         // A worker of level 1 would commit its merge without the deletes that were folded meanwhile.
         let is_allowed = self.parts.catalog.snapshot().format_level() >= FormatLevel::V2;
         let (shard, clock) = (manifest.shard, &self.parts.clock);
-        let old = Timestamp::from_unix_ms(clock.unix_ms_ago(LOG_AGE_MAX));
+        let old = self.start_of_window(LOG_AGE_MAX.min(self.options.erase_after));
         if !is_allowed || !merge_plans::needs_folding(manifest, old) {
             return Folding::Skipped;
         }

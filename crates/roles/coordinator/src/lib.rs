@@ -25,6 +25,7 @@
 //! | `merge_plans`  | which segments are worth merging                                  |
 //! | `dead_rows`    | which dead rows merges may drop                                   |
 //! | `delete_logs`  | when delete logs are folded into segments                         |
+//! | `erasure`      | when a segment is rewritten for a few dead rows                   |
 //! | `compactions`  | the state of compactions                                          |
 //! | `merges`       | the loop that schedules merges                                    |
 //! | `metrics`      | metrics of index builds, merges                                   |
@@ -43,6 +44,7 @@ mod collections;
 mod compactions;
 mod dead_rows;
 mod delete_logs;
+mod erasure;
 mod failures;
 mod fields;
 mod flush;

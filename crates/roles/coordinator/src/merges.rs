@@ -205,6 +205,14 @@ impl CoordinatorService {
                 &busy,
             ));
         }
+        if mode == Mode::Automatic {
+            busy.extend(jobs.iter().flat_map(|job| &job.sources));
+            jobs.extend(
+                manifests
+                    .iter()
+                    .flat_map(|m| self.erasures(meta, m, limits, &busy)),
+            );
+        }
         // Rows of a partition that is being dropped are not worth merging.
         let placed = jobs.into_iter().filter_map(|job| {
             let first = manifests.iter().find_map(|m| m.segment(job.sources[0]))?;
