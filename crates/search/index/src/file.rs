@@ -19,6 +19,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use holdfast_types::Metric;
 
 use crate::{
     aligned::{Aligned, advise_huge_pages},
@@ -52,6 +53,17 @@ impl Kind {
             Self::Scalar => FIRST_VERSION,
         }
     }
+}
+
+/// The numbers that stand for metrics in a file.
+const METRICS: [(Metric, u32); 3] = [(Metric::L2, 1), (Metric::Ip, 2), (Metric::Cosine, 3)];
+
+pub(crate) fn metric_number(metric: Metric) -> Option<u32> {
+    METRICS.iter().find(|(m, _)| *m == metric).map(|(_, n)| *n)
+}
+
+pub(crate) fn metric_of(number: u32) -> Option<Metric> {
+    METRICS.iter().find(|(_, n)| *n == number).map(|(m, _)| *m)
 }
 
 /// Writes one file.

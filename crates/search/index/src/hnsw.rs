@@ -9,7 +9,6 @@
 //! | `write`         | makes every node reachable, orders nodes for locality, writes the file     |
 //! | [`layout`]      | changes a file to the fast layout                                          |
 //! | [`blocks`]      | the fast layout: 1-bit codes of neighbours, next to each other             |
-//! | [`rotation`]    | the random rotation before 1-bit codes                                     |
 //! | [`index`]       | opens the file and validates it                                            |
 //! | [`search`]      | one search: chooses between walks and a scan                               |
 //! | [`rescore`]     | compares candidates exactly                                                |
@@ -31,7 +30,6 @@ mod layout;
 mod pool;
 mod quantizer;
 mod rescore;
-mod rotation;
 mod search;
 mod tuning;
 mod visited;

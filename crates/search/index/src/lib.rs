@@ -8,6 +8,7 @@
 //! | [`search`]  | hits, the range of distances, cancellation   |
 //! | [`estimates`] | candidates, before their vectors are read  |
 //! | `kernel`    | distance functions, chosen once per search   |
+//! | `rotation`  | the random rotation before 1-bit codes       |
 //! | [`flat`]    | exact search                                 |
 //! | [`hnsw`]    | the graph index over dense vectors           |
 //! | [`sparse`]  | inverted lists over sparse vectors           |
@@ -26,6 +27,7 @@ pub mod flat;
 mod golden;
 pub mod hnsw;
 mod kernel;
+mod rotation;
 mod rows;
 pub mod scalar;
 pub mod search;

@@ -20,29 +20,17 @@
 use holdfast_types::Metric;
 use rayon::prelude::*;
 
-use super::{
-    rotation::{PASSES, random_signs, rotate},
-    walk::Links,
-};
+use super::walk::Links;
 use crate::{
     aligned::Aligned,
     kernel::{
-        lookup::{self, BITS_MAX, BITS_STEP, ROWS, TAIL},
+        lookup::{self, ROWS, TAIL},
         prefetch, prefetch_line, with_wide_vectors,
     },
+    rotation::{PASSES, random_signs, rotate},
     rows::FloatRows,
     search::{Cancel, Cancelled},
 };
-
-/// Minimum number of bits of a code. Rows of fewer dimensions get several bits per dimension,
-/// because the estimates would be too far off.
-const BITS_MIN: usize = 256;
-
-/// Number of bits of a code for rows of `dim` dimensions. `None` if there are too many.
-pub(super) fn bits_for(dim: usize) -> Option<usize> {
-    let bits = dim.next_multiple_of(BITS_STEP).max(BITS_MIN);
-    (bits <= BITS_MAX).then_some(bits)
-}
 
 /// All blocks of an index, in the order of its nodes.
 #[derive(Clone, Copy)]

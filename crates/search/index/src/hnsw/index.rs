@@ -13,24 +13,24 @@ use super::{
     block_walk::EstimateQuery,
     blocks::Blocks,
     layout::HnswLayout,
-    rotation::{PASSES, rotate},
     search::Search,
     tuning::Tuning,
     walk::{Links, NodeDistance, greedy_search},
-    write::{meta, metric_of, tag},
+    write::{meta, tag},
 };
 use crate::{
     aligned::Aligned,
     allow::AllowedRows,
     error::DamagedIndex,
     estimates::Estimates,
-    file::{Kind, Reader, Section},
+    file::{Kind, Reader, Section, metric_of},
     kernel::{
         codes::PAD,
         floats,
         lookup::{BITS_MAX, BITS_STEP, LookupQuery, ROWS, TAIL},
         with_distance,
     },
+    rotation::{PASSES, rotate},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats},
     vectors::{QueryVector, VectorData},
 };

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     error::BuildError,
     file::{Kind, Reader, Writer, le_bytes},
+    kernel::lookup::bits_for,
     rows::FloatRows,
     search::Cancel,
     vectors::VectorData,
@@ -100,10 +101,8 @@ fn encode(
     else {
         return Ok(None);
     };
-    let (Some(bits), Some(rows)) = (
-        blocks::bits_for(graph.dim()),
-        FloatRows::new(*data, graph.metric()),
-    ) else {
+    let (Some(bits), Some(rows)) = (bits_for(graph.dim()), FloatRows::new(*data, graph.metric()))
+    else {
         return Ok(None);
     };
     let length = if graph.metric() == Metric::Ip {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     error::BuildError,
-    file::{Kind, Writer, le_bytes},
+    file::{Kind, Writer, le_bytes, metric_number},
     kernel::codes::store,
     search::Cancel,
     vectors::VectorData,
@@ -51,17 +51,6 @@ pub(super) mod meta {
     pub(in crate::hnsw) const NEIGHBOUR_BITS: usize = 11;
     pub(in crate::hnsw) const QUERY_LENGTH: usize = 12;
     pub(in crate::hnsw) const WORDS: usize = 16;
-}
-
-/// The numbers that stand for metrics in a file.
-const METRICS: [(Metric, u32); 3] = [(Metric::L2, 1), (Metric::Ip, 2), (Metric::Cosine, 3)];
-
-pub(super) fn metric_number(metric: Metric) -> Option<u32> {
-    METRICS.iter().find(|(m, _)| *m == metric).map(|(_, n)| *n)
-}
-
-pub(super) fn metric_of(number: u32) -> Option<Metric> {
-    METRICS.iter().find(|(_, n)| *n == number).map(|(m, _)| *m)
 }
 
 /// The graph as it was built, indexed by row.

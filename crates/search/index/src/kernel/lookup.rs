@@ -29,6 +29,16 @@ pub(crate) const BITS_MAX: usize = 4096;
 /// than 256, so four lookups can be added in bytes.
 const LEVEL_MAX: i8 = 15;
 
+/// Minimum number of bits of a code. Rows of fewer dimensions get several bits per dimension,
+/// because the estimates would be too far off.
+const BITS_MIN: usize = 256;
+
+/// Number of bits of a code for rows of `dim` dimensions. `None` if there are too many.
+pub(crate) fn bits_for(dim: usize) -> Option<usize> {
+    let bits = dim.next_multiple_of(BITS_STEP).max(BITS_MIN);
+    (bits <= BITS_MAX).then_some(bits)
+}
+
 /// The row whose group is in the low half of byte `p` of 16. This order makes the sums come out in
 /// the order of the rows.
 const fn row_of(p: usize) -> usize {

@@ -2,10 +2,10 @@
 
 use super::{GraphBuilder, HnswParams};
 use crate::{
-    hnsw::{blocks, layout::HnswLayout},
+    hnsw::layout::HnswLayout,
     kernel::{
         codes::PAD,
-        lookup::{ROWS, TAIL},
+        lookup::{ROWS, TAIL, bits_for},
     },
 };
 
@@ -53,7 +53,7 @@ pub fn build_bytes(
     };
     let stored = codes - 4;
     let compact = way(codes, stored).max(way(floats, 0));
-    let row = match (layout, blocks::bits_for(dim as usize)) {
+    let row = match (layout, bits_for(dim as usize)) {
         (HnswLayout::Compact, _) | (_, None) => compact,
         (HnswLayout::Fast, Some(bits)) => {
             let per_block = 4 * (bits + TAIL) as u64;

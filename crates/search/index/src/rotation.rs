@@ -9,15 +9,15 @@ use rand_signs::Signs;
 use crate::kernel::with_wide_vectors;
 
 /// Number of transforms. After four of them, each element depends on all others.
-pub(super) const PASSES: usize = 4;
+pub(crate) const PASSES: usize = 4;
 
 /// The signs of a rotation, as they are stored: `PASSES` times one element, +1 or -1, per dimension.
-pub(super) fn random_signs(dim: usize) -> Vec<f32> {
+pub(crate) fn random_signs(dim: usize) -> Vec<f32> {
     Signs::new().take(PASSES * dim).collect()
 }
 
 /// Rotates `x`. Its length is at least 32.
-pub(super) fn rotate(x: &mut [f32], signs: &[f32]) {
+pub(crate) fn rotate(x: &mut [f32], signs: &[f32]) {
     with_wide_vectors(
         #[inline(always)]
         || rotate_by_any(x, signs),
