@@ -40,6 +40,33 @@ pub fn index(bytes: &mut Vec<u8>) {
     fix(bytes).unwrap_or_default();
 }
 
+/// A clustered index: each list in its head, then as any index file.
+pub fn ivf(bytes: &mut Vec<u8>) {
+    let fix = |bytes: &mut Vec<u8>| {
+        let section = |tag: usize| {
+            let entry = 64 + 24 * (tag - 1);
+            let at = long(bytes, entry + 8)?;
+            let end = at.checked_add(long(bytes, entry + 16)?)?;
+            (end <= bytes.len()).then_some(at..end)
+        };
+        let (meta, lists, refined, blocks) = (section(1)?, section(5)?, section(7)?, section(8)?);
+        let bits = word(bytes, meta.start + 16)? as usize;
+        let parts = [(blocks, 4 * (bits + 96), 8), (refined, 32 * (bits + 8), 12)];
+        for list in lists.step_by(36) {
+            let first = word(bytes, list)? as usize;
+            let end = first + (word(bytes, list + 4)? as usize).div_ceil(32);
+            for (section, stride, at) in parts.iter().filter(|part| !part.0.is_empty()) {
+                let part = first.checked_mul(*stride)?..end.checked_mul(*stride)?;
+                let crc = crc32c::crc32c(bytes[section.clone()].get(part)?);
+                put(bytes, list + at, &crc.to_le_bytes())?;
+            }
+        }
+        Some(())
+    };
+    fix(bytes).unwrap_or_default();
+    index(bytes);
+}
+
 /// A text index: the length and the checksum of everything after it.
 pub fn text_index(bytes: &mut Vec<u8>) {
     let fix = |bytes: &mut Vec<u8>| {

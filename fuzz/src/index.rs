@@ -4,9 +4,10 @@ use std::{ops::Bound, sync::LazyLock};
 
 use arrow_array::{ArrayRef, Float64Array, StringArray};
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, DistanceRange, HnswIndex, HnswParams, QueryVector, ScalarIndex,
-    ScalarIndexKind, SparseIndex, SparseRows, SparseScoring, SparseValues, VectorData, build_hnsw,
-    build_scalar, build_sparse, lay_out_fast,
+    AllowedRows, BitSet, BuildProgress, Cancel, DistanceRange, HnswIndex, HnswParams, IvfIndex,
+    IvfParams, IvfSearch, QueryVector, ScalarIndex, ScalarIndexKind, SparseIndex, SparseRows,
+    SparseScoring, SparseValues, VectorData, build_hnsw, build_ivf, build_scalar, build_sparse,
+    lay_out_fast,
 };
 use holdfast_types::{Metric, Value};
 
@@ -85,6 +86,71 @@ pub fn hnsw(input: &[u8]) {
                 )
                 .expect("it is never cancelled");
             assert!(hits.len() <= 5);
+        }
+    }
+}
+
+/// Two clustered indexes, one of them with 8-bit codes. The rows are repeated, because narrow ones get none.
+static IVF: LazyLock<(Vec<f32>, [Vec<u8>; 2])> = LazyLock::new(|| {
+    let values = VECTORS.repeat(IVF_DIM / DIM);
+    let data = VectorData::F32 {
+        dim: IVF_DIM,
+        data: &values,
+    };
+    let files = [(Metric::L2, false), (Metric::Ip, true)].map(|(metric, refine)| {
+        let nlist = Some(2);
+        let (progress, cancel) = (BuildProgress::new(), Cancel::new());
+        build_ivf(
+            &data,
+            metric,
+            IvfParams { nlist, refine },
+            &progress,
+            &cancel,
+        )
+        .expect("the index can be built")
+    });
+    (values, files)
+});
+const IVF_DIM: usize = 5 * DIM;
+
+/// Opens and searches a clustered index.
+pub fn ivf(input: &[u8]) {
+    let Some((&which, input)) = input.split_first() else {
+        return;
+    };
+    let (values, files) = &*IVF;
+    let bytes = edits::file(&files[usize::from(which & 1)], input, checksums::ivf);
+    let Ok(index) = IvfIndex::open(bytes.into()) else {
+        return;
+    };
+    let data = VectorData::F32 {
+        dim: IVF_DIM,
+        data: values,
+    };
+    if !index.fits(&data) {
+        return;
+    }
+    let query = QueryVector::F32(vec![0.125; IVF_DIM]);
+    let some = BitSet::from_words(vec![0x5555_0f0f_ffff_0001; 2], ROWS);
+    let ring = DistanceRange {
+        from: Bound::Excluded(-0.5),
+        to: Bound::Included(30.0),
+    };
+    for (allow, passing) in [
+        (AllowedRows::All, ROWS),
+        (AllowedRows::Bits(&some), some.count()),
+    ] {
+        for (nprobe, within) in [(Some(1), &DistanceRange::ALL), (None, &ring)] {
+            let search = IvfSearch {
+                k: 5,
+                nprobe,
+                allow,
+                passing,
+                rows: None,
+                within,
+            };
+            let found = index.search(&data, &query, &search, &Cancel::new());
+            assert!(found.expect("it is never cancelled").0.len() <= 5);
         }
     }
 }

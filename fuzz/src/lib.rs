@@ -7,7 +7,7 @@
 //! | [`log`]       | `wal_record`, `wal_log`                                                      |
 //! | [`journal`]   | `journal_record`, `journal_open`                                             |
 //! | [`segment`]   | `segment_columns`, `segment_keys`, `segment_deletes`, `sealed_open`          |
-//! | [`index`]     | `index_hnsw`, `index_sparse`, `index_scalar`                                 |
+//! | [`index`]     | `index_hnsw`, `index_ivf`, `index_sparse`, `index_scalar`                    |
 //! | [`text`]      | `text_index`, `text_analyzer`                                                |
 //! | [`stored`]    | `manifest_decode`, `pointer_decode`, `delete_log`, `catalog_decode`          |
 //! |               | `archive_object`                                                             |

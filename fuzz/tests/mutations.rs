@@ -235,6 +235,7 @@ targets! {
     segment_deletes: Form::Edits { head: 1 }, fuzz::segment::deletes;
     sealed_open: Form::Edits { head: 1 }, fuzz::segment::whole;
     index_hnsw: Form::Edits { head: 1 }, fuzz::index::hnsw;
+    index_ivf: Form::Edits { head: 1 }, fuzz::index::ivf;
     index_sparse: Form::Edits { head: 1 }, fuzz::index::sparse;
     index_scalar: Form::Edits { head: 1 }, fuzz::index::scalar;
     text_index: Form::Edits { head: 0 }, fuzz::text::index;

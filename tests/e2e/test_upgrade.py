@@ -46,6 +46,19 @@ def check_version(client: MilvusClient, name: str, version: int, field: str = "t
     client.run_analyzer("", {"version": version}, collection_name=name, field_name=field)
 
 
+def index_built_for_ivf(client: MilvusClient, name: str) -> str:
+    """Creates an index of an IVF type, and its collection, unless they exist."""
+    if not client.has_collection(name):
+        schema = client.create_schema()
+        schema.add_field("id", DataType.INT64, is_primary=True)
+        schema.add_field("v", DataType.FLOAT_VECTOR, dim=2)
+        client.create_collection(name, schema=schema)
+    index = client.prepare_index_params()
+    index.add_index("v", index_type="IVF_FLAT", metric_type="L2", params={"nlist": 8})
+    client.create_index(name, index)
+    return client.describe_index(name, "v")["served_by"].split()[0]
+
+
 def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_server, tmp_path):
     fresh = start_server(name="fresh")
     assert status(fresh) == {"level": 2, "newest_level": 2, "processes": [], "waiting": []}
@@ -76,6 +89,7 @@ def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_serve
         with pytest.raises(RuntimeError, match=FINISH):
             operator.restore("collection newer", "newer")
         assert not client.has_collection("newer")
+        assert index_built_for_ivf(client, "graph") == "HNSW"
         then = moment()
         with pytest.raises(MilvusException, match=FINISH):
             client.query(f"first@{then}", filter="id >= 0")
@@ -100,6 +114,8 @@ def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_serve
     with closing(MilvusClient(server.uri)) as client:
         # As a program does at each start.
         create(client, "named", version=1, type="english")
+        assert index_built_for_ivf(client, "graph") == "HNSW"
+        assert index_built_for_ivf(client, "lists") == "IVF_RABITQ"
         create(client, "second")
         operator.restore("collection newer", "newer")
         for name, version in [("first", 1), ("second", 2), ("newer", 2)]:

@@ -15,7 +15,7 @@ use std::fmt;
 use bytes::Bytes;
 use holdfast_types::{Code, Failure};
 
-use crate::{CollectionMeta, Expect, MetaError, MetaStore, Txn, envelope, keys};
+use crate::{CollectionMeta, Expect, IndexKind, MetaError, MetaStore, Txn, envelope, keys};
 
 /// Length of the identity of a cluster.
 pub const CLUSTER_ID_BYTES: usize = 16;
@@ -51,6 +51,7 @@ impl FormatLevel {
                 "analyzers of version 2, for new fields and in restores",
                 "imports of .npy, .tsv, .txt and compressed files, and the option nullkey",
                 "restores of collections with more than about 60 aliases",
+                "clustered indexes, for new indexes of the IVF types, SCANN and DISKANN",
                 "schedules of backups",
                 "branches, snapshots, and restores and reads of a moment",
                 "the recovery window, which begins with it",
@@ -64,7 +65,9 @@ impl FormatLevel {
         let fields = collection.schema.fields.iter();
         let analyzed = fields.filter(|field| field.enables_analyzer());
         let mut params = analyzed.flat_map(|field| &field.type_params);
-        match params.any(|(_, value)| value.starts_with(VERSIONED_ANALYZER)) {
+        let mut indexes = collection.indexes.iter();
+        let is_clustered = indexes.any(|index| matches!(index.kind, IndexKind::Ivf { .. }));
+        match is_clustered || params.any(|(_, value)| value.starts_with(VERSIONED_ANALYZER)) {
             true => Self::V2,
             false => Self::V1,
         }

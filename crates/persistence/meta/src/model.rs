@@ -207,6 +207,13 @@ pub enum IndexKind {
         /// Whether searches are faster and the index is several times as large.
         fast: bool,
     },
+    /// Lists of dense vectors around centroids, with 1-bit codes.
+    Ivf {
+        /// Lists of a segment. `None` means as many as suit its rows.
+        nlist: Option<u32>,
+        /// Whether the index also has 8-bit codes.
+        refine: bool,
+    },
     /// Inverted lists over sparse vectors.
     SparseInverted,
     /// Inverted lists over the output of a BM25 function, with the constants of the searches.
@@ -255,7 +262,8 @@ pub struct IndexMeta {
 
 impl IndexMeta {
     /// The key under which a description names the index that is built, if another type was asked
-    /// for. Clients may send it back when they copy a definition.
+    /// for. Clients may send it back when they copy a definition. Among the stored parameters it has
+    /// the reason for which the server chose the kind, if it did.
     pub const SERVED_BY: &str = "served_by";
 }
 

@@ -39,10 +39,11 @@ impl CoordinatorService {
         };
         let index_id = IndexId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();
+        let level = self.parts.catalog.snapshot().format_level();
         self.change_schema(&name, |meta| {
             add_to_schema(meta, as_added(&output))?;
             define(meta, &function, &output.name)?;
-            if let Some(indexed) = with_index(meta, &index, index_id, created)? {
+            if let Some(indexed) = with_index(meta, &index, index_id, created, level)? {
                 *meta = indexed;
             }
             Ok(())

@@ -19,6 +19,7 @@ fn needs_file(index: SegmentIndex<'_>, segment: &SegmentEntry, rows_min: u64) ->
     match index.kind {
         IndexKind::Flat | IndexKind::BinFlat => return false,
         IndexKind::Hnsw { .. }
+        | IndexKind::Ivf { .. }
         | IndexKind::SparseInverted
         | IndexKind::SparseBm25(_)
         | IndexKind::MinHashLsh(_)

@@ -7,15 +7,17 @@
 //! | module   | what it knows                                             |
 //! |----------|-----------------------------------------------------------|
 //! | `vector` | index types of vectors, with their parameters and metrics |
+//! | `auto`   | what `AUTOINDEX` builds for dense vectors                 |
 //! | `scalar` | index types of scalars, arrays and JSON paths             |
 
 use std::collections::BTreeMap;
 
-use holdfast_meta::{IndexKind, IndexMeta, JsonPathMeta};
+use holdfast_meta::{FormatLevel, IndexKind, IndexMeta, JsonPathMeta};
 use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, Metric};
 
 use crate::properties::{MMAP, WARMUP, check_bool, check_field};
 
+pub(crate) mod auto;
 mod scalar;
 mod vector;
 
@@ -49,11 +51,12 @@ pub(crate) struct ResolvedIndex {
     pub(crate) suffix: String,
 }
 
-/// Checks the parameters of a client, and chooses the index to build.
+/// Checks the parameters of a client, and chooses the index to build in a store of this level.
 pub(crate) fn resolve(
     field: &FieldSchema,
     schema: &CollectionSchema,
     asked: &[(String, String)],
+    level: FormatLevel,
 ) -> Result<ResolvedIndex, Failure> {
     let params = flatten(asked)?;
     for (key, value) in params.iter().filter(|(key, _)| is_alterable(key)) {
@@ -62,7 +65,7 @@ pub(crate) fn resolve(
     let given = params.get(INDEX_TYPE).map_or("", |name| name.as_str());
     let index_type = if given.is_empty() { AUTOINDEX } else { given };
     let mut resolved = if let Some(vector) = field.data_type.vector() {
-        vector::resolve(field, vector, schema, index_type, &params)?
+        vector::resolve(field, vector, schema, index_type, &params, level)?
     } else {
         scalar::resolve(field, schema, index_type, &params)?
     };

@@ -1,7 +1,7 @@
 //! DDL of indexes.
 
 use holdfast_expr::{name_of_path, parse_json_path};
-use holdfast_meta::{CollectionMeta, IndexMeta, JsonPathMeta, NameOf, check_name};
+use holdfast_meta::{CollectionMeta, FormatLevel, IndexMeta, JsonPathMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateIndexRequest, Pair};
 use holdfast_types::{
     Code, DataType, Failure, FieldSchema, IndexId, Timestamp, limits::MAX_NAME_LENGTH,
@@ -10,7 +10,7 @@ use holdfast_types::{
 use crate::{
     CoordinatorService,
     collections::{alter, with_client_name},
-    index_params::{self, JSON_CAST_TYPE},
+    index_params::{self, JSON_CAST_TYPE, auto},
 };
 
 impl CoordinatorService {
@@ -19,14 +19,27 @@ impl CoordinatorService {
             check_name(NameOf::Index, &create.index)?;
         }
         let meta = self.resolve(&create.name)?;
+        let level = self.parts.catalog.snapshot().format_level();
         // Refused and repeated calls use up no id.
-        if with_index(&meta, create, IndexId(0), Timestamp::ZERO)?.is_none() {
+        let Some(tried) = with_index(&meta, create, IndexId(0), Timestamp::ZERO, level)? else {
             return self.parts.catalog.confirm(meta.id).await;
-        }
+        };
+        let sizes =
+            match level >= FormatLevel::V2 && tried.indexes.last().is_some_and(auto::is_open) {
+                true => Some(self.sizes_of(&meta).await?),
+                false => None,
+            };
         let id = IndexId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();
         let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
-            Ok(with_index(old, create, id, created)?.unwrap_or_else(|| old.clone()))
+            let Some(mut new) = with_index(old, create, id, created, level)? else {
+                return Ok(old.clone());
+            };
+            if let (Some(sizes), Some(index)) = (sizes, new.indexes.last_mut()) {
+                let dim = old.schema.field_by_id(index.field).and_then(|f| f.dim);
+                auto::choose(index, dim.unwrap_or(0), sizes);
+            }
+            Ok(new)
         });
         let changed = changed
             .await
@@ -36,6 +49,19 @@ impl CoordinatorService {
         }
         self.index_work.announce(meta.id);
         Ok(())
+    }
+
+    async fn sizes_of(&self, meta: &CollectionMeta) -> Result<auto::Sizes, Failure> {
+        let manifests = self.manifests_of(meta).await?;
+        let segments = manifests.iter().flat_map(|manifest| &manifest.segments);
+        let rows = segments.map(|segment| segment.rows);
+        Ok(auto::Sizes {
+            rows: rows.clone().sum(),
+            segment_rows_max: rows.max().unwrap_or(0),
+            budget: self.parts.budget.total(),
+            nodes: self.parts.queries.nodes().len() as u64,
+            builder: self.parts.graph_builder,
+        })
     }
 
     pub(crate) async fn alter_index(
@@ -124,9 +150,11 @@ pub(crate) fn with_index(
     create: &CreateIndexRequest,
     id: IndexId,
     created: Timestamp,
+    level: FormatLevel,
 ) -> Result<Option<CollectionMeta>, Failure> {
     let field = indexed_field(meta, create)?;
-    let resolved = index_params::resolve(field, &meta.schema, &Pair::tuples(&create.params))?;
+    let resolved =
+        index_params::resolve(field, &meta.schema, &Pair::tuples(&create.params), level)?;
     let default_name = || format!("{}{}", field.name, resolved.suffix);
     // The same path can be written in several ways.
     let place = |json: &Option<JsonPathMeta>| {
@@ -143,8 +171,8 @@ pub(crate) fn with_index(
                 "CreateIndex failed: creating multiple indexes on same field is not supported",
             ));
         }
-        let is_same = existing.kind == resolved.kind
-            && existing.metric == resolved.metric
+        // The kinds may differ: they depend on the format level and on the size of the collection too.
+        let is_same = existing.metric == resolved.metric
             && cast(existing.json_path.as_ref()) == cast(resolved.json_path.as_ref())
             && index_params::same_request(&existing.asked, &resolved.asked);
         return if is_same { Ok(None) } else { Err(distinct()) };

@@ -1,6 +1,8 @@
 //! The memory that jobs need.
 
-use holdfast_index::{GraphBuilder, HnswLayout, HnswParams, build_bytes, sparse_build_memory};
+use holdfast_index::{
+    GraphBuilder, HnswLayout, HnswParams, IvfParams, build_bytes, sparse_build_memory,
+};
 use holdfast_runtime::OverBudget;
 use holdfast_segment::IndexBuild;
 use holdfast_storage::SegmentEntry;
@@ -25,6 +27,7 @@ pub(crate) fn of_index_build(
         IndexBuild::Hnsw { params, layout, .. } => {
             of_graph(*params, *layout, builder, field, segment.rows)
         }
+        IndexBuild::Ivf { params, .. } => of_clustered(*params, field, segment.rows),
         IndexBuild::Sparse | IndexBuild::SparseBm25 => {
             let entries = file_bytes(segment, FileRole::Vector(field.id)) / SPARSE_ENTRY;
             sparse_build_memory(segment.rows, entries)
@@ -46,6 +49,11 @@ pub(crate) fn of_graph(
 ) -> u64 {
     let dim = field.dim.unwrap_or(0) as usize;
     build_bytes(rows, dim, params, layout, builder)
+}
+
+/// Bytes that building a clustered index over this many rows needs.
+pub(crate) fn of_clustered(params: IvfParams, field: &FieldSchema, rows: u64) -> u64 {
+    params.build_bytes(rows, field.dim.unwrap_or(0) as usize)
 }
 
 /// Bytes that a merge adds to a segment that is older than some functions: their outputs, which are about as large

@@ -176,7 +176,8 @@ impl WorkerService {
         let mut with_graphs = entry.clone();
         with_graphs.indexes.retain(|index| {
             let definition = meta.indexes.iter().find(|i| i.id == index.index);
-            definition.is_some_and(|i| matches!(i.kind, IndexKind::Hnsw { .. }))
+            definition
+                .is_some_and(|i| matches!(i.kind, IndexKind::Hnsw { .. } | IndexKind::Ivf { .. }))
         });
         let opened = match holdfast_scan::index_files(store, &with_graphs, meta).await {
             Ok(graphs) => holdfast_scan::open_segment(store, pool, entry, meta, graphs).await,
@@ -226,7 +227,7 @@ impl WorkerService {
         })
     }
 
-    /// Builds the graphs that a source has for the merged segment too, so that searches do not have to
+    /// Builds the dense indexes that a source has for the merged segment too, so that searches do not have to
     /// compare all its rows until a job builds them. Leaves out those for which there is no memory at the
     /// moment, and those that can't be built: no merge fails because of an index.
     async fn index_merged(
@@ -245,13 +246,16 @@ impl WorkerService {
             let (true, Ok(Some(build)), Some(field)) = (known, build, field) else {
                 continue;
             };
-            let IndexBuild::Hnsw { params, layout, .. } = build else {
-                continue;
+            let (builder, rows) = (self.options.graph_builder, merged.stats.rows);
+            let bytes = match build {
+                IndexBuild::Hnsw { params, layout, .. } => {
+                    memory::of_graph(params, layout, builder, field, rows)
+                }
+                IndexBuild::Ivf { params, .. } => memory::of_clustered(params, field, rows),
+                _ => continue,
             };
             // Opening files that are in memory may copy them.
-            let builder = self.options.graph_builder;
-            let bytes = memory::of_graph(params, layout, builder, field, merged.stats.rows)
-                + merged.stats.bytes;
+            let bytes = bytes + merged.stats.bytes;
             let Ok(memory) = self.parts.budget.try_reserve(MemoryKind::Build, bytes) else {
                 continue;
             };

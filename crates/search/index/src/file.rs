@@ -43,6 +43,7 @@ pub(crate) enum Kind {
     Hnsw = 1,
     Sparse = 2,
     Scalar = 3,
+    Ivf = 4,
 }
 
 impl Kind {
@@ -50,7 +51,7 @@ impl Kind {
     fn newest(self) -> u32 {
         match self {
             Self::Hnsw | Self::Sparse => 2,
-            Self::Scalar => FIRST_VERSION,
+            Self::Scalar | Self::Ivf => FIRST_VERSION,
         }
     }
 }

@@ -5,6 +5,7 @@ mod codes;
 use holdfast_types::Metric;
 
 pub use self::codes::FlatCodes;
+pub(crate) use self::codes::Rescore;
 use crate::{
     allow::AllowedRows,
     kernel::{Scan, with_distance},

@@ -1,4 +1,4 @@
-//! Distance kernels, exact search, and the HNSW, sparse and scalar indexes.
+//! Distance kernels, exact search, and the HNSW, clustered, sparse and scalar indexes.
 //!
 //! | module      | what it contains                             |
 //! |-------------|----------------------------------------------|
@@ -11,6 +11,7 @@
 //! | `rotation`  | the random rotation before 1-bit codes       |
 //! | [`flat`]    | exact search                                 |
 //! | [`hnsw`]    | the graph index over dense vectors           |
+//! | [`ivf`]     | the clustered index over dense vectors       |
 //! | [`sparse`]  | inverted lists over sparse vectors           |
 //! | [`scalar`]  | indexes over scalar and array columns        |
 //! | [`error`]   | why building or opening an index failed      |
@@ -26,6 +27,7 @@ pub mod flat;
 #[cfg(test)]
 mod golden;
 pub mod hnsw;
+pub mod ivf;
 mod kernel;
 mod rotation;
 mod rows;
@@ -42,6 +44,7 @@ pub use hnsw::{
     BuildProgress, GraphBuilder, HnswBuild, HnswIndex, HnswLayout, HnswParams, MergedIndex,
     build_bytes, build_hnsw, lay_out_fast,
 };
+pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf};
 pub use scalar::{ScalarIndex, ScalarIndexKind, build_scalar};
 pub use search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats};
 pub use sparse::{

@@ -6,7 +6,8 @@ use std::{
 };
 
 use holdfast_index::{
-    Cancel, GraphBuilder, HnswBuild, HnswLayout, HnswParams, VectorData, build_bytes, lay_out_fast,
+    BuildProgress, Cancel, GraphBuilder, HnswBuild, HnswLayout, HnswParams, IvfParams, VectorData,
+    build_bytes, build_ivf, lay_out_fast,
 };
 use holdfast_types::Metric;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -82,6 +83,25 @@ fn a_build_needs_about_what_it_says() {
         let case = format!(
             "{rows} rows x {dim}, M {m}, {layout:?} by {builder:?}: {needed} bytes, {said} said"
         );
+        assert!(needed <= said, "{case}");
+        assert!(said < needed * 2 + (2 << 20), "{case}");
+    }
+    // In the same test, because all threads share the counters.
+    for (rows, dim, nlist, refine) in [
+        (20_000, 8, None, false),
+        (6_000, 768, None, false),
+        (6_000, 384, Some(65_536), true),
+    ] {
+        let params = IvfParams { nlist, refine };
+        let values = vectors(rows, dim, 7);
+        let data = VectorData::F32 { dim, data: &values };
+        let before = NOW.load(Relaxed);
+        PEAK.store(before, Relaxed);
+        let (progress, cancel) = (BuildProgress::new(), Cancel::new());
+        build_ivf(&data, Metric::L2, params, &progress, &cancel).unwrap();
+        let needed = (PEAK.load(Relaxed) - before) as u64;
+        let said = params.build_bytes(rows as u64, dim);
+        let case = format!("{rows} rows x {dim}, {params:?}: {needed} bytes, {said} said");
         assert!(needed <= said, "{case}");
         assert!(said < needed * 2 + (2 << 20), "{case}");
     }

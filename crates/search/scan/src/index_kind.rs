@@ -1,6 +1,6 @@
 //! How a segment builds an index of the catalog, and what a manifest calls it.
 
-use holdfast_index::{HnswLayout, HnswParams, ScalarIndexKind};
+use holdfast_index::{HnswLayout, HnswParams, IvfParams, ScalarIndexKind};
 use holdfast_meta::{IndexKind, SegmentIndex};
 use holdfast_segment::{IndexBuild, JsonCast};
 use holdfast_types::{Category, CollectionSchema, Failure};
@@ -50,6 +50,12 @@ pub fn index_build(
                 .ok_or_else(|| defect("a graph without a metric"))?,
             params: HnswParams::nearest(m, ef_construction),
         })),
+        IndexKind::Ivf { nlist, refine } => Ok(Some(IndexBuild::Ivf {
+            metric: index
+                .metric
+                .ok_or_else(|| defect("a clustered index without a metric"))?,
+            params: IvfParams { nlist, refine },
+        })),
         IndexKind::SparseInverted => Ok(Some(IndexBuild::Sparse)),
         IndexKind::SparseBm25(_) => Ok(Some(IndexBuild::SparseBm25)),
         IndexKind::MinHashLsh(params) => Ok(Some(IndexBuild::MinHash(params))),
@@ -70,6 +76,7 @@ pub fn index_kind_name(index: SegmentIndex<'_>) -> &'static str {
         IndexKind::BinFlat => "BIN_FLAT",
         IndexKind::MinHashLsh(_) => "MINHASH_LSH",
         IndexKind::Hnsw { .. } => "HNSW",
+        IndexKind::Ivf { .. } => "IVF_RABITQ",
         IndexKind::SparseInverted | IndexKind::SparseBm25(_) => "SPARSE_INVERTED_INDEX",
         IndexKind::Inverted => "INVERTED",
         IndexKind::Bitmap => "BITMAP",

@@ -1,6 +1,6 @@
 //! How large a segment may be, so that there is memory to write it and to build an index over it.
 
-use holdfast_index::{GraphBuilder, HnswLayout, HnswParams, build_bytes};
+use holdfast_index::{GraphBuilder, HnswLayout, HnswParams, IvfParams, build_bytes};
 use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_segment::SegmentSize;
 use holdfast_types::FieldSchema;
@@ -22,7 +22,7 @@ pub fn segment_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilde
     let fields = meta.schema.vectors();
     let fields = fields.filter(|field| field.data_type.vector().is_some_and(HnswParams::supports));
     let rows = fields.map(|field| {
-        let bytes = graph_bytes(meta, field, builder).max(SAMPLE);
+        let bytes = index_bytes(meta, field, builder).max(SAMPLE);
         budget / BUDGET_DIVISOR / (bytes / SAMPLE)
     });
     SegmentSize {
@@ -31,8 +31,9 @@ pub fn segment_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilde
     }
 }
 
-/// Memory for building the graph of a field over [`SAMPLE`] rows.
-fn graph_bytes(meta: &CollectionMeta, field: &FieldSchema, builder: GraphBuilder) -> u64 {
+/// Memory for building the index of a field over [`SAMPLE`] rows.
+fn index_bytes(meta: &CollectionMeta, field: &FieldSchema, builder: GraphBuilder) -> u64 {
+    let dim = field.dim.unwrap_or(0) as usize;
     let index = meta.indexes.iter().find(|index| index.field == field.id);
     let (params, layout) = match index.map(|index| &index.kind) {
         Some(&IndexKind::Hnsw {
@@ -43,8 +44,12 @@ fn graph_bytes(meta: &CollectionMeta, field: &FieldSchema, builder: GraphBuilder
             HnswParams::nearest(m, ef_construction),
             HnswLayout::of(fast),
         ),
+        Some(&IndexKind::Ivf { nlist, refine }) => {
+            // Where `nlist` is too large for a segment, its rows cost as much as with any larger one.
+            let nlist = nlist.map(|_| u32::MAX);
+            return IvfParams { nlist, refine }.build_bytes(SAMPLE, dim);
+        }
         _ => (LIKELY, HnswLayout::Compact),
     };
-    let dim = field.dim.unwrap_or(0) as usize;
     build_bytes(SAMPLE, dim, params, layout, builder)
 }

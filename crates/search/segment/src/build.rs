@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_expr::PathStep;
 use holdfast_index::{
     BuildError, BuildProgress, Cancel, GraphBuilder, HnswBuild, HnswLayout, MergedIndex,
-    ScalarIndexKind, SparseValues, VectorData, build_scalar, build_sparse, lay_out_fast,
+    ScalarIndexKind, SparseValues, VectorData, build_ivf, build_scalar, build_sparse, lay_out_fast,
 };
 use holdfast_text::inverted::TextIndexBuilder;
 use holdfast_types::{Category, CollectionSchema, DataType, FieldId, IndexId};
@@ -23,7 +23,7 @@ use crate::{
 /// Documents read between two checks of the cancel flag.
 const DOCUMENTS_PER_POLL: usize = 1_024;
 
-/// How a graph is built. Other kinds of index ignore this.
+/// How a graph is built. A clustered index only reports its progress, and other kinds ignore this.
 #[derive(Clone, Debug, Default)]
 pub struct GraphOptions {
     /// The code that builds it.
@@ -32,8 +32,8 @@ pub struct GraphOptions {
     pub progress: BuildProgress,
 }
 
-/// Builds an index over a field of a segment, deleted rows included. This uses a lot of CPU time. HNSW
-/// uses the current rayon pool.
+/// Builds an index over a field of a segment, deleted rows included. This uses a lot of CPU time. Graphs
+/// and clustered indexes use the current rayon pool.
 ///
 /// # Errors
 /// [`BuildError::Unsupported`] if the index does not support the field's type;
@@ -111,6 +111,11 @@ fn build_from(
                 HnswLayout::Compact => graph,
                 HnswLayout::Fast => lay_out_fast(graph, &data, cancel)?,
             }
+        }
+        IndexBuild::Ivf { metric, params } => {
+            let column = segment.vectors(field).map_err(|e| column_error(&e))?;
+            let data = column.data().map_err(|e| column_error(&e))?;
+            build_ivf(&data, *metric, *params, &options.progress, cancel)?
         }
         IndexBuild::Sparse | IndexBuild::SparseBm25 => {
             let column = segment.vectors(field).map_err(|e| column_error(&e))?;

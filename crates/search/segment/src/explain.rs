@@ -15,6 +15,8 @@ pub enum Method {
     InvertedLists,
     /// A walk over the graph.
     Graph,
+    /// The 1-bit codes of the nearest lists of a clustered index, then the vectors of the nearest rows.
+    ClusteredLists,
     /// The 8-bit codes of all passing rows, then the vectors of the nearest.
     CodeScan,
     /// The vectors of all passing rows.
@@ -23,10 +25,11 @@ pub enum Method {
 
 impl Method {
     /// Every method.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Skipped,
         Self::InvertedLists,
         Self::Graph,
+        Self::ClusteredLists,
         Self::CodeScan,
         Self::ExactScan,
     ];
@@ -38,6 +41,7 @@ impl Method {
             Self::Skipped => "skipped",
             Self::InvertedLists => "inverted lists",
             Self::Graph => "graph",
+            Self::ClusteredLists => "clustered lists",
             Self::CodeScan => "code scan",
             Self::ExactScan => "exact scan",
         }
@@ -48,6 +52,7 @@ impl From<SearchMethod> for Method {
     fn from(method: SearchMethod) -> Self {
         match method {
             SearchMethod::Graph => Self::Graph,
+            SearchMethod::ClusteredLists => Self::ClusteredLists,
             SearchMethod::CodeScan => Self::CodeScan,
             SearchMethod::ExactScan => Self::ExactScan,
         }

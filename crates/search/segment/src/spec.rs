@@ -6,7 +6,7 @@ use arrow_array::RecordBatch;
 use bytes::Bytes;
 use holdfast_expr::{FieldAccess, PathStep, Predicate};
 use holdfast_index::{
-    DistanceRange, HnswLayout, HnswParams, QueryVector, ScalarIndexKind, SparseScoring,
+    DistanceRange, HnswLayout, HnswParams, IvfParams, QueryVector, ScalarIndexKind, SparseScoring,
 };
 use holdfast_types::{
     CollectionSchema, FieldId, FileRole, IndexId, Metric, MinHashParams, Pk, PkList, RowIdx,
@@ -62,8 +62,12 @@ impl SearchSpec {
 /// Search-time settings. An index ignores those that do not apply to it.
 #[derive(Clone, Copy, Debug, PartialEq, Default)]
 pub struct SearchParams {
-    /// HNSW: beam width. `None` means that it depends on `top_k`.
+    /// HNSW: beam width. `None` means that it depends on `top_k`. Without `nprobe`, a clustered index
+    /// widens its search by as much as this is above [`Self::EF_DEFAULT`].
     pub ef: Option<usize>,
+    /// Clustered index: number of lists that are scanned at least. `None` means that it depends on how
+    /// many the segment has.
+    pub nprobe: Option<usize>,
     /// Sparse: share of the query's entries to leave out, those with the smallest values. In
     /// `0.0..1.0`.
     pub drop_ratio_search: f32,
@@ -311,6 +315,13 @@ pub enum IndexBuild {
         params: HnswParams,
         /// How the graph is laid out in its file.
         layout: HnswLayout,
+    },
+    /// Lists around centroids, over a dense vector field.
+    Ivf {
+        /// How vectors are compared.
+        metric: Metric,
+        /// Build-time settings.
+        params: IvfParams,
     },
     /// Inverted lists over a sparse vector field, for inner products.
     Sparse,

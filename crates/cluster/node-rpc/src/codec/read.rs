@@ -387,6 +387,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         params:
             SearchParams {
                 ef,
+                nprobe,
                 drop_ratio_search,
                 exact,
                 scoring,
@@ -406,6 +407,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         queries: queries.iter().map(vector_to_wire).collect(),
         top_k: *top_k as u64,
         ef: ef.map(|ef| ef as u64),
+        nprobe: nprobe.map(|n| n as u64),
         drop_ratio_search: *drop_ratio_search,
         exact: *exact,
         minhash: minhash.map(|m| pb::MinHash {
@@ -440,6 +442,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         queries,
         top_k,
         ef,
+        nprobe,
         drop_ratio_search,
         exact,
         from,
@@ -473,6 +476,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         top_k: size("top_k", top_k)?,
         params: SearchParams {
             ef: ef.map(|ef| size("ef", ef)).transpose()?,
+            nprobe: nprobe.map(|n| size("nprobe", n)).transpose()?,
             drop_ratio_search,
             exact,
             minhash: minhash.map(|m| MinHashParams {

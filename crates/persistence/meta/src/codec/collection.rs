@@ -190,6 +190,10 @@ fn index_to_wire(index: &IndexMeta) -> pb::Index {
             ef_construction: *ef_construction,
             fast: *fast,
         }),
+        &IndexKind::Ivf { nlist, refine } => Kind::Ivf(pb::Ivf {
+            nlist: nlist.unwrap_or(0),
+            refine,
+        }),
         IndexKind::SparseInverted => Kind::SparseInverted(pb::SparseInverted {}),
         IndexKind::SparseBm25(Bm25Params { k1, b }) => {
             Kind::SparseBm25(pb::SparseBm25 { k1: *k1, b: *b })
@@ -257,6 +261,10 @@ fn index_from_wire(wire: pb::Index) -> Result<IndexMeta, InvalidField> {
             m,
             ef_construction,
             fast,
+        },
+        Some(Kind::Ivf(pb::Ivf { nlist, refine })) => IndexKind::Ivf {
+            nlist: (nlist > 0).then_some(nlist),
+            refine,
         },
         Some(Kind::SparseInverted(pb::SparseInverted {})) => IndexKind::SparseInverted,
         Some(Kind::SparseBm25(pb::SparseBm25 { k1, b })) => {

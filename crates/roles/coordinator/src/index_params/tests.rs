@@ -44,10 +44,14 @@ fn params(text: &str) -> Vec<(String, String)> {
 }
 
 fn resolved(field: &str, asked: &str) -> Result<ResolvedIndex, Failure> {
+    resolved_at(FormatLevel::V1, field, asked)
+}
+
+fn resolved_at(level: FormatLevel, field: &str, asked: &str) -> Result<ResolvedIndex, Failure> {
     let field = field_of(field);
     let mut schema = schema();
     schema.fields = vec![field.clone()];
-    resolve(&field, &schema, &params(asked))
+    resolve(&field, &schema, &params(asked), level)
 }
 
 /// A short description of the index.
@@ -62,6 +66,7 @@ fn shown(r: &ResolvedIndex) -> String {
             "{}hnsw {m} {ef_construction}",
             if fast { "fast " } else { "" }
         ),
+        IndexKind::Ivf { nlist, refine } => format!("ivf {nlist:?} {refine}"),
         IndexKind::Flat => "flat".to_owned(),
         IndexKind::BinFlat => "bin_flat".to_owned(),
         IndexKind::MinHashLsh(_) => "minhash".to_owned(),
@@ -76,6 +81,30 @@ fn shown(r: &ResolvedIndex) -> String {
         .as_ref()
         .map_or(String::new(), |p| format!(" {} {}", r.suffix, p.cast));
     format!("{kind}{metric}{json}")
+}
+
+#[test]
+fn from_level_two_the_types_with_lists_are_clustered() {
+    for (field, asked, expected) in [
+        ("float", "IVF_FLAT nlist=128", "ivf Some(128) false COSINE"),
+        ("half", "IVF_SQ8 metric_type=L2", "ivf None true L2"),
+        ("float", "IVF_PQ nlist=1 m=8", "ivf Some(1) false COSINE"),
+        ("float", "IVF_RABITQ refine=True", "ivf None true COSINE"),
+        ("float", "IVF_RABITQ refine=false", "ivf None false COSINE"),
+        ("int8v", "SCANN nlist=64", "ivf Some(64) false COSINE"),
+        ("float", "DISKANN", "ivf None false COSINE"),
+        ("float", "GPU_IVF_FLAT", "ivf None false COSINE"),
+        ("float", "IVF_FLAT layout=compact", "hnsw 16 200 COSINE"),
+        ("float", "GPU_CAGRA", "hnsw 16 200 COSINE"),
+        ("binary", "BIN_IVF_FLAT", "bin_flat HAMMING"),
+    ] {
+        let resolved = resolved_at(FormatLevel::V2, field, asked).unwrap();
+        assert_eq!(shown(&resolved), expected, "{asked}");
+    }
+    let mut wide = field_of("float");
+    wide.dim = Some(4_097);
+    let resolved = resolve(&wide, &schema(), &params("DISKANN"), FormatLevel::V2);
+    assert_eq!(shown(&resolved.unwrap()), "hnsw 16 200 COSINE");
 }
 
 #[test]
@@ -460,7 +489,12 @@ fn the_output_of_a_bm25_function_is_indexed_by_bm25() {
             output: FIRST_USER_FIELD,
             params: Vec::new(),
         }];
-        match resolve(&schema.fields[0], &schema, &params(asked)) {
+        match resolve(
+            &schema.fields[0],
+            &schema,
+            &params(asked),
+            FormatLevel::NEWEST,
+        ) {
             Ok(resolved) => shown(&resolved),
             Err(failure) => failure.message,
         }
@@ -553,7 +587,7 @@ fn equivalent_parameters_ask_for_the_same_index() {
 fn overlong_parameters_are_refused() {
     let asked = [(PARAMS.to_owned(), "[".repeat(PARAMS_BYTES_MAX + 1))];
     let field = field_of("float");
-    let failure = resolve(&field, &schema(), &asked).unwrap_err();
+    let failure = resolve(&field, &schema(), &asked, FormatLevel::NEWEST).unwrap_err();
     assert_eq!(
         failure.message,
         "index params of 65543 bytes are more than 65536"

@@ -2,7 +2,8 @@
 
 use std::str::FromStr;
 
-use holdfast_meta::IndexKind;
+use holdfast_index::IvfParams;
+use holdfast_meta::{FormatLevel, IndexKind};
 use holdfast_types::{
     Bm25Params, Code, CollectionSchema, Failure, FieldSchema, Metric, MinHashParams, VectorType,
 };
@@ -16,7 +17,7 @@ use crate::properties::check_bool;
 const M_DEFAULT: u32 = 16;
 const EF_CONSTRUCTION_DEFAULT: u32 = 200;
 /// How a graph is laid out: `compact`, or `fast`, which takes several times the memory.
-const LAYOUT: &str = "layout";
+pub(super) const LAYOUT: &str = "layout";
 const INT_MAX: i64 = i32::MAX as i64;
 
 /// Index types of dense vectors of numbers.
@@ -57,6 +58,7 @@ pub(super) fn resolve(
     schema: &CollectionSchema,
     index_type: &str,
     params: &ParamMap,
+    level: FormatLevel,
 ) -> Result<ResolvedIndex, Failure> {
     let types: &[&str] = match vector {
         VectorType::Binary => &BINARY,
@@ -105,7 +107,7 @@ pub(super) fn resolve(
             }
         }
         VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8 => {
-            dense(field, index_type, params)?
+            dense(field, index_type, params, level)?
         }
     };
     Ok(ResolvedIndex {
@@ -221,9 +223,15 @@ fn float<T: FromStr>(params: &ParamMap, key: &str) -> Result<Option<T>, Failure>
     })
 }
 
-/// Checks the parameters of the index type. Every type except `FLAT` and `GPU_BRUTE_FORCE` is
-/// served by a graph. The graph uses the client's graph parameters if the index type has them.
-fn dense(field: &FieldSchema, index_type: &str, params: &ParamMap) -> Result<IndexKind, Failure> {
+/// Checks the parameters of the index type. The IVF types, `SCANN` and `DISKANN` are served by the
+/// clustered index where that is possible, unless the client names the layout of a graph. The graph uses the
+/// client's graph parameters if the index type has them.
+fn dense(
+    field: &FieldSchema,
+    index_type: &str,
+    params: &ParamMap,
+    level: FormatLevel,
+) -> Result<IndexKind, Failure> {
     match index_type {
         "FLAT" | "GPU_BRUTE_FORCE" => return Ok(IndexKind::Flat),
         "HNSW_SQ" => {
@@ -257,10 +265,23 @@ fn dense(field: &FieldSchema, index_type: &str, params: &ParamMap) -> Result<Ind
         }
         _ => {}
     }
-    if index_type.contains("IVF") || index_type.starts_with("SCANN") {
-        integer(params, "nlist", 1, 65_536)?;
-    }
+    let has_lists = index_type.contains("IVF") || index_type.starts_with("SCANN");
+    let nlist = match has_lists {
+        true => integer(params, "nlist", 1, 65_536)?,
+        false => None,
+    };
     one_of(params, LAYOUT, &["compact", "fast"])?;
+    let can_cluster = level >= FormatLevel::V2
+        && field.dim.unwrap_or(0) as usize <= IvfParams::DIM_MAX
+        && !params.contains_key(LAYOUT);
+    if can_cluster && (has_lists || index_type == "DISKANN") {
+        let refine = params.get("refine");
+        return Ok(IndexKind::Ivf {
+            nlist: nlist.map(|n| u32::try_from(n).expect("in 1..=65536")),
+            refine: index_type == "IVF_SQ8"
+                || refine.is_some_and(|v| v.eq_ignore_ascii_case("true")),
+        });
+    }
     let fast = params
         .get(LAYOUT)
         .is_some_and(|layout| layout.eq_ignore_ascii_case("fast"));

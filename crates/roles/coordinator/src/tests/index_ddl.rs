@@ -34,6 +34,27 @@ async fn an_index_is_named_after_its_field_and_made_once() {
 }
 
 #[tokio::test]
+async fn autoindex_chooses_by_the_flushed_rows_and_is_still_made_once() {
+    let w = World::new().await;
+    let partition = w.collection().await.partitions[0].id;
+    w.store_segments(partition, &[1, 2], |s| s.rows = 50_000_000)
+        .await;
+    for _ in 0..2 {
+        w.index("vec", &[("index_type", "AUTOINDEX")])
+            .await
+            .unwrap();
+    }
+    let c = w.c();
+    let [index] = &c.indexes[..] else {
+        panic!("{:?}", c.indexes);
+    };
+    assert!(matches!(index.kind, IndexKind::Ivf { .. }), "{index:?}");
+    let (key, reason) = index.asked.last().unwrap();
+    assert_eq!(key, "served_by");
+    assert!(reason.starts_with("a graph of 100000000 "), "{reason}");
+}
+
+#[tokio::test]
 async fn one_distinct_index_per_field() {
     let w = World::new().await;
     w.collection().await;

@@ -214,7 +214,9 @@ fn state_of(progress: &IndexProgress) -> IndexState {
 
 /// The parameters that the client gave, completed with those that the server chose.
 fn params(index: &IndexMeta) -> Vec<KeyValuePair> {
-    let mut shown = kv::to_wire(index.asked.iter().map(|(k, v)| (k.as_str(), v.as_str())));
+    let stored = index.asked.iter().map(|(k, v)| (k.as_str(), v.as_str()));
+    let (reason, asked): (Vec<_>, Vec<_>) = stored.partition(|(k, _)| *k == IndexMeta::SERVED_BY);
+    let mut shown = kv::to_wire(asked.into_iter());
     if kv::get(&shown, INDEX_TYPE).is_none() {
         shown.push(kv::pair(INDEX_TYPE, name_of(&index.kind)));
     }
@@ -225,7 +227,7 @@ fn params(index: &IndexMeta) -> Vec<KeyValuePair> {
     }
     let built = name_of(&index.kind);
     if kv::get(&shown, INDEX_TYPE) != Some(built) {
-        let served_by = match index.kind {
+        let mut served_by = match index.kind {
             IndexKind::Hnsw {
                 m,
                 ef_construction,
@@ -234,8 +236,15 @@ fn params(index: &IndexMeta) -> Vec<KeyValuePair> {
                 let layout = if fast { "fast" } else { "compact" };
                 format!("{built} (M {m}, efConstruction {ef_construction}, layout {layout})")
             }
+            IndexKind::Ivf { nlist, refine } => {
+                let nlist = nlist.map_or("by rows".to_owned(), |n| n.to_string());
+                format!("{built} (nlist {nlist}, refine {refine})")
+            }
             _ => built.to_owned(),
         };
+        if let Some((_, reason)) = reason.first() {
+            served_by = format!("{served_by}, because {reason}");
+        }
         shown.push(kv::pair(IndexMeta::SERVED_BY, served_by));
     }
     shown
@@ -246,6 +255,7 @@ fn name_of(kind: &IndexKind) -> &'static str {
     match kind {
         IndexKind::Flat => "FLAT",
         IndexKind::Hnsw { .. } => "HNSW",
+        IndexKind::Ivf { .. } => "IVF_RABITQ",
         IndexKind::SparseInverted | IndexKind::SparseBm25(_) => "SPARSE_INVERTED_INDEX",
         IndexKind::BinFlat => "BIN_FLAT",
         IndexKind::MinHashLsh(_) => "MINHASH_LSH",

@@ -298,7 +298,8 @@ fn search_params(
                 })?,
         ),
     };
-    if let Some(nprobe) = params.number::<i64>("nprobe")?
+    let nprobe = params.number::<i64>("nprobe")?;
+    if let Some(nprobe) = nprobe
         && !(1..=65_536).contains(&nprobe)
     {
         return Err(params.invalid("nprobe", format_args!("{nprobe} is not in 1..=65536")));
@@ -333,6 +334,7 @@ fn search_params(
     };
     Ok(SearchParams {
         ef,
+        nprobe: nprobe.and_then(|n| usize::try_from(n).ok()),
         drop_ratio_search,
         exact,
         scoring,
@@ -343,7 +345,7 @@ fn search_params(
     })
 }
 
-/// The beam width for index types that a graph serves, from their own parameter for search effort.
+/// The beam width for index types other than HNSW, from their own parameter for search effort.
 /// That never makes it narrower than the default.
 fn ef_of_other_types(
     meta: &CollectionMeta,

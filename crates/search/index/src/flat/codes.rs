@@ -186,7 +186,7 @@ impl FlatCodes {
         }?;
         let scan = Rescore {
             data,
-            candidates,
+            candidates: &candidates,
             k,
             within,
             cancel,
@@ -310,12 +310,13 @@ impl<'a> Intervals<'a> {
 }
 
 /// Compares candidates exactly, until no further one can be a hit.
-struct Rescore<'a> {
-    data: &'a VectorData<'a>,
-    candidates: Vec<Neighbor>,
-    k: usize,
-    within: &'a DistanceRange,
-    cancel: &'a Cancel,
+pub(crate) struct Rescore<'a> {
+    pub(crate) data: &'a VectorData<'a>,
+    /// Rows with the least distance that each can have, ascending by that.
+    pub(crate) candidates: &'a [Neighbor],
+    pub(crate) k: usize,
+    pub(crate) within: &'a DistanceRange,
+    pub(crate) cancel: &'a Cancel,
 }
 
 impl Scan for Rescore<'_> {

@@ -174,6 +174,18 @@ impl LookupQuery {
         }
     }
 
+    /// Variance of the error that rounding the query adds to its inner product with a code.
+    #[inline(always)]
+    pub(crate) fn variance(&self) -> f32 {
+        // Each element is a multiple of half the unit. A query of zeros is exact.
+        let bits = if self.shift == 0.0 {
+            0
+        } else {
+            self.tables.len() / 4
+        };
+        bits as f32 * self.unit * self.unit / 48.0
+    }
+
     /// Words of a block.
     #[inline(always)]
     pub(crate) fn stride(&self) -> usize {

@@ -1,5 +1,6 @@
 //! Recall on awkward distributions, for all metrics and both layouts: never more than 0.02 below that of
-//! `hnsw_rs` at the same `ef`, and complete with a large one.
+//! `hnsw_rs` at the same `ef`, and complete with a large one. The clustered index is nearly complete with
+//! its defaults, and complete with all lists.
 
 mod distributions;
 mod reference;
@@ -7,8 +8,8 @@ mod reference;
 use std::ops::Bound;
 
 use holdfast_index::{
-    AllowedRows, Cancel, DistanceRange, HnswIndex, HnswParams, Neighbor, QueryVector, VectorData,
-    build_hnsw, flat_search, lay_out_fast,
+    AllowedRows, BuildProgress, Cancel, DistanceRange, HnswIndex, HnswParams, IvfIndex, IvfParams,
+    IvfSearch, Neighbor, QueryVector, VectorData, build_hnsw, build_ivf, flat_search, lay_out_fast,
 };
 use holdfast_types::Metric;
 
@@ -116,6 +117,32 @@ fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
                     "{layout:?}, {k} hits, ef {ef}: {ours:.3} < {least:.3}"
                 ));
             }
+        }
+    }
+    let params = IvfParams {
+        nlist: Some(size.rows as u32 / 64),
+        refine: true,
+    };
+    let file = build_ivf(data, metric, params, &BuildProgress::new(), cancel).expect("dense rows");
+    let clustered = IvfIndex::open(file.into()).expect("a valid file");
+    for (nprobe, least) in [(None, 0.95), (Some(size.rows), 1.0)] {
+        let search = IvfSearch {
+            k: 10,
+            nprobe,
+            allow: AllowedRows::All,
+            passing: data.len(),
+            rows: None,
+            within: &DistanceRange::ALL,
+        };
+        let ours = recall(set, &exact, search.k, |query| {
+            let found = clustered.search(data, &QueryVector::F32(query.to_vec()), &search, cancel);
+            let (hits, _) = found.expect("no cancel");
+            hits.iter().map(|hit| hit.row).collect()
+        });
+        if ours < least {
+            shortfalls.push(format!(
+                "clustered, nprobe {nprobe:?}: {ours:.3} < {least:.3}"
+            ));
         }
     }
     shortfalls

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_expr::{
     CompareOp, ContainsMode, FieldAccess, LikePattern, Operand, PathStep, Predicate,
 };
-use holdfast_index::{Cancel, HnswIndex, ScalarIndex, SparseIndex};
+use holdfast_index::{Cancel, HnswIndex, IvfIndex, ScalarIndex, SparseIndex};
 use holdfast_text::inverted::TextIndex;
 use holdfast_types::{DataType, FieldId, IndexId, Metric, MinHashParams, Value};
 use roaring::RoaringBitmap;
@@ -39,6 +39,7 @@ enum Kind {
 #[derive(Debug)]
 pub(super) enum VectorIndex {
     Hnsw(Box<HnswIndex>),
+    Ivf(Box<IvfIndex>),
     Sparse(Box<SparseIndex>),
     MinHash(Box<ScalarIndex>, MinHashParams),
 }
@@ -74,6 +75,13 @@ impl OpenIndex {
                     graph.prepare(&data()?);
                 }
                 Kind::Vectors(VectorIndex::Hnsw(graph.into()))
+            }
+            IndexBuild::Ivf { metric, .. } => {
+                let lists = IvfIndex::open(file.bytes).map_err(broken)?;
+                if !lists.fits(&data()?) || lists.metric() != metric {
+                    return Err(foreign("the index was built over other vectors".to_owned()));
+                }
+                Kind::Vectors(VectorIndex::Ivf(lists.into()))
             }
             IndexBuild::Sparse | IndexBuild::SparseBm25 => {
                 let lists = SparseIndex::open(file.bytes).map_err(broken)?;
@@ -121,6 +129,7 @@ impl OpenIndex {
         match &self.kind {
             Kind::Vectors(index) if self.field == field => match index {
                 VectorIndex::Hnsw(graph) if graph.metric() != metric => None,
+                VectorIndex::Ivf(lists) if lists.metric() != metric => None,
                 VectorIndex::Sparse(lists) if lists.metric() != metric => None,
                 VectorIndex::MinHash(..) if metric != Metric::MhJaccard => None,
                 index => Some(index),

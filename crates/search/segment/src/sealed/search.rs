@@ -3,7 +3,8 @@
 use std::{cell::Cell, ops::Bound, time::Duration};
 
 use holdfast_index::{
-    AllowedRows, Cancel, DistanceRange, Estimates, Neighbor, QueryVector, TermStatistics,
+    AllowedRows, Cancel, DistanceRange, Estimates, IvfIndex, IvfSearch, Neighbor, QueryVector,
+    TermStatistics,
 };
 use holdfast_types::Metric;
 
@@ -35,6 +36,8 @@ const FLAT_SHARE: f64 = 0.04;
 const ROWS_PER_EF: usize = 16;
 /// This many rows are compared by their codes in the time of one by its vector.
 const CODES_PER_VECTOR: usize = 3;
+/// The same for the 1-bit codes of a clustered index.
+const BIT_CODES_PER_VECTOR: usize = 16;
 
 /// How a search is run.
 #[derive(Debug)]
@@ -164,6 +167,13 @@ impl SealedSegment {
         let vectors = core.vectors(spec.field).ok()?.positions();
         let compared = match self.plan_for(spec, vectors, passing, vectors < FLAT_ROWS) {
             Plan::Nothing | Plan::Flat => passing,
+            Plan::Index(VectorIndex::Ivf(index)) => {
+                let lists = nprobe(index, spec).unwrap_or(index.nprobe_default());
+                // Searches often double their lists, and a filter widens them.
+                let lists = lists.saturating_mul(2 * rows / passing);
+                let scanned = lists.saturating_mul(vectors / index.lists().max(1));
+                scanned.min(vectors) / BIT_CODES_PER_VECTOR + 4 * spec.top_k
+            }
             Plan::Index(_) => {
                 let ef = spec
                     .params
@@ -241,7 +251,7 @@ impl SealedSegment {
         };
         let few = match index {
             // The index itself chooses between a walk and a scan of its codes.
-            VectorIndex::Hnsw(_) => is_small || passing < FLAT_PASSING,
+            VectorIndex::Hnsw(_) | VectorIndex::Ivf(_) => is_small || passing < FLAT_PASSING,
             VectorIndex::MinHash(..) => passing < FLAT_PASSING,
             VectorIndex::Sparse(_) => {
                 passing < FLAT_ROWS || (passing as f64) < FLAT_SHARE * vectors as f64
@@ -253,6 +263,13 @@ impl SealedSegment {
             false => Plan::Index(index),
         }
     }
+}
+
+/// The number of lists that a search asks for, by name or by a beam that is wider than the default.
+fn nprobe(index: &IvfIndex, spec: &SearchSpec) -> Option<usize> {
+    let wider = spec.params.ef.filter(|&ef| ef > SearchParams::EF_DEFAULT);
+    let widen = |ef| index.nprobe_default().saturating_mul(ef) / SearchParams::EF_DEFAULT;
+    spec.params.nprobe.or(wider.map(widen))
 }
 
 /// The number of allowed rows that have a vector.
@@ -358,7 +375,30 @@ impl<'a> VectorSearch<'a> {
                 self.count(stats.method.into(), stats.distances);
                 Ok(Some(found))
             }
+            VectorIndex::Ivf(lists) => {
+                let search = self.in_lists(lists, k, &DistanceRange::ALL);
+                let (found, stats) = lists.estimate(query, &search, self.cancel)?;
+                self.count(stats.method.into(), stats.distances);
+                Ok(Some(found))
+            }
             VectorIndex::Sparse(_) | VectorIndex::MinHash(..) => Ok(None),
+        }
+    }
+
+    /// This search, for a clustered index.
+    fn in_lists<'b>(
+        &'b self,
+        index: &IvfIndex,
+        k: usize,
+        within: &'b DistanceRange,
+    ) -> IvfSearch<'b> {
+        IvfSearch {
+            k,
+            nprobe: nprobe(index, self.spec),
+            allow: self.allow(),
+            passing: self.passing,
+            rows: self.column.rows(),
+            within,
         }
     }
 
@@ -440,6 +480,13 @@ impl<'a> VectorSearch<'a> {
                 }
                 let found = search(within)?;
                 Ok((found.len() >= k.min(self.passing)).then_some(found))
+            }
+            // It scans further lists by itself until it has enough rows.
+            VectorIndex::Ivf(lists) => {
+                let search = self.in_lists(lists, k, &self.spec.within);
+                let (found, stats) = lists.search(&data, query, &search, self.cancel)?;
+                self.count(stats.method.into(), stats.distances);
+                Ok(Some(found))
             }
             VectorIndex::MinHash(bands, params) => {
                 let (QueryVector::Binary(query), true) =

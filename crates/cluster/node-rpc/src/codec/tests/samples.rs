@@ -305,6 +305,7 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
     )
         .prop_map(|(ef, drop_ratio_search, exact, scoring)| SearchParams {
             ef: ef.map(|ef| ef as usize),
+            nprobe: ef.map(|ef| ef as usize / 4),
             drop_ratio_search,
             exact,
             scoring,

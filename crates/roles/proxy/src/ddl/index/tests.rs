@@ -106,6 +106,12 @@ fn parameters_are_shown_as_given_and_completed() {
             "served_by=HNSW (M 16, efConstruction 200, layout compact)"
         ]
     );
+    let reason = ("served_by".to_owned(), "it fits".to_owned());
+    index.asked.push(reason);
+    assert_eq!(
+        text(&index)[3..],
+        ["served_by=HNSW (M 16, efConstruction 200, layout compact), because it fits"]
+    );
     index.asked = vec![("metric_type".to_owned(), "IP".to_owned())];
     assert_eq!(text(&index), ["metric_type=IP", "index_type=HNSW"]);
     index.metric = None;

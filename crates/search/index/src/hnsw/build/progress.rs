@@ -16,13 +16,13 @@ impl BuildProgress {
         Self::default()
     }
 
-    /// Rows that are in the graph.
+    /// Rows that are in the index.
     #[must_use]
     pub fn rows(&self) -> usize {
         self.0.load(Relaxed)
     }
 
-    pub(super) fn add(&self, rows: usize) {
+    pub(crate) fn add(&self, rows: usize) {
         self.0.fetch_add(rows, Relaxed);
     }
 }

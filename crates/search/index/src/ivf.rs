@@ -1,0 +1,29 @@
+//! The clustered index: lists of rows around centroids (IVF), with 1-bit codes (RaBitQ, arXiv:2405.12497).
+//!
+//! A search ranks the centroids, estimates the distances to the rows of the nearest lists, and compares
+//! those rows exactly that the error of the estimates does not rule out.
+//!
+//! | module     | what it does                                                   |
+//! |------------|----------------------------------------------------------------|
+//! | [`space`]  | centres, scales and rotates rows and queries                   |
+//! | [`kmeans`] | divides the rows into lists of similar size                    |
+//! | [`build`]  | parameters, memory, and the steps of a build                   |
+//! | [`write`]  | encodes the lists, and writes the file                         |
+//! | [`index`]  | opens the file and validates it                                |
+//! | [`probe`]  | chooses and scans lists: the candidates, without their vectors |
+//! | [`search`] | one search: candidates, then exact distances                   |
+
+mod build;
+mod index;
+mod kmeans;
+mod probe;
+mod search;
+mod space;
+mod write;
+
+pub use build::{IvfParams, build_ivf};
+pub use index::IvfIndex;
+pub use search::IvfSearch;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,110 @@
+//! The parameters of a clustered index, the memory that a build needs, and its steps.
+
+use holdfast_types::{Metric, VectorType};
+
+use super::{
+    kmeans::{Points, cluster},
+    space::Space,
+    write::{Clusters, REFINED_TAIL, write_index},
+};
+use crate::{
+    error::BuildError,
+    hnsw::BuildProgress,
+    kernel::lookup::{BITS_MAX, ROWS, TAIL, bits_for},
+    rows::FloatRows,
+    search::Cancel,
+    vectors::VectorData,
+};
+
+/// Average number of rows of a list if `nlist` is not given.
+const LIST_ROWS: usize = 256;
+/// Minimum average number of rows of a list. In shorter ones, many slots of the blocks would be empty.
+const LIST_ROWS_MIN: usize = 64;
+/// Bytes of a row in k-means besides its codes: its step and length, its lists, and its move.
+const CLUSTERING_BYTES: u64 = 80;
+/// Bytes of a build that do not depend on the rows.
+const FIXED_BYTES: u64 = 1 << 20;
+
+/// Parameters for building a clustered index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IvfParams {
+    /// Number of lists, unless there are too few rows for it. `None` means one list for 256 rows.
+    pub nlist: Option<u32>,
+    /// Whether the index also has 8-bit codes, so that a search reads fewer vectors.
+    pub refine: bool,
+}
+
+impl IvfParams {
+    /// Maximum number of dimensions.
+    pub const DIM_MAX: usize = BITS_MAX;
+
+    /// An upper estimate of the bytes that [`build_ivf`] allocates at the same time. The vectors are not
+    /// in it.
+    #[must_use]
+    pub fn build_bytes(self, rows: u64, dim: usize) -> u64 {
+        let bits = bits_for(dim).unwrap_or(BITS_MAX);
+        // Long lists are cut, which adds a few. The last block of each may have a single row.
+        let lists = self.lists(rows as usize) as u64 * 3 / 2;
+        let blocks = rows / ROWS as u64 + lists;
+        let refined = usize::from(self.refine) * ROWS * (bits + REFINED_TAIL);
+        let block = (4 * (bits + TAIL) + refined) as u64;
+        let centroids = lists * (bits as u64 + CLUSTERING_BYTES);
+        let clustering = rows * (bits as u64 + CLUSTERING_BYTES) + centroids;
+        // The parts of the file are copied into it.
+        let writing = 2 * (blocks * block + centroids) + 12 * rows;
+        clustering.max(writing) + FIXED_BYTES
+    }
+
+    /// The number of lists to aim for.
+    fn lists(self, rows: usize) -> usize {
+        let asked = self.nlist.map_or(rows.div_ceil(LIST_ROWS), |n| n as usize);
+        asked.min(rows / LIST_ROWS_MIN).max(1)
+    }
+}
+
+/// Builds the index over dense, non-binary vectors and returns the file's bytes, for
+/// [`super::IvfIndex::open`]. Runs on the current rayon pool.
+///
+/// # Errors
+/// [`BuildError::Unsupported`] for binary and sparse vectors, more than [`IvfParams::DIM_MAX`] dimensions,
+/// and a metric that does not apply; [`BuildError::Cancelled`].
+pub fn build_ivf(
+    data: &VectorData<'_>,
+    metric: Metric,
+    params: IvfParams,
+    progress: &BuildProgress,
+    cancel: &Cancel,
+) -> Result<Vec<u8>, BuildError> {
+    cancel.check()?;
+    let (data_type, dim) = (data.data_type(), data.dim());
+    let rows = FloatRows::new(*data, metric).filter(|_| metric.applies_to(data_type));
+    let (Some(rows), Some(bits)) = (rows, bits_for(dim)) else {
+        return Err(BuildError::Unsupported {
+            what: format!("a clustered index over {data_type} of {dim} dimensions by {metric}"),
+        });
+    };
+    if data.len() >= 1 << 31 {
+        return Err(BuildError::TooLarge { what: "rows" });
+    }
+    let space = Space::fit(&rows, bits);
+    let (points, outliers) = Points::of_rows(&rows, &space, cancel)?;
+    let placed = (0..data.len() as u32).filter(|row| outliers.binary_search(row).is_err());
+    let nlist = params.lists(data.len() - outliers.len());
+    let lists = cluster(&points, placed.collect(), nlist, cancel)?;
+    let clusters = Clusters {
+        nlist,
+        centroids: points.means(&lists),
+        lists,
+        outliers,
+        space,
+    };
+    drop(points);
+    // Codes that are not smaller than the vectors would save no read.
+    let element_bytes = match data_type {
+        VectorType::Float => 4,
+        VectorType::Float16 | VectorType::BFloat16 => 2,
+        VectorType::Int8 | VectorType::Binary | VectorType::Sparse => 1,
+    };
+    let refine = params.refine && bits < dim * element_bytes;
+    write_index(&rows, data_type, clusters, refine, progress, cancel)
+}

@@ -1,0 +1,182 @@
+//! Opens the file of a clustered index, and validates it.
+
+use bytes::Bytes;
+use holdfast_types::{Metric, VectorType};
+
+use super::{
+    space::Space,
+    write::{List, REFINED_TAIL, meta, tag},
+};
+use crate::{
+    allow::BitSet,
+    error::DamagedIndex,
+    file::{Kind, Reader, Section, as_bytes, metric_of},
+    kernel::lookup::{BITS_MAX, BITS_STEP, ROWS, TAIL},
+    rotation::PASSES,
+    vectors::VectorData,
+};
+
+/// A clustered index, read in place.
+pub struct IvfIndex {
+    metric: Metric,
+    data_type: VectorType,
+    len: usize,
+    /// The number of lists that the build aimed for.
+    pub(super) nlist: usize,
+    pub(super) space: Space,
+    /// Rows that are in no list. Every search compares them.
+    pub(super) outliers: Section<u32>,
+    pub(super) lists: Section<List>,
+    pub(super) centroids: Section<u8>,
+    /// The 8-bit codes of each slot of each block. Empty if there are none.
+    pub(super) refined: Section<u8>,
+    pub(super) blocks: Section<u32>,
+}
+
+impl std::fmt::Debug for IvfIndex {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("IvfIndex")
+            .field("metric", &self.metric)
+            .field("data_type", &self.data_type)
+            .field("len", &self.len)
+            .field("lists", &self.lists())
+            .finish_non_exhaustive()
+    }
+}
+
+impl IvfIndex {
+    /// Opens an index. Nothing large is copied: if the bytes are a memory map, searches read from the map.
+    ///
+    /// # Errors
+    /// [`DamagedIndex`] if a checksum, a length, a place or a row number is wrong. A search in an index
+    /// that was opened never reads out of bounds.
+    pub fn open(bytes: Bytes) -> Result<Self, DamagedIndex> {
+        let file = Reader::open(bytes, Kind::Ivf)?;
+        let head = file.array::<u32>(tag::META, "meta", meta::WORDS)?;
+        let word = |i: usize| head.get()[i];
+        let metric = metric_of(word(meta::METRIC))
+            .ok_or_else(|| head.damaged(meta::METRIC, "unknown metric"))?;
+        let data_type = VectorType::from_wire(word(meta::DATA_TYPE).cast_signed())
+            .filter(|&t| metric.applies_to(t) && t != VectorType::Sparse)
+            .ok_or_else(|| {
+                head.damaged(meta::DATA_TYPE, "the metric does not apply to this type")
+            })?;
+        let space = open_space(&file, &head)?;
+        let bits = space.bits();
+        let lists = file.array_of_any_length::<List>(tag::LISTS, "lists")?;
+        let mut blocks = 0;
+        for (i, list) in lists.get().iter().enumerate() {
+            if list.first_block as usize != blocks || list.rows == 0 {
+                return Err(lists.damaged(i, format!("no rows that start at block {blocks}")));
+            }
+            blocks = list.blocks().end;
+        }
+        let refined_stride = match word(meta::REFINED) {
+            0 => 0,
+            1 => ROWS * (bits + REFINED_TAIL),
+            other => {
+                return Err(head.damaged(meta::REFINED, format!("the flag is {other}, not 0 or 1")));
+            }
+        };
+        let index = Self {
+            metric,
+            data_type,
+            len: word(meta::ROWS) as usize,
+            nlist: word(meta::NLIST) as usize,
+            space,
+            outliers: file.array_of_any_length(tag::OUTLIERS, "outliers")?,
+            centroids: file.array(tag::CENTROIDS, "centroids", lists.get().len() * bits)?,
+            refined: file.array(tag::REFINED, "8-bit codes", blocks * refined_stride)?,
+            blocks: file.array(tag::BLOCKS, "blocks", blocks * (bits + TAIL))?,
+            lists,
+        };
+        let listed = index.lists.get().iter().map(|list| list.rows as usize);
+        let rows = listed.sum::<usize>() + index.outliers.get().len();
+        if rows != index.len {
+            return Err(head.damaged(meta::ROWS, format!("the lists have {rows} rows")));
+        }
+        index.check_lists(refined_stride)?;
+        Ok(index)
+    }
+
+    /// The metric that the index was built for.
+    #[must_use]
+    pub fn metric(&self) -> Metric {
+        self.metric
+    }
+
+    /// Number of rows.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether there is no row.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Number of lists.
+    #[must_use]
+    pub fn lists(&self) -> usize {
+        self.lists.get().len()
+    }
+
+    /// Whether the index can be searched with these vectors: as many, of the same type and dimension.
+    #[must_use]
+    pub fn fits(&self, data: &VectorData<'_>) -> bool {
+        data.len() == self.len
+            && (self.is_empty() || data.dim() == self.space.mean.len())
+            && data.data_type() == self.data_type
+    }
+
+    /// Checks each list against its checksums, and that no row occurs twice.
+    fn check_lists(&self, refined_stride: usize) -> Result<(), DamagedIndex> {
+        let stride = self.space.bits() + TAIL;
+        let mut seen = BitSet::new(self.len);
+        let mut check = |section: &Section<u32>, at: usize| {
+            let row = section.get()[at] as usize;
+            if row >= self.len || seen.get(row) {
+                let problem = format!("row {row} occurs twice, or is not below {}", self.len);
+                return Err(section.damaged(at, problem));
+            }
+            seen.set(row);
+            Ok(())
+        };
+        (0..self.outliers.get().len()).try_for_each(|at| check(&self.outliers, at))?;
+        for (i, list) in self.lists.get().iter().enumerate() {
+            let blocks = as_bytes(list.part(self.blocks.get(), stride));
+            let refined = list.part(self.refined.get(), refined_stride);
+            if [blocks, refined].map(crc32c::crc32c) != [list.checksum, list.refined_checksum] {
+                return Err(self.lists.damaged(i, "checksum mismatch"));
+            }
+            for slot in 0..list.rows as usize {
+                let block = list.first_block as usize + slot / ROWS;
+                check(&self.blocks, (block + 1) * stride - ROWS + slot % ROWS)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn open_space(file: &Reader, head: &Section<u32>) -> Result<Space, DamagedIndex> {
+    let [bits, dim] = [meta::BITS, meta::DIM].map(|i| head.get()[i] as usize);
+    if !bits.is_multiple_of(BITS_STEP) || !(dim.max(BITS_STEP)..=BITS_MAX).contains(&bits) {
+        let problem = format!("{bits} bits are not possible for {dim} dimensions");
+        return Err(head.damaged(meta::BITS, problem));
+    }
+    let scale = f32::from_bits(head.get()[meta::SCALE]);
+    if !scale.is_normal() || scale < 0.0 {
+        return Err(head.damaged(meta::SCALE, format!("{scale} is not a valid scale")));
+    }
+    let signs = file.array::<f32>(tag::SIGNS, "signs", PASSES * bits)?;
+    if let Some(at) = signs.get().iter().position(|x| x.abs() != 1.0) {
+        return Err(signs.damaged(at, "neither +1 nor -1"));
+    }
+    Ok(Space {
+        scale,
+        mean: file.array::<f32>(tag::MEAN, "mean", dim)?.get().to_vec(),
+        signs: signs.get().to_vec(),
+    })
+}

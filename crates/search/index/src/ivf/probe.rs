@@ -1,0 +1,446 @@
+//! Chooses and scans lists, and keeps the rows that can be hits. It reads no vector.
+//!
+//! The error of an estimate is close to normal, with a known deviation. So each row has an interval that
+//! very likely contains its distance. A row whose interval starts after `k` others have ended is not a
+//! candidate.
+
+use std::{collections::BinaryHeap, ops::Bound};
+
+use holdfast_types::Metric;
+
+use super::{
+    index::IvfIndex,
+    kmeans::{Size, code_query, decode},
+    search::IvfSearch,
+    write::{List, REFINED_TAIL},
+};
+use crate::{
+    allow::AllowedRows,
+    estimates::Estimate,
+    kernel::{
+        codes::CodeQuery,
+        lookup::{Bounds, LookupQuery, ROWS, TAIL},
+        ones, ordered, prefetch, with_wide_vectors,
+    },
+    rows::{float_query, normalise, square},
+    search::{Cancel, Cancelled, Neighbor, TopK},
+    vectors::QueryVector,
+};
+
+/// Half the width of an interval, in standard deviations. Of the hits that are as far as the last one,
+/// this loses 0.6 %, and of nearer ones hardly any.
+const DEVIATIONS: f32 = 2.5;
+/// The same where no row should be lost: if all lists are asked for, and at the start of a range.
+const DEVIATIONS_SAFE: f32 = 6.0;
+/// Variance of an estimate, for a factor of 1 and a query at distance 1 from the centroid: `1 - 2/π`.
+const CODE_VARIANCE: f32 = 0.364;
+/// The error from rounding the query is the same for rows that have the same code, so it could lose a whole
+/// list. Its variance counts this many times.
+const QUERY_WEIGHT: f32 = 4.0;
+/// Allowance for rounding, relative to the squares that an estimate is made of.
+const ROUNDING: f32 = 4e-6;
+/// Number of times that a search doubles its lists, because the farther half still had a hit.
+const DOUBLINGS: usize = 2;
+/// A search estimates at least this number of allowed rows for each hit.
+const ROWS_PER_HIT: usize = 8;
+
+/// How sure a search wants to be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effort {
+    /// As the search asks.
+    Asked,
+    /// Every row that can be in the range is a candidate.
+    Exhaustive,
+}
+
+/// The rows that can be hits.
+pub(super) struct Candidates {
+    /// Data rows with their intervals, in any order.
+    pub(super) rows: Vec<Estimate>,
+    /// Whether rows were left out because `k` others seemed to be in the range and nearer.
+    pub(super) is_pruned: bool,
+    /// Number of estimates.
+    pub(super) estimates: u64,
+}
+
+impl Candidates {
+    /// The rows with the start of their intervals, ascending by that.
+    pub(super) fn starts(&self) -> Vec<Neighbor> {
+        let at_start = |x: &Estimate| Neighbor {
+            row: x.row,
+            // Where both have overflowed, nothing is known.
+            distance: start(x).max(f32::NEG_INFINITY),
+        };
+        let mut starts: Vec<Neighbor> = self.rows.iter().map(at_start).collect();
+        starts.sort_unstable();
+        starts
+    }
+}
+
+/// A row that nothing rules out.
+pub(super) fn unknown(row: u32) -> Estimate {
+    Estimate {
+        row,
+        distance: f32::NEG_INFINITY,
+        margin: 0.0,
+    }
+}
+
+/// A query as a point of the space.
+struct Query {
+    point: Vec<f32>,
+    lookup: LookupQuery,
+    codes: CodeQuery,
+    size: Size,
+    /// Added to every estimate: the squared length of the query is not part of an inner product.
+    shift: f32,
+    /// Distances are this many times as large as estimates.
+    unit: f64,
+}
+
+impl Query {
+    /// `None` if it has no point, or no direction where that counts.
+    fn new(index: &IvfIndex, query: &QueryVector) -> Option<Self> {
+        let (space, metric) = (&index.space, index.metric());
+        let mut point = float_query(query, metric);
+        let scale = f64::from(space.scale);
+        let (mut unit, mut shift) = (1.0 / (scale * scale), 0.0);
+        if metric != Metric::L2 {
+            // Errors grow with the distance between query and centroid, so it gets the length of a row.
+            (unit, shift) = (square(&point).sqrt() / scale / 2.0, -1.0);
+            normalise(&mut point);
+            point.iter_mut().for_each(|x| *x /= space.scale);
+        }
+        point.resize(space.bits(), 0.0);
+        space.place(&mut point).filter(|_| unit.is_normal())?;
+        let mut codes = vec![0; point.len()];
+        Some(Self {
+            size: Size::encode(&point, &mut codes),
+            codes: code_query(&codes),
+            lookup: LookupQuery::new(&point),
+            point,
+            shift,
+            unit,
+        })
+    }
+
+    /// The sum of `term` over the elements of the point and the values of stored codes.
+    #[inline(always)]
+    fn sum_with(&self, codes: &[u8], term: impl Fn(f32, f32) -> f32) -> f32 {
+        let mut sums = [0.0; 16];
+        let points = self.point.as_chunks::<16>().0;
+        for (point, codes) in points.iter().zip(codes.as_chunks::<16>().0) {
+            for i in 0..16 {
+                sums[i] += term(point[i], decode(codes[i]));
+            }
+        }
+        sums.iter().sum()
+    }
+}
+
+/// A row that was not ruled out when its list was scanned.
+struct Candidate {
+    estimate: Estimate,
+    /// Its position among the slots of all blocks.
+    slot: usize,
+    list: NearList,
+}
+
+/// How a list relates to the query.
+#[derive(Clone, Copy)]
+struct NearList {
+    /// Squared distance from the query to the centroid.
+    square: f32,
+    /// Standard deviation of an estimate, for a factor of 1.
+    spread: f32,
+    /// Allowance for rounding.
+    slack: f32,
+}
+
+/// The state of one search. All distances are in the unit of estimates.
+struct Probe<'a> {
+    index: &'a IvfIndex,
+    search: &'a IvfSearch<'a>,
+    query: Query,
+    cancel: &'a Cancel,
+    /// Number of intervals that rule out the rows after them.
+    k: usize,
+    deviations: f32,
+    from: f32,
+    /// No hit is farther than this.
+    bound: f32,
+    /// The `k` nearest ends of intervals, each with the rank of its list in place of a row.
+    ends: BinaryHeap<Neighbor>,
+    candidates: Vec<Candidate>,
+    /// Number of allowed rows in the lists so far.
+    seen: usize,
+}
+
+/// The candidates of a search. `None` if the query cannot be estimated.
+pub(super) fn candidates(
+    index: &IvfIndex,
+    query: &QueryVector,
+    search: &IvfSearch<'_>,
+    effort: Effort,
+    cancel: &Cancel,
+) -> Result<Option<Candidates>, Cancelled> {
+    let Some(query) = Query::new(index, query) else {
+        return Ok(None);
+    };
+    let scaled = |bound, unbounded| match bound {
+        Bound::Included(x) | Bound::Excluded(x) => (f64::from(x) / query.unit) as f32,
+        Bound::Unbounded => unbounded,
+    };
+    let from = scaled(search.within.from, f32::NEG_INFINITY);
+    let to = scaled(search.within.to, f32::INFINITY);
+    let all = index.nlist.min(index.lists());
+    let (k, nprobe, deviations) = match (effort, search.nprobe) {
+        (Effort::Exhaustive, _) => (usize::MAX, usize::MAX, DEVIATIONS_SAFE),
+        (Effort::Asked, Some(n)) if n >= all => (search.k, usize::MAX, DEVIATIONS_SAFE),
+        (Effort::Asked, n) => (search.k, n.unwrap_or(index.nprobe_default()), DEVIATIONS),
+    };
+    let mut probe = Probe {
+        index,
+        search,
+        query,
+        cancel,
+        k,
+        deviations,
+        from,
+        bound: to,
+        ends: BinaryHeap::new(),
+        candidates: Vec::with_capacity(256),
+        seen: 0,
+    };
+    with_wide_vectors(
+        #[inline(always)]
+        || probe.scan_lists(nprobe),
+    )?;
+    let mut estimates = (index.lists() + probe.seen) as u64;
+    let bound = probe.bound;
+    let mut found = std::mem::take(&mut probe.candidates);
+    found.retain(|c| start(&c.estimate) <= bound);
+    let mut rows = match index.refined.get() {
+        [] => found.iter().map(|c| c.estimate).collect(),
+        refined => with_wide_vectors(
+            #[inline(always)]
+            || probe.refine(found, refined, &mut estimates),
+        )?,
+    };
+    let unscaled = |x: f32| (f64::from(x) * probe.query.unit) as f32;
+    for row in &mut rows {
+        (row.distance, row.margin) = (unscaled(row.distance), unscaled(row.margin));
+    }
+    let outliers = index.outliers.get().iter().copied();
+    rows.extend(outliers.filter(|&row| search.allows(row)).map(unknown));
+    Ok(Some(Candidates {
+        rows,
+        is_pruned: probe.bound < to,
+        estimates,
+    }))
+}
+
+impl Probe<'_> {
+    /// Scans the `nprobe` nearest lists, and more while those may not have the hits.
+    #[inline(always)]
+    fn scan_lists(&mut self, nprobe: usize) -> Result<(), Cancelled> {
+        let ranked = self.ranked_lists();
+        let mut lists = nprobe.clamp(1, ranked.len().max(1));
+        let mut rows = self.k.saturating_mul(ROWS_PER_HIT);
+        if matches!(self.search.allow, AllowedRows::Bits(_)) {
+            // The fewer rows pass, the farther the hits are. It is rows that count here, not lists, because
+            // those that pass may all be far from the query.
+            let (passing, share) = (
+                self.search.passing as f64,
+                lists as f64 / ranked.len() as f64,
+            );
+            let widening = (self.index.len() as f64 / passing).cbrt();
+            rows = rows.max((passing * share * widening) as usize);
+        }
+        // After the start of a range there may be no row in the nearest lists, however many are scanned.
+        let has_start = self.from > f32::NEG_INFINITY;
+        let mut doublings = if has_start { usize::MAX } else { DOUBLINGS };
+        for (rank, list) in ranked.iter().enumerate() {
+            if self.seen >= self.search.passing {
+                break;
+            }
+            if rank >= lists && self.seen >= rows && (!has_start || self.ends.len() >= self.k) {
+                let is_far = |end: &Neighbor| end.row as usize >= rank / 2;
+                if doublings == 0 || !self.ends.iter().any(is_far) {
+                    break;
+                }
+                (lists, doublings) = (2 * rank, doublings - 1);
+            }
+            self.scan_list(list.row as usize, rank as u32)?;
+        }
+        Ok(())
+    }
+
+    /// The numbers of the lists, those first that most likely have hits.
+    #[inline(always)]
+    fn ranked_lists(&self) -> Vec<Neighbor> {
+        let (index, query) = (self.index, &self.query);
+        let centroids = index.centroids.get().chunks_exact(query.point.len());
+        // About how much of a list's radius its best row has in the direction of a query.
+        let reach = 3.0 / (index.space.mean.len() as f32).sqrt();
+        let mut ranked = Vec::with_capacity(index.lists());
+        for ((list, codes), row) in index.lists.get().iter().zip(centroids).zip(0..) {
+            let dot = query.codes.dot(codes) as f32 * query.size.step * list.step;
+            let square = query.size.square + list.square - 2.0 * dot;
+            let product = (1.0 + list.length * list.length - square) / 2.0;
+            let distance = ordered(match index.metric() {
+                Metric::Cosine => -product / list.length,
+                Metric::Ip => -product - reach.min(1.0) * list.radius,
+                _ => square,
+            });
+            ranked.push(Neighbor { row, distance });
+        }
+        ranked.sort_unstable();
+        ranked
+    }
+
+    #[inline(always)]
+    fn scan_list(&mut self, number: usize, rank: u32) -> Result<(), Cancelled> {
+        let (index, bits) = (self.index, self.query.point.len());
+        let list = &index.lists.get()[number];
+        let mut known = None;
+        let mut estimates = [0.0; ROWS];
+        let blocks = list.part(index.blocks.get(), bits + TAIL);
+        for (i, block) in blocks.chunks_exact(bits + TAIL).enumerate() {
+            self.cancel.check()?;
+            let rows = &block[bits + 2 * ROWS..][..(list.rows as usize - i * ROWS).min(ROWS)];
+            let allowed = self.search.allowed_among(rows);
+            if allowed == 0 {
+                continue;
+            }
+            self.seen += allowed.count_ones() as usize;
+            let near = match known {
+                Some(near) => near,
+                None => *known.insert(self.near_list(list, number)),
+            };
+            let margin_max = self.deviations * near.spread * list.factor_max + near.slack;
+            let bounds = Bounds {
+                base: near.square + self.query.shift,
+                below: (self.bound + margin_max).next_up(),
+            };
+            let nearer = self.query.lookup.estimate(block, bounds, &mut estimates);
+            for j in ones(nearer & allowed) {
+                let deviation = near.spread * f32::from_bits(block[bits + ROWS + j]).abs();
+                let interval = self.interval(rows[j], estimates[j], deviation, near.slack);
+                let Some((estimate, end)) = interval else {
+                    continue;
+                };
+                self.candidates.push(Candidate {
+                    estimate,
+                    slot: (list.first_block as usize + i) * ROWS + j,
+                    list: near,
+                });
+                if let Some(distance) = end {
+                    let row = rank;
+                    self.add_end(Neighbor { row, distance });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn near_list(&self, list: &List, number: usize) -> NearList {
+        let (query, bits) = (&self.query, self.query.point.len());
+        let codes = &self.index.centroids.get()[number * bits..][..bits];
+        let square = query.sum_with(codes, |q, c| (q - c * list.step) * (q - c * list.step));
+        let lengths = query.shift.abs() * (1.0 + list.length * list.length);
+        let squares = query.size.square + list.square + list.radius * list.radius + lengths;
+        NearList {
+            square,
+            spread: (CODE_VARIANCE * square + QUERY_WEIGHT * query.lookup.variance()).sqrt(),
+            slack: ROUNDING * squares,
+        }
+    }
+
+    /// The interval of a row, and its end if the row is certainly not before the range. `None` if the row
+    /// is not a hit.
+    #[inline(always)]
+    fn interval(
+        &self,
+        row: u32,
+        distance: f32,
+        deviation: f32,
+        slack: f32,
+    ) -> Option<(Estimate, Option<f32>)> {
+        let margin = self.deviations * deviation + slack;
+        let safe = DEVIATIONS_SAFE * deviation + slack;
+        let end = (distance - safe > self.from).then_some(distance + margin);
+        let estimate = Estimate {
+            row,
+            distance,
+            margin,
+        };
+        (start(&estimate) <= self.bound && distance + safe >= self.from).then_some((estimate, end))
+    }
+
+    #[inline(always)]
+    fn add_end(&mut self, end: Neighbor) {
+        if self.ends.len() < self.k {
+            self.ends.push(end);
+        } else if let Some(mut last) = self.ends.peek_mut()
+            && end < *last
+        {
+            *last = end;
+        }
+        if let Some(last) = self.ends.peek().filter(|_| self.ends.len() >= self.k) {
+            self.bound = self.bound.min(last.distance);
+        }
+    }
+
+    /// Narrows the intervals by the 8-bit codes, and returns the rows that remain.
+    #[inline(always)]
+    fn refine(
+        &mut self,
+        mut found: Vec<Candidate>,
+        refined: &[u8],
+        estimates: &mut u64,
+    ) -> Result<Vec<Estimate>, Cancelled> {
+        found.sort_unstable_by(|a, b| start(&a.estimate).total_cmp(&start(&b.estimate)));
+        let bits = self.query.point.len();
+        let stride = bits + REFINED_TAIL;
+        let record = |c: &Candidate| &refined[c.slot * stride..][..stride];
+        let mut ends = TopK::new(self.k, found.len());
+        let mut rows = Vec::new();
+        // The bound of the 1-bit codes may be too near, and must not leave fewer than `k` rows here.
+        let coarse = std::mem::replace(&mut self.bound, f32::INFINITY);
+        for (i, candidate) in found.iter().enumerate() {
+            self.cancel.check()?;
+            if start(&candidate.estimate) > self.bound {
+                break;
+            }
+            if let Some(ahead) = found.get(i + 2) {
+                prefetch(record(ahead));
+            }
+            *estimates += 1;
+            let (row, near) = (candidate.estimate.row, candidate.list);
+            let (codes, tail) = record(candidate).split_at(bits);
+            let [addend, factor] = [0, 1].map(|i| f32::from_le_bytes(tail.as_chunks().0[i]));
+            // Not by the codes of the query: near a centroid, its rounding would be like that of the rows.
+            let dot = self.query.sum_with(codes, |q, code| q * code);
+            let distance = near.square + self.query.shift + addend + factor * dot;
+            // Rounding to a step has a variance of a twelfth. Twice that deviation costs next to nothing.
+            let deviation = factor.abs() * (near.square / 3.0).sqrt();
+            if let Some((estimate, end)) = self.interval(row, distance, deviation, near.slack) {
+                rows.push(estimate);
+                if let Some(distance) = end {
+                    ends.offer(Neighbor { row, distance });
+                    self.bound = ends.farthest().unwrap_or(self.bound);
+                }
+            }
+        }
+        rows.retain(|row| start(row) <= self.bound);
+        self.bound = self.bound.min(coarse);
+        Ok(rows)
+    }
+}
+
+#[inline(always)]
+fn start(estimate: &Estimate) -> f32 {
+    estimate.distance - estimate.margin
+}

@@ -1,0 +1,170 @@
+//! One search of a clustered index: candidates by their codes, then exact distances.
+
+use super::{
+    index::IvfIndex,
+    probe::{self, Candidates, Effort},
+};
+use crate::{
+    allow::AllowedRows,
+    estimates::Estimates,
+    flat::Rescore,
+    kernel::{lookup::ROWS, with_distance},
+    search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats},
+    vectors::{QueryVector, VectorData},
+};
+
+/// The default `nprobe` is this many times the square root of the number of lists.
+const NPROBE_FACTOR: f64 = 2.5;
+
+/// What a search asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct IvfSearch<'a> {
+    /// Number of hits.
+    pub k: usize,
+    /// Number of lists that are scanned at least. `None` means [`IvfIndex::nprobe_default`].
+    pub nprobe: Option<usize>,
+    /// The segment rows that may be returned.
+    pub allow: AllowedRows<'a>,
+    /// Number of allowed rows that have a vector.
+    pub passing: usize,
+    /// The segment row of each data row, ascending. `None` if the two are the same.
+    pub rows: Option<&'a [u32]>,
+    /// The distances that may be returned.
+    pub within: &'a DistanceRange,
+}
+
+impl IvfSearch<'_> {
+    #[inline(always)]
+    fn segment_row(&self, data_row: u32) -> u32 {
+        self.rows.map_or(data_row, |rows| rows[data_row as usize])
+    }
+
+    #[inline(always)]
+    pub(super) fn allows(&self, data_row: u32) -> bool {
+        self.allow.allows(self.segment_row(data_row) as usize)
+    }
+
+    /// A bit for each allowed one of 1 to 32 data rows.
+    #[inline(always)]
+    pub(super) fn allowed_among(&self, data_rows: &[u32]) -> u32 {
+        match self.allow {
+            AllowedRows::All => u32::MAX >> (ROWS - data_rows.len()),
+            AllowedRows::Bits(_) => {
+                let rows = data_rows.iter().enumerate();
+                rows.fold(0, |bits, (i, &row)| bits | u32::from(self.allows(row)) << i)
+            }
+        }
+    }
+}
+
+impl IvfIndex {
+    /// The number of lists that a search begins with if it names none.
+    #[must_use]
+    pub fn nprobe_default(&self) -> usize {
+        (NPROBE_FACTOR * (self.lists() as f64).sqrt()).ceil() as usize
+    }
+
+    /// The `k` nearest allowed rows in the range among those of the nearest lists, ordered by distance,
+    /// then row. Rows are segment rows. Distances are exact: they are computed from `data`, the vectors
+    /// that the index was built over.
+    ///
+    /// Up to four times `nprobe` lists are scanned if the farther ones keep having hits, and as many as it
+    /// takes if few rows are allowed or the range has a start. So unless the range has an end, there are
+    /// fewer than `k` hits only if there are no more.
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set.
+    ///
+    /// # Panics
+    /// If `data` does not fit the index ([`Self::fits`]), the query does not fit the data
+    /// ([`VectorData::check_query`]), or `search.rows` has fewer rows than the index.
+    pub fn search(
+        &self,
+        data: &VectorData<'_>,
+        query: &QueryVector,
+        search: &IvfSearch<'_>,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Neighbor>, SearchStats), Cancelled> {
+        assert!(self.fits(data), "the vectors are not those of the index");
+        cancel.check()?;
+        let mut hits = Vec::new();
+        let mut stats = SearchStats {
+            method: SearchMethod::ClusteredLists,
+            distances: 0,
+        };
+        if search.k == 0 || self.is_empty() {
+            return Ok((hits, stats));
+        }
+        for effort in [Effort::Asked, Effort::Exhaustive] {
+            let (found, method) = self.candidates(query, search, effort, cancel)?;
+            let starts = found.starts();
+            stats.method = method;
+            let rescore = Rescore {
+                data,
+                candidates: &starts,
+                k: search.k,
+                within: search.within,
+                cancel,
+            };
+            hits = with_distance(data, query, self.metric(), rescore)?;
+            let last = hits.get(search.k - 1);
+            let last = last.map_or(f32::INFINITY, |hit| hit.distance);
+            let compared = starts.partition_point(|row| row.distance <= last);
+            stats.distances += found.estimates + compared as u64;
+            // Otherwise a row that displaced others turned out not to be in the range.
+            if hits.len() == search.k || !found.is_pruned {
+                break;
+            }
+        }
+        for hit in &mut hits {
+            hit.row = search.segment_row(hit.row);
+        }
+        Ok((hits, stats))
+    }
+
+    /// The rows that [`Self::search`] would consider, without reading a vector. If the range is open at
+    /// both ends, they are at least `k`, or all that are allowed.
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set.
+    ///
+    /// # Panics
+    /// If `search.rows` has fewer rows than the index.
+    pub fn estimate(
+        &self,
+        query: &QueryVector,
+        search: &IvfSearch<'_>,
+        cancel: &Cancel,
+    ) -> Result<(Estimates, SearchStats), Cancelled> {
+        let (found, method) = self.candidates(query, search, Effort::Asked, cancel)?;
+        let (mut estimated, distances) = (found.rows, found.estimates);
+        for estimate in &mut estimated {
+            estimate.row = search.segment_row(estimate.row);
+        }
+        let estimates = Estimates {
+            estimated,
+            ..Estimates::default()
+        };
+        Ok((estimates, SearchStats { method, distances }))
+    }
+
+    fn candidates(
+        &self,
+        query: &QueryVector,
+        search: &IvfSearch<'_>,
+        effort: Effort,
+        cancel: &Cancel,
+    ) -> Result<(Candidates, SearchMethod), Cancelled> {
+        if let Some(found) = probe::candidates(self, query, search, effort, cancel)? {
+            return Ok((found, SearchMethod::ClusteredLists));
+        }
+        // For a query that has no estimates, every allowed row is a candidate.
+        let rows = (0..self.len() as u32).filter(|&row| search.allows(row));
+        let all = Candidates {
+            rows: rows.map(probe::unknown).collect(),
+            is_pruned: false,
+            estimates: 0,
+        };
+        Ok((all, SearchMethod::ExactScan))
+    }
+}
