@@ -144,7 +144,18 @@ def hnswlib(work: Path) -> Path:
 
 
 #: Every engine. hnswlib is the one to which the others are compared.
-NAMES = ("hnswlib", "holdfast-fast", "holdfast-compact", "holdfast-hnsw_rs", "symphonyqg", "glass", "qdrant", "faiss")
+NAMES = (
+    "hnswlib",
+    "holdfast-fast",
+    "holdfast-compact",
+    "holdfast-hnsw_rs",
+    "holdfast-ivf",
+    "holdfast-ivf_sq8",
+    "symphonyqg",
+    "glass",
+    "qdrant",
+    "faiss",
+)
 
 
 def prepared(name: str, work: Path) -> Engine:

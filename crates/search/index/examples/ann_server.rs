@@ -1,4 +1,4 @@
-//! Builds and searches an HNSW index for `benches/ann/run.py`, and measures its own processor time.
+//! Builds and searches an index for `benches/ann/run.py`, and measures its own processor time.
 //! `benches/ann/engines.py` describes the arguments and the protocol.
 
 use std::{
@@ -10,8 +10,9 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, DistanceRange, GraphBuilder, HnswBuild, HnswIndex, HnswLayout,
-    HnswParams, MergedIndex, QueryVector, VectorData, lay_out_fast,
+    AllowedRows, BitSet, BuildProgress, Cancel, DistanceRange, GraphBuilder, HnswBuild, HnswIndex,
+    HnswLayout, HnswParams, IvfIndex, IvfParams, IvfSearch, MergedIndex, QueryVector, VectorData,
+    build_ivf, lay_out_fast,
 };
 use holdfast_types::Metric;
 use rayon::prelude::*;
@@ -27,6 +28,14 @@ struct Arguments {
     layout: HnswLayout,
     /// Number of indexes that are merged. With 0, the index is built from the rows alone.
     merged: u32,
+    /// For a clustered index in place of a graph. `ef` then means `nprobe`, and 0 its default.
+    clustered: Option<IvfParams>,
+}
+
+/// An open index.
+enum Index {
+    Graph(Box<HnswIndex>),
+    Clustered(Box<IvfIndex>),
 }
 
 /// Processor time of this process in seconds.
@@ -116,7 +125,16 @@ fn build(to: &Arguments, base: &[f32], data: &VectorData<'_>) {
         merged: &merged,
         ..HnswBuild::new(to.metric, to.params)
     };
-    let built = build.run(data, None, &Cancel::new());
+    let built = match to.clustered {
+        None => build.run(data, None, &Cancel::new()),
+        Some(params) => build_ivf(
+            data,
+            to.metric,
+            params,
+            &BuildProgress::new(),
+            &Cancel::new(),
+        ),
+    };
     let mut bytes = built.expect("the index can be built");
     if to.layout == HnswLayout::Fast {
         bytes = lay_out_fast(bytes, data, &Cancel::new()).expect("the index can be laid out");
@@ -133,7 +151,11 @@ fn serve(to: &Arguments, data: &VectorData<'_>) {
         .map(|query| QueryVector::F32(query.to_vec()))
         .collect();
     let before = memory_mib("VmRSS:");
-    let index = HnswIndex::open(map(&to.index)).expect("the index is valid");
+    let index = match to.clustered {
+        None => HnswIndex::open(map(&to.index)).map(|index| Index::Graph(index.into())),
+        Some(_) => IvfIndex::open(map(&to.index)).map(|index| Index::Clustered(index.into())),
+    };
+    let index = index.expect("the index is valid");
     let memory = memory_mib("VmRSS:") - before;
     let rows = (data.len() * to.dim * 4) as f64 / 1_048_576.0;
     println!("{{\"memory_mib\": {memory:.1}, \"rows_mib\": {rows:.1}}}");
@@ -148,8 +170,20 @@ fn serve(to: &Arguments, data: &VectorData<'_>) {
         let filter =
             (filter != "100").then(|| read_filter(&to.set.join(format!("filter_{filter}.u8"))));
         let allow = filter.as_ref().map_or(AllowedRows::All, AllowedRows::Bits);
-        let search = |query| {
-            index.search_explained(data, query, top_k, ef, allow, &DistanceRange::ALL, &cancel)
+        let within = &DistanceRange::ALL;
+        let in_lists = IvfSearch {
+            k: top_k,
+            nprobe: (ef > 0).then_some(ef),
+            allow,
+            passing: filter.as_ref().map_or(data.len(), BitSet::count),
+            rows: None,
+            within,
+        };
+        let search = |query| match &index {
+            Index::Graph(graph) => {
+                graph.search_explained(data, query, top_k, ef, allow, within, &cancel)
+            }
+            Index::Clustered(lists) => lists.search(data, query, &in_lists, &cancel),
         };
         let (start, clock) = (cpu_seconds(), Instant::now());
         let hits: Vec<_> = queries.par_iter().with_max_len(8).map(search).collect();
@@ -177,7 +211,7 @@ fn main() {
     let words: Vec<String> = env::args().skip(1).collect();
     let [mode, set, index, metric, dim, m, ef_construction, more @ ..] = words.as_slice() else {
         panic!(
-            "usage: build|serve SET INDEX ip|l2 DIM M EF_CONSTRUCTION [compact | fast | hnsw_rs | merged PARTS]"
+            "usage: build|serve SET INDEX ip|l2 DIM M EF_CONSTRUCTION [compact | fast | hnsw_rs | merged PARTS | ivf [NLIST] | ivf_sq8 [NLIST]]"
         );
     };
     let to = Arguments {
@@ -201,6 +235,13 @@ fn main() {
         merged: match more {
             [name, parts] if name == "merged" => number(parts) as u32,
             _ => 0,
+        },
+        clustered: match more {
+            [name, nlist @ ..] if name.starts_with("ivf") => Some(IvfParams {
+                nlist: nlist.first().map(|nlist| number(nlist) as u32),
+                refine: name == "ivf_sq8",
+            }),
+            _ => None,
         },
     };
     let file = map(&to.set.join("base.f32"));
