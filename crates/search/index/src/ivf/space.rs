@@ -30,9 +30,9 @@ impl Space {
         let mut row = vec![0.0; rows.dim()];
         let sample = (0..rows.len()).step_by(rows.len().div_ceil(SAMPLE).max(1));
         let mut lengths: Vec<(f64, usize)> = sample
-            .filter_map(|i| {
-                rows.read_finite(i, &mut row)
-                    .then(|| (square(&row).sqrt(), i))
+            .map(|i| match rows.read_finite(i, &mut row) {
+                true => (square(&row).sqrt(), i),
+                false => (0.0, i),
             })
             .filter(|&(length, _)| length > 0.0)
             .collect();
