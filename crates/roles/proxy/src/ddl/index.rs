@@ -216,7 +216,7 @@ fn state_of(progress: &IndexProgress) -> IndexState {
 fn params(index: &IndexMeta) -> Vec<KeyValuePair> {
     let stored = index.asked.iter().map(|(k, v)| (k.as_str(), v.as_str()));
     let (reason, asked): (Vec<_>, Vec<_>) = stored.partition(|(k, _)| *k == IndexMeta::SERVED_BY);
-    let mut shown = kv::to_wire(asked.into_iter());
+    let mut shown = kv::to_wire(asked);
     if kv::get(&shown, INDEX_TYPE).is_none() {
         shown.push(kv::pair(INDEX_TYPE, name_of(&index.kind)));
     }
