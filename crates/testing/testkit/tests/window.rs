@@ -96,7 +96,14 @@ impl World {
         settings.stream.unflushed_age_max = Duration::from_secs(365 * 24 * 3_600);
         let clock = Arc::<OffsetClock>::default();
         // A standby is behind the first owner in some histories, and ahead of it in others.
-        for skew_ms in [0, if seed % 2 == 0 { -SKEW_MS } else { SKEW_MS }] {
+        for skew_ms in [
+            0,
+            if seed.is_multiple_of(2) {
+                -SKEW_MS
+            } else {
+                SKEW_MS
+            },
+        ] {
             let jumps = Arc::clone(&clock);
             let clocks = &mut settings.stream_clocks;
             clocks.push(Arc::new(NodeClock { jumps, skew_ms }));

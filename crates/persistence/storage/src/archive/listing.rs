@@ -47,7 +47,7 @@ impl Listing {
                         size,
                         first,
                         last: last.min(end),
-                    })
+                    });
                 }
                 (Kind::Mark(lsn), Some(end)) if lsn <= end => listing.marks.push((lsn, name)),
                 (Kind::Fork { last, .. }, _) if name.era == era => listing.fork = last,
