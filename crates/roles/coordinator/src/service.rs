@@ -162,7 +162,7 @@ impl CoordinatorService {
     /// A running build or merge is then abandoned. It has either committed, or left only objects
     /// that no manifest names. Jobs resume under the next coordinator.
     pub async fn run(self: Arc<Self>, shutdown: Shutdown) {
-        self.run_with(Vec::new(), shutdown).await;
+        Box::pin(self.run_with(Vec::new(), shutdown)).await;
     }
 
     /// Like [`Self::run`], and also runs the jobs whose work these executors do.
