@@ -131,24 +131,34 @@ mod tests {
         use std::{io::Write, os::fd::AsRawFd};
 
         const ROW: usize = 3_072;
-        let mut file = tempfile::tempfile().unwrap();
-        file.write_all(&vec![7; 8 << 20]).unwrap();
-        file.sync_all().unwrap();
-        // SAFETY: the file is open, and only this test has it.
-        let mapped = unsafe {
-            libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED);
-            memmap2::Mmap::map(&file).unwrap()
-        };
+        let [mapped, other] = [8 << 20, 1 << 20].map(|size| {
+            let mut file = tempfile::tempfile().unwrap();
+            file.write_all(&vec![7; size]).unwrap();
+            file.sync_all().unwrap();
+            // SAFETY: the file is open, and only this test has it.
+            unsafe {
+                libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED);
+                memmap2::Mmap::map(&file).unwrap()
+            }
+        });
         let rows = || mapped.chunks(1 << 20).map(|part| &part[500_000..][..ROW]);
         // As if everything had been in memory for long. One miss must start prefetching again.
         CHECKS_LEFT.store(0, Relaxed);
         READS_SEEN.set(disk_reads());
-        assert_eq!(std::hint::black_box(mapped[0]), 7);
-        let before = disk_reads();
-        Prefetcher::default().prefetch(rows().skip(1));
-        assert!(rows().skip(1).flatten().all(|byte| *byte == 7));
-        // In blocks of 512 bytes. Each row lies on two pages at most; read-ahead is 32 or more.
-        let read = usize::try_from(disk_reads() - before).unwrap() * 512;
-        assert!(read <= 7 * 8 * page_size(), "{read} bytes");
+        assert_eq!(std::hint::black_box(other[0]), 7);
+        let in_memory = || {
+            let mut pages = vec![0; mapped.len().div_ceil(page_size())];
+            let start = mapped.as_ptr().cast_mut().cast();
+            // SAFETY: the range is mapped, and there is a byte for each of its pages.
+            let failed = unsafe { libc::mincore(start, mapped.len(), pages.as_mut_ptr()) };
+            assert_eq!(failed, 0);
+            pages.iter().filter(|page| **page & 1 == 1).count()
+        };
+        let before = in_memory();
+        Prefetcher::default().prefetch(rows());
+        assert!(rows().flatten().all(|byte| *byte == 7));
+        // Each row lies on two pages at most; read-ahead is 32 or more.
+        let read = in_memory().saturating_sub(before);
+        assert!(read <= 8 * 8, "{read} pages");
     }
 }
