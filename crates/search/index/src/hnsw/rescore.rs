@@ -31,8 +31,9 @@ const CROWD_MIN: usize = 7;
 /// Without comparisons, codes count as off by this number of standard deviations: about the largest
 /// error among a dozen.
 const DEVIATIONS_ASSUMED: f32 = 2.0;
-/// Estimates reach this number of margins beyond the last hit, in case the error is larger.
-const MARGINS_LISTED: f32 = 3.0;
+/// Estimates reach this number of margins beyond the last hit, in case the error is larger. For a
+/// clipped row it often is, several times.
+const MARGINS_LISTED: f32 = 8.0;
 
 /// The hits among the nodes that have been compared.
 pub(super) struct Rescore<'a> {
