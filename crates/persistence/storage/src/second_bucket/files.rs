@@ -122,6 +122,8 @@ impl Files {
             let is_reachable = is_ours.is_ok();
             let copied = match is_ours {
                 Ok(_) => self.copy(session, shards, owed, base).await,
+                // Another cluster has claimed it since it was wiped, so no lane may go on.
+                Err(failure) if failure.code == Code::InvalidArgument => return Err(failure),
                 Err(failure) => Err(failure),
             };
             if is_reachable && began >= garbage_due {

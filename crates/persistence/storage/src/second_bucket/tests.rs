@@ -390,6 +390,14 @@ async fn stores_of_others_and_one_that_has_more_are_left_as_they_are() {
         assert_eq!(objects(store, "").await, before, "{expect}");
     }
 
+    // A running server notices when another cluster has taken it over.
+    world.restart().await;
+    let marker = Path::from("second-bucket");
+    second.put(&marker, "theirs".into()).await.unwrap();
+    sleep(A_WHILE).await;
+    world.check_problem("it can't be used: it is the second bucket of cluster theirs");
+    second.put(&marker, "ours".into()).await.unwrap();
+
     // Once a server was bootstrapped from it, the old one stops writing there.
     world.restart().await;
     world.bootstrap().await;
