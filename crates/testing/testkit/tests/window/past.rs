@@ -107,6 +107,7 @@ async fn readers_share_a_hidden_branch_that_ends_with_its_coordinator_or_its_use
 
     world.stop_coordinator().await;
     world.rig.crash().await;
+    world.rig.reads.load(first).await.unwrap();
     assert_eq!(world.read(first, at).await, rows::map(&[(2, 1)]));
     world.start_coordinator().await;
     until("it is dropped", async || world.hidden().is_empty()).await;
