@@ -1,5 +1,10 @@
-"""Deleted, replaced and expired rows leave every file by themselves."""
+"""Deleted and replaced rows leave every file by themselves.
 
+Only the object store is searched, without an archive. With HOLDFAST_ERASURE_OF_LOGS=1 it is the whole data directory,
+with one. That takes two minutes, because the logs keep a write for as long as it may be retried.
+"""
+
+import os
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -9,6 +14,7 @@ from server import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
+WITH_LOGS = "HOLDFAST_ERASURE_OF_LOGS" in os.environ
 SETTINGS = {
     "HOLDFAST_RECOVERY__WINDOW": "1s",
     "HOLDFAST_COORDINATOR__ERASE_AFTER": "1s",
@@ -19,8 +25,8 @@ SETTINGS = {
     # No other rule rewrites a segment.
     "HOLDFAST_COORDINATOR__DEAD_FRACTION_MAX": "1.0",
     "HOLDFAST_STREAM_NODE__LINGER": "200ms",
-    # It is cleaned up only every five minutes.
-    "HOLDFAST_STREAM_NODE__ARCHIVE": "false",
+    "HOLDFAST_STREAM_NODE__ARCHIVE": str(WITH_LOGS).lower(),
+    "HOLDFAST_STREAM_NODE__ARCHIVE_CLEANUP_PERIOD": "200ms",
     "HOLDFAST_WAL__FILE_AGE_MAX": "1s",
     "HOLDFAST_WAL__SEGMENT_BYTES": "65536",
 }
@@ -50,24 +56,25 @@ def test_no_byte_of_a_deleted_or_replaced_row_is_left(start_server):
         client.create_collection("books", schema=schema, index_params=index, consistency_level="Strong")
         client.insert("books", rows("untouched", 50))
         client.flush("books")
-        [untouched] = [segment.segment_id for segment in client.list_persistent_segments("books")]
+
+        def stored() -> set[int]:
+            return {segment.segment_id for segment in client.list_persistent_segments("books")}
+
+        [untouched] = stored()
         [replaced] = rows("replaced", 1)
         client.insert("books", [*rows("kept", 50), *rows("SECRET", 1), replaced | {"text": "SECRET"}])
         client.flush("books")
+        [touched] = stored() - {untouched}
         assert files_with(server.data_dir / "objects", b"SECRET")
         client.delete("books", ids=["SECRET-0"])
         client.upsert("books", [replaced])
         client.flush("books")
-
-        def stored() -> dict:
-            return {segment.segment_id: segment.num_rows for segment in client.list_persistent_segments("books")}
-
-        before = set(stored())
-        wait_until("the segment is rewritten", lambda: set(stored()) - before, timeout=120, interval=0.2)
+        wait_until("the segment is rewritten", lambda: touched not in stored(), timeout=120, interval=0.2)
         assert untouched in stored()
 
     # A start writes the next base of the window at once.
     server.restart()
-    wait_until("no file has them", lambda: not files_with(server.data_dir, b"SECRET"), timeout=300, interval=0.5)
+    folder = server.data_dir if WITH_LOGS else server.data_dir / "objects"
+    wait_until("no file has them", lambda: not files_with(folder, b"SECRET"), timeout=300, interval=0.5)
     with closing(MilvusClient(server.uri)) as client:
         assert client.query("books", output_fields=["count(*)"])[0]["count(*)"] == 101
