@@ -184,6 +184,7 @@ mod tests {
         // These are created in other crates.
         let elsewhere = [
             "holdfast_runtime_memory_refusals_total",
+            "holdfast_second_bucket_gaps_total",
             "holdfast_wal_rejected_records_total",
         ];
         let counters = PAGE.lines().filter_map(row);
