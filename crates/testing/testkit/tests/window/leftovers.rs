@@ -33,7 +33,10 @@ impl World {
             let live = manifests.iter().flat_map(|manifest| manifest.paths());
             let live: BTreeSet<PathBuf> = live.map(|path| objects.join(path.as_str())).collect();
             let found = ["data", "idx", "del"].map(|folder| files_in(&objects.join(folder)));
-            let mut is_clean = BTreeSet::from_iter(found.concat()) == live;
+            let mut found = BTreeSet::from_iter(found.concat());
+            // A branch has a note for each collection whose files it shares.
+            found.retain(|path| !path.to_string_lossy().contains("/ancestor."));
+            let mut is_clean = found == live;
             for (archive, end) in &ends {
                 let runs = archive.list().await.unwrap().runs();
                 is_clean &= runs.iter().all(|run| run.start() > end);
