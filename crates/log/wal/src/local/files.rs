@@ -195,7 +195,19 @@ impl Files {
             return Err(classify(e));
         }
         self.disk.sync_dir(&self.dir).map_err(WriteError::Fatal)?;
-        self.mark_newest(first)?;
+        match self.mark_newest(first) {
+            // The file that the writer would continue is gone.
+            Err(WriteError::Full(e)) if replaced => return Err(WriteError::Fatal(e)),
+            // Smaller records may still go into the previous file, and this one would hide them.
+            Err(WriteError::Full(e)) => {
+                let unnamed = self.disk.rename(&path, &spare.path);
+                let synced = unnamed.and_then(|()| self.disk.sync_dir(&self.dir));
+                synced.map_err(WriteError::Fatal)?;
+                self.spares.put_back(spare, capacity);
+                return Err(WriteError::Full(e));
+            }
+            marked => marked?,
+        }
         let file = Arc::new(LogFile {
             path,
             file: spare.file,

@@ -1,11 +1,16 @@
 //! Tests of the local log.
 
-use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures::StreamExt;
 
-use holdfast_disk::SimDisk;
+use holdfast_disk::{DiskFile, SimDisk, Space};
 
 use super::{
     batch_writer::BatchWriter,
@@ -197,6 +202,58 @@ async fn a_full_disk_rejects_and_the_writer_recovers_when_there_is_room() {
     assert_eq!(entries.len() as u64, last.0 + 1);
     assert_eq!(entries.last().unwrap().payload, payload(7));
     assert!(entries.iter().all(|e| e.payload.first() != Some(&2)));
+}
+
+/// A disk that is full whenever the marker of the file that begins with record 2 is created.
+#[derive(Debug)]
+struct FullAtMarker(SimDisk);
+
+impl Disk for FullAtMarker {
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        match path == file("newest-00000000000000000002") {
+            true => Err(io::ErrorKind::StorageFull.into()),
+            false => self.0.create(path),
+        }
+    }
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.0.list(dir)
+    }
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.0.create_dir(dir)
+    }
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.0.open(path)
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.0.remove(path)
+    }
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.0.sync_dir(dir)
+    }
+    fn space(&self, dir: &Path) -> io::Result<Space> {
+        self.0.space(dir)
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_a_full_disk_left_unmarked_hides_no_later_record() {
+    let disk = SimDisk::new(1);
+    let full = Arc::new(FullAtMarker(disk.clone()));
+    let wal = LocalWal::on_disk(full, PathBuf::from("/wal"), small_files(), None).unwrap();
+    let (writer, _) = wal.open_writer(CHANNEL, Epoch(1)).await.unwrap();
+    let large = || Bytes::from(vec![1; 35_000]);
+    writer.append(large()).1.await.unwrap();
+    let refused = writer.append(large()).1.await;
+    assert!(matches!(refused, Err(AppendError::Full(_))), "{refused:?}");
+    assert_eq!(append(&*writer, 2).await, Lsn(2));
+    drop(wal);
+    let wal = open_on(&disk, small_files());
+    let entries = read_all(&wal, Lsn(1)).await.unwrap();
+    assert_eq!(entries.len(), 2);
+    assert_eq!(entries[1].payload, payload(2));
 }
 
 #[tokio::test]
