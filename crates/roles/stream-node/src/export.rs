@@ -17,6 +17,9 @@ use crate::{
     shard::{Shard, Unflushed},
 };
 
+/// Attempts in the names of new Deletes files begin here, above those of the segment's own writer.
+const FIRST_ATTEMPT: u32 = 1 << 30;
+
 /// Deletes with their timestamps, and the memory that they take.
 struct Deletes {
     all: DeletesAt,
@@ -149,7 +152,10 @@ impl Flusher {
                 return Ok(None);
             }
             let (epoch, role) = (self.channel.epoch, FileRole::Deletes);
-            let name = |attempt| paths::segment_file(shard, entry.id, epoch, attempt, role);
+            // A worker that merged this segment has used attempt 0, and may have had the same epoch.
+            let name = |attempt| {
+                paths::segment_file(shard, entry.id, epoch, FIRST_ATTEMPT | attempt, role)
+            };
             past.set_deletes(self.put(name, file).await?, rows);
         }
         Ok((past.live_rows() > 0).then_some(past))
