@@ -3,8 +3,6 @@
 //! The loop that schedules merges does this between two of them, because a merge is abandoned if
 //! the deletes of its sources are folded meanwhile.
 
-use std::time::Duration;
-
 use holdfast_meta::FormatLevel;
 use holdfast_node_api::worker::{CompactionJob, JobOutcome};
 use holdfast_storage::Manifest;
@@ -12,8 +10,9 @@ use holdfast_types::{Code, Failure, Timestamp};
 
 use crate::{CoordinatorService, merge_plans, metrics::Job};
 
-/// An older log is folded however small it is, so that its keys go and its rows count as dead.
-const LOG_AGE_MAX: Duration = Duration::from_secs(3_600);
+/// A log that is older than this part of `erase_after`, an hour by default, is folded however small it
+/// is, so that its keys go and its rows count as dead.
+const LOG_AGE_DIVISOR: u32 = 24;
 
 /// What became of the delete logs of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +31,7 @@ impl CoordinatorService {
         // A worker of level 1 would commit its merge without the deletes that were folded meanwhile.
         let is_allowed = self.parts.catalog.snapshot().format_level() >= FormatLevel::V2;
         let (shard, clock) = (manifest.shard, &self.parts.clock);
-        let old = self.start_of_window(LOG_AGE_MAX.min(self.options.erase_after));
+        let old = self.start_of_window(self.options.erase_after / LOG_AGE_DIVISOR);
         if !is_allowed || !merge_plans::needs_folding(manifest, old) {
             return Folding::Skipped;
         }

@@ -181,7 +181,8 @@ impl World {
                 window: Duration::from_millis(WINDOW_MS.unsigned_abs()),
             },
         };
-        // It merges nothing by itself, so that garbage is collected while nothing is being written.
+        // It merges and folds nothing by itself, so that garbage is collected while nothing is being
+        // written: after a jump of the clock, `gc_grace` would not protect a new file.
         let options = holdfast_coordinator::Options {
             small_segments_min: usize::MAX,
             dead_fraction_max: 1.0,
