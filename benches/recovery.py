@@ -45,7 +45,9 @@ sys.path[:0] = [str(HERE / "ann"), str(HERE.parent / "tests" / "e2e")]
 import bulk  # noqa: E402 - found by the line above
 import sets  # noqa: E402
 from backups import Operator, moment  # noqa: E402
-from recovery import NO_ARCHIVE, wait_for_archive  # noqa: E402
+
+# That of the tests, which mypy takes for this file.
+from recovery import NO_ARCHIVE, wait_for_archive  # type: ignore[attr-defined]  # noqa: E402
 from s3 import BUCKET, S3Proxy, SeaweedFS  # noqa: E402
 from server import Server, run_holdfast, wait_until  # noqa: E402
 
@@ -286,7 +288,8 @@ class Figures:
         vectors, _ = sets.synthetic(min(self.rows, 1_000), 1)
         firsts = range(0, self.rows, len(vectors))
         settings = {"on": {}, "off": NO_ARCHIVE | {"HOLDFAST_RECOVERY__WINDOW": "0s"}}
-        rates, cpu = {"on": [], "off": []}, {"on": [], "off": []}
+        rates: dict[str, list[float]] = {"on": [], "off": []}
+        cpu: dict[str, list[float]] = {"on": [], "off": []}
         for turn, archive in enumerate(["off", "on", "on", "off", "off", "on"]):
             with self.serving(f"inserts-{turn}", settings[archive]) as (server, client):
                 began, used = time.monotonic(), server.cpu_seconds()
@@ -308,7 +311,8 @@ class Figures:
         spans, rates, chance = [], [], random.Random(1)
         for turn in range(times):
             with self.serving(f"loss-{turn}") as (server, client):
-                began, acknowledged = time.monotonic(), []
+                began = time.monotonic()
+                acknowledged: list[float] = []
                 end = began + 2 + chance.random()
                 while time.monotonic() < end:
                     insert(client, len(acknowledged) * len(vectors), vectors)
