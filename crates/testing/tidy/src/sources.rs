@@ -119,7 +119,7 @@ fn has_machine_specific_path(line: &str) -> bool {
     MACHINE_DIRECTORIES.iter().any(|top| {
         let needle = format!("/{top}/");
         line.match_indices(&needle).any(|(at, _)| {
-            // `a/work/b` and `https://host/work/b` are relative paths and URLs.
+            // Such a name may also stand inside a relative path or a URL.
             let before = line[..at].chars().next_back();
             let starts = before.is_none_or(|c| {
                 !(c.is_alphanumeric() || matches!(c, '/' | '.' | '_' | '-' | '}' | '*'))
