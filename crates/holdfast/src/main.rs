@@ -15,38 +15,24 @@
 //! | [`standalone`]      | a process with all roles, over embedded stores                    |
 //! | [`server`]          | a process with one or more roles of a cluster, over etcd          |
 //! | [`roles`]           | starts the roles of either                                        |
-//! | [`public_routes`]   | the public port                                                   |
-//! | [`unread_body`]     | requests that are answered before they are read whole             |
-//! | [`http`]            | health, readiness, metrics, status, version                       |
-//! | [`process_metrics`] | descriptions of metrics, and those that exist from the start      |
 //! | [`login`]           | whether clients must log in                                       |
-//! | [`audit`]           | the audit log                                                     |
-//! | [`transport`]       | connections with and without TLS                                  |
-//! | [`timekeeping`]     | the time of this process, whatever the machine's clock does       |
 //! | [`allocator`]       | returns freed memory to the system                                |
 //! | [`supervision`]     | the program that started this process: ready, stop                |
 
 mod allocator;
-mod audit;
 mod backups;
 mod bootstrap;
 mod certs;
 mod cli;
 mod ctl;
 mod export;
-mod http;
 mod jobs;
 mod login;
-mod process_metrics;
-mod public_routes;
 mod roles;
 mod server;
 mod standalone;
 mod store_check;
 mod supervision;
-mod timekeeping;
-mod transport;
-mod unread_body;
 mod upgrade;
 
 use std::{

@@ -14,6 +14,7 @@ use holdfast_meta::{Catalog, MetaStore, claim_epoch};
 use holdfast_models::ModelServers;
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
 use holdfast_node_rpc::Services;
+use holdfast_process::http::Endpoints;
 use holdfast_proxy::{Proxy, audit::AuditLog};
 use holdfast_query_node::{Membership, QueryNodeService};
 use holdfast_recovery::second_bucket::Copier;
@@ -27,7 +28,7 @@ use holdfast_wal::Wal;
 use holdfast_worker::WorkerService;
 use tokio::sync::watch;
 
-use crate::{VERSION, allocator, http::Endpoints, server::membership::Cluster};
+use crate::{VERSION, allocator, server::membership::Cluster};
 
 /// Time for pending writes to finish at shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);

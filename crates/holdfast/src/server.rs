@@ -15,6 +15,12 @@ use holdfast_admin::requirements::log_node_problems;
 use holdfast_members::{Member, Registration, occupant::take_name};
 use holdfast_meta::MetaStore;
 use holdfast_node_rpc as rpc;
+use holdfast_process::{
+    audit::Audit,
+    http::{Endpoints, Readiness},
+    process_metrics, public_routes, timekeeping,
+    transport::Transport,
+};
 use holdfast_quorum_wal::write_quorum::watch_quorum;
 use holdfast_recovery::{
     cluster::{EtcdWentBack, Metadata, connect, until_unknown_level, watch_etcd},
@@ -29,15 +35,10 @@ use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
-    VERSION,
-    audit::Audit,
-    http::{Endpoints, Readiness},
-    login, process_metrics, public_routes,
+    VERSION, login,
     roles::{Process, Roles},
     standalone::{DRAIN_MAX, bind},
     supervision::{TERMINATE, report_ready, stop_signal},
-    timekeeping,
-    transport::Transport,
 };
 use membership::Node;
 
@@ -103,7 +104,8 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
         }
     }
     names += &format!(" http={http_address} data={}", config.data_dir.display());
-    let endpoints = Endpoints::install(&config.role_names(), &config.auth).context("metrics")?;
+    let endpoints =
+        Endpoints::install(&config.role_names(), VERSION, &config.auth).context("metrics")?;
     process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
     let mut stop = std::pin::pin!(stop_signal()?);

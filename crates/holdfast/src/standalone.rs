@@ -8,6 +8,12 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use anyhow::Context;
 use futures::future::OptionFuture;
 use holdfast_meta::MetaStore;
+use holdfast_process::{
+    audit::Audit,
+    http::{Endpoints, Readiness},
+    process_metrics, public_routes, timekeeping,
+    transport::Transport,
+};
 use holdfast_proxy::audit::AuditLog;
 use holdfast_recovery::{
     bootstrap::warn_of_unknown_logins, channel_count::check_enough_channels, standalone as metadata,
@@ -21,13 +27,9 @@ use tokio::net::TcpListener;
 
 use self::public_address::PublicAddress;
 use crate::{
-    audit::Audit,
-    http::{Endpoints, Readiness},
-    login, process_metrics, public_routes,
+    VERSION, login,
     roles::{Backends, Process, Roles},
     supervision::{end_of_input, report_ready, stop_signal},
-    timekeeping,
-    transport::Transport,
 };
 
 /// Time for requests and background jobs to finish at shutdown.
@@ -50,7 +52,7 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     }
     let http = bind(config.http_address, "http_address").await?;
     let http_address = http.local_addr()?;
-    let endpoints = Endpoints::install("standalone", &config.auth).context("metrics")?;
+    let endpoints = Endpoints::install("standalone", VERSION, &config.auth).context("metrics")?;
     process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
     let stop = stop_signal()?;

@@ -11,6 +11,7 @@ use holdfast_members::{
 use holdfast_meta::Catalog;
 use holdfast_node_api::{Coordinator, NodeClients, QueryNode, StreamNode, Worker};
 use holdfast_node_rpc::{RemoteNodes, Services};
+use holdfast_process::timekeeping::{self, Peers};
 use holdfast_quorum_wal::{QuorumWal, TcpConnect, write_quorum::WriteQuorum};
 use holdfast_recovery::{channel_count::check_channel_count, cluster::Metadata};
 use holdfast_routing::{
@@ -23,10 +24,7 @@ use holdfast_tls::Connector;
 use holdfast_wal_protocol::messages::ProcessId;
 use tokio::sync::watch;
 
-use crate::{
-    roles::{Backends, Nodes, Process, Roles},
-    timekeeping::{self, Peers},
-};
+use crate::roles::{Backends, Nodes, Process, Roles};
 
 /// Records in flight to the log-nodes may use one sixteenth of the memory budget, for all logs
 /// together.

@@ -102,6 +102,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("settings", "*"),
     ("recovery", "*"),
     ("admin", "*"),
+    ("process", "*"),
     ("holdfast", "*"),
     // Drills with real processes. Nothing depends on it. A separate crate so that fault injection
     // is never part of the product.

@@ -30,10 +30,13 @@ const ASKED_MAX: usize = 9;
 const SAVE_EVERY: Duration = Duration::from_secs(600);
 
 /// The other processes of a cluster.
-pub(crate) struct Peers {
-    pub(crate) me: Arc<str>,
-    pub(crate) members: Members,
-    pub(crate) remote: Arc<RemoteNodes>,
+pub struct Peers {
+    /// The name of this process.
+    pub me: Arc<str>,
+    /// All processes.
+    pub members: Members,
+    /// The connections to them.
+    pub remote: Arc<RemoteNodes>,
 }
 
 impl Peers {
@@ -65,7 +68,7 @@ impl Peers {
 }
 
 /// The clock of this process, continued from the file at `path` if there is one.
-pub(crate) fn open(path: &Path) -> Arc<SteadyClock> {
+pub fn open(path: &Path) -> Arc<SteadyClock> {
     let machine = Arc::new(SystemClock::new());
     Arc::new(match ClockFile::read(path) {
         Some(last) => SteadyClock::resume(machine, &last.reading, last.age(Boot::now().as_ref())),
@@ -74,7 +77,7 @@ pub(crate) fn open(path: &Path) -> Arc<SteadyClock> {
 }
 
 /// Sets the clock, and keeps it until shutdown.
-pub(crate) async fn keep(
+pub async fn keep(
     clock: Arc<SteadyClock>,
     path: PathBuf,
     peers: Option<Peers>,
@@ -94,7 +97,7 @@ pub(crate) async fn keep(
 }
 
 /// Reports the offset between the machine's clock and the time of this process, if there is one.
-pub(crate) fn skew_warning(clock: &dyn Clock) -> Option<String> {
+pub fn skew_warning(clock: &dyn Clock) -> Option<String> {
     let (machine, own) = (clock.machine_ms(), clock.unix_ms());
     let skew = Duration::from_millis(machine.abs_diff(own));
     let side = if machine > own { "ahead of" } else { "behind" };

@@ -27,7 +27,10 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use crate::unread_body::read_after_refusal;
 
 /// Serves the public API over gRPC and REST, health checks and reflection until shutdown.
-pub(crate) async fn serve(
+///
+/// # Errors
+/// The descriptions of the services cannot be decoded.
+pub async fn serve(
     admin: &AdminService,
     listener: Listener,
     shutdown: &Shutdown,

@@ -15,7 +15,7 @@ use metrics::{KeyName, SharedString, counter, gauge};
 pub(crate) use self::renamed::with_deprecated_names;
 
 /// The page that describes each metric. A test checks that it matches the code.
-const PAGE: &str = include_str!("../../../docs/metrics.md");
+const PAGE: &str = include_str!("../../../../docs/metrics.md");
 /// Clock ticks per second in `/proc/self/stat`; Linux always reports 100 to programs.
 const TICKS_PER_SECOND: u64 = 100;
 
@@ -61,7 +61,7 @@ fn plain(text: &str) -> String {
 }
 
 /// Creates the counters that alerts use, with value 0, where their labels are known.
-pub(crate) fn create_counters(config: &Config) {
+pub fn create_counters(config: &Config) {
     let has = |role| config.has(role);
     let failures = [
         Code::Unavailable,
@@ -159,7 +159,7 @@ mod tests {
 
     use super::*;
 
-    const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yaml");
+    const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yaml");
 
     /// The metrics of a process with all roles right after its start.
     fn shown() -> String {

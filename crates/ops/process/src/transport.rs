@@ -8,21 +8,24 @@ use holdfast_settings::Config;
 use holdfast_tls::{Acceptor, Certificates, Connector};
 
 /// The ports of this process and its connections to others.
-pub(crate) struct Transport {
+pub struct Transport {
     /// For the public port.
-    pub(crate) public: Acceptor,
+    pub public: Acceptor,
     /// For the HTTP port.
-    pub(crate) http: Acceptor,
+    pub http: Acceptor,
     /// For the ports that other processes call.
-    pub(crate) peers: Acceptor,
+    pub peers: Acceptor,
     /// Opens connections to other processes.
-    pub(crate) connector: Connector,
+    pub connector: Connector,
     certificates: Vec<Arc<Certificates>>,
 }
 
 impl Transport {
     /// Reads the certificates. A standalone server has no peers.
-    pub(crate) fn open(config: &Config) -> anyhow::Result<Self> {
+    ///
+    /// # Errors
+    /// A certificate or key cannot be read or used.
+    pub fn open(config: &Config) -> anyhow::Result<Self> {
         let Config { tls, peer_tls, .. } = config;
         let clients = Certificates::for_clients(tls).context("tls")?;
         let peers = Certificates::for_peers(peer_tls).context("peer_tls")?;
@@ -38,7 +41,7 @@ impl Transport {
     }
 
     /// Reads changed certificates until shutdown.
-    pub(crate) fn keep_current(&self, shutdown: &Shutdown) {
+    pub fn keep_current(&self, shutdown: &Shutdown) {
         for certificates in &self.certificates {
             let certificates = Arc::clone(certificates);
             let reading = async move { certificates.keep_current().await };

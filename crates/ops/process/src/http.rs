@@ -26,7 +26,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 use tonic::transport::Server;
 
-use crate::{VERSION, process_metrics, unread_body::read_after_refusal};
+use crate::{process_metrics, unread_body::read_after_refusal};
 use guard::{Guard, Visitor};
 
 /// Upper bounds of latency buckets, in seconds.
@@ -48,7 +48,7 @@ type ListProblems = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// The phase that a process is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Readiness {
+pub enum Readiness {
     /// It opens its data and connections.
     #[default]
     Starting,
@@ -70,11 +70,13 @@ impl Readiness {
 
 /// The state that the endpoints show.
 #[derive(Clone)]
-pub(crate) struct Endpoints {
+pub struct Endpoints {
     roles: Arc<str>,
+    version: &'static str,
     metrics: PrometheusHandle,
     readiness: watch::Sender<Readiness>,
-    pub(crate) metadata_problem: MetadataProblem,
+    /// Why the metadata cannot be used, if that is so.
+    pub metadata_problem: MetadataProblem,
     missing: Arc<OnceLock<ListProblems>>,
     warnings: Arc<OnceLock<ListProblems>>,
     reporter: Arc<OnceLock<Reporter>>,
@@ -82,8 +84,11 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
-    /// Installs the metrics recorder, for a process with these roles.
-    pub(crate) fn install(roles: &str, auth: &Options) -> anyhow::Result<Self> {
+    /// Installs the metrics recorder, for a process with these roles, of this version.
+    ///
+    /// # Errors
+    /// A recorder is installed already.
+    pub fn install(roles: &str, version: &'static str, auth: &Options) -> anyhow::Result<Self> {
         let metrics = PrometheusBuilder::new()
             .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &LATENCY_BUCKETS)?
             .set_buckets_for_metric(
@@ -94,6 +99,7 @@ impl Endpoints {
         process_metrics::describe();
         Ok(Self {
             roles: roles.into(),
+            version,
             metrics,
             readiness: watch::Sender::default(),
             metadata_problem: MetadataProblem::new(None),
@@ -105,34 +111,34 @@ impl Endpoints {
     }
 
     /// Sets the phase that the process is in.
-    pub(crate) fn set(&self, readiness: Readiness) {
+    pub fn set(&self, readiness: Readiness) {
         self.readiness.send_replace(readiness);
     }
 
     /// Sets the source of warnings: what does not work, for reasons outside this process. Only the
     /// first call counts.
-    pub(crate) fn set_warnings(&self, warnings: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+    pub fn set_warnings(&self, warnings: impl Fn() -> Vec<String> + Send + Sync + 'static) {
         self.warnings.get_or_init(|| Box::new(warnings));
     }
 
     /// Sets the source of reasons why a process that has started cannot do its work. Only the first
     /// call counts.
-    pub(crate) fn set_missing(&self, missing: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+    pub fn set_missing(&self, missing: impl Fn() -> Vec<String> + Send + Sync + 'static) {
         self.missing.get_or_init(|| Box::new(missing));
     }
 
     /// Sets the source of the status report and of damage reports. Only the first call counts.
-    pub(crate) fn set_reporter(&self, reporter: &Reporter) {
+    pub fn set_reporter(&self, reporter: &Reporter) {
         self.reporter.get_or_init(|| reporter.clone());
     }
 
     /// Sets the authenticator and the audit log that records logins. Only the first call counts.
-    pub(crate) fn set_gate(&self, gate: &Arc<Gate>, audit: &AuditLog) {
+    pub fn set_gate(&self, gate: &Arc<Gate>, audit: &AuditLog) {
         self.guard.set(Arc::clone(gate), audit.clone());
     }
 
     /// A function that renders the metrics of this process.
-    pub(crate) fn renderer(&self) -> Arc<dyn Fn() -> String + Send + Sync> {
+    pub fn renderer(&self) -> Arc<dyn Fn() -> String + Send + Sync> {
         let metrics = self.metrics.clone();
         Arc::new(move || metrics.render())
     }
@@ -153,7 +159,10 @@ impl Endpoints {
     }
 
     /// Serves until shutdown.
-    pub(crate) async fn serve(
+    ///
+    /// # Errors
+    /// The listener fails.
+    pub async fn serve(
         self,
         listener: Listener,
         shutdown: Shutdown,
@@ -236,7 +245,7 @@ async fn metrics(State(endpoints): State<Endpoints>) -> String {
     let is_ready = readiness == Readiness::Ready && endpoints.missing().is_empty();
     gauge!("holdfast_ready", "roles" => endpoints.roles.to_string())
         .set(f64::from(u8::from(is_ready)));
-    gauge!("holdfast_build_info", "version" => VERSION).set(1.0);
+    gauge!("holdfast_build_info", "version" => endpoints.version).set(1.0);
     gauge!("holdfast_damaged_shards").set(endpoints.damaged().len() as f64);
     process_metrics::update();
     process_metrics::with_deprecated_names(endpoints.metrics.render())
@@ -263,9 +272,9 @@ async fn status(
     Json(report.only(|database, name| visitor.sees_collection(database, name)))
 }
 
-async fn version() -> Json<serde_json::Value> {
+async fn version(State(endpoints): State<Endpoints>) -> Json<serde_json::Value> {
     Json(serde_json::json!({
-        "version": VERSION,
+        "version": endpoints.version,
         "milvus_wire": holdfast_proxy::SERVER_VERSION,
     }))
 }

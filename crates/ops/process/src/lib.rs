@@ -1,0 +1,19 @@
+//! What every server process has beside its roles: its ports, metrics, audit log and clock.
+//!
+//! | module              | responsibility                                               |
+//! |---------------------|--------------------------------------------------------------|
+//! | [`public_routes`]   | the public port                                              |
+//! | `unread_body`       | requests that are answered before they are read whole        |
+//! | [`http`]            | health, readiness, metrics, status, version                  |
+//! | [`process_metrics`] | descriptions of metrics, and those that exist from the start |
+//! | [`audit`]           | the audit log                                                |
+//! | [`transport`]       | connections with and without TLS                             |
+//! | [`timekeeping`]     | the time of this process, whatever the machine's clock does  |
+
+pub mod audit;
+pub mod http;
+pub mod process_metrics;
+pub mod public_routes;
+pub mod timekeeping;
+pub mod transport;
+mod unread_body;
