@@ -46,12 +46,39 @@ impl BitSet {
     #[must_use]
     pub fn from_rows(rows: &RoaringBitmap, len: usize) -> Self {
         let mut bits = Self::new(len);
-        for row in rows {
-            if (row as usize) < len {
-                bits.set(row as usize);
+        let (mut rows, mut buffer) = (rows.iter(), [0; 256]);
+        while let some @ [_, ..] = rows.next_many(&mut buffer) {
+            for &row in some.iter().take_while(|&&row| (row as usize) < len) {
+                bits.words[row as usize / 64] |= 1 << (row % 64);
             }
         }
         bits
+    }
+
+    /// One bit for each value, set if `holds` is true for it. A comparison of numbers is vectorised.
+    #[must_use]
+    pub fn from_values<T: Copy>(values: &[T], holds: impl Fn(T) -> bool) -> Self {
+        let mut bits = Self::new(values.len());
+        let (whole, rest) = values.as_chunks::<64>();
+        let add = |word: u64, (i, &value): (usize, &T)| word | u64::from(holds(value)) << i;
+        with_wide_vectors(
+            #[inline(always)]
+            || {
+                for (word, values) in bits.words.iter_mut().zip(whole) {
+                    *word = values.iter().enumerate().fold(0, add);
+                }
+            },
+        );
+        if let Some(last) = bits.words.get_mut(whole.len()) {
+            *last = rest.iter().enumerate().fold(0, add);
+        }
+        bits
+    }
+
+    /// The positions of the set bits.
+    pub(crate) fn to_rows(&self) -> RoaringBitmap {
+        let bytes: Vec<[u8; 8]> = self.words.iter().map(|word| word.to_le_bytes()).collect();
+        RoaringBitmap::from_lsb0_bytes(0, bytes.as_flattened())
     }
 
     /// Number of bits.
@@ -219,6 +246,18 @@ mod tests {
                 bits.ones().collect::<Vec<_>>(),
                 (0..len).collect::<Vec<_>>()
             );
+        }
+    }
+
+    #[test]
+    fn values_bits_and_rows_name_the_same_positions() {
+        // A bitmap keeps up to 4,096 rows of 65,536 as a list, and more as bits.
+        for (len, step) in [(0, 1), (63, 2), (64, 1), (131_072, 16), (140_001, 3)] {
+            let values: Vec<u32> = (0..len).collect();
+            let bits = BitSet::from_values(&values, |value| value % step == 0);
+            let rows: RoaringBitmap = (0..len).step_by(step as usize).collect();
+            assert_eq!(bits.to_rows(), rows);
+            assert_eq!(BitSet::from_rows(&rows, len as usize), bits);
         }
     }
 

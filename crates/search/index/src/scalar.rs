@@ -28,6 +28,9 @@ use crate::{
     file::{Kind, Reader, Section},
 };
 
+/// A bit set of this length is cleared and read in the time in which one row is sorted and added.
+const BITS_PER_SORTED_ROW: usize = 1_024;
+
 mod tag {
     pub(super) const META: u32 = 1;
     pub(super) const VALUES: u32 = 2;
@@ -191,11 +194,8 @@ impl ScalarIndex {
     #[must_use]
     pub fn in_list(&self, values: &[Value]) -> Option<RoaringBitmap> {
         let scalar = self.of_scalar()?;
-        let mut rows = RoaringBitmap::new();
-        for value in values {
-            rows |= scalar.rows_of(value)?;
-        }
-        Some(rows)
+        let positions = values.iter().map(|value| scalar.values.position(value));
+        Some(scalar.collect(positions.collect::<Option<Vec<_>>>()?.into_iter()))
     }
 
     /// Rows whose value is between two bounds, compared as in [`Self::equal`].
@@ -267,25 +267,21 @@ impl ScalarIndex {
     /// The rows that have one of these values, given as ranges of positions.
     fn collect(&self, values: impl Iterator<Item = Range<usize>>) -> RoaringBitmap {
         let (offsets, rows) = (self.offsets.get(), self.rows.get());
-        let mut bits: Option<BitSet> = None;
-        let mut all = RoaringBitmap::new();
-        for run in values {
-            let list = &rows[offsets[run.start] as usize..offsets[run.end] as usize];
-            if run.len() <= 1 && bits.is_none() && all.is_empty() {
-                all = list.iter().copied().collect();
-                continue;
-            }
-            // The lists of several values together are not ascending, so a bit set puts the rows in
-            // order.
-            let bits = bits.get_or_insert_with(|| BitSet::new(self.len));
-            for &row in list {
-                bits.set(row as usize);
-            }
+        let lists: Vec<&[u32]> = values
+            .map(|run| &rows[offsets[run.start] as usize..offsets[run.end] as usize])
+            .collect();
+        // The lists of several values together are not ascending. A few rows are sorted, and a bit
+        // set puts many in order.
+        if lists.iter().map(|list| list.len()).sum::<usize>() < self.len / BITS_PER_SORTED_ROW {
+            let mut rows = lists.concat();
+            rows.sort_unstable();
+            return rows.into_iter().collect();
         }
-        if let Some(bits) = bits {
-            all |= bits.ones().map(|row| row as u32).collect::<RoaringBitmap>();
+        let mut bits = BitSet::new(self.len);
+        for &row in lists.into_iter().flatten() {
+            bits.set(row as usize);
         }
-        all
+        bits.to_rows()
     }
 }
 

@@ -311,15 +311,14 @@ where
     T: ArrowPrimitiveType,
     i64: From<T::Native>,
 {
-    let values = column.values();
-    let at = |row: usize| i64::from(values[row]);
+    let wide = |value: T::Native| i64::from(value);
     match op {
-        CompareOp::Eq => Truth::of_column(column, |row| at(row) == literal),
-        CompareOp::Ne => Truth::of_column(column, |row| at(row) != literal),
-        CompareOp::Lt => Truth::of_column(column, |row| at(row) < literal),
-        CompareOp::Le => Truth::of_column(column, |row| at(row) <= literal),
-        CompareOp::Gt => Truth::of_column(column, |row| at(row) > literal),
-        CompareOp::Ge => Truth::of_column(column, |row| at(row) >= literal),
+        CompareOp::Eq => Truth::of_numbers(column, |value| wide(value) == literal),
+        CompareOp::Ne => Truth::of_numbers(column, |value| wide(value) != literal),
+        CompareOp::Lt => Truth::of_numbers(column, |value| wide(value) < literal),
+        CompareOp::Le => Truth::of_numbers(column, |value| wide(value) <= literal),
+        CompareOp::Gt => Truth::of_numbers(column, |value| wide(value) > literal),
+        CompareOp::Ge => Truth::of_numbers(column, |value| wide(value) >= literal),
     }
 }
 
@@ -328,15 +327,14 @@ where
     T: ArrowPrimitiveType,
     f64: From<T::Native>,
 {
-    let values = column.values();
-    let at = |row: usize| f64::from(values[row]);
+    let wide = |value: T::Native| f64::from(value);
     match op {
-        CompareOp::Eq => Truth::of_column(column, |row| at(row) == literal),
-        CompareOp::Ne => Truth::of_column(column, |row| at(row) != literal),
-        CompareOp::Lt => Truth::of_column(column, |row| at(row) < literal),
-        CompareOp::Le => Truth::of_column(column, |row| at(row) <= literal),
-        CompareOp::Gt => Truth::of_column(column, |row| at(row) > literal),
-        CompareOp::Ge => Truth::of_column(column, |row| at(row) >= literal),
+        CompareOp::Eq => Truth::of_numbers(column, |value| wide(value) == literal),
+        CompareOp::Ne => Truth::of_numbers(column, |value| wide(value) != literal),
+        CompareOp::Lt => Truth::of_numbers(column, |value| wide(value) < literal),
+        CompareOp::Le => Truth::of_numbers(column, |value| wide(value) <= literal),
+        CompareOp::Gt => Truth::of_numbers(column, |value| wide(value) > literal),
+        CompareOp::Ge => Truth::of_numbers(column, |value| wide(value) >= literal),
     }
 }
 

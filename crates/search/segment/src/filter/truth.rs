@@ -1,7 +1,8 @@
 //! Three-valued results: true, false or unknown per row, stored in two bit sets.
 
-use arrow_array::Array;
+use arrow_array::{Array, PrimitiveArray, types::ArrowPrimitiveType};
 use arrow_buffer::BooleanBuffer;
+use holdfast_index::BitSet;
 
 /// The result of a condition: true, false or unknown for each row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,8 +61,21 @@ impl Truth {
 
     /// Evaluates `condition` for every row. The result is unknown where `column` is null.
     pub(super) fn of_column(column: &dyn Array, condition: impl FnMut(usize) -> bool) -> Self {
+        let yes = words(&BooleanBuffer::collect_bool(column.len(), condition));
+        Self::where_valid(column, yes)
+    }
+
+    /// The same for a condition on numbers, which is evaluated for several rows at once.
+    pub(super) fn of_numbers<T: ArrowPrimitiveType>(
+        column: &PrimitiveArray<T>,
+        condition: impl Fn(T::Native) -> bool,
+    ) -> Self {
+        let yes = BitSet::from_values(column.values(), condition);
+        Self::where_valid(column, yes.into_words())
+    }
+
+    fn where_valid(column: &dyn Array, mut yes: Vec<u64>) -> Self {
         let rows = column.len();
-        let mut yes = words(&BooleanBuffer::collect_bool(rows, condition));
         let valid = column
             .nulls()
             .map_or_else(|| full(rows), |nulls| words(nulls.inner()));

@@ -93,18 +93,22 @@ impl SealedSegment {
         let mut bits = visible.into_bits(rows);
         let mut rest: Vec<Predicate> = Vec::new();
         let primary = core.read_schema.get().primary().id;
-        for condition in filter.conjuncts() {
+        let mut conjuncts = filter.conjuncts();
+        while let Some(condition) = conjuncts.first() {
             cancel.check()?;
-            if condition.is_always_true() {
-                continue;
-            }
-            if let Some(keys) = condition.pk_equals(primary) {
+            let answered = if condition.is_always_true() {
+                1
+            } else if let Some(keys) = condition.pk_equals(primary) {
                 bits.and(&core.rows_of(&keys));
-            } else if let Some(passing) = self.eval_by_index(condition, cancel) {
+                1
+            } else if let Some((passing, answered)) = self.eval_first_by_index(conjuncts, cancel) {
                 bits.and(&BitSet::from_rows(&passing, rows));
+                answered
             } else {
                 rest.push(condition.clone());
-            }
+                1
+            };
+            conjuncts = &conjuncts[answered..];
         }
         rest.sort_by_cached_key(filter::cost);
         let rest = match rest.len() {

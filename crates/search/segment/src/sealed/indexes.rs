@@ -189,8 +189,11 @@ impl SealedSegment {
             Predicate::Const(false) => Some(RoaringBitmap::new()),
             Predicate::And(children) => {
                 let mut all = self.every_row();
-                for child in children {
-                    all &= self.eval_by_index(child, cancel)?;
+                let mut children = &children[..];
+                while !children.is_empty() {
+                    let (passing, answered) = self.eval_first_by_index(children, cancel)?;
+                    all &= passing;
+                    children = &children[answered..];
                 }
                 Some(all)
             }
@@ -285,6 +288,36 @@ impl SealedSegment {
         }
     }
 
+    /// The rows for which the first of these conjuncts is true, and how many conjuncts that
+    /// answers: two bounds of one range are looked up together, because far more rows may pass each
+    /// of them than both.
+    pub(super) fn eval_first_by_index(
+        &self,
+        conjuncts: &[Predicate],
+        cancel: &Cancel,
+    ) -> Option<(RoaringBitmap, usize)> {
+        if let [a, b, ..] = conjuncts
+            && let Some(rows) = self.between(a, b).or_else(|| self.between(b, a))
+        {
+            return Some((rows, 2));
+        }
+        Some((self.eval_by_index(conjuncts.first()?, cancel)?, 1))
+    }
+
+    /// The rows that pass both conditions, if they are the ends of a range of an indexed column.
+    fn between(&self, lower: &Predicate, upper: &Predicate) -> Option<RoaringBitmap> {
+        let (access, from) = bound(lower, CompareOp::Gt, CompareOp::Ge)?;
+        let (_, to) = bound(upper, CompareOp::Lt, CompareOp::Le).filter(|(of, _)| *of == access)?;
+        self.ask_indexes(access, |index, cast| {
+            let convert = |bound: Bound<&Value>| match bound {
+                Bound::Included(value) => literal_for(access, cast, value).map(Bound::Included),
+                Bound::Excluded(value) => literal_for(access, cast, value).map(Bound::Excluded),
+                Bound::Unbounded => Some(Bound::Unbounded),
+            };
+            index.range(convert(from)?.as_ref(), convert(to)?.as_ref())
+        })
+    }
+
     /// The rows for which a condition is false: all except those for which it is true or unknown.
     fn eval_not_by_index(&self, condition: &Predicate, cancel: &Cancel) -> Option<RoaringBitmap> {
         let access = match condition {
@@ -335,6 +368,27 @@ impl SealedSegment {
         let mut rows = RoaringBitmap::new();
         rows.insert_range(0..self.len() as u32);
         rows
+    }
+}
+
+/// The column and the bound, if the condition compares them by one of these operators.
+fn bound(
+    condition: &Predicate,
+    excluding: CompareOp,
+    including: CompareOp,
+) -> Option<(&FieldAccess, Bound<&Value>)> {
+    let Predicate::Compare {
+        left: Operand::Column(access),
+        op,
+        right: Operand::Literal(literal),
+    } = condition
+    else {
+        return None;
+    };
+    match *op {
+        op if op == excluding => Some((access, Bound::Excluded(literal))),
+        op if op == including => Some((access, Bound::Included(literal))),
+        _ => None,
     }
 }
 
