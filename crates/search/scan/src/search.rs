@@ -52,7 +52,10 @@ pub async fn search<S: Readable>(
         return Ok(vec![Vec::new(); spec.queries.len()]);
     }
     let left = segments.iter().try_fold(SHORT_COST_MAX, |left, segment| {
-        left.checked_sub(segment.search_cost(spec)?)
+        left.checked_sub(match segment.sealed() {
+            Some(sealed) => sealed.search_cost_among(spec, rows)?,
+            None => segment.search_cost(spec)?,
+        })
     });
     if left.is_some() {
         let search = Search::new(Arc::clone(spec), segments.len(), rows);

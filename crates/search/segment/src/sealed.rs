@@ -13,9 +13,11 @@
 //! | `filter_cache` | the rows that passed recent filters                       |
 //! | `pruning`    | leaves the segment out by the ranges of its values          |
 //! | `search`     | plans and runs vector searches                              |
+//! | `beam`       | divides the beam of a search among its segments             |
 //! | `candidates` | one exact comparison for all segments of a search           |
 //! | `query`      | query, count and fetch                                      |
 
+mod beam;
 mod candidates;
 mod filter_cache;
 mod filtering;

@@ -442,6 +442,13 @@ impl HnswIndex {
         self.run(data, query, k, ef, allow, wanted, cancel)
     }
 
+    /// The smallest `ef` that finds about 95 % of `k` hits, judging by searches for a sample of the
+    /// rows. `data` must be the vectors of the index.
+    #[must_use]
+    pub fn ef_min(&self, data: &VectorData<'_>, k: usize) -> usize {
+        self.prepared(data).1.enough_for(k)
+    }
+
     #[expect(clippy::too_many_arguments, reason = "the arguments of `search`")]
     fn run(
         &self,

@@ -108,6 +108,11 @@ impl Tuning {
         ef.max(ef.saturating_add(extra).min(enough))
     }
 
+    /// The beam width at which walks miss about [`MISSED_MAX`] of `k` hits.
+    pub(super) fn enough_for(&self, k: usize) -> usize {
+        self.enough.saturating_mul(k) / HITS
+    }
+
     /// Whether the query is far from all rows, by the distance of its first hit. Links lead to rows
     /// that are near each other, which the hits of such a query are not.
     pub(super) fn is_far(&self, query: &[f32], first: f32) -> bool {

@@ -23,6 +23,8 @@ pub type Prefetch<'a> = &'a dyn Fn(&mut dyn Iterator<Item = &[u8]>);
 pub struct Candidates {
     /// For each query vector.
     pub(super) lists: Vec<Estimates>,
+    /// With this many of the hits of a query, the segment is searched again with the whole beam.
+    pub(super) hits_max: usize,
     /// The work so far.
     pub work: SearchWork,
 }
@@ -67,7 +69,7 @@ pub fn best_of_candidates(
         let mut parts = Vec::new();
         for ((segment, candidates), outcome) in segments.iter_mut().zip(outcomes) {
             candidates.work.distances += outcome.compared;
-            if outcome.is_unsure {
+            if outcome.is_unsure || outcome.hits.len() >= candidates.hits_max {
                 let alone = SearchSpec {
                     queries: [query.clone()].into(),
                     ..spec.clone()

@@ -9,7 +9,7 @@ use holdfast_index::{
 use holdfast_types::Metric;
 
 use super::{
-    Candidates, Prefetch, SealedSegment, candidates::Comparison, indexes::VectorIndex,
+    Candidates, Prefetch, SealedSegment, beam::Beam, candidates::Comparison, indexes::VectorIndex,
     visibility::RowSet,
 };
 use crate::{
@@ -131,12 +131,20 @@ impl SealedSegment {
         let passing = passing_vectors(&column, &allowed);
         let is_small = column.positions() < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS;
         let plan = self.plan_for(spec, column.positions(), passing, is_small);
+        let beam = match plan {
+            Plan::Index(VectorIndex::Hnsw(graph)) => {
+                let data = column.data()?;
+                Beam::of(spec, self.len(), rows_searched, |k| graph.ef_min(&data, k))
+            }
+            Plan::Index(_) | Plan::Flat | Plan::Nothing => None,
+        };
         let search = VectorSearch::new(spec, &column, allowed, plan, cancel);
         search.prefetch_passing(prefetch)?;
         let lists = spec.queries.iter();
-        let lists = lists.map(|query| search.candidates(query, prefetch));
+        let lists = lists.map(|query| search.candidates(query, beam, prefetch));
         Ok(Candidates {
             lists: lists.collect::<Result<_, _>>()?,
+            hits_max: beam.map_or(usize::MAX, |beam| beam.hits_max),
             work: self.work_of(&search),
         })
     }
@@ -158,6 +166,12 @@ impl SealedSegment {
     /// for a filter that this segment has not evaluated yet.
     #[must_use]
     pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
+        self.search_cost_among(spec, self.len())
+    }
+
+    /// Like [`Self::search_cost`], for [`Self::candidates`] with `rows_searched`.
+    #[must_use]
+    pub fn search_cost_among(&self, spec: &SearchSpec, rows_searched: usize) -> Option<u64> {
         let (core, schema, rows) = (&*self.core, self.schema(), self.len());
         let live = rows - self.deleted();
         let passing = match &spec.filter {
@@ -165,7 +179,8 @@ impl SealedSegment {
             Some(filter) => core.filters.get(filter, schema.version)?.count().min(live),
         };
         let vectors = core.vectors(spec.field).ok()?.positions();
-        let compared = match self.plan_for(spec, vectors, passing, vectors < FLAT_ROWS) {
+        let is_small = vectors < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS;
+        let compared = match self.plan_for(spec, vectors, passing, is_small) {
             Plan::Nothing | Plan::Flat => passing,
             Plan::Index(VectorIndex::Ivf(index)) => {
                 let lists = nprobe(index, spec).unwrap_or(index.nprobe_default());
@@ -180,6 +195,7 @@ impl SealedSegment {
                     .ef
                     .unwrap_or(SearchParams::EF_DEFAULT)
                     .max(spec.top_k);
+                let ef = Beam::of(spec, rows, rows_searched, |_| 0).map_or(ef, |beam| beam.ef);
                 let walked = ef.saturating_mul(ROWS_PER_EF * rows / passing);
                 walked.min(passing) / CODES_PER_VECTOR
             }
@@ -333,13 +349,15 @@ impl<'a> VectorSearch<'a> {
     fn candidates(
         &self,
         query: &QueryVector,
+        beam: Option<Beam>,
         prefetch: Prefetch<'_>,
     ) -> Result<Estimates, SegmentError> {
         let k = self.spec.top_k;
-        let Some(found) = self.estimated(query, k)? else {
+        let (wanted, ef) = beam.map_or((k, self.ef(k)), |beam| (beam.hits_max.min(k), beam.ef));
+        let Some(found) = self.estimated(query, wanted, ef)? else {
             return self.nearest(query, k).map(Estimates::from);
         };
-        if found.len() < k.min(self.passing) {
+        if found.len() < wanted.min(self.passing) {
             return self.flat(query, k).map(Estimates::from);
         }
         if found.len() <= CANDIDATES_MAX.0 + CANDIDATES_MAX.1 * k {
@@ -361,15 +379,20 @@ impl<'a> VectorSearch<'a> {
     }
 
     /// The candidates of the index for the `k` nearest rows. `None` if it gives no estimates for
-    /// this search.
-    fn estimated(&self, query: &QueryVector, k: usize) -> Result<Option<Estimates>, SegmentError> {
+    /// this search. `ef` is the beam width for a graph.
+    fn estimated(
+        &self,
+        query: &QueryVector,
+        k: usize,
+        ef: usize,
+    ) -> Result<Option<Estimates>, SegmentError> {
         // Only exact distances tell which rows are beyond a lower bound.
         let (Plan::Index(index), Bound::Unbounded) = (&self.plan, self.spec.within.from) else {
             return Ok(None);
         };
         match index {
             VectorIndex::Hnsw(graph) => {
-                let (data, ef) = (self.column.data()?, self.ef(k));
+                let data = self.column.data()?;
                 let (found, stats) =
                     graph.estimate(&data, query, k, ef, self.allow(), self.cancel)?;
                 self.count(stats.method.into(), stats.distances);
