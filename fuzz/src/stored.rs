@@ -77,6 +77,7 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
                 object: object(paths::index_file(SHARD, id, IndexId(9), 1)),
             }],
             level: 0,
+            clustering_run: None,
             created: Timestamp(300),
         }],
         delete_logs: vec![DeleteLogEntry {

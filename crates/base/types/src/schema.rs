@@ -39,8 +39,7 @@ pub struct FieldSchema {
     pub auto_id: bool,
     /// Whether rows are assigned to partitions by the hash of this field.
     pub is_partition_key: bool,
-    /// Whether the client declared this the clustering key. Stored and described, but Holdfast does
-    /// not cluster by it.
+    /// Whether merges divide rows into segments by ranges of this field.
     pub is_clustering_key: bool,
     /// Whether the value may be null.
     pub nullable: bool,

@@ -13,7 +13,7 @@ pub struct IndexJob {
     pub index: IndexId,
 }
 
-/// A request to merge segments of one shard and partition into one.
+/// A request to merge segments of one shard and partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactionJob {
     /// The shard.
@@ -25,6 +25,8 @@ pub struct CompactionJob {
     pub drop_deleted_before: Timestamp,
     /// Rows written at or before this timestamp have outlived the collection's TTL.
     pub expired_before: Option<Timestamp>,
+    /// With more than 1, the rows are divided into this many segments by the clustering key.
+    pub parts: u32,
 }
 
 /// The outcome of a job.
@@ -42,6 +44,6 @@ pub enum JobOutcome {
 pub struct Compacted {
     /// Whether it was done.
     pub outcome: JobOutcome,
-    /// The merged segment; `None` when no row was left.
+    /// The merged segment, or the first of several; `None` when no row was left.
     pub target: Option<SegmentId>,
 }

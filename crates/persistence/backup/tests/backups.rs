@@ -98,6 +98,7 @@ impl World {
             files,
             indexes: Vec::new(),
             level: 0,
+            clustering_run: None,
             created: Timestamp(5),
         }
     }

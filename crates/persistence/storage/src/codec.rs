@@ -209,6 +209,7 @@ fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         files,
         indexes,
         level,
+        clustering_run,
         created,
     } = segment;
     wire::Segment {
@@ -225,6 +226,7 @@ fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         files: files.iter().map(file_to_wire).collect(),
         indexes: indexes.iter().map(index_to_wire).collect(),
         level: *level,
+        clustering_run: clustering_run.map(|id| id.0),
         created: created.0,
     }
 }
@@ -244,6 +246,7 @@ fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, String> {
         files,
         indexes,
         level,
+        clustering_run,
         created,
     } = message;
     Ok(SegmentEntry {
@@ -260,6 +263,7 @@ fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, String> {
         files: all(files, file_from_wire)?,
         indexes: all(indexes, index_from_wire)?,
         level,
+        clustering_run: clustering_run.map(SegmentId),
         created: Timestamp(created),
     })
 }

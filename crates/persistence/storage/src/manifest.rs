@@ -79,6 +79,9 @@ pub struct SegmentEntry {
     pub indexes: Vec<IndexEntry>,
     /// 0 after a flush; each merge adds one.
     pub level: u32,
+    /// The same for all segments into which one merge has divided its rows by the clustering key:
+    /// the id that the first of them got.
+    pub clustering_run: Option<SegmentId>,
     /// When it was written.
     pub created: Timestamp,
 }

@@ -4,7 +4,7 @@ use std::{
     fmt,
     fs::File,
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -32,6 +32,7 @@ mod directories;
 mod named;
 mod outage;
 mod owner;
+mod scratch;
 
 pub(crate) use owner::OWNER;
 
@@ -112,6 +113,8 @@ pub struct ListedObject {
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
     backing: Backing,
+    /// Where [`Self::scratch`] has its files.
+    scratch_folder: PathBuf,
 }
 
 enum Backing {
@@ -162,6 +165,7 @@ impl Store {
         Ok(Self {
             objects: layer(Arc::clone(&files) as Arc<dyn ObjectStore>),
             backing: Backing::Local { files, directories },
+            scratch_folder: root.to_owned(),
         })
     }
 
@@ -173,6 +177,7 @@ impl Store {
     pub fn new(objects: Arc<dyn ObjectStore>, cache: &CacheOptions) -> Result<Self, StorageError> {
         Ok(Self {
             objects,
+            scratch_folder: cache.folder.clone(),
             backing: Backing::Remote {
                 cache: Some(Cache::open(cache)?),
                 conditional: AtomicBool::new(true),
@@ -184,6 +189,7 @@ impl Store {
     pub(crate) fn without_cache(objects: Arc<dyn ObjectStore>) -> Self {
         Self {
             objects,
+            scratch_folder: std::env::temp_dir(),
             backing: Backing::Remote {
                 cache: None,
                 conditional: AtomicBool::new(true),

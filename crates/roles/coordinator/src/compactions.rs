@@ -7,7 +7,7 @@ use holdfast_node_api::{
     coordinator::{CompactionProgress, Done, MergePlan, MergeState},
     worker::CompactionJob,
 };
-use holdfast_types::{CollectionId, Failure, PartitionId, SegmentId};
+use holdfast_types::{CollectionId, Failure, PartitionId, SegmentId, ShardId};
 
 /// Maximum finished compactions that are remembered.
 const DONE_KEPT: usize = 1_000;
@@ -17,8 +17,8 @@ const DONE_KEPT: usize = 1_000;
 pub(crate) struct Compactions {
     by_id: BTreeMap<i64, Compaction>,
     queue: VecDeque<QueuedMerge>,
-    /// Segments of the merge that is running.
-    running: Vec<SegmentId>,
+    /// The merges that are running: at most one of full segments, and one other.
+    running: Vec<QueuedMerge>,
     /// Results of merges, the newest last.
     merged: VecDeque<(SegmentId, Vec<SegmentId>)>,
 }
@@ -50,6 +50,8 @@ pub(crate) enum Requester {
     /// The coordinator. Nobody waits, so a failed merge is planned again only when it is
     /// worthwhile.
     Coordinator,
+    /// The same, for a merge of full segments. It takes minutes, so it runs beside the others.
+    LargeMerges,
 }
 
 /// A merge that is worthwhile.
@@ -121,15 +123,32 @@ impl Compactions {
 
     /// Takes the next merge from the queue, and marks it as running.
     pub(crate) fn start_next(&mut self) -> Option<QueuedMerge> {
-        let next = self.queue.pop_front()?;
-        self.running.clone_from(&next.job.sources);
+        self.start(|merge| merge.requester != Requester::LargeMerges)
+    }
+
+    /// The same for merges of full segments.
+    pub(crate) fn start_large(&mut self) -> Option<QueuedMerge> {
+        self.start(|merge| merge.requester == Requester::LargeMerges)
+    }
+
+    /// The shard of the merge of full segments that is queued or running.
+    pub(crate) fn large(&self) -> Option<ShardId> {
+        let mut all = self.running.iter().chain(&self.queue);
+        let found = all.find(|merge| merge.requester == Requester::LargeMerges);
+        found.map(|merge| merge.job.shard)
+    }
+
+    fn start(&mut self, is_wanted: impl Fn(&QueuedMerge) -> bool) -> Option<QueuedMerge> {
+        let at = self.queue.iter().position(is_wanted)?;
+        let next = self.queue.remove(at)?;
+        self.running.push(next.clone());
         self.set_state(&next, MergeState::Running(Done {}), None);
         Some(next)
     }
 
     /// The running merge is done. `target` is `None` if no row was left.
     pub(crate) fn done(&mut self, merge: &QueuedMerge, target: Option<SegmentId>) {
-        self.running.clear();
+        self.running.retain(|other| other.plan != merge.plan);
         if let Some(target) = target {
             self.merged.push_back((target, merge.job.sources.clone()));
             if self.merged.len() > DONE_KEPT {
@@ -142,19 +161,19 @@ impl Compactions {
 
     /// The running merge did not find its segments: they were merged or dropped before.
     pub(crate) fn obsolete(&mut self, merge: &QueuedMerge) {
-        self.running.clear();
+        self.running.retain(|other| other.plan != merge.plan);
         self.set_state(merge, MergeState::Done(Done {}), None);
     }
 
     /// The running merge has failed permanently.
     pub(crate) fn failed(&mut self, merge: &QueuedMerge, why: &Failure) {
-        self.running.clear();
+        self.running.retain(|other| other.plan != merge.plan);
         self.set_state(merge, MergeState::Failed(why.message.clone()), None);
     }
 
     /// The running merge has failed, and goes to the end of the queue.
     pub(crate) fn requeue(&mut self, mut merge: QueuedMerge) {
-        self.running.clear();
+        self.running.retain(|other| other.plan != merge.plan);
         self.set_state(&merge, MergeState::Waiting(Done {}), None);
         merge.attempts += 1;
         self.queue.push_back(merge);
@@ -181,13 +200,13 @@ impl Compactions {
 
     /// The number of queued merges, and of running ones.
     pub(crate) fn counts(&self) -> (usize, usize) {
-        (self.queue.len(), usize::from(!self.running.is_empty()))
+        (self.queue.len(), self.running.len())
     }
 
     /// Segments of queued and running merges.
     pub(crate) fn sources(&self) -> HashSet<SegmentId> {
-        let queued = self.queue.iter().flat_map(|q| &q.job.sources);
-        queued.chain(&self.running).copied().collect()
+        let all = self.queue.iter().chain(&self.running);
+        all.flat_map(|merge| &merge.job.sources).copied().collect()
     }
 
     /// The segments that this one was merged from, if this process knows them.
@@ -235,7 +254,7 @@ fn progress<'r>(compactions: impl Iterator<Item = &'r Compaction>) -> Compaction
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::{Code, ShardId, Timestamp};
+    use holdfast_types::{Code, Timestamp};
 
     use super::*;
 
@@ -251,6 +270,7 @@ mod tests {
                 sources: sources.map(SegmentId).to_vec(),
                 drop_deleted_before: Timestamp::ZERO,
                 expired_before: None,
+                parts: 1,
             },
             partition: PartitionId(3),
         }
@@ -340,6 +360,22 @@ mod tests {
             states,
             [MergeState::Done(Done {}), MergeState::Waiting(Done {})].map(Some)
         );
+    }
+
+    #[test]
+    fn a_merge_of_full_segments_runs_beside_the_others() {
+        let mut compactions = Compactions::default();
+        assert!(compactions.add(10, COLLECTION, Requester::LargeMerges, vec![merge([1, 2])]));
+        assert!(add(&mut compactions, 20, vec![merge([3, 4])]));
+        let small = compactions.start_next().unwrap();
+        let large = compactions.start_large().unwrap();
+        assert_eq!((small.plan.0, large.plan.0), (20, 10));
+        assert_eq!(compactions.counts(), (0, 2));
+        compactions.done(&small, None);
+        assert_eq!(compactions.sources(), [1, 2].map(SegmentId).into());
+        assert_eq!(compactions.large(), Some(large.job.shard));
+        compactions.done(&large, None);
+        assert_eq!(compactions.large(), None);
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(crate) enum Folding {
     Skipped,
     /// Some or all were folded, so the manifest has changed.
     Done,
-    /// It failed, and is tried again later.
+    /// It failed or has to wait for a merge of full segments, and is tried again later.
     Postponed,
 }
 
@@ -35,6 +35,9 @@ impl CoordinatorService {
         if !is_allowed || !merge_plans::needs_folding(manifest, old) {
             return Folding::Skipped;
         }
+        if self.compactions.lock().large() == Some(shard) {
+            return Folding::Postponed;
+        }
         let must_wait = self
             .fold_failures
             .lock()
@@ -45,6 +48,7 @@ impl CoordinatorService {
                 sources: Vec::new(),
                 drop_deleted_before: Timestamp::ZERO,
                 expired_before: None,
+                parts: 1,
             };
             let failure = match self.parts.worker.compact(job).await {
                 Ok(compacted) if compacted.outcome == JobOutcome::Done => {

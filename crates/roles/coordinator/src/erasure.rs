@@ -34,6 +34,7 @@ impl CoordinatorService {
             sources: vec![entry.id],
             drop_deleted_before: limits.drop_deleted_before,
             expired_before: limits.expired_before,
+            parts: 1,
         };
         due.map(job).collect()
     }

@@ -4,6 +4,8 @@
 //! dead or expired or because it is older than a function of the collection, or it is **small**,
 //! and so are others of its shard and partition. A plan never leaves work that would produce the
 //! same plan again: dead rows count only once they are old enough to be dropped for good.
+//!
+//! [`large`] merges the segments that are not small.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -13,6 +15,8 @@ use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId, Timestamp};
 
 use crate::{Options, functions};
+
+pub(crate) mod large;
 
 /// Maximum segments of one merge, because each is held open.
 const SOURCES_MAX: usize = 256;
@@ -92,30 +96,21 @@ pub(crate) fn plan(
         sources,
         drop_deleted_before: limits.drop_deleted_before,
         expired_before: limits.expired_before,
+        parts: 1,
     };
     let mut jobs = Vec::new();
     let many_pending_deletes = has_many_pending_deletes(manifest, options, mode, limits);
     let mut partitions: BTreeMap<PartitionId, Vec<Candidate<'_>>> = BTreeMap::new();
     for entry in manifest.segments.iter().filter(|s| !busy.contains(&s.id)) {
         let live_bytes = live_bytes(entry);
-        let has_pending_deletes = manifest
-            .delete_logs
-            .iter()
-            .any(|l| l.last_lsn > entry.deletes_lsn);
         let lacks_output = functions::lacks(entry, &fields.outputs);
         let must_rewrite = lacks_output
             || match mode {
-                // Merge every flushed segment once, so that a client can tell when all are done.
-                Mode::Forced => {
-                    entry.level == 0
-                        || entry.deleted_rows > 0
-                        || has_pending_deletes
-                        || is_expired(entry, options, limits)
-                }
+                Mode::Forced => is_unfinished(entry, manifest, options, limits),
                 Mode::Automatic | Mode::Requested => {
                     has_many_dead_rows(entry, options, limits)
                         || is_expired(entry, options, limits)
-                        || (many_pending_deletes && has_pending_deletes)
+                        || (many_pending_deletes && has_pending_deletes(entry, manifest))
                 }
             };
         // Merged with live rows, these would be indexed. They wait until they can be dropped.
@@ -123,7 +118,9 @@ pub(crate) fn plan(
             jobs.extend(must_rewrite.then(|| job(vec![entry.id])));
             continue;
         }
-        let small = mode == Mode::Forced || live_bytes < bytes_max / 2;
+        // A merge with others would widen its range of the clustering key.
+        let divisor = if entry.clustering_run.is_some() { 4 } else { 2 };
+        let small = mode == Mode::Forced || live_bytes < bytes_max / divisor;
         if must_rewrite || small {
             let of_partition = partitions.entry(entry.partition).or_default();
             of_partition.push(Candidate {
@@ -264,6 +261,25 @@ fn live_bytes(entry: &SegmentEntry) -> u64 {
 )]
 fn fraction(of: u64, whole: u64) -> f64 {
     of as f64 / whole.max(1) as f64
+}
+
+fn has_pending_deletes(entry: &SegmentEntry, manifest: &Manifest) -> bool {
+    let mut logs = manifest.delete_logs.iter();
+    logs.any(|log| log.last_lsn > entry.deletes_lsn)
+}
+
+/// Whether a forced compaction rewrites the segment, also alone. It merges every flushed segment once,
+/// so that a client can tell when all are done.
+fn is_unfinished(
+    entry: &SegmentEntry,
+    manifest: &Manifest,
+    options: &Options,
+    limits: Limits,
+) -> bool {
+    entry.level == 0
+        || entry.deleted_rows > 0
+        || has_pending_deletes(entry, manifest)
+        || is_expired(entry, options, limits)
 }
 
 /// Whether too many rows are dead, and all of them can be dropped. A segment's own deletes are

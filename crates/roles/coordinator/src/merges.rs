@@ -3,7 +3,7 @@
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use holdfast_jobs::Claim;
-use holdfast_meta::{CollectionMeta, Compaction, Work};
+use holdfast_meta::{CollectionMeta, Compaction, FormatLevel, IndexKind, IndexMeta, Work};
 use holdfast_node_api::{
     coordinator::{CollectionName, CompactionProgress, MergeState, NOTHING_TO_MERGE},
     worker::{Compacted, CompactionJob, JobOutcome},
@@ -11,14 +11,18 @@ use holdfast_node_api::{
 use holdfast_runtime::Shutdown;
 use holdfast_storage::Manifest;
 use holdfast_types::{Code, DataType, Failure, SegmentId, ShardId};
+use tokio::sync::Notify;
 
 use crate::{
     CoordinatorService,
     compactions::{PlannedMerge, QueuedMerge, Requester},
     dead_rows::DeadRows,
     delete_logs::Folding,
-    functions,
-    merge_plans::{self, Limits, Mode},
+    functions, index_jobs,
+    merge_plans::{
+        self, Limits, Mode,
+        large::{self, Goal},
+    },
     metrics::Job,
     properties,
 };
@@ -27,11 +31,41 @@ use crate::{
 const ATTEMPTS_MAX: u32 = 5;
 /// How often the job of a compaction looks at its merges.
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
+/// Bytes of the memory budget for each row that is divided by the clustering key. The merge takes about a
+/// quarter of that.
+const BUDGET_PER_DIVIDED_ROW: u64 = 512;
 
 impl CoordinatorService {
-    /// Has a worker merge segments, one group at a time, until `shutdown`.
+    /// Has workers merge segments until `shutdown`: one group of full segments at a time, and one
+    /// of others.
     pub(crate) async fn merge_segments(&self, shutdown: &Shutdown) {
+        let planned = Notify::new();
+        tokio::join!(
+            self.plan_and_merge(&planned, shutdown),
+            self.merge_full_segments(&planned, shutdown)
+        );
+    }
+
+    /// Runs the merges of full segments. `planned` tells when there may be one.
+    async fn merge_full_segments(&self, planned: &Notify, shutdown: &Shutdown) {
+        let merging = async {
+            loop {
+                planned.notified().await;
+                let next = self.compactions.lock().start_large();
+                if let Some(merge) = next {
+                    self.update_metrics();
+                    self.merge(merge).await;
+                    self.merge_work.wake();
+                }
+            }
+        };
+        shutdown.token().run_until_cancelled(merging).await;
+    }
+
+    /// Plans all merges, and runs those that are not of full segments.
+    async fn plan_and_merge(&self, large_planned: &Notify, shutdown: &Shutdown) {
         while !shutdown.is_triggered() {
+            large_planned.notify_one();
             let stop = shutdown.token();
             let planned = self.compactions.lock().start_next();
             self.update_metrics();
@@ -105,15 +139,17 @@ impl CoordinatorService {
                 }
             }
             let mut merges = self.worthwhile_merges(&meta, &ready, Mode::Automatic, &dead_rows);
+            let mut requester = Requester::Coordinator;
+            if merges.is_empty() {
+                merges = self.large_merges(&meta, &ready, &dead_rows);
+                requester = Requester::LargeMerges;
+            }
             merges.truncate(1);
             if !merges.is_empty() {
                 // There may be more to merge, here and in the others.
                 let rest = metas.map(|meta| meta.id);
                 self.merge_work.postpone(rest.chain([meta.id]));
-                match self
-                    .add_compaction(&meta, Requester::Coordinator, merges)
-                    .await
-                {
+                match self.add_compaction(&meta, requester, merges).await {
                     Ok(added) => return added.is_some(),
                     Err(failure) => {
                         tracing::warn!(
@@ -172,21 +208,15 @@ impl CoordinatorService {
         mode: Mode,
         dead_rows: &DeadRows,
     ) -> Vec<PlannedMerge> {
-        let limits = Limits {
-            drop_deleted_before: dead_rows.droppable(meta.id),
-            expired_before: properties::expired_before(&meta.properties, &*self.parts.clock),
-            size_max: holdfast_scan::segment_size_max(
-                meta,
-                self.parts.budget.total(),
-                self.parts.graph_builder,
-            ),
-        };
-        let mut busy: HashSet<SegmentId> = self.compactions.lock().sources();
-        if mode == Mode::Automatic {
-            let monotonic = self.parts.clock.monotonic();
-            let failures = self.merge_failures.lock();
-            let all = manifests.iter().flat_map(|m| &m.segments).map(|s| s.id);
-            busy.extend(all.filter(|id| failures.must_wait((meta.id, *id), monotonic)));
+        let limits = self.merge_limits(meta, dead_rows);
+        let mut busy = self.busy_segments(meta, manifests, mode);
+        let mut jobs = Vec::new();
+        if let (Mode::Forced, Some(goal @ Goal::Ranges { .. })) = (mode, self.goal(meta)) {
+            let plan =
+                |m: &Arc<Manifest>| large::plan(m, &self.options, mode, limits, &goal, &busy);
+            jobs.extend(manifests.iter().flat_map(plan));
+            let segments = manifests.iter().flat_map(|m| &m.segments);
+            busy.extend(segments.filter(|s| s.live_rows() > 0).map(|s| s.id));
         }
         let sparse = meta.schema.vectors();
         let sparse = sparse.filter(|f| f.data_type == DataType::SPARSE_VECTOR);
@@ -194,7 +224,6 @@ impl CoordinatorService {
             outputs: functions::outputs(&meta.schema),
             sparse: sparse.map(|f| f.id).collect(),
         };
-        let mut jobs = Vec::new();
         for manifest in manifests {
             jobs.extend(merge_plans::plan(
                 manifest,
@@ -213,13 +242,94 @@ impl CoordinatorService {
                     .flat_map(|m| self.erasures(meta, m, limits, &busy)),
             );
         }
-        // Rows of a partition that is being dropped are not worth merging.
-        let placed = jobs.into_iter().filter_map(|job| {
-            let first = manifests.iter().find_map(|m| m.segment(job.sources[0]))?;
-            let partition = meta.partition_by_id(first.partition)?.id;
-            Some(PlannedMerge { job, partition })
-        });
-        placed.collect()
+        placed(meta, manifests, jobs)
+    }
+
+    /// The worthwhile merges of full segments. A shard has none while such a segment waits for an
+    /// index: more rows may be on their way, and each merge builds the indexes of its rows again.
+    fn large_merges(
+        &self,
+        meta: &CollectionMeta,
+        manifests: &[Arc<Manifest>],
+        dead_rows: &DeadRows,
+    ) -> Vec<PlannedMerge> {
+        let options = &self.options;
+        let Some(goal) = self.goal(meta).filter(|_| options.large_segment_bytes > 0) else {
+            return Vec::new();
+        };
+        let (mode, limits) = (Mode::Automatic, self.merge_limits(meta, dead_rows));
+        let busy = self.busy_segments(meta, manifests, mode);
+        let mut jobs = Vec::new();
+        for manifest in manifests {
+            let planned = large::plan(manifest, options, mode, limits, &goal, &busy);
+            if planned.is_empty() {
+                continue;
+            }
+            let shard = std::slice::from_ref(manifest);
+            let missing = index_jobs::missing(meta, shard, options.index_rows_min);
+            let unindexed: HashSet<_> = missing.iter().map(|job| job.segment).collect();
+            let mut segments = manifest.segments.iter();
+            if !segments.any(|s| unindexed.contains(&s.id) && large::is_full(s, options, limits)) {
+                jobs.extend(planned);
+            }
+        }
+        if !jobs.is_empty() && self.compactions.lock().large().is_some() {
+            self.merge_work.postpone([meta.id]);
+            return Vec::new();
+        }
+        placed(meta, manifests, jobs)
+    }
+
+    /// What merges make of the full segments of a collection, if anything.
+    fn goal(&self, meta: &CollectionMeta) -> Option<Goal> {
+        // A worker of level 1 holds its result in memory, and divides no rows.
+        if self.parts.catalog.snapshot().format_level() < FormatLevel::V2 {
+            return None;
+        }
+        let budget = self.parts.budget.total();
+        if meta.schema.fields.iter().any(|f| f.is_clustering_key) {
+            let rows_max = budget / BUDGET_PER_DIVIDED_ROW;
+            return Some(Goal::Ranges { rows_max });
+        }
+        let dense = meta.schema.vectors();
+        let dense = dense.filter(|f| f.data_type.is_dense_vector());
+        let is_approximate = |index: &IndexMeta| {
+            matches!(index.kind, IndexKind::Hnsw { .. } | IndexKind::Ivf { .. })
+        };
+        let is_indexed = meta.indexes.iter().any(is_approximate);
+        is_indexed.then(|| Goal::OneSegment {
+            size_max: holdfast_scan::large_size_max(meta, budget, self.parts.graph_builder),
+            dense: dense.map(|f| f.id).collect(),
+        })
+    }
+
+    fn merge_limits(&self, meta: &CollectionMeta, dead_rows: &DeadRows) -> Limits {
+        Limits {
+            drop_deleted_before: dead_rows.droppable(meta.id),
+            expired_before: properties::expired_before(&meta.properties, &*self.parts.clock),
+            size_max: holdfast_scan::segment_size_max(
+                meta,
+                self.parts.budget.total(),
+                self.parts.graph_builder,
+            ),
+        }
+    }
+
+    /// The segments that are being merged, and for the loop also those of which a merge failed recently.
+    fn busy_segments(
+        &self,
+        meta: &CollectionMeta,
+        manifests: &[Arc<Manifest>],
+        mode: Mode,
+    ) -> HashSet<SegmentId> {
+        let mut busy: HashSet<SegmentId> = self.compactions.lock().sources();
+        if mode == Mode::Automatic {
+            let monotonic = self.parts.clock.monotonic();
+            let failures = self.merge_failures.lock();
+            let all = manifests.iter().flat_map(|m| &m.segments).map(|s| s.id);
+            busy.extend(all.filter(|id| failures.must_wait((meta.id, *id), monotonic)));
+        }
+        busy
     }
 
     /// Runs a merge. If it failed, returns how long to wait before the next one.
@@ -382,6 +492,21 @@ impl CoordinatorService {
         let collection = self.resolve(name)?.id;
         Ok(self.compactions.lock().progress_of(collection))
     }
+}
+
+/// The jobs with their partitions.
+fn placed(
+    meta: &CollectionMeta,
+    manifests: &[Arc<Manifest>],
+    jobs: Vec<CompactionJob>,
+) -> Vec<PlannedMerge> {
+    // Rows of a partition that is being dropped are not worth merging.
+    let placed = jobs.into_iter().filter_map(|job| {
+        let first = manifests.iter().find_map(|m| m.segment(job.sources[0]))?;
+        let partition = meta.partition_by_id(first.partition)?.id;
+        Some(PlannedMerge { job, partition })
+    });
+    placed.collect()
 }
 
 /// The compaction that has the merges of a job: its own, or the one that was planned for it last.

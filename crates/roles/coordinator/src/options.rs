@@ -12,10 +12,13 @@ pub struct Options {
     #[serde(with = "humantime_serde")]
     pub scheduling_period: Duration,
     /// Segments are merged into ones of up to this many bytes. Segments of at least half this size
-    /// are left as they are.
+    /// are full.
     pub segment_bytes: u64,
     /// The same for a compaction that a client forces.
     pub forced_segment_bytes: u64,
+    /// Full segments with an index over dense vectors are merged into ones of up to this many bytes.
+    /// With a clustering key, this many bytes are divided by it at a time. With 0, full segments stay.
+    pub large_segment_bytes: u64,
     /// Minimum number of small segments that are merged together.
     pub small_segments_min: usize,
     /// A segment is rewritten when more than this fraction of its rows is dead or expired.
@@ -61,6 +64,7 @@ impl Default for Options {
             scheduling_period: Duration::from_secs(10),
             segment_bytes: 512 << 20,
             forced_segment_bytes: 4 << 30,
+            large_segment_bytes: 4 << 30,
             small_segments_min: 4,
             dead_fraction_max: 0.2,
             dead_rows_retention: Duration::from_secs(600),

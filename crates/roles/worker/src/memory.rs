@@ -16,6 +16,25 @@ const SPARSE_ENTRY: u64 = 8;
 /// Bytes for each band of a signature: its hash and its row, in all these copies.
 const MINHASH_BAND: u64 = COPIES * 16;
 
+/// Bytes that a merge keeps for each row: where it comes from, where it goes, and its key.
+const MERGED_ROW: u64 = 96;
+/// Bytes that a merge takes for each byte of Keys files: the keys, the parts of their file, then the file.
+const KEY_COPIES: u64 = 3;
+/// Bytes of a merge's files that are in memory at a time, at most: a record batch, and buffers.
+const MERGE_BUFFERS: u64 = 32 << 20;
+
+/// Bytes that merging these segments needs, without their deletes and indexes. Columns and vectors
+/// pass through temporary files.
+pub(crate) fn of_merge(schema: &CollectionSchema, sources: &[SegmentEntry]) -> u64 {
+    let each = sources.iter().map(|source| {
+        source.rows * MERGED_ROW
+            + KEY_COPIES * file_bytes(source, FileRole::Keys)
+            + of_missing_outputs(schema, source)
+    });
+    let bytes: u64 = sources.iter().map(|source| source.bytes).sum();
+    each.sum::<u64>() + bytes.min(MERGE_BUFFERS)
+}
+
 /// Bytes that building this index over a segment needs, besides the mapped files.
 pub(crate) fn of_index_build(
     build: &IndexBuild,
@@ -40,7 +59,7 @@ pub(crate) fn of_index_build(
 }
 
 /// Bytes that building a graph over this many rows needs.
-pub(crate) fn of_graph(
+fn of_graph(
     params: HnswParams,
     layout: HnswLayout,
     builder: GraphBuilder,
@@ -52,7 +71,7 @@ pub(crate) fn of_graph(
 }
 
 /// Bytes that building a clustered index over this many rows needs.
-pub(crate) fn of_clustered(params: IvfParams, field: &FieldSchema, rows: u64) -> u64 {
+fn of_clustered(params: IvfParams, field: &FieldSchema, rows: u64) -> u64 {
     params.build_bytes(rows, field.dim.unwrap_or(0) as usize)
 }
 

@@ -1,22 +1,26 @@
-//! Merges segments, and the graphs over them.
+//! Merges segments, with the indexes that they have.
+//!
+//! The new segments and their indexes are built in temporary files, and stored only when all are
+//! complete. So garbage collection can't mistake the first ones for garbage, however long it takes.
 
 use std::sync::Arc;
 
-use holdfast_meta::{CollectionMeta, IndexKind, IndexMeta, SegmentIndex};
+use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_node_api::worker::{Compacted, CompactionJob, JobOutcome};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
-use holdfast_segment::{
-    IndexBuild, MergeSource, Merged, SealedSegment, SegmentFile, SegmentFiles, SegmentStats,
-};
-use holdfast_storage::{FileEntry, IndexEntry, Manifest, NextManifest, SegmentEntry, paths};
-use holdfast_types::{Failure, Lsn, PartitionId, SegmentId, ShardId, Timestamp};
+use holdfast_segment::{Merge, SealedSegment, SegmentFiles};
+use holdfast_storage::{FileEntry, Manifest, NextManifest, SegmentEntry, paths};
+use holdfast_types::{Failure, Lsn, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
+use self::parts::{Merging, Part};
 use crate::{
-    delete_logs, memory, progress,
+    delete_logs, memory,
     service::{Components, OBSOLETE, WorkerService, no_longer_listed, obsolete_or},
 };
+
+mod parts;
 
 /// Merges are urgent when deletes of served segments take more than the memory budget divided by
 /// this.
@@ -24,21 +28,6 @@ const URGENT_DELETES_DIVISOR: u64 = 4;
 /// An urgent merge may exceed the memory budget if it needs no more than the budget divided by
 /// this.
 const URGENT_MERGE_DIVISOR: u64 = 2;
-/// Bytes per row that record its new position.
-const NEW_ROW_BYTES: u64 = 8;
-
-/// A segment that is not stored yet.
-struct MergedSegment<'a> {
-    shard: ShardId,
-    id: SegmentId,
-    partition: PartitionId,
-    deletes_lsn: Lsn,
-    level: u32,
-    stats: SegmentStats,
-    files: Vec<SegmentFile>,
-    sources: &'a [Arc<SealedSegment>],
-    new_rows: Arc<Vec<Vec<Option<u32>>>>,
-}
 
 impl WorkerService {
     /// Memory for a merge. When deletes of served segments fill the memory, merges are what frees
@@ -86,9 +75,8 @@ impl WorkerService {
                 "segments of several partitions can't be merged",
             ));
         }
-        // The merged files are built in memory before they are written.
-        let output: u64 = sources.iter().map(|s| s.bytes).sum();
-        let mut memory = self.reserve_for_merge(output).await?;
+        let needed = memory::of_merge(&meta.schema, &sources);
+        let mut memory = self.reserve_for_merge(needed).await?;
         let mut segments = Vec::with_capacity(sources.len());
         for entry in &sources {
             segments.push((entry.deletes_lsn, self.open_source(entry, &meta).await?));
@@ -96,57 +84,41 @@ impl WorkerService {
         holdfast_scan::apply_delete_logs(store, pool, &manifest.delete_logs, &segments).await?;
         let segments: Vec<_> = segments.into_iter().map(|(_, segment)| segment).collect();
         let deletes: usize = segments.iter().map(|s| s.memory_bytes()).sum();
-        let rows: u64 = sources.iter().map(|s| s.rows).sum();
-        let computed: u64 = sources
-            .iter()
-            .map(|s| memory::of_missing_outputs(&meta.schema, s))
-            .sum();
-        // Each column is gathered before its file is built from it.
-        memory.resize(2 * output + deletes as u64 + rows * NEW_ROW_BYTES + computed);
-        let (schema, drop_before, expired) = (
-            Arc::clone(&meta.schema),
-            job.drop_deleted_before,
-            job.expired_before,
-        );
+        memory.resize(needed + deletes as u64);
+        let schema = Arc::clone(&meta.schema);
+        let (drop_before, expired, count) =
+            (job.drop_deleted_before, job.expired_before, job.parts);
         let cancel = CancelOnDrop::new();
         let flag = cancel.flag();
         // The job holds the memory, because it may outlive this call for a moment.
-        let merging = segments.clone();
-        let (merged, _memory) = pool
-            .run(move || {
-                let merged =
-                    holdfast_segment::merge(&merging, drop_before, &schema, expired, &flag)?;
-                let mut sources = merging.iter();
-                sources.try_for_each(|segment| holdfast_scan::check_intact(segment))?;
-                Ok::<_, Failure>((merged, memory))
-            })
-            .await??;
-        let Merged {
-            files: SegmentFiles { files, stats },
-            dropped,
-            new_rows,
-        } = merged;
-        let target = match stats {
-            None => None,
-            Some(stats) => {
-                let merged = MergedSegment {
-                    shard: job.shard,
-                    id: SegmentId(self.parts.catalog.allocate_ids(1).await?),
-                    partition,
-                    deletes_lsn: manifest.covers_lsn,
-                    level: sources.iter().map(|s| s.level).max().unwrap_or(0) + 1,
-                    stats,
-                    files,
-                    sources: &segments,
-                    new_rows: Arc::new(new_rows),
-                };
-                Some(self.store_merged(&meta, merged).await?)
-            }
+        let choosing = pool.run(move || {
+            let rows = Merge::new(&segments, drop_before, &schema, expired, &flag)?;
+            Ok::<_, Failure>(Arc::new(Merging {
+                rows: rows.divided(count as usize)?,
+                sources: segments,
+                _memory: memory,
+            }))
+        });
+        let merging = choosing.await??;
+        let dropped = merging.rows.dropped();
+        let parts = self.build_parts(&meta, &sources, merging).await?;
+        let clustering_run = match (&parts[..], &sources[..]) {
+            ([first, _, ..], _) => Some(first.id),
+            (_, [only]) => only.clustering_run,
+            _ => None,
         };
+        let mut targets = Vec::with_capacity(parts.len());
+        for part in parts {
+            let storing = self.store_part(&meta, job.shard, &sources, manifest.covers_lsn, part);
+            targets.push(SegmentEntry {
+                clustering_run,
+                ..storing.await?
+            });
+        }
         let created = self.now();
         let committed = manifests
             .update(job.shard, |current| {
-                with_merged_segment(current, &sources, target.as_ref(), dropped, created)
+                with_merged_segments(current, &sources, &targets, dropped, created)
             })
             .await;
         match committed {
@@ -154,11 +126,11 @@ impl WorkerService {
                 let took = self.parts.clock.monotonic().saturating_sub(started);
                 counter!("holdfast_worker_compactions_total").increment(1);
                 histogram!("holdfast_worker_compaction_seconds").record(took.as_secs_f64());
-                let rows = target.as_ref().map_or(0, |t| t.rows);
-                tracing::info!(shard = %job.shard, version = manifest.map_or(0, |m| m.version.0), sources = sources.len(), rows, ?took, "segments merged");
+                let rows: u64 = targets.iter().map(|t| t.rows).sum();
+                tracing::info!(shard = %job.shard, version = manifest.map_or(0, |m| m.version.0), sources = sources.len(), targets = targets.len(), rows, ?took, "segments merged");
                 Ok(Compacted {
                     outcome: JobOutcome::Done,
-                    target: target.map(|t| t.id),
+                    target: targets.first().map(|t| t.id),
                 })
             }
             Err(failure) => obsolete_or(failure).map(|()| OBSOLETE),
@@ -176,8 +148,7 @@ impl WorkerService {
         let mut with_graphs = entry.clone();
         with_graphs.indexes.retain(|index| {
             let definition = meta.indexes.iter().find(|i| i.id == index.index);
-            definition
-                .is_some_and(|i| matches!(i.kind, IndexKind::Hnsw { .. } | IndexKind::Ivf { .. }))
+            definition.is_some_and(|i| matches!(i.kind, IndexKind::Hnsw { .. }))
         });
         let opened = match holdfast_scan::index_files(store, &with_graphs, meta).await {
             Ok(graphs) => holdfast_scan::open_segment(store, pool, entry, meta, graphs).await,
@@ -192,135 +163,65 @@ impl WorkerService {
         }
     }
 
-    /// Stores a merged segment with its graphs, and returns its entry for the manifest.
-    async fn store_merged(
+    /// Stores a new segment with its indexes, and returns its entry for the manifest.
+    async fn store_part(
         &self,
         meta: &CollectionMeta,
-        merged: MergedSegment<'_>,
+        shard: ShardId,
+        sources: &[SegmentEntry],
+        deletes_lsn: Lsn,
+        part: Part,
     ) -> Result<SegmentEntry, Failure> {
-        let indexes = self.index_merged(meta, &merged).await;
-        let (shard, id, stats) = (merged.shard, merged.id, merged.stats);
-        let mut files = Vec::with_capacity(merged.files.len());
-        for file in merged.files {
+        let (id, SegmentFiles { files, stats }) = (part.id, part.files);
+        let stats = stats.ok_or_else(|| Failure::internal("a merged segment has no rows"))?;
+        let mut stored = Vec::with_capacity(files.len());
+        for file in files {
             let path = paths::segment_file(shard, id, self.parts.epoch, 0, file.role);
             let object = self.parts.store.put(&path, file.bytes).await?;
-            files.push(FileEntry {
+            stored.push(FileEntry {
                 role: file.role,
                 object,
             });
         }
+        let mut indexes = Vec::with_capacity(part.indexes.len());
+        for (index, bytes) in part.indexes {
+            if let Some(definition) = meta.segment_index(index) {
+                indexes.push(self.store_index(shard, id, definition, bytes).await?);
+            }
+        }
         Ok(SegmentEntry {
             id,
-            partition: merged.partition,
+            partition: sources[0].partition,
             rows: stats.rows,
             bytes: stats.bytes,
             min_ts: stats.min_ts,
             max_ts: stats.max_ts,
             pk_min: stats.pk_min,
             pk_max: stats.pk_max,
-            deletes_lsn: merged.deletes_lsn,
+            deletes_lsn,
             deleted_rows: stats.deleted_rows,
-            files,
+            files: stored,
             indexes,
-            level: merged.level,
+            level: sources.iter().map(|s| s.level).max().unwrap_or(0) + 1,
+            clustering_run: None,
             created: self.now(),
         })
     }
-
-    /// Builds the dense indexes that a source has for the merged segment too, so that searches do not have to
-    /// compare all its rows until a job builds them. Leaves out those for which there is no memory at the
-    /// moment, and those that can't be built: no merge fails because of an index.
-    async fn index_merged(
-        &self,
-        meta: &CollectionMeta,
-        merged: &MergedSegment<'_>,
-    ) -> Vec<IndexEntry> {
-        let mut indexes = Vec::new();
-        for index in &meta.indexes {
-            let known = merged
-                .sources
-                .iter()
-                .any(|s| s.indexes().any(|i| i == index.id));
-            let build = holdfast_scan::index_build(SegmentIndex::Defined(index), &meta.schema);
-            let field = meta.schema.field_by_id(index.field);
-            let (true, Ok(Some(build)), Some(field)) = (known, build, field) else {
-                continue;
-            };
-            let (builder, rows) = (self.options.graph_builder, merged.stats.rows);
-            let bytes = match build {
-                IndexBuild::Hnsw { params, layout, .. } => {
-                    memory::of_graph(params, layout, builder, field, rows)
-                }
-                IndexBuild::Ivf { params, .. } => memory::of_clustered(params, field, rows),
-                _ => continue,
-            };
-            // Opening files that are in memory may copy them.
-            let bytes = bytes + merged.stats.bytes;
-            let Ok(memory) = self.parts.budget.try_reserve(MemoryKind::Build, bytes) else {
-                continue;
-            };
-            match self.merged_graph(meta, merged, index, build, memory).await {
-                Ok(entry) => indexes.push(entry),
-                Err(failure) => {
-                    tracing::warn!(segment = %merged.id, index = %index.id, error = %failure, "a merged segment is stored without a graph; a job builds it later");
-                }
-            }
-        }
-        indexes
-    }
-
-    /// Builds and stores one graph of a merged segment.
-    async fn merged_graph(
-        &self,
-        meta: &CollectionMeta,
-        merged: &MergedSegment<'_>,
-        index: &IndexMeta,
-        build: IndexBuild,
-        memory: Reservation,
-    ) -> Result<IndexEntry, Failure> {
-        let (id, partition, schema) = (merged.id, merged.partition, Arc::clone(&meta.schema));
-        let files = merged.files.clone();
-        let (sources, new_rows) = (merged.sources.to_vec(), Arc::clone(&merged.new_rows));
-        let (index_id, field) = (index.id, index.field);
-        let options = self.graph_options();
-        let (graph_builder, done) = (options.builder.name(), options.progress.clone());
-        let cancel = CancelOnDrop::new();
-        let flag = cancel.flag();
-        let building = self.parts.pool.run_parallel(move || {
-            // Reads every byte of the files.
-            let segment = SealedSegment::open(id, partition, schema, files, Vec::new())?;
-            let sources: Vec<_> = sources
-                .iter()
-                .zip(&*new_rows)
-                .map(|(segment, new_rows)| MergeSource { segment, new_rows })
-                .collect();
-            let built = holdfast_segment::build_merged_index(
-                &segment, index_id, field, &build, &options, &sources, &flag,
-            )?;
-            let mut sources = sources.iter();
-            sources.try_for_each(|source| holdfast_scan::check_intact(source.segment))?;
-            Ok::<_, Failure>((built, memory))
-        });
-        let (bytes, _memory) = progress::logging(building, &done, id, merged.stats.rows).await??;
-        tracing::info!(shard = %merged.shard, segment = %id, index = %index_id, rows = merged.stats.rows, bytes = bytes.len(), graph_builder, "index of a merged segment built");
-        self.store_index(merged.shard, id, SegmentIndex::Defined(index), bytes)
-            .await
-    }
 }
 
-/// The next manifest, with `target` in place of `sources`. It omits the rows that were deleted up
+/// The next manifest, with `targets` in place of `sources`. It omits the rows that were deleted up
 /// to `dropped`, and the delete logs that every segment has absorbed.
-fn with_merged_segment(
+fn with_merged_segments(
     current: Option<&Manifest>,
     sources: &[SegmentEntry],
-    target: Option<&SegmentEntry>,
+    targets: &[SegmentEntry],
     dropped: Option<Timestamp>,
     created: Timestamp,
 ) -> Result<Option<NextManifest>, Failure> {
     let mut next = current.ok_or_else(no_longer_listed)?.next(created);
     next.complete_from = next.complete_from.max(dropped.unwrap_or_default());
     let before = next.segments.len();
-    // If logs were folded into a source meanwhile, `target` lacks their deletes, and they are gone.
+    // If logs were folded into a source meanwhile, `targets` lack their deletes, and they are gone.
     let is_merged = |s: &SegmentEntry| {
         let mut sources = sources.iter();
         sources.any(|source| (source.id, source.deletes_lsn) == (s.id, s.deletes_lsn))
@@ -329,7 +230,7 @@ fn with_merged_segment(
     if before - next.segments.len() != sources.len() {
         return Err(no_longer_listed());
     }
-    next.segments.extend(target.cloned());
+    next.segments.extend_from_slice(targets);
     delete_logs::remove_absorbed(&mut next);
     Ok(Some(next))
 }

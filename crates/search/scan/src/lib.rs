@@ -37,4 +37,4 @@ pub use open::{
 pub use query::Query;
 pub use readable::Readable;
 pub use search::search;
-pub use segment_size::segment_size_max;
+pub use segment_size::{large_size_max, segment_size_max};

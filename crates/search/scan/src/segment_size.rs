@@ -8,6 +8,10 @@ use holdfast_types::FieldSchema;
 /// An index build, or the files of a segment, may take the memory budget divided by this. So there
 /// is room for them alongside writes and reads.
 const BUDGET_DIVISOR: u64 = 4;
+/// The file of an index is at most half as large as the memory of its build, and must fit into one object.
+const LARGE_BUILD_BYTES_MAX: u64 = 8 << 30;
+/// Bytes that an index over scalars or texts takes while it is built, for each byte of its column.
+const SCALAR_INDEX_COPIES: u64 = 6;
 /// Number of rows for which the memory is computed. It grows in proportion.
 const SAMPLE: u64 = 1 << 20;
 /// The graph of a field that has no index yet.
@@ -28,6 +32,18 @@ pub fn segment_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilde
     SegmentSize {
         rows: rows.min().unwrap_or(u64::MAX),
         bytes: budget / BUDGET_DIVISOR,
+    }
+}
+
+/// The maximum for a merge of full segments. Only one runs at a time, so each of its index builds may take
+/// half of the budget. `bytes` does not count dense vectors.
+#[must_use]
+pub fn large_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilder) -> SegmentSize {
+    let build = (budget / 2).min(LARGE_BUILD_BYTES_MAX);
+    let indexed = segment_size_max(meta, build * BUDGET_DIVISOR, builder);
+    SegmentSize {
+        rows: indexed.rows,
+        bytes: build / SCALAR_INDEX_COPIES,
     }
 }
 

@@ -53,7 +53,7 @@ pub fn build_index(
 pub struct MergeSource<'a> {
     /// The segment, with its indexes.
     pub segment: &'a SealedSegment,
-    /// The new row of each of its rows, see [`crate::Merged::new_rows`].
+    /// The new row of each of its rows, see [`crate::Merge::new_rows`].
     pub new_rows: &'a [Option<u32>],
 }
 

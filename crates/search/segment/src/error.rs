@@ -45,6 +45,9 @@ pub enum SegmentError {
         /// Number of rows in the segment.
         rows: usize,
     },
+    /// The local disk did not take a file that is being written.
+    #[error("a temporary file can't be written: {0}")]
+    Scratch(String),
     /// A bug in Holdfast, such as columns that do not fit together.
     #[error("{0}")]
     Internal(String),
@@ -56,6 +59,7 @@ impl Coded for SegmentError {
             Self::Cancelled => Code::DeadlineExceeded,
             Self::UnknownField(_) | Self::Invalid(_) => Code::InvalidArgument,
             Self::Unsupported(_) => Code::Unsupported,
+            Self::Scratch(_) => Code::Unavailable,
             Self::NoSuchRow { .. } | Self::Internal(_) => Code::Internal,
         }
     }
@@ -69,6 +73,16 @@ impl From<Cancelled> for SegmentError {
 
 impl From<arrow_schema::ArrowError> for SegmentError {
     fn from(error: arrow_schema::ArrowError) -> Self {
-        Self::Internal(error.to_string())
+        match error {
+            arrow_schema::ArrowError::IoError(_, error) => error.into(),
+            other => Self::Internal(other.to_string()),
+        }
+    }
+}
+
+impl From<std::io::Error> for SegmentError {
+    fn from(error: std::io::Error) -> Self {
+        let own = error.downcast::<Self>();
+        own.unwrap_or_else(|error| Self::Scratch(error.to_string()))
     }
 }

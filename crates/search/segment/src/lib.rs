@@ -22,6 +22,7 @@
 //! | `cancel`                     | ends work that nobody waits for                           |
 //! | `file`                       | the file formats; files are verified before they are read |
 //! | `write`                      | writes rows as the files of a segment                     |
+//! | `scratch`                    | builds files and columns in temporary files               |
 //! | `grouping`                   | grouping searches                                         |
 //! | `minhash`                    | searches over MinHash signatures                          |
 //! | `rows`                       | makes hits and ordered rows from row numbers              |
@@ -52,6 +53,7 @@ mod model_tests;
 pub mod past_deletes;
 pub mod query_vector;
 mod rows;
+mod scratch;
 pub mod sealed;
 mod sparse_column;
 pub mod spec;
@@ -71,11 +73,14 @@ pub use functions::{analyzers, function_output};
 pub use gather::gather;
 pub use growing::{GrowingSegment, SealPlan, SealedRows, SegmentSize};
 pub use key_set::KeySet;
-pub use merge::{Merged, merge};
+pub use merge::Merge;
+#[cfg(test)]
+use merge::tests::{Merged, merge};
 pub use merge_results::{merge_fetched, merge_hit_lists, merge_hits, merge_rows};
 pub use past_deletes::{PastDeletes, StoredDeletes};
 pub use query_vector::query_vector;
 pub use rows::newest_of_each_key;
+pub use scratch::{Fill, Scratch};
 pub use sealed::{Candidates, Prefetch, SealedSegment, best_of_candidates};
 pub use spec::{
     FoundRow, GroupBy, GroupValue, Hit, Holder, IndexBuild, IndexFile, JsonCast, QuerySpec, RowRef,

@@ -1,4 +1,4 @@
-//! Compaction: merges several sealed segments into one.
+//! Compaction: merges several sealed segments into one, or divides their rows by the clustering key.
 
 use std::sync::Arc;
 
@@ -6,88 +6,149 @@ use holdfast_index::Cancel;
 use holdfast_types::{CollectionSchema, Timestamp};
 
 use crate::{
-    SealedSegment, SegmentError, SegmentFiles, functions,
+    Scratch, SealedSegment, SegmentError, SegmentFiles,
+    filter::ranges,
+    functions,
     vectors::VectorColumn,
     write::{self, Source, SourceRow},
 };
 
-/// The result of merging segments.
-#[derive(Debug)]
-pub struct Merged {
-    /// The files of the new segment. Empty if no row is left.
-    pub files: SegmentFiles,
-    /// The latest timestamp among the deletes whose rows were left out. A read at an earlier
-    /// timestamp may miss rows.
-    pub dropped: Option<Timestamp>,
-    /// For each merged segment, the new row of each of its rows. `None` for rows that were left out.
-    pub new_rows: Vec<Vec<Option<u32>>>,
+/// The rows of merged segments, as new segments that are written one at a time.
+pub struct Merge {
+    schema: Arc<CollectionSchema>,
+    sources: Vec<Source>,
+    /// Number of rows of each source.
+    lengths: Vec<usize>,
+    /// The rows of each new segment, sorted by key, then timestamp. None is empty.
+    parts: Vec<Vec<SourceRow>>,
+    dropped: Option<Timestamp>,
 }
 
-/// Merges `segments` into one, sorted by key, then timestamp.
-///
-/// Leaves out rows that were deleted at or before `drop_deleted_before`, and rows that were written
-/// at or before `ttl_before`. Other deleted rows are kept with the timestamps of their deletes, so
-/// that the results of reads at timestamps from `drop_deleted_before` on do not change. Deletes
-/// that arrive during the merge are not included. `schema` may be newer than the segments; then
-/// missing fields are filled, also by functions.
-///
-/// # Errors
-/// [`SegmentError::Unsupported`] if a column is too large for the file format;
-/// [`SegmentError::Cancelled`].
-pub fn merge(
-    segments: &[Arc<SealedSegment>],
-    drop_deleted_before: Timestamp,
-    schema: &CollectionSchema,
-    ttl_before: Option<Timestamp>,
-    cancel: &Cancel,
-) -> Result<Merged, SegmentError> {
-    let mut source_rows: Vec<SourceRow> = Vec::new();
-    let mut dropped: Option<Timestamp> = None;
-    for (source, segment) in (0_u32..).zip(segments) {
-        cancel.check()?;
-        let mut deletes = segment.deletes().into_iter().peekable();
-        for row in 0..segment.len() {
-            let row = row as u32;
-            let deleted = deletes.next_if(|(r, _)| *r == row).map(|(_, ts)| ts);
-            // Not counted in `dropped`: reads at earlier timestamps do not return expired rows
-            // either.
-            if ttl_before.is_some_and(|expired| segment.timestamp(row as usize) <= expired) {
-                continue;
-            }
-            if deleted.is_some_and(|ts| ts <= drop_deleted_before) {
-                dropped = dropped.max(deleted);
-            } else {
-                source_rows.push(SourceRow {
-                    source,
-                    row,
-                    deleted,
-                });
+impl Merge {
+    /// Chooses the rows of one new segment.
+    ///
+    /// Leaves out rows that were deleted at or before `drop_deleted_before`, and rows that were written
+    /// at or before `ttl_before`. Other deleted rows are kept with the timestamps of their deletes, so
+    /// that the results of reads at timestamps from `drop_deleted_before` on do not change. Deletes
+    /// that arrive later are not included. `schema` may be newer than the segments; then missing
+    /// fields are filled, also by functions.
+    ///
+    /// # Errors
+    /// [`SegmentError::Cancelled`]; those of the functions.
+    pub fn new(
+        segments: &[Arc<SealedSegment>],
+        drop_deleted_before: Timestamp,
+        schema: &Arc<CollectionSchema>,
+        ttl_before: Option<Timestamp>,
+        cancel: &Cancel,
+    ) -> Result<Self, SegmentError> {
+        let mut source_rows: Vec<SourceRow> = Vec::new();
+        let mut dropped: Option<Timestamp> = None;
+        for (source, segment) in (0_u32..).zip(segments) {
+            cancel.check()?;
+            let mut deletes = segment.deletes().into_iter().peekable();
+            for row in 0..segment.len() {
+                let row = row as u32;
+                let deleted = deletes.next_if(|(r, _)| *r == row).map(|(_, ts)| ts);
+                // Not counted in `dropped`: reads at earlier timestamps do not return expired rows
+                // either.
+                if ttl_before.is_some_and(|expired| segment.timestamp(row as usize) <= expired) {
+                    continue;
+                }
+                if deleted.is_some_and(|ts| ts <= drop_deleted_before) {
+                    dropped = dropped.max(deleted);
+                } else {
+                    source_rows.push(SourceRow {
+                        source,
+                        row,
+                        deleted,
+                    });
+                }
             }
         }
+        // The rows of each segment are already sorted. The stable sort detects such runs and merges
+        // them.
+        source_rows.sort_by(|a, b| {
+            let (x, y) = (&segments[a.source as usize], &segments[b.source as usize]);
+            let (i, j) = (a.row as usize, b.row as usize);
+            x.keys()
+                .compare_with(i, y.keys(), j)
+                .then_with(|| x.timestamp(i).cmp(&y.timestamp(j)))
+        });
+        let sources = segments
+            .iter()
+            .map(|segment| source(segment, schema, cancel))
+            .collect::<Result<Vec<_>, _>>()?;
+        Ok(Self {
+            schema: Arc::clone(schema),
+            sources,
+            lengths: segments.iter().map(|segment| segment.len()).collect(),
+            parts: Vec::from_iter(Some(source_rows).filter(|rows| !rows.is_empty())),
+            dropped,
+        })
     }
-    // The rows of each segment are already sorted. The stable sort detects such runs and merges
-    // them.
-    source_rows.sort_by(|a, b| {
-        let (x, y) = (&segments[a.source as usize], &segments[b.source as usize]);
-        let (i, j) = (a.row as usize, b.row as usize);
-        x.keys()
-            .compare_with(i, y.keys(), j)
-            .then_with(|| x.timestamp(i).cmp(&y.timestamp(j)))
-    });
-    let sources = segments
-        .iter()
-        .map(|segment| source(segment, schema, cancel))
-        .collect::<Result<Vec<_>, _>>()?;
-    let files = write::write(schema, &sources, &source_rows, cancel)?;
-    let mut new_rows: Vec<_> = segments.iter().map(|s| vec![None; s.len()]).collect();
-    for (new, old) in (0_u32..).zip(&source_rows) {
-        new_rows[old.source as usize][old.row as usize] = Some(new);
+
+    /// Divides the rows into up to `count` segments of equal length, with ascending ranges of the
+    /// clustering key. Two of them may share the value at which they meet.
+    ///
+    /// # Errors
+    /// [`SegmentError::Invalid`] if the schema has no clustering key.
+    pub fn divided(mut self, count: usize) -> Result<Self, SegmentError> {
+        let ([rows], 2..) = (&self.parts[..], count) else {
+            return Ok(self);
+        };
+        let key = self.schema.fields.iter().find(|f| f.is_clustering_key);
+        let key = key.ok_or_else(|| {
+            SegmentError::Invalid("the collection has no clustering key".to_owned())
+        })?;
+        let column = write::column_parts(&self.schema, &self.sources, key.id)?;
+        let mut order = ranges::ascending(&column, &write::addresses(&self.sources, rows))?;
+        let parts = order.chunks_mut(rows.len().div_ceil(count)).map(|part| {
+            part.sort_unstable();
+            part.iter().map(|at| rows[*at as usize]).collect()
+        });
+        self.parts = parts.collect();
+        Ok(self)
     }
-    Ok(Merged {
-        files,
-        dropped,
-        new_rows,
-    })
+
+    /// The number of rows of each new segment. There is none if no row is left.
+    #[must_use]
+    pub fn rows(&self) -> Vec<u64> {
+        self.parts.iter().map(|rows| rows.len() as u64).collect()
+    }
+
+    /// The latest timestamp among the deletes whose rows were left out. A read at an earlier
+    /// timestamp may miss rows.
+    #[must_use]
+    pub fn dropped(&self) -> Option<Timestamp> {
+        self.dropped
+    }
+
+    /// Writes the new segment with this number. Only its keys and deletes are built in memory.
+    ///
+    /// # Errors
+    /// [`SegmentError::Unsupported`] if a column is too large for the file format;
+    /// [`SegmentError::Scratch`]; [`SegmentError::Cancelled`].
+    pub fn write(
+        &self,
+        part: usize,
+        scratch: Scratch<'_>,
+        cancel: &Cancel,
+    ) -> Result<SegmentFiles, SegmentError> {
+        let rows = self.parts.get(part).map_or(&[][..], Vec::as_slice);
+        write::write_with(Some(scratch), &self.schema, &self.sources, rows, cancel)
+    }
+
+    /// For each merged segment, the row that each of its rows has in the new segment with this
+    /// number. `None` for those that are not in it.
+    #[must_use]
+    pub fn new_rows(&self, part: usize) -> Vec<Vec<Option<u32>>> {
+        let mut new_rows: Vec<_> = self.lengths.iter().map(|len| vec![None; *len]).collect();
+        for (new, old) in (0_u32..).zip(&self.parts[part]) {
+            new_rows[old.source as usize][old.row as usize] = Some(new);
+        }
+        new_rows
+    }
 }
 
 fn source(
@@ -114,3 +175,6 @@ fn source(
     functions::complete(schema, &mut source, cancel)?;
     Ok(source)
 }
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -13,24 +13,24 @@ use holdfast_index::{SparseOffsets, SparseRows};
 use crate::{SegmentError, fields::downcast};
 
 /// Maximum bytes of a column whose offsets have 32 bits.
-const SMALL_BYTES_MAX: usize = i32::MAX as usize;
+pub(crate) const SMALL_BYTES_MAX: usize = i32::MAX as usize;
 
 /// A column of one of the two kinds.
 #[derive(Clone, Copy)]
-enum Column<'a> {
+pub(crate) enum Column<'a> {
     Small(&'a BinaryArray),
     Large(&'a LargeBinaryArray),
 }
 
 impl<'a> Column<'a> {
-    fn of(column: &'a dyn Array) -> Result<Self, SegmentError> {
+    pub(crate) fn of(column: &'a dyn Array) -> Result<Self, SegmentError> {
         match column.data_type() {
             Arrow::LargeBinary => downcast(column).map(Self::Large),
             _ => downcast(column).map(Self::Small),
         }
     }
 
-    fn value(self, row: usize) -> Option<&'a [u8]> {
+    pub(crate) fn value(self, row: usize) -> Option<&'a [u8]> {
         match self {
             Self::Small(column) => column.is_valid(row).then(|| column.value(row)),
             Self::Large(column) => column.is_valid(row).then(|| column.value(row)),

@@ -2,25 +2,33 @@
 
 use std::sync::Arc;
 
-use arrow_array::{Array, ArrayRef, RecordBatch, StringArray, UInt32Array, cast::AsArray};
-use arrow_schema::{DataType as Arrow, Field, Schema};
+use arrow_array::{
+    Array, ArrayRef, RecordBatch, StringArray, UInt32Array, UInt64Array, cast::AsArray,
+};
+use arrow_schema::{DataType as Arrow, Field, Schema, SchemaRef};
 use arrow_select::interleave::interleave;
 use bytes::Bytes;
 use holdfast_index::Cancel;
 use holdfast_types::{
-    Category, CollectionSchema, FieldSchema, FileRole, PkList, Timestamp, columns,
+    Category, CollectionSchema, FieldId, FieldSchema, FileRole, PkList, Timestamp, columns,
     schema::TIMESTAMP_FIELD,
 };
 
 use crate::{
-    SegmentError, SegmentFile, SegmentFiles, SegmentStats, fields, file, sparse_column, table,
-    vectors::VectorColumn,
+    SegmentError, SegmentFile, SegmentFiles, SegmentStats, fields, file,
+    scratch::{self, Scratch},
+    sparse_column, table,
+    vectors::{VectorColumn, array_bytes},
 };
 
 /// Maximum rows of a record batch in the Columns file.
 pub(crate) const BATCH_ROWS: usize = 65_536;
 /// Maximum size of a text column in a record batch, in bytes. Arrow's offsets have only 32 bits.
 const BATCH_TEXT_BYTES: usize = 1 << 30;
+/// Maximum size of an average record batch that is written to a temporary file, in bytes.
+const SCRATCH_BATCH_BYTES: usize = 16 << 20;
+/// This many keys of the greatest length fit into one column.
+const KEYS_AT_ONCE: usize = 16_384;
 /// Name of the column of a Vector file that has the row numbers. Only present if some rows have no
 /// vector.
 pub(crate) const ROW_COLUMN: &str = "$row";
@@ -49,6 +57,17 @@ pub(crate) fn write(
     source_rows: &[SourceRow],
     cancel: &Cancel,
 ) -> Result<SegmentFiles, SegmentError> {
+    write_with(None, schema, sources, source_rows, cancel)
+}
+
+/// Like [`write`]. With `scratch`, columns and vectors pass through memory in pieces.
+pub(crate) fn write_with(
+    scratch: Option<Scratch<'_>>,
+    schema: &CollectionSchema,
+    sources: &[Source],
+    source_rows: &[SourceRow],
+    cancel: &Cancel,
+) -> Result<SegmentFiles, SegmentError> {
     if source_rows.is_empty() {
         return Ok(SegmentFiles {
             files: Vec::new(),
@@ -57,11 +76,11 @@ pub(crate) fn write(
     }
     u32::try_from(source_rows.len())
         .map_err(|_| SegmentError::Unsupported("a segment cannot have 2^32 rows".to_owned()))?;
-    let batches = scalar_batches(schema, sources, source_rows, cancel)?;
+    let scalars = Scalars::new(schema, sources, source_rows)?;
     let mut files = vec![SegmentFile {
         role: FileRole::Columns,
         name: FileRole::Columns.to_string(),
-        bytes: file::arrow::write(batches[0].schema_ref(), &batches)?,
+        bytes: scalars.file(scratch, schema, cancel)?,
     }];
     let vectors = schema.fields.iter().filter(|f| f.data_type.is_vector());
     for (place, field) in vectors.enumerate() {
@@ -70,10 +89,10 @@ pub(crate) fn write(
         files.push(SegmentFile {
             role,
             name: role.to_string(),
-            bytes: vector_file(field, place, sources, source_rows)?,
+            bytes: vector_file(scratch, field, place, sources, source_rows, cancel)?,
         });
     }
-    let (keys, min_ts, max_ts) = keys_and_ts_range(schema, &batches)?;
+    let (keys, min_ts, max_ts) = scalars.keys_and_ts_range(schema)?;
     let deletes: Vec<(u32, Timestamp)> = (0_u32..)
         .zip(source_rows)
         .filter_map(|(row, source_row)| Some((row, source_row.deleted?)))
@@ -103,65 +122,19 @@ pub(crate) fn write(
     })
 }
 
-fn keys_and_ts_range(
-    schema: &CollectionSchema,
-    batches: &[RecordBatch],
-) -> Result<(PkList, Timestamp, Timestamp), SegmentError> {
-    let primary = schema.primary().id;
-    let (mut ints, mut texts) = (Vec::new(), Vec::new());
-    let (mut min, mut max) = (u64::MAX, 0);
-    for batch in batches {
-        let column = columns::column(batch, primary).and_then(|c| PkList::from_array(&**c));
-        match column {
-            Some(PkList::Int(keys)) => ints.extend(keys),
-            Some(PkList::Str(keys)) => texts.extend(keys),
-            None => {
-                return Err(SegmentError::Internal(
-                    "the primary key column is missing or has a wrong type".to_owned(),
-                ));
-            }
-        }
-        for timestamp in table::timestamps(batch)?.values() {
-            min = min.min(*timestamp);
-            max = max.max(*timestamp);
-        }
-    }
-    let keys = if texts.is_empty() {
-        PkList::Int(ints)
-    } else {
-        PkList::Str(texts)
-    };
-    Ok((keys, Timestamp(min), Timestamp(max)))
-}
-
-/// The scalar columns and the timestamps. All batches except the last have the same number of rows.
-fn scalar_batches(
+/// The parts of a scalar field's column in all batches of all sources.
+pub(crate) fn column_parts(
     schema: &CollectionSchema,
     sources: &[Source],
-    source_rows: &[SourceRow],
-    cancel: &Cancel,
-) -> Result<Vec<RecordBatch>, SegmentError> {
-    let ids: Vec<_> = std::iter::once(TIMESTAMP_FIELD)
-        .chain(
-            schema
-                .fields
-                .iter()
-                .filter(|f| !f.data_type.is_vector())
-                .map(|f| f.id),
-        )
-        .collect();
-    // All batches have the same schema, so a field is nullable if any source has a null.
-    let mut columns: Vec<(Field, Vec<ArrayRef>)> = Vec::new();
-    for id in &ids {
-        let mut arrays = Vec::new();
-        for source in sources {
-            for (_, batch) in &source.batches {
-                arrays.push(fields::column(batch, schema, *id)?);
-            }
-        }
-        let nulls = arrays.iter().any(|array| array.null_count() > 0);
-        columns.push((table::field_of(schema, *id, nulls)?, arrays));
-    }
+    field: FieldId,
+) -> Result<Vec<ArrayRef>, SegmentError> {
+    let batches = sources.iter().flat_map(|source| &source.batches);
+    let parts = batches.map(|(_, batch)| fields::column(batch, schema, field));
+    parts.collect()
+}
+
+/// For each row, the number of its part among [`column_parts`], and its position there.
+pub(crate) fn addresses(sources: &[Source], source_rows: &[SourceRow]) -> Vec<(usize, usize)> {
     let firsts: Vec<usize> = sources
         .iter()
         .scan(0, |next, source| {
@@ -170,7 +143,7 @@ fn scalar_batches(
             Some(first)
         })
         .collect();
-    let addresses: Vec<(usize, usize)> = source_rows
+    source_rows
         .iter()
         .map(|source_row| {
             let batches = &sources[source_row.source as usize].batches;
@@ -181,24 +154,111 @@ fn scalar_batches(
                 at - batches[batch].0,
             )
         })
-        .collect();
-    let arrow = Arc::new(Schema::new(
-        columns.iter().map(|(f, _)| f.clone()).collect::<Vec<_>>(),
-    ));
-    let step = batch_rows(schema, &columns, &addresses);
-    let mut batches = Vec::with_capacity(addresses.len().div_ceil(step));
-    for addresses in addresses.chunks(step) {
-        cancel.check()?;
-        let arrays = columns
-            .iter()
-            .map(|(_, arrays)| {
-                let arrays: Vec<&dyn Array> = arrays.iter().map(|a| &**a).collect();
-                interleave(&arrays, addresses)
-            })
-            .collect::<Result<Vec<_>, _>>()?;
-        batches.push(RecordBatch::try_new(arrow.clone(), arrays)?);
+        .collect()
+}
+
+/// The timestamps and the scalar columns of the sources, and where the new rows are in them.
+struct Scalars {
+    arrow: SchemaRef,
+    /// The timestamps first.
+    columns: Vec<(Field, Vec<ArrayRef>)>,
+    addresses: Vec<(usize, usize)>,
+}
+
+impl Scalars {
+    fn new(
+        schema: &CollectionSchema,
+        sources: &[Source],
+        source_rows: &[SourceRow],
+    ) -> Result<Self, SegmentError> {
+        let scalars = schema.fields.iter().filter(|f| !f.data_type.is_vector());
+        let mut columns: Vec<(Field, Vec<ArrayRef>)> = Vec::new();
+        for id in std::iter::once(TIMESTAMP_FIELD).chain(scalars.map(|f| f.id)) {
+            let arrays = column_parts(schema, sources, id)?;
+            // All batches have the same schema, so a field is nullable if any source has a null.
+            let nulls = arrays.iter().any(|array| array.null_count() > 0);
+            columns.push((table::field_of(schema, id, nulls)?, arrays));
+        }
+        let fields: Vec<Field> = columns.iter().map(|(f, _)| f.clone()).collect();
+        Ok(Self {
+            arrow: Arc::new(Schema::new(fields)),
+            columns,
+            addresses: addresses(sources, source_rows),
+        })
     }
-    Ok(batches)
+
+    /// The Columns file. All batches except the last have the same number of rows.
+    fn file(
+        &self,
+        scratch: Option<Scratch<'_>>,
+        schema: &CollectionSchema,
+        cancel: &Cancel,
+    ) -> Result<Bytes, SegmentError> {
+        let rows_max = scratch.map_or(BATCH_ROWS, |_| self.rows_of_small_batch());
+        let step = batch_rows(schema, &self.columns, &self.addresses, rows_max);
+        let batch = |addresses: &[(usize, usize)]| -> Result<RecordBatch, SegmentError> {
+            cancel.check()?;
+            let arrays = self.columns.iter();
+            let arrays = arrays.map(|(_, parts)| gathered(parts, addresses));
+            let arrays = arrays.collect::<Result<_, _>>()?;
+            Ok(RecordBatch::try_new(Arc::clone(&self.arrow), arrays)?)
+        };
+        let mut batches = self.addresses.chunks(step).map(batch);
+        match scratch {
+            None => file::arrow::write(&self.arrow, &batches.collect::<Result<Vec<_>, _>>()?),
+            Some(scratch) => scratch::file(scratch, |out| {
+                file::arrow::write_to(out, &self.arrow, batches.by_ref())
+            }),
+        }
+    }
+
+    /// The largest power of two of average rows that take at most [`SCRATCH_BATCH_BYTES`].
+    fn rows_of_small_batch(&self) -> usize {
+        let arrays = self.columns.iter().flat_map(|(_, arrays)| arrays);
+        let bytes: usize = arrays.map(|array| array_bytes(&**array)).sum();
+        let rows: usize = self.columns[0].1.iter().map(|array| array.len()).sum();
+        let fitting = SCRATCH_BATCH_BYTES / (bytes / rows.max(1)).max(1);
+        1 << fitting.clamp(64, BATCH_ROWS).ilog2()
+    }
+
+    fn keys_and_ts_range(
+        self,
+        schema: &CollectionSchema,
+    ) -> Result<(PkList, Timestamp, Timestamp), SegmentError> {
+        let wrong = || {
+            let problem = "the primary key column is missing or has a wrong type";
+            SegmentError::Internal(problem.to_owned())
+        };
+        let primary = Some(schema.primary().id);
+        let mut all = self.columns.iter();
+        let (_, keys) = all
+            .find(|(field, _)| columns::field_id(field) == primary)
+            .ok_or_else(wrong)?;
+        let (mut ints, mut texts) = (Vec::new(), Vec::new());
+        let (mut min, mut max) = (u64::MAX, 0);
+        for addresses in self.addresses.chunks(KEYS_AT_ONCE) {
+            match PkList::from_array(&*gathered(keys, addresses)?).ok_or_else(wrong)? {
+                PkList::Int(keys) => ints.extend(keys),
+                PkList::Str(keys) => texts.extend(keys),
+            }
+            let timestamps = gathered(&self.columns[0].1, addresses)?;
+            for timestamp in fields::downcast::<UInt64Array>(&*timestamps)?.values() {
+                min = min.min(*timestamp);
+                max = max.max(*timestamp);
+            }
+        }
+        let keys = if texts.is_empty() {
+            PkList::Int(ints)
+        } else {
+            PkList::Str(texts)
+        };
+        Ok((keys, Timestamp(min), Timestamp(max)))
+    }
+}
+
+fn gathered(parts: &[ArrayRef], addresses: &[(usize, usize)]) -> Result<ArrayRef, SegmentError> {
+    let parts: Vec<&dyn Array> = parts.iter().map(|part| &**part).collect();
+    Ok(interleave(&parts, addresses)?)
 }
 
 /// The number of rows per batch: a multiple of 64, and small enough that no text column exceeds its
@@ -207,8 +267,9 @@ fn batch_rows(
     schema: &CollectionSchema,
     columns: &[(Field, Vec<ArrayRef>)],
     addresses: &[(usize, usize)],
+    rows_max: usize,
 ) -> usize {
-    let mut rows = BATCH_ROWS;
+    let mut rows = rows_max;
     for (field, arrays) in columns {
         // The timestamps have no field.
         let Some(field) = columns::field_id(field).and_then(|id| schema.field_by_id(id)) else {
@@ -251,10 +312,12 @@ fn text_len(column: &StringArray, row: usize) -> usize {
 /// Writes the vectors of a field as one column. If some rows have no vector, a second column has
 /// the row numbers.
 fn vector_file(
+    scratch: Option<Scratch<'_>>,
     field: &FieldSchema,
     place: usize,
     sources: &[Source],
     source_rows: &[SourceRow],
+    cancel: &Cancel,
 ) -> Result<Bytes, SegmentError> {
     let columns: Vec<(usize, usize, &VectorColumn)> = sources
         .iter()
@@ -284,10 +347,14 @@ fn vector_file(
         }
     }
     let arrays: Vec<&dyn Array> = columns.iter().map(|(_, _, c)| &**c.values()).collect();
-    let values = match field.data_type.is_dense_vector() {
+    let values = match (scratch, field.data_type.is_dense_vector()) {
         _ if addresses.is_empty() => arrow_array::new_empty_array(&columns::arrow_type(field)),
-        false => sparse_column::gather(&arrays, &addresses)?,
-        true => interleave(&arrays, &addresses)?,
+        (Some(scratch), _) => {
+            let from: Vec<&VectorColumn> = columns.iter().map(|(_, _, c)| *c).collect();
+            scratch::vectors(scratch, field, &from, &addresses, cancel)?
+        }
+        (None, false) => sparse_column::gather(&arrays, &addresses)?,
+        (None, true) => interleave(&arrays, &addresses)?,
     };
     let column = columns::arrow_field(field).with_nullable(false);
     let mut fields = vec![column.with_data_type(values.data_type().clone())];
@@ -298,5 +365,10 @@ fn vector_file(
     }
     let schema = Arc::new(Schema::new(fields));
     let batch = RecordBatch::try_new(schema.clone(), arrays)?;
-    file::arrow::write(&schema, &[batch])
+    match scratch {
+        None => file::arrow::write(&schema, &[batch]),
+        Some(scratch) => scratch::file(scratch, |out| {
+            file::arrow::write_to(out, &schema, std::iter::once(Ok(batch.clone())))
+        }),
+    }
 }

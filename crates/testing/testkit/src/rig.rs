@@ -599,6 +599,7 @@ impl Nodes {
                     sources,
                     drop_deleted_before,
                     expired_before: None,
+                    parts: 1,
                 };
                 self.worker.compact(job).await?;
             }
@@ -617,6 +618,7 @@ impl Nodes {
                 sources: Vec::new(),
                 drop_deleted_before: Timestamp::ZERO,
                 expired_before: None,
+                parts: 1,
             };
             self.worker.compact(job).await?;
         }

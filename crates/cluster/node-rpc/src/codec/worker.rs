@@ -50,6 +50,7 @@ impl WireMessage for CompactionJob {
             sources,
             drop_deleted_before,
             expired_before,
+            parts,
         } = self;
         Ok(pb::CompactionJob {
             collection: shard.collection.0,
@@ -57,6 +58,7 @@ impl WireMessage for CompactionJob {
             sources: sources.into_iter().map(|s| s.0).collect(),
             drop_deleted_before: drop_deleted_before.0,
             expired_before: expired_before.map(|ts| ts.0),
+            parts,
         })
     }
 
@@ -67,6 +69,7 @@ impl WireMessage for CompactionJob {
             sources,
             drop_deleted_before,
             expired_before,
+            parts,
         } = wire;
         Ok(Self {
             shard: ShardId {
@@ -76,6 +79,7 @@ impl WireMessage for CompactionJob {
             sources: sources.into_iter().map(SegmentId).collect(),
             drop_deleted_before: Timestamp(drop_deleted_before),
             expired_before: expired_before.map(Timestamp),
+            parts,
         })
     }
 }

@@ -135,6 +135,7 @@ async fn a_caller_catches_up_with_its_node_even_after_a_failed_call() {
         sources: Vec::new(),
         drop_deleted_before: Timestamp(1),
         expired_before: None,
+        parts: 1,
     };
     let worker = remote.worker(&process.address());
     let before = early.snapshot().revision();

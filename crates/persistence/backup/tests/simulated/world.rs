@@ -169,6 +169,7 @@ impl Process {
             files,
             indexes: Vec::new(),
             level: 0,
+            clustering_run: None,
             created: now,
         };
         let manifests = &self.target.manifests;

@@ -46,6 +46,7 @@ pub(crate) fn segment(id: i64) -> SegmentEntry {
         files: vec![file(FileRole::Columns), file(FileRole::Keys)],
         indexes: Vec::new(),
         level: 0,
+        clustering_run: None,
         created: Timestamp(300),
     }
 }

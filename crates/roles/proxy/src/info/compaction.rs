@@ -1,6 +1,6 @@
 //! Compaction on request, and its progress.
 
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CollectionMeta, FormatLevel};
 use holdfast_node_api::coordinator::{CompactionProgress, MergePlan, MergeState, NOTHING_TO_MERGE};
 use holdfast_proto::{
     milvus::{
@@ -14,7 +14,8 @@ use holdfast_types::{Code, CollectionId, Failure};
 use crate::{Proxy, ddl::channel, resolve, session::Caller};
 
 /// Merges segments in the background: those that are small or have many dead rows, or all of them
-/// if the client sets a size.
+/// if the client sets a size or asks for clustering. Both divide the rows by the clustering key, if
+/// there is one.
 pub(crate) async fn compact(
     proxy: &Proxy,
     caller: &Caller,
@@ -28,6 +29,17 @@ pub(crate) async fn compact(
         &request.collection_name,
         request.collection_id,
     )?;
+    if request.major_compaction {
+        let meta = resolve::collection(proxy, caller, &name.database, &name.collection)?;
+        if !meta.schema.fields.iter().any(|f| f.is_clustering_key) {
+            return Err(Failure::invalid(format!(
+                "is_clustering: collection {} has no clustering key; compact it without this option",
+                meta.name
+            )));
+        }
+        let catalog = proxy.snapshot();
+        catalog.require_level(FormatLevel::V2, "a clustering compaction")?;
+    }
     let id = proxy.coordinator.compact(&name, force).await?;
     let plans = match id {
         NOTHING_TO_MERGE => 0,
@@ -46,10 +58,6 @@ fn is_forced(request: &milvus::ManualCompactionRequest) -> Result<bool, Failure>
     // to read. And there are no segments of deletes (L0): every merge applies deletes, so any
     // compaction does what `l0_compaction` asks for.
     let options = [
-        (
-            request.major_compaction,
-            "majorCompaction: clustering compaction",
-        ),
         (
             request.partition_id != 0,
             "partition_id: compaction of one partition",
@@ -75,7 +83,7 @@ fn is_forced(request: &milvus::ManualCompactionRequest) -> Result<bool, Failure>
             request.target_size
         )));
     }
-    Ok(request.target_size > 0)
+    Ok(request.target_size > 0 || request.major_compaction)
 }
 
 /// Progress of a compaction.
@@ -203,10 +211,6 @@ mod tests {
     #[test]
     fn options_that_are_not_built_are_refused() {
         for request in [
-            milvus::ManualCompactionRequest {
-                major_compaction: true,
-                ..Default::default()
-            },
             milvus::ManualCompactionRequest {
                 partition_id: 7,
                 ..Default::default()

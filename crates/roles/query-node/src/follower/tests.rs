@@ -123,6 +123,7 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         files: Vec::new(),
         indexes: Vec::new(),
         level: 0,
+        clustering_run: None,
         created: Timestamp(1),
     };
     let next = NextManifest::empty(Timestamp(1));

@@ -94,6 +94,7 @@ impl Flusher {
                     files: self.store_files(shard, id, files).await?,
                     indexes: Vec::new(),
                     level: 0,
+                    clustering_run: None,
                     created: Timestamp::from_unix_ms(self.clock().unix_ms()),
                 });
             }

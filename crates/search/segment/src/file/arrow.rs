@@ -12,7 +12,10 @@
 //! It is found by searching for its text, not through the footer's tables, so nothing is parsed
 //! before it is verified.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    io::{self, Write},
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use arrow_array::RecordBatch;
 use arrow_buffer::Buffer;
@@ -38,30 +41,81 @@ const ALIGNMENT: usize = 64;
 
 /// Writes `batches` as one file. Buffers start at multiples of 64 bytes.
 pub(crate) fn write(schema: &Schema, batches: &[RecordBatch]) -> Result<Bytes, SegmentError> {
-    let options = IpcWriteOptions::try_new(ALIGNMENT, false, arrow_ipc::MetadataVersion::V5)?;
     let size: usize = batches.iter().map(RecordBatch::get_array_memory_size).sum();
     // With room for the footer, and for the validity bit that is written for each value.
-    let out = Vec::with_capacity(size + size / 7 + (16 << 10));
-    let mut writer = FileWriter::try_new_with_options(out, schema, options)?;
+    let mut out = Vec::with_capacity(size + size / 7 + (16 << 10));
+    write_to(&mut out, schema, batches.iter().cloned().map(Ok))?;
+    Ok(Bytes::from(out))
+}
+
+/// Like [`write`], with one batch in memory at a time.
+pub(crate) fn write_to(
+    out: &mut dyn Write,
+    schema: &Schema,
+    batches: impl Iterator<Item = Result<RecordBatch, SegmentError>>,
+) -> Result<(), SegmentError> {
+    let options = IpcWriteOptions::try_new(ALIGNMENT, false, arrow_ipc::MetadataVersion::V5)?;
+    let output = Output {
+        out,
+        body: 0,
+        crcs: Vec::new(),
+        tail: None,
+    };
+    let mut writer = FileWriter::try_new_with_options(output, schema, options)?;
     for batch in batches {
-        writer.write(batch)?;
+        writer.write(&batch?)?;
     }
-    let body = writer.get_ref().len();
-    let mut integrity = format!("{VERSION}body={body};blocks=");
-    for crc in blocks::checksums(writer.get_ref()) {
+    let output = writer.get_mut();
+    output.tail = Some(Vec::new());
+    let mut integrity = format!("{VERSION}body={};blocks=", output.body);
+    for crc in &output.crcs {
         integrity.push_str(&format!("{crc:08x}"));
     }
     integrity.push_str(";tail-crc32c=00000000;");
     writer.write_metadata(INTEGRITY_KEY, integrity);
     writer.finish()?;
-    let mut bytes = writer.into_inner()?;
-    let mark = find_mark(&bytes[body..]).ok_or_else(|| {
+    let Output { out, tail, .. } = writer.into_inner()?;
+    let mut tail = tail.unwrap_or_default();
+    let mark = find_mark(&tail).ok_or_else(|| {
         SegmentError::Internal("a field has the name of the integrity record".to_owned())
     })?;
-    let crc = crc32c::crc32c(&bytes[body..]);
-    let digits = body + mark + TAIL_MARK.len();
-    bytes[digits..digits + HEX].copy_from_slice(format!("{crc:08x}").as_bytes());
-    Ok(Bytes::from(bytes))
+    let crc = crc32c::crc32c(&tail);
+    let digits = mark + TAIL_MARK.len();
+    tail[digits..digits + HEX].copy_from_slice(format!("{crc:08x}").as_bytes());
+    Ok(out.write_all(&tail)?)
+}
+
+/// Passes the body of a file on, and computes its checksums. Holds the tail back, because that has
+/// its own checksum in it.
+struct Output<'a> {
+    out: &'a mut dyn Write,
+    /// Bytes of the body so far.
+    body: usize,
+    crcs: Vec<u32>,
+    /// Set when the body has ended.
+    tail: Option<Vec<u8>>,
+}
+
+impl Write for Output<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(tail) = &mut self.tail {
+            return tail.write(bytes);
+        }
+        let filled = self.body % blocks::BLOCK_BYTES;
+        let part = &bytes[..bytes.len().min(blocks::BLOCK_BYTES - filled)];
+        self.out.write_all(part)?;
+        match self.crcs.last_mut() {
+            Some(crc) if filled > 0 => *crc = crc32c::crc32c_append(*crc, part),
+            _ if part.is_empty() => {}
+            _ => self.crcs.push(crc32c::crc32c(part)),
+        }
+        self.body += part.len();
+        Ok(part.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
 }
 
 /// The position of the mark, if it occurs exactly once.

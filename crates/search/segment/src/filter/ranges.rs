@@ -220,6 +220,27 @@ impl ValueRange {
     }
 }
 
+/// The numbers of `places` in the order of their values, null and NaN first. Each place is the number of
+/// a part of a column, and a row in it. Equal values keep their order.
+pub(crate) fn ascending(
+    parts: &[ArrayRef],
+    places: &[(usize, usize)],
+) -> Result<Vec<u32>, SegmentError> {
+    let parts = parts.iter().map(|part| ScalarColumn::new(&**part));
+    let parts: Vec<_> = parts.collect::<Result<_, _>>()?;
+    let value = |place: u32| {
+        let (part, row) = places[place as usize];
+        let value = parts[part].get(row);
+        value.filter(|value| !matches!(value, Scalar::Float(x) if x.is_nan()))
+    };
+    let mut order: Vec<u32> = (0..places.len() as u32).collect();
+    order.sort_by(|a, b| match (value(*a), value(*b)) {
+        (Some(a), Some(b)) => a.compare(b).unwrap_or(Ordering::Equal),
+        (a, b) => a.is_some().cmp(&b.is_some()),
+    });
+    Ok(order)
+}
+
 fn owned(scalar: Scalar<'_>) -> Value {
     match scalar {
         Scalar::Bool(b) => Value::Bool(b),

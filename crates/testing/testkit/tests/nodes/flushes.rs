@@ -72,6 +72,7 @@ async fn a_merge_does_not_bring_back_rows_whose_deletes_were_folded_meanwhile() 
         sources: vec![source],
         drop_deleted_before: Timestamp::ZERO,
         expired_before: None,
+        parts: 1,
     });
     // It has read the manifest when it first waits.
     assert!(futures::poll!(&mut merge).is_pending());

@@ -587,8 +587,10 @@ fn shard_id() -> impl Strategy<Value = ShardId> {
 }
 
 pub(crate) fn compaction_job() -> impl Strategy<Value = CompactionJob> {
-    (shard_id(), segments(), timestamp(), option::of(timestamp())).prop_map(
-        |(shard, sources, drop_deleted_before, expired_before)| CompactionJob {
+    let times = (timestamp(), option::of(timestamp()));
+    (shard_id(), segments(), times, any::<u32>()).prop_map(
+        |(shard, sources, (drop_deleted_before, expired_before), parts)| CompactionJob {
+            parts,
             shard,
             sources,
             drop_deleted_before,

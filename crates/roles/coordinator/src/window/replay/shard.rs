@@ -234,6 +234,7 @@ impl ShardReplay {
                 files: output.put(self.id, id, files).await?,
                 indexes: Vec::new(),
                 level: 0,
+                clustering_run: None,
                 created: output.now(),
             });
         }

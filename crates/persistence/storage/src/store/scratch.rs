@@ -1,0 +1,94 @@
+//! Temporary local files, for objects that are too large to be built in memory.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::Path,
+};
+
+use bytes::Bytes;
+
+use crate::{Store, map::MappedFile};
+
+/// Bytes are collected in memory up to this number. Fewer never reach the disk.
+const BUFFER_BYTES: usize = 4 << 20;
+
+impl Store {
+    /// The bytes that `fill` writes. Unless they are few, they are mapped from a file without a name, in
+    /// the folder of the objects or of the cache. The file is gone when they are dropped or the process
+    /// ends. [`Self::put`] sends them in parts, without a copy. Blocks.
+    ///
+    /// # Errors
+    /// Those of `fill`; the disk is full or fails.
+    pub fn scratch(
+        &self,
+        fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<Bytes> {
+        let mut out = Scratch {
+            folder: &self.scratch_folder,
+            buffer: Vec::new(),
+            file: None,
+        };
+        fill(&mut out)?;
+        let Some(mut file) = out.file else {
+            return Ok(out.buffer.into());
+        };
+        file.write_all(&out.buffer)?;
+        let mapped = MappedFile::open(&file, file.metadata()?.len(), "a temporary file")?;
+        // Zeros in place of lost pages would be stored with a valid hash.
+        mapped.mark_trusted();
+        Ok(Bytes::from_owner(mapped))
+    }
+}
+
+struct Scratch<'a> {
+    folder: &'a Path,
+    buffer: Vec<u8>,
+    file: Option<File>,
+}
+
+impl Write for Scratch<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.buffer.len() == BUFFER_BYTES {
+            let file = match self.file.take() {
+                Some(file) => file,
+                None => unnamed_file(self.folder)?,
+            };
+            self.file.insert(file).write_all(&self.buffer)?;
+            self.buffer.clear();
+        }
+        let taken = bytes.len().min(BUFFER_BYTES - self.buffer.len());
+        self.buffer.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn unnamed_file(folder: &Path) -> io::Result<File> {
+    let path = folder.join(format!("{}.partial", uuid::Uuid::new_v4()));
+    let file = File::create_new(&path)?;
+    fs::remove_file(&path)?;
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_and_many_bytes_come_back_and_leave_no_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open_local(dir.path()).unwrap();
+        let before = fs::read_dir(dir.path()).unwrap().count();
+        let piece: Vec<u8> = (0..=250).collect();
+        for count in [0, 3, 2 * BUFFER_BYTES / piece.len() + 1] {
+            let expected = piece.repeat(count);
+            let bytes = store.scratch(&mut |out| out.write_all(&expected)).unwrap();
+            assert!(bytes == expected, "{count}");
+            assert_eq!(fs::read_dir(dir.path()).unwrap().count(), before);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Builds the new segments of a merge, and their indexes, in temporary files.
+//!
+//! A new segment gets every index that a source has. If that is not possible the merge fails, and the
+//! sources stay. Only a merge that drops rows or fills a field goes on, because nothing else does that.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_meta::CollectionMeta;
+use holdfast_runtime::Reservation;
+use holdfast_scan::CancelOnDrop;
+use holdfast_segment::{IndexBuild, Merge, MergeSource, SealedSegment, SegmentError, SegmentFiles};
+use holdfast_storage::SegmentEntry;
+use holdfast_types::{Code, Failure, FieldId, IndexId, SegmentId};
+
+use crate::{memory, progress, service::WorkerService};
+
+/// A merge whose rows are chosen.
+pub(super) struct Merging {
+    pub(super) rows: Merge,
+    pub(super) sources: Vec<Arc<SealedSegment>>,
+    pub(super) _memory: Reservation,
+}
+
+/// A new segment that is not stored yet.
+pub(super) struct Part {
+    pub(super) id: SegmentId,
+    pub(super) files: SegmentFiles,
+    pub(super) indexes: Vec<(IndexId, Bytes)>,
+}
+
+/// An index that the new segments get.
+#[derive(Clone)]
+struct Wanted {
+    index: IndexId,
+    field: FieldId,
+    build: IndexBuild,
+    /// Memory for building it over one of them.
+    bytes: u64,
+}
+
+impl Merging {
+    fn check_intact(&self) -> Result<(), Failure> {
+        let mut sources = self.sources.iter();
+        sources.try_for_each(|source| holdfast_scan::check_intact(source))
+    }
+}
+
+impl WorkerService {
+    /// Builds the new segments. `entries` are those of the sources.
+    pub(super) async fn build_parts(
+        &self,
+        meta: &CollectionMeta,
+        entries: &[SegmentEntry],
+        merging: Arc<Merging>,
+    ) -> Result<Vec<Part>, Failure> {
+        let rows = merging.rows.rows();
+        if rows.is_empty() {
+            return merging.check_intact().map(|()| Vec::new());
+        }
+        let lacks_output = |entry| memory::of_missing_outputs(&meta.schema, entry) > 0;
+        let must_finish = rows.iter().sum::<u64>() < entries.iter().map(|e| e.rows).sum()
+            || entries.iter().any(lacks_output);
+        let mut wanted = self.wanted_indexes(meta, entries, &rows)?;
+        let memory = loop {
+            let bytes = wanted.last().map_or(0, |largest| largest.bytes);
+            match self.reserve_for_merge(bytes).await {
+                Err(failure) if must_finish && failure.code == Code::QuotaExceeded => {
+                    let index = wanted.pop().ok_or_else(|| failure.clone())?.index;
+                    tracing::warn!(%index, error = %failure, "a segment is rewritten without an index");
+                }
+                reserved => break Arc::new(reserved?),
+            }
+        };
+        let first = self.parts.catalog.allocate_ids(rows.len() as u32).await?;
+        let mut parts = Vec::with_capacity(rows.len());
+        for (number, id) in (0..rows.len()).zip(first..) {
+            let mut part = Part {
+                id: SegmentId(id),
+                files: self.write_part(&merging, number).await?,
+                indexes: Vec::new(),
+            };
+            let stats = part.files.stats.as_ref();
+            if stats.is_some_and(|stats| stats.rows > stats.deleted_rows) && !wanted.is_empty() {
+                let (schema, files) = (Arc::clone(&meta.schema), part.files.files.clone());
+                let (id, partition) = (part.id, entries[0].partition);
+                let open = move || SealedSegment::open(id, partition, schema, files, Vec::new());
+                let segment = Arc::new(self.parts.pool.run(open).await??);
+                for index in &wanted {
+                    let building = self.index_part(&merging, number, &segment, index, &memory);
+                    match building.await {
+                        Ok(bytes) => part.indexes.push((index.index, bytes)),
+                        Err(failure) if must_finish && failure.code != Code::Unavailable => {
+                            tracing::warn!(segment = %id, index = %index.index, error = %failure, "a segment is rewritten without an index");
+                        }
+                        Err(failure) => return Err(failure),
+                    }
+                }
+            }
+            parts.push(part);
+        }
+        Ok(parts)
+    }
+
+    /// The indexes that a source has, in ascending order of their memory. `rows` are those of the new
+    /// segments.
+    fn wanted_indexes(
+        &self,
+        meta: &CollectionMeta,
+        entries: &[SegmentEntry],
+        rows: &[u64],
+    ) -> Result<Vec<Wanted>, Failure> {
+        let together = SegmentEntry {
+            rows: rows.iter().sum(),
+            files: entries.iter().flat_map(|e| e.files.clone()).collect(),
+            ..entries[0].clone()
+        };
+        let mut wanted = Vec::new();
+        for definition in meta.segment_indexes() {
+            let mut built = entries.iter().flat_map(|entry| &entry.indexes);
+            if !built.any(|built| built.index == definition.id()) {
+                continue;
+            }
+            let build = holdfast_scan::index_build(definition, &meta.schema)?;
+            let field = meta.schema.field_by_id(definition.field());
+            if let (Some(build), Some(field)) = (build, field) {
+                let builder = self.options.graph_builder;
+                let bytes = memory::of_index_build(&build, builder, field, &together);
+                wanted.push(Wanted {
+                    index: definition.id(),
+                    field: field.id,
+                    build,
+                    bytes: bytes / rows.len() as u64,
+                });
+            }
+        }
+        wanted.sort_by_key(|index| index.bytes);
+        Ok(wanted)
+    }
+
+    async fn write_part(
+        &self,
+        merging: &Arc<Merging>,
+        number: usize,
+    ) -> Result<SegmentFiles, Failure> {
+        let (merging, store) = (Arc::clone(merging), Arc::clone(&self.parts.store));
+        let cancel = CancelOnDrop::new();
+        let flag = cancel.flag();
+        let writing = self.parts.pool.run(move || {
+            let files = merging
+                .rows
+                .write(number, &|fill| store.scratch(fill), &flag)?;
+            merging.check_intact().map(|()| files)
+        });
+        writing.await?
+    }
+
+    /// Builds one index of a new segment. Graphs start from those of the sources.
+    async fn index_part(
+        &self,
+        merging: &Arc<Merging>,
+        number: usize,
+        segment: &Arc<SealedSegment>,
+        wanted: &Wanted,
+        memory: &Arc<Reservation>,
+    ) -> Result<Bytes, Failure> {
+        let (id, rows, index) = (segment.id(), segment.len() as u64, wanted.index);
+        let (merging, segment) = (Arc::clone(merging), Arc::clone(segment));
+        let (store, memory) = (Arc::clone(&self.parts.store), Arc::clone(memory));
+        let Wanted { field, build, .. } = wanted.clone();
+        let options = self.graph_options();
+        let is_graph = matches!(build, IndexBuild::Hnsw { .. });
+        let graph_builder = is_graph.then(|| options.builder.name());
+        let done = options.progress.clone();
+        let cancel = CancelOnDrop::new();
+        let flag = cancel.flag();
+        let building = self.parts.pool.run_parallel(move || {
+            let _memory = memory;
+            let new_rows = merging.rows.new_rows(number);
+            let sources = merging.sources.iter().zip(&new_rows);
+            let sources: Vec<_> = sources
+                .map(|(segment, new_rows)| MergeSource { segment, new_rows })
+                .collect();
+            let built = holdfast_segment::build_merged_index(
+                &segment, index, field, &build, &options, &sources, &flag,
+            )?;
+            merging.check_intact()?;
+            let written = store.scratch(&mut |out| out.write_all(&built));
+            Ok::<_, Failure>(written.map_err(SegmentError::from)?)
+        });
+        let bytes = progress::logging(building, &done, id, rows).await??;
+        tracing::info!(segment = %id, %index, rows, bytes = bytes.len(), graph_builder, "index of a merged segment built");
+        Ok(bytes)
+    }
+}

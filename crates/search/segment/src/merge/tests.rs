@@ -1,0 +1,114 @@
+//! Tests of merges, and a merge in one step for other tests.
+
+use std::io;
+
+use arrow_array::{cast::AsArray, types::Int64Type};
+use bytes::Bytes;
+use holdfast_types::{DataType, FieldSchema, Lsn, PkList, RowIdx};
+
+use super::*;
+use crate::{
+    Fill,
+    fixture::{ID, every_type, field, growing, open, rows, schema_of, vector},
+};
+
+/// The result of [`merge`].
+#[derive(Debug)]
+pub(crate) struct Merged {
+    pub(crate) files: SegmentFiles,
+    pub(crate) dropped: Option<Timestamp>,
+}
+
+/// Merges segments into one, as [`Merge::new`] describes.
+pub(crate) fn merge(
+    segments: &[Arc<SealedSegment>],
+    drop_deleted_before: Timestamp,
+    schema: &CollectionSchema,
+    ttl_before: Option<Timestamp>,
+    cancel: &Cancel,
+) -> Result<Merged, SegmentError> {
+    let schema = Arc::new(schema.clone());
+    let merge = Merge::new(segments, drop_deleted_before, &schema, ttl_before, cancel)?;
+    Ok(Merged {
+        files: merge.write(0, &in_memory, cancel)?,
+        dropped: merge.dropped(),
+    })
+}
+
+fn in_memory(fill: Fill<'_>) -> io::Result<Bytes> {
+    let mut bytes = Vec::new();
+    fill(&mut bytes)?;
+    Ok(bytes.into())
+}
+
+/// A merge of the even and the odd keys below `count`. Key 7 is deleted, and its row is kept.
+fn of_two(schema: &Arc<CollectionSchema>, count: i64) -> Merge {
+    let cancel = &Cancel::new();
+    let segments = [0, 1].map(|first| {
+        let keys: Vec<i64> = (first..count).step_by(2).collect();
+        let (segment, batch) = (growing(schema, first), rows(schema, &keys, 5));
+        segment.append(&batch, Timestamp(10), Lsn(1)).unwrap();
+        open(schema, first, segment.seal(cancel).unwrap())
+    });
+    segments[1].delete(&PkList::Int(vec![7]), Timestamp(20));
+    Merge::new(&segments, Timestamp::ZERO, schema, None, cancel).unwrap()
+}
+
+#[test]
+fn temporary_files_have_the_bytes_that_are_written_in_memory() {
+    let (schema, cancel) = (every_type(DataType::Int64), &Cancel::new());
+    let merge = of_two(&schema, 300);
+    let streamed = merge.write(0, &in_memory, cancel).unwrap();
+    let whole = write::write(&schema, &merge.sources, &merge.parts[0], cancel).unwrap();
+    assert_eq!(streamed.stats, whole.stats);
+    for (streamed, whole) in streamed.files.iter().zip(&whole.files) {
+        assert!(streamed.bytes == whole.bytes, "{}", whole.name);
+    }
+}
+
+#[test]
+fn a_full_disk_fails_the_merge() {
+    fn too_small(fill: Fill<'_>) -> io::Result<Bytes> {
+        fill(&mut io::Cursor::new([0; 2_000])).map(|()| Bytes::new())
+    }
+    let merge = of_two(&every_type(DataType::Int64), 300);
+    let error = merge.write(0, &too_small, &Cancel::new()).unwrap_err();
+    assert!(matches!(error, SegmentError::Scratch(_)), "{error:?}");
+}
+
+#[test]
+fn rows_are_divided_into_ranges_of_the_clustering_key() {
+    let key = FieldSchema {
+        is_clustering_key: true,
+        nullable: true,
+        ..field(101, "n", DataType::Int64)
+    };
+    let fields = [ID, key.id];
+    let schema = schema_of(vec![
+        field(ID.0, "id", DataType::Int64),
+        key,
+        vector(120, "v", DataType::FLOAT_VECTOR, 4),
+    ]);
+    let merge = of_two(&schema, 500).divided(3).unwrap();
+    assert_eq!(merge.rows(), [167, 167, 166]);
+    let (mut ids, mut values, mut deleted) = (Vec::new(), Vec::new(), 0);
+    for part in 0..3 {
+        let files = merge.write(part, &in_memory, &Cancel::new()).unwrap();
+        let segment = open(&schema, 9, files);
+        let all: Vec<RowIdx> = (0..segment.len() as u32).map(RowIdx).collect();
+        let batch = segment.fetch(&all, &fields).unwrap();
+        let own = batch.column(0).as_primitive::<Int64Type>().values();
+        for (source, new_rows) in (0..).zip(merge.new_rows(part)) {
+            let mut moved = (source..).step_by(2).zip(new_rows);
+            assert!(moved.all(|(id, new): (i64, _)| new.is_none_or(|new| own[new as usize] == id)));
+        }
+        ids.extend_from_slice(own);
+        let mut keys: Vec<_> = batch.column(1).as_primitive::<Int64Type>().iter().collect();
+        keys.sort_unstable();
+        values.extend(keys);
+        deleted += segment.deleted();
+    }
+    assert!(values.is_sorted() && values[0] != values[499]);
+    ids.sort_unstable();
+    assert_eq!((ids, deleted), ((0..500).collect(), 1));
+}

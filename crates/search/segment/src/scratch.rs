@@ -1,0 +1,105 @@
+//! Builds files and columns outside of memory, in temporary files that the caller provides.
+
+use std::{
+    io::{self, Write},
+    sync::Arc,
+};
+
+use arrow_array::{
+    ArrayRef, BinaryArray, FixedSizeBinaryArray, FixedSizeListArray, Float16Array, Float32Array,
+    Int8Array, LargeBinaryArray,
+};
+use arrow_buffer::{Buffer, OffsetBuffer};
+use arrow_schema::DataType as Arrow;
+use bytes::Bytes;
+use holdfast_index::Cancel;
+use holdfast_types::{FieldSchema, columns};
+
+use crate::{SegmentError, sparse_column, vectors::VectorColumn};
+
+/// Writes the content of a file.
+pub type Fill<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
+/// Has a new temporary file filled, and returns its bytes. They should be mapped, not in memory.
+pub type Scratch<'a> = &'a dyn Fn(Fill<'_>) -> io::Result<Bytes>;
+
+/// The bytes that `fill` writes.
+pub(crate) fn file(
+    scratch: Scratch<'_>,
+    mut fill: impl FnMut(&mut dyn Write) -> Result<(), SegmentError>,
+) -> Result<Bytes, SegmentError> {
+    Ok(scratch(&mut |out| fill(out).map_err(io::Error::other))?)
+}
+
+/// The vectors at these places, each the number of a column and a position in it, as one column.
+pub(crate) fn vectors(
+    scratch: Scratch<'_>,
+    field: &FieldSchema,
+    from: &[&VectorColumn],
+    places: &[(usize, usize)],
+    cancel: &Cancel,
+) -> Result<ArrayRef, SegmentError> {
+    if !field.data_type.is_dense_vector() {
+        let from = from
+            .iter()
+            .map(|c| sparse_column::Column::of(&**c.values()));
+        let from: Vec<_> = from.collect::<Result<_, _>>()?;
+        let rows = places.iter();
+        let rows = rows.map(|&(column, at)| from[column].value(at).unwrap_or_default());
+        let values = joined(scratch, rows.clone(), cancel)?;
+        let lengths = rows.map(<[u8]>::len);
+        if values.len() <= sparse_column::SMALL_BYTES_MAX {
+            let offsets = OffsetBuffer::from_lengths(lengths);
+            return Ok(Arc::new(BinaryArray::try_new(offsets, values, None)?));
+        }
+        let offsets = OffsetBuffer::from_lengths(lengths);
+        return Ok(Arc::new(LargeBinaryArray::try_new(offsets, values, None)?));
+    }
+    let from = from.iter().map(|column| column.data());
+    let from: Vec<_> = from.collect::<Result<_, _>>()?;
+    let rows = places
+        .iter()
+        .map(|&(column, at)| from[column].row_bytes(at));
+    dense(field, joined(scratch, rows, cancel)?)
+}
+
+/// The rows, one after the other, aligned for any element type.
+fn joined<'a>(
+    scratch: Scratch<'_>,
+    mut rows: impl Iterator<Item = &'a [u8]>,
+    cancel: &Cancel,
+) -> Result<Buffer, SegmentError> {
+    let bytes = file(scratch, |out| {
+        for row in rows.by_ref() {
+            cancel.check()?;
+            out.write_all(row)?;
+        }
+        Ok(())
+    })?;
+    let is_aligned = (bytes.as_ptr() as usize).is_multiple_of(align_of::<f32>());
+    Ok(match is_aligned {
+        true => Buffer::from(bytes),
+        false => Buffer::from_slice_ref(&bytes),
+    })
+}
+
+/// A column of dense vectors over the bytes of their elements.
+fn dense(field: &FieldSchema, values: Buffer) -> Result<ArrayRef, SegmentError> {
+    let unknown = || SegmentError::Internal(format!("{} has no dense vectors", field.name));
+    match columns::arrow_type(field) {
+        Arrow::FixedSizeBinary(width) => {
+            let column = FixedSizeBinaryArray::try_new(width, values, None)?;
+            Ok(Arc::new(column))
+        }
+        Arrow::FixedSizeList(item, dim) => {
+            let elements: ArrayRef = match item.data_type() {
+                Arrow::Float32 => Arc::new(Float32Array::new(values.into(), None)),
+                Arrow::Float16 => Arc::new(Float16Array::new(values.into(), None)),
+                Arrow::Int8 => Arc::new(Int8Array::new(values.into(), None)),
+                _ => return Err(unknown()),
+            };
+            let column = FixedSizeListArray::try_new(item, dim, elements, None)?;
+            Ok(Arc::new(column))
+        }
+        _ => Err(unknown()),
+    }
+}
