@@ -34,3 +34,8 @@ pub mod mirror {
 pub mod record {
     tonic::include_proto!("holdfast.persisted.record");
 }
+
+/// The sites of a server with several regions.
+pub mod topology {
+    tonic::include_proto!("holdfast.persisted.topology");
+}

@@ -66,7 +66,9 @@ fn public_error(code: Code) -> PublicError {
         Code::RateLimited => server_error(8, ErrorCode::RateLimit, true),
         Code::QuotaExceeded => server_error(9, ErrorCode::ForceDeny, false),
         Code::NotOwner => server_error(503, ErrorCode::NoReplicaAvailable, true),
-        Code::Unavailable | Code::Conflict => server_error(2, ErrorCode::UnexpectedError, true),
+        Code::Unavailable | Code::Conflict | Code::NotPrimary => {
+            server_error(2, ErrorCode::UnexpectedError, true)
+        }
         Code::DeadlineExceeded => server_error(10_001, ErrorCode::UnexpectedError, false),
         Code::Corrupt => server_error(1001, ErrorCode::UnexpectedError, false),
         Code::OutcomeUnknown | Code::Internal => {
@@ -119,6 +121,7 @@ pub fn tonic_status(failure: &Failure) -> tonic::Status {
         | Code::PartitionNotLoaded
         | Code::ResourceGroupLacksNodes
         | Code::SnapshotTooOld
+        | Code::NotPrimary
         | Code::SchemaMismatch => tonic::Code::FailedPrecondition,
         Code::AliasNameConflict | Code::AliasExists | Code::ResourceGroupExists => {
             tonic::Code::AlreadyExists
@@ -156,7 +159,7 @@ fn public_text(failure: &Failure) -> String {
 mod tests {
     use super::*;
 
-    const ALL: [Code; 29] = [
+    const ALL: [Code; 30] = [
         Code::InvalidArgument,
         Code::SchemaForbids,
         Code::DatabaseNotFound,
@@ -178,6 +181,7 @@ mod tests {
         Code::RateLimited,
         Code::QuotaExceeded,
         Code::NotOwner,
+        Code::NotPrimary,
         Code::Unavailable,
         Code::DeadlineExceeded,
         Code::OutcomeUnknown,

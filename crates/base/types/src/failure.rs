@@ -48,6 +48,8 @@ pub enum Code {
     QuotaExceeded,
     /// Another node owns this now: send the request there.
     NotOwner,
+    /// Another site is the primary, or is about to be. Nothing was done: send the request there.
+    NotPrimary,
     /// Temporarily unavailable: retry later.
     Unavailable,
     /// The deadline passed before the answer was ready. Nothing is known to be wrong.
@@ -92,6 +94,7 @@ impl Code {
             Self::RateLimited => "rate_limited",
             Self::QuotaExceeded => "quota_exceeded",
             Self::NotOwner => "not_leader",
+            Self::NotPrimary => "not_primary",
             Self::Unavailable => "unavailable",
             Self::DeadlineExceeded => "deadline_exceeded",
             Self::OutcomeUnknown => "outcome_unknown",

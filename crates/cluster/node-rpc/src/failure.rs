@@ -64,6 +64,7 @@ codes! {
     26 NodeNotFound
     27 SegmentNotFound
     28 SnapshotTooOld
+    29 NotPrimary
 }
 
 /// The code for processes that do not know this one.
@@ -72,7 +73,9 @@ fn fallback(code: Code) -> Option<Code> {
     (code == Code::SnapshotTooOld).then_some(Code::Conflict)
 }
 
-pub(crate) fn to_status(failure: Failure, mut metadata: MetadataMap) -> Status {
+/// The status that carries a failure, with this metadata beside it.
+#[must_use]
+pub fn to_status(failure: Failure, mut metadata: MetadataMap) -> Status {
     let Failure { code, mut message } = failure;
     message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
     let known = fallback(code).unwrap_or(code);
@@ -91,7 +94,8 @@ pub(crate) fn to_status(failure: Failure, mut metadata: MetadataMap) -> Status {
 }
 
 /// The failure that the other side sent. `None` if it sent none.
-pub(crate) fn from_status(status: &Status) -> Option<Failure> {
+#[must_use]
+pub fn from_status(status: &Status) -> Option<Failure> {
     let header = |key| status.metadata().get(key)?.to_str().ok();
     let sent = header(CODE)?;
     let read = |sent: &str| sent.parse().ok().and_then(code);
@@ -119,7 +123,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn failures_arrive_as_they_were(number in 1..29_u64, message: String) {
+        fn failures_arrive_as_they_were(number in 1..30_u64, message: String) {
             let failure = Failure::new(code(number).expect("all are known"), message);
             prop_assert_eq!(sent(&failure), Some(failure));
         }

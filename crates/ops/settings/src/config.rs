@@ -183,6 +183,8 @@ pub struct Config {
     pub recovery: holdfast_coordinator::RecoveryOptions,
     /// The second bucket.
     pub second_bucket: SecondBucketConfig,
+    /// Several regions.
+    pub region: holdfast_sites::Options,
     /// The stream-node role.
     pub stream_node: holdfast_stream_node::Options,
     /// The query-node role.
@@ -233,6 +235,7 @@ impl Default for Config {
             coordinator: holdfast_coordinator::Options::default(),
             recovery: holdfast_coordinator::RecoveryOptions::default(),
             second_bucket: SecondBucketConfig::default(),
+            region: holdfast_sites::Options::default(),
             stream_node: holdfast_stream_node::Options::default(),
             query_node: holdfast_query_node::Options::default(),
             worker: holdfast_worker::Options::default(),
@@ -371,6 +374,7 @@ impl Config {
             !self.second_bucket.is_on() || self.stream_node.archive,
             "second_bucket.location: it gets its writes from the archive, and stream_node.archive is false"
         );
+        table("region", self.region.validate())?;
         table("models", self.models.validate())?;
         table("import", self.import.validate())?;
         table("coordinator", self.coordinator.validate())?;

@@ -19,6 +19,7 @@
 //! | `groups`      | DDL of resource groups                                     |
 //! | `ids`         | allocates ids in blocks                                    |
 //! | `level`       | raises the format level                                    |
+//! | `topology`    | the sites of several regions, as this one knows them       |
 //! | `outages`     | calls that wait for each other fail together               |
 //! | [`protected`] | old timestamps at which iterators still read               |
 //! | [`recording`] | tells a recorder about changes before they are committed   |
@@ -49,6 +50,7 @@ pub mod restored;
 pub mod schedules;
 mod size;
 pub mod snapshot;
+mod topology;
 
 use std::{
     fmt::Display,

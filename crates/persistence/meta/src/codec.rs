@@ -10,12 +10,14 @@ mod job;
 mod schedule;
 mod schema;
 mod snapshot;
+mod topology;
 
 pub(crate) use job::{report_from_bytes, report_to_bytes};
 pub use schema::{
     field_from_bytes, field_to_bytes, function_from_bytes, function_to_bytes, schema_from_bytes,
     schema_to_bytes,
 };
+pub(crate) use topology::topology_to_bytes;
 
 use bytes::Bytes;
 use holdfast_proto::persisted::catalog as pb;

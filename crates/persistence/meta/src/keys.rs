@@ -8,6 +8,8 @@
 //! | `catalog/resource-groups`            | all resource groups                                |
 //! | `catalog/format-level`               | which formats may be written; absent at level 1    |
 //! | `catalog/changed`                    | timestamp of the last recorded change              |
+//! | `catalog/topology`                   | the sites of several regions, and which is primary |
+//! | `coordinator/followed/<group>`       | how far this site has followed its primary         |
 //! | `names/<database id>/<name>`         | the collection that has this name or alias         |
 //! | `renaming`                           | names move in more than one transaction            |
 //! | `ids/next`                           | the first id that is not allocated yet             |
@@ -55,6 +57,8 @@ pub const RESOURCE_GROUPS: &str = "catalog/resource-groups";
 pub const FORMAT_LEVEL: &str = "catalog/format-level";
 /// Key of the timestamp of the last change that was recorded for the recovery window.
 pub const LAST_CHANGE: &str = "catalog/changed";
+/// Key of the topology. It is absent in a server without a standby site.
+pub const TOPOLOGY: &str = "catalog/topology";
 /// Prefix of all manifest pointers.
 pub const MANIFESTS: &str = "manifest/";
 /// Prefix of all protected timestamps.

@@ -13,6 +13,7 @@
 //! | [`names`]    | which names are allowed                                   |
 //! | [`property`] | properties that more than one role acts on                |
 //! | [`schedule`] | when backups are made, and which of them stay             |
+//! | [`topology`] | the sites of several regions, and which is primary        |
 //! | `codec`      | converts stored values to domain types and back           |
 //! | `testing`    | definitions for tests (feature `testing`)                 |
 //! | [`catalog`]  | the [`Catalog`]: snapshots that follow the store, and DDL |
@@ -33,6 +34,7 @@ pub mod schedule;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod topology;
 
 pub use catalog::{
     Catalog, collection_name_not_found, collection_not_found, collection_not_loaded,

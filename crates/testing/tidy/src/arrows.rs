@@ -76,6 +76,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     // The same traits over gRPC. `meta` because nodes wait for each other's catalogs, `wal-protocol` for
     // the cluster's id.
     ("node-rpc", "tls types expr index segment runtime proto meta wal-protocol node-api"),
+    // Connections to the public ports of other regions. `node-rpc` for how a failure travels.
+    ("sites", "types node-rpc"),
     // Shared by the nodes that have segments: the rows that a read sees at a manifest version.
     ("scan", "types expr index segment runtime meta storage"),
     ("stream-node", "types expr index segment runtime proto meta members wal storage node-api \
@@ -99,6 +101,7 @@ pub const ARROWS: &[(&str, &str)] = &[
         node-rpc log-node row-files runtime"),
     // Operations: what the command line, the HTTP endpoints and a console share.
     ("stores", "*"),
+    ("region", "*"),
     ("settings", "*"),
     ("recovery", "*"),
     ("admin", "*"),

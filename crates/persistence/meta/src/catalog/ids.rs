@@ -7,6 +7,9 @@
 //! *bands*, and no process hands out an id from a band below that of a collection's id. A restore
 //! gives its collection an id in a band above all its keys, which makes every process discard its
 //! blocks.
+//!
+//! With several regions, each site takes its blocks from its own *stripe* of every band. So sites
+//! that can't reach each other never hand out the same id.
 
 use std::{collections::VecDeque, convert::Infallible, ops::Range, sync::Arc, time::Duration};
 
@@ -19,6 +22,7 @@ use crate::{
     MetaError, Txn, TxnOutcome,
     codec::{self, NextId},
     keys,
+    topology::{SITES_MAX, SiteId},
 };
 
 /// The first id that is allocated. Lower ones are reserved for fixed objects, such as the default
@@ -46,6 +50,9 @@ const IDS_SKIPPED_AT_START: u32 = 1 << 22;
 
 /// Number of ids in a band.
 const BAND_IDS: i64 = 1 << 32;
+
+/// Number of ids that a site has in each band: more than the largest block.
+const STRIPE_IDS: i64 = BAND_IDS / SITES_MAX as i64;
 
 /// Ids that this process may hand out.
 #[derive(Default)]
@@ -97,6 +104,15 @@ pub fn band_above_keys(id: CollectionId, next_id: Option<i64>) -> i64 {
     band_start(next_id.saturating_add(BAND_IDS))
 }
 
+/// The first id from `next` on at which a block of this size lies in a stripe of the site.
+fn in_stripe(next: i64, size: i64, site: SiteId) -> i64 {
+    let stripe = band_start(next) + i64::from(site.0) * STRIPE_IDS;
+    match next.saturating_add(size) > stripe.saturating_add(STRIPE_IDS) {
+        true => stripe.saturating_add(BAND_IDS),
+        false => next.max(stripe),
+    }
+}
+
 fn is_low(blocks: &VecDeque<Range<i64>>) -> bool {
     let left: i64 = blocks.iter().map(|block| block.end - block.start).sum();
     left < RESERVE_IDS_MIN
@@ -134,6 +150,16 @@ impl Catalog {
     pub async fn next_id(&self) -> Result<i64, Failure> {
         let read = self.read::<NextId>(keys::NEXT_ID).await?;
         Ok(read.map_or(FIRST_ID, |(NextId(next), _)| next))
+    }
+
+    /// Continues above all ids that the primary may have handed out before it knew of this site.
+    /// `next_id` is the first that it had not allocated.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn skip_ids_of_primary(&self, next_id: i64) -> Result<(), Failure> {
+        let floor = band_start(next_id.saturating_add(2 * BAND_IDS));
+        self.allocate_ids_from(floor, 1).await.map(drop)
     }
 
     /// Like [`Self::allocate_ids`], with no id below `floor`.
@@ -215,7 +241,10 @@ impl Catalog {
         for _ in 0..ATTEMPTS_MAX {
             let read = self.read::<NextId>(keys::NEXT_ID).await?;
             let next = read.as_ref().map_or(FIRST_ID, |(NextId(next), _)| *next);
-            let next = next.max(floor);
+            let next = match self.snapshot().topology() {
+                Some(topology) => in_stripe(next.max(floor), size, topology.me),
+                None => next.max(floor),
+            };
             let Some(end) = next.checked_add(size) else {
                 return Err(Failure::new(Code::QuotaExceeded, "all ids are used up"));
             };

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     AliasMeta, Changes, CollectionMeta, CollectionState, DatabaseMeta, FormatLevel, MetaError,
-    Range, ResourceGroups, codec, keys,
+    Range, ResourceGroups, codec, keys, topology::Topology,
 };
 
 /// Everything in the catalog at one revision of the store. Never changes.
@@ -24,6 +24,7 @@ pub struct CatalogSnapshot {
     last_change: Timestamp,
     databases: Arc<BTreeMap<String, Arc<DatabaseMeta>>>,
     groups: Arc<ResourceGroups>,
+    topology: Option<Arc<Topology>>,
     collections: Buckets<CollectionId, Arc<CollectionMeta>>,
     /// The revision at which each collection was last changed.
     revisions: Buckets<CollectionId, u64>,
@@ -87,6 +88,12 @@ impl CatalogSnapshot {
 
     pub(super) fn highest_id(&self) -> CollectionId {
         self.highest_id
+    }
+
+    /// The sites of several regions; `None` in a server without a standby site.
+    #[must_use]
+    pub fn topology(&self) -> Option<&Arc<Topology>> {
+        self.topology.as_ref()
     }
 
     /// All resource groups.
@@ -253,6 +260,7 @@ impl CatalogSnapshot {
             last_change: Timestamp::ZERO,
             databases: Arc::default(),
             groups: Arc::default(),
+            topology: None,
             collections: Buckets::new(),
             revisions: Buckets::new(),
             highest_id: CollectionId(0),
@@ -294,6 +302,8 @@ impl CatalogSnapshot {
                 self.format_level = FormatLevel::decode(value)?;
             } else if key == keys::LAST_CHANGE {
                 self.last_change = decode_timestamp(value)?;
+            } else if key == keys::TOPOLOGY {
+                self.topology = value.map(Topology::from_bytes).transpose()?.map(Arc::new);
             } else if key == keys::RESOURCE_GROUPS {
                 self.groups = match value {
                     Some(value) => Arc::new(codec::decode(key, value)?),
@@ -340,7 +350,10 @@ impl CatalogSnapshot {
         if let Some(names) = self.names.get_mut(&old.database) {
             let names = Arc::make_mut(names);
             for name in old.aliases.iter().chain([&old.name]) {
-                names.remove(name);
+                // A standby site may store the collection that has taken a name first.
+                if names.get(name).is_some_and(|named| named.collection == id) {
+                    names.remove(name);
+                }
             }
             if names.len() == 0 {
                 self.names.remove(&old.database);

@@ -94,6 +94,9 @@ pub enum MetaError {
         /// What happened.
         problem: String,
     },
+    /// Another site decides about one of the keys. Nothing was written.
+    #[error("{0}")]
+    NotPrimary(String),
     /// The store is closed, or refuses writes after an unknown outcome.
     #[error("metadata store is closed: {0}")]
     Closed(String),
@@ -117,6 +120,7 @@ impl Coded for MetaError {
             Self::StorageFull { .. } => Code::QuotaExceeded,
             Self::Damaged { .. } => Code::Corrupt,
             Self::UnknownLevel(_) => Code::Unsupported,
+            Self::NotPrimary(_) => Code::NotPrimary,
             Self::InUse { .. }
             | Self::Io { .. }
             | Self::Unreachable { .. }

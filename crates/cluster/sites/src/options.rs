@@ -1,0 +1,59 @@
+//! The settings of a site.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// Settings of a server with several regions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Options {
+    /// Makes an empty server a standby of the one at this URL, such as `https://primary:19530`. It
+    /// counts only at the first start: from then on, `holdfast region` decides which is primary.
+    pub standby_of: String,
+    /// Name of this site. Empty: `site-1` for the first primary, then `site-2` and so on.
+    pub name: String,
+    /// URL at which clients and other sites reach this one. Empty: the address that it listens on.
+    pub address: String,
+    /// File with `user:password` or an API key of a user with the role `admin`, for calls to other
+    /// sites. Every site needs one if clients must log in.
+    pub token_file: PathBuf,
+    /// CAs of the other sites' certificates, in PEM. Needed for `https://`.
+    pub ca_file: PathBuf,
+    /// Client certificate in PEM, for sites that have `tls.client_ca_file`.
+    pub cert_file: PathBuf,
+    /// Its private key, in PEM and not encrypted.
+    pub key_file: PathBuf,
+    /// Maximum bytes per second that this site reads from its primary. Records go before files. 0:
+    /// no limit.
+    pub bandwidth_max: u64,
+}
+
+impl Options {
+    /// Checks the settings. Does not read the files.
+    ///
+    /// # Errors
+    /// The key and what is wrong with it.
+    pub fn validate(&self) -> Result<(), String> {
+        for (key, url) in [("standby_of", &self.standby_of), ("address", &self.address)] {
+            if !url.is_empty() {
+                crate::link::endpoint(url).map_err(|problem| format!("{key}: {problem}"))?;
+            }
+        }
+        let is_set = |file: &PathBuf| !file.as_os_str().is_empty();
+        if self.standby_of.starts_with("https://") && !is_set(&self.ca_file) {
+            return Err("ca_file: is needed for a standby_of with https://".to_owned());
+        }
+        if is_set(&self.cert_file) != is_set(&self.key_file) {
+            return Err("cert_file and key_file need each other".to_owned());
+        }
+        let ordinary = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+        if self.name.len() > 64 || !self.name.chars().all(ordinary) {
+            let name = &self.name;
+            return Err(format!(
+                "name: {name:?} is not up to 64 letters, digits, '-', '_' or '.'"
+            ));
+        }
+        Ok(())
+    }
+}

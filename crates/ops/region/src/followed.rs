@@ -1,0 +1,86 @@
+//! How far a standby site has followed a group. The follower stores it, so that every process can
+//! tell.
+
+use bytes::Bytes;
+use holdfast_meta::{MetaError, envelope};
+use holdfast_proto::persisted::topology as pb;
+use holdfast_types::{Failure, Timestamp};
+use prost::Message;
+
+use crate::Region;
+
+/// How far a standby site has followed a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Followed {
+    /// The term of the primary.
+    pub term: u64,
+    /// The revision of the primary's metadata up to which all keys but pointers are stored here.
+    pub revision: u64,
+    /// Pointers up to that revision that wait for their objects or records.
+    pub pending_manifests: u64,
+    /// Bytes of objects that are known to be missing, and an estimate of those of records.
+    pub pending_bytes: u64,
+    /// All writes up to this timestamp are in the logs here.
+    pub closed: Timestamp,
+    /// Whether it has had everything at some moment since it was seeded.
+    pub has_caught_up: bool,
+    /// Why it does not follow at present; empty if it does.
+    pub problem: String,
+}
+
+impl Followed {
+    /// Its key in the metadata store.
+    #[must_use]
+    pub fn key(group: &str) -> String {
+        format!("coordinator/followed/{group}")
+    }
+
+    /// The value of [`Self::key`].
+    #[must_use]
+    pub fn encode(&self, key: &str) -> Bytes {
+        let wire = pb::Followed {
+            term: self.term,
+            revision: self.revision,
+            pending_manifests: self.pending_manifests,
+            pending_bytes: self.pending_bytes,
+            closed: self.closed.0,
+            has_caught_up: self.has_caught_up,
+            problem: self.problem.clone(),
+        };
+        envelope::seal(key, &wire.encode_to_vec())
+    }
+
+    /// Decodes the value of [`Self::key`].
+    ///
+    /// # Errors
+    /// [`MetaError::Damaged`].
+    pub fn decode(key: &str, value: &Bytes) -> Result<Self, MetaError> {
+        let wire = pb::Followed::decode(envelope::open(key, value)?);
+        let wire = wire.map_err(|problem| MetaError::Damaged {
+            what: key.to_owned(),
+            problem: problem.to_string(),
+        })?;
+        Ok(Self {
+            term: wire.term,
+            revision: wire.revision,
+            pending_manifests: wire.pending_manifests,
+            pending_bytes: wire.pending_bytes,
+            closed: Timestamp(wire.closed),
+            has_caught_up: wire.has_caught_up,
+            problem: wire.problem,
+        })
+    }
+}
+
+impl Region {
+    /// How far this site has followed a group; `None` if it never has.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn followed(&self, group: &str) -> Result<Option<Followed>, Failure> {
+        let key = Followed::key(group);
+        let found = self.meta.get(&key).await?;
+        let decoded = found.map(|found| Followed::decode(&key, &found.value));
+        Ok(decoded.transpose()?)
+    }
+}

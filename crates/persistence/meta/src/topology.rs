@@ -1,0 +1,270 @@
+//! The sites of a server with several regions, and which of them is primary for what.
+//!
+//! Each site stores its own copy. Its roles follow that copy, so storing another one is all that it
+//! takes to change between primary and standby. A server without a standby has none.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_types::{ChannelId, Code, CollectionId, Epoch, Failure, Lsn, Timestamp};
+
+use crate::{CatalogSnapshot, MetaError, codec, keys};
+
+/// Maximum number of sites. Each has its own ids.
+pub const SITES_MAX: u32 = 8;
+
+/// Name of the first group.
+pub const DEFAULT_GROUP: &str = "default";
+
+/// Each term has `2^this` epochs.
+const EPOCH_BITS: u32 = 20;
+
+/// Prefixes of the keys that a standby site copies from its primary.
+const FOLLOWED: [&str; 13] = [
+    keys::DATABASES,
+    keys::COLLECTIONS,
+    keys::MANIFESTS,
+    keys::RESTORING,
+    keys::RENAMING,
+    keys::IMPORTS,
+    keys::SCHEDULES,
+    "names/",
+    "replaced/",
+    "access/user/",
+    "access/role/",
+    "access/privilege-group/",
+    "cluster/channels",
+];
+
+/// The number of a site, below [`SITES_MAX`]. The first primary has 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SiteId(pub u32);
+
+/// A standalone server or a cluster, with its own metadata, log and objects.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Site {
+    /// Its number.
+    pub id: SiteId,
+    /// What operators call it.
+    pub name: String,
+    /// The identity of its cluster.
+    pub cluster: String,
+    /// The URL of its public port.
+    pub address: String,
+}
+
+/// What this site does for a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    /// A primary does everything, and a standby site follows.
+    #[default]
+    Active,
+    /// A primary takes writes and definitions, but does not flush, merge, build or run jobs.
+    Draining,
+    /// Like [`Self::Draining`], but proxies hold new calls that change something.
+    Holding,
+    /// A primary refuses writes, and a standby site does not follow.
+    Held,
+    /// It was primary, and has records that the next one lacks. It neither writes nor follows.
+    Fenced,
+    /// It replaces what it has by a copy of the primary's, before its roles start.
+    Seeding,
+}
+
+/// How a standby site keeps up with a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Freshness {
+    /// It follows.
+    #[default]
+    Current,
+    /// It has not caught up since it started, and is not ready.
+    Starting,
+    /// It has lost the primary, and has not caught up since. Bounded reads get what is here.
+    Stale,
+}
+
+/// Where a term began.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fork {
+    /// The term.
+    pub term: u64,
+    /// The last record of each channel before it.
+    pub positions: BTreeMap<ChannelId, Lsn>,
+}
+
+/// Channels that have the same primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Group {
+    /// Its name.
+    pub name: String,
+    /// Empty in the first group, which has all channels that no other has.
+    pub channels: Vec<ChannelId>,
+    /// The site that takes its writes.
+    pub primary: SiteId,
+    /// Counts its primaries, from 1.
+    pub term: u64,
+    /// All writes of this term are later.
+    pub since: Timestamp,
+    /// Where the terms after the first began, in order.
+    pub forks: Vec<Fork>,
+    /// Of this site.
+    pub phase: Phase,
+    /// Of this site, while it is not the primary.
+    pub freshness: Freshness,
+}
+
+impl Group {
+    /// The lowest epoch of this term. An isolated primary of an earlier term does not reach it, so
+    /// the two never give the same name to different objects.
+    #[must_use]
+    pub fn first_epoch(&self) -> Epoch {
+        Epoch(self.term.saturating_sub(1) << EPOCH_BITS)
+    }
+}
+
+/// All sites and groups, as one site knows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Topology {
+    /// The site that stores this.
+    pub me: SiteId,
+    /// All sites, in order of their ids.
+    pub sites: Vec<Site>,
+    /// At least one.
+    pub groups: Vec<Group>,
+    /// Collections that may have rows which no log has, and whose first manifests have not arrived
+    /// here. They can't be read.
+    pub incomplete: Vec<CollectionId>,
+}
+
+impl Topology {
+    /// The topology of a primary that has no standby yet.
+    #[must_use]
+    pub fn alone(site: Site) -> Self {
+        Self {
+            me: site.id,
+            groups: vec![Group {
+                name: DEFAULT_GROUP.to_owned(),
+                primary: site.id,
+                term: 1,
+                ..Group::default()
+            }],
+            sites: vec![site],
+            ..Self::default()
+        }
+    }
+
+    /// The site with this number.
+    #[must_use]
+    pub fn site(&self, id: SiteId) -> Option<&Site> {
+        self.sites.iter().find(|site| site.id == id)
+    }
+
+    /// The group of this name.
+    #[must_use]
+    pub fn group(&self, name: &str) -> Option<&Group> {
+        self.groups.iter().find(|group| group.name == name)
+    }
+
+    /// The group of this name, to change it.
+    pub fn group_mut(&mut self, name: &str) -> Option<&mut Group> {
+        self.groups.iter_mut().find(|group| group.name == name)
+    }
+
+    /// The group that has a channel.
+    #[must_use]
+    pub fn group_of(&self, channel: ChannelId) -> &Group {
+        let mut groups = self.groups.iter();
+        let named = groups.find(|group| group.channels.contains(&channel));
+        named.unwrap_or(&self.groups[0])
+    }
+
+    /// The channels of a group, if there are `count` in all.
+    #[must_use]
+    pub fn channels_of(&self, group: &Group, count: u32) -> Vec<ChannelId> {
+        let all = (0..count).map(ChannelId);
+        all.filter(|id| self.group_of(*id).name == group.name)
+            .collect()
+    }
+
+    /// Whether this site is the primary of a group.
+    #[must_use]
+    pub fn is_home(&self, group: &Group) -> bool {
+        group.primary == self.me && !matches!(group.phase, Phase::Fenced | Phase::Seeding)
+    }
+
+    /// Whether this site flushes, merges, builds and runs jobs for a group.
+    #[must_use]
+    pub fn is_maintained(&self, group: &Group) -> bool {
+        self.is_home(group) && group.phase == Phase::Active
+    }
+
+    /// Checks that this site may change the rows and definitions of a group.
+    ///
+    /// # Errors
+    /// `NotPrimary`.
+    pub fn check_writable(&self, group: &Group) -> Result<(), Failure> {
+        let problem = match self.site(group.primary) {
+            _ if self.is_home(group) && group.phase != Phase::Held => return Ok(()),
+            Some(primary) if primary.id != self.me => format!(
+                "this site is a standby: send changes to the primary, {} at {}",
+                primary.name, primary.address
+            ),
+            _ => "this site is handing over to another primary: try again".to_owned(),
+        };
+        Err(Failure::new(Code::NotPrimary, problem))
+    }
+
+    /// Takes over the sites that another one knows, and the groups that are new here. Terms and
+    /// phases stay.
+    pub fn learn(&mut self, theirs: &Self) {
+        for site in &theirs.sites {
+            match self.sites.iter_mut().find(|known| known.id == site.id) {
+                None => self.sites.push(site.clone()),
+                // Only a site itself knows better.
+                Some(known) if site.id == theirs.me => known.name.clone_from(&site.name),
+                Some(_) => {}
+            }
+        }
+        self.sites.sort_by_key(|site| site.id);
+        for group in &theirs.groups {
+            if self.group(&group.name).is_none() {
+                self.groups.push(Group {
+                    phase: Phase::Active,
+                    freshness: Freshness::Current,
+                    ..group.clone()
+                });
+            }
+        }
+    }
+
+    /// The form in which it is stored, and sent to other sites.
+    #[must_use]
+    pub fn to_bytes(&self) -> Bytes {
+        codec::topology_to_bytes(self)
+    }
+
+    /// Decodes [`Self::to_bytes`].
+    ///
+    /// # Errors
+    /// [`MetaError::Damaged`].
+    pub fn from_bytes(bytes: &Bytes) -> Result<Self, MetaError> {
+        codec::decode(keys::TOPOLOGY, bytes)
+    }
+}
+
+/// Whether a standby site copies this key from a primary.
+#[must_use]
+pub fn is_followed(key: &str) -> bool {
+    FOLLOWED.iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// The group whose primary decides about a key; `None` if each site has its own value.
+#[must_use]
+pub fn group_of_key<'t>(
+    topology: &'t Topology,
+    _catalog: &CatalogSnapshot,
+    key: &str,
+    _value: Option<&Bytes>,
+) -> Option<&'t Group> {
+    topology.groups.first().filter(|_| is_followed(key))
+}
