@@ -34,7 +34,10 @@ pub mod mirror {
 pub mod record {
     tonic::include_proto!("holdfast.persisted.record");
 }
-
+/// What a former primary had and its successor lacks.
+pub mod salvage {
+    tonic::include_proto!("holdfast.persisted.salvage");
+}
 /// The sites of a server with several regions.
 pub mod topology {
     tonic::include_proto!("holdfast.persisted.topology");

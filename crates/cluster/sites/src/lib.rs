@@ -10,4 +10,4 @@ mod link;
 mod options;
 
 pub use link::{Connection, Link, Login, failure_of, status_of};
-pub use options::Options;
+pub use options::{Options, Synchronous};

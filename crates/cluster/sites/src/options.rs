@@ -1,11 +1,11 @@
 //! The settings of a site.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 /// Settings of a server with several regions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// Makes an empty server a standby of the one at this URL, such as `https://primary:19530`. It
@@ -27,6 +27,48 @@ pub struct Options {
     /// Maximum bytes per second that this site reads from its primary. Records go before files. 0:
     /// no limit.
     pub bandwidth_max: u64,
+    /// Whether a primary acknowledges only what a standby site has too: `off`, `fall_back` (unless
+    /// the standby site is away) or `wait` (changes fail while it is away).
+    pub synchronous: Synchronous,
+    /// Turns on automatic failover. A place at a third site, the same for all sites:
+    /// `etcd://host:2379,host:2379/prefix` (`etcds://` with `ca_file`), or a bucket or a shared folder,
+    /// written like the location of a backup.
+    pub witness: String,
+    /// Another site counts as away after this long without an answer. An automatic failover takes
+    /// three and a half times as long.
+    #[serde(with = "humantime_serde")]
+    pub peer_timeout: Duration,
+}
+
+/// Whether acknowledgements wait for a standby site.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Synchronous {
+    /// They don't.
+    #[default]
+    Off,
+    /// They do, except while it is away.
+    FallBack,
+    /// They do, and changes fail while it is away.
+    Wait,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            standby_of: String::new(),
+            name: String::new(),
+            address: String::new(),
+            token_file: PathBuf::new(),
+            ca_file: PathBuf::new(),
+            cert_file: PathBuf::new(),
+            key_file: PathBuf::new(),
+            bandwidth_max: 0,
+            synchronous: Synchronous::Off,
+            witness: String::new(),
+            peer_timeout: Duration::from_secs(2),
+        }
+    }
 }
 
 impl Options {
@@ -46,6 +88,17 @@ impl Options {
         }
         if is_set(&self.cert_file) != is_set(&self.key_file) {
             return Err("cert_file and key_file need each other".to_owned());
+        }
+        if !(Duration::from_millis(200)..=Duration::from_secs(600)).contains(&self.peer_timeout) {
+            let timeout = self.peer_timeout;
+            return Err(format!("peer_timeout: {timeout:?} is not in 200ms..=10min"));
+        }
+        if self.synchronous == Synchronous::Wait && !self.witness.is_empty() {
+            return Err(
+                "witness: a site that has taken over has no standby to wait for: set synchronous to \"fall_back\", or do \
+                 without a witness"
+                    .to_owned(),
+            );
         }
         let ordinary = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if self.name.len() > 64 || !self.name.chars().all(ordinary) {

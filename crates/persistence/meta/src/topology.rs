@@ -90,6 +90,47 @@ pub struct Fork {
     pub term: u64,
     /// The last record of each channel before it.
     pub positions: BTreeMap<ChannelId, Lsn>,
+    /// The primary of the term.
+    pub primary: SiteId,
+    /// The last revision of the previous primary's metadata that it had.
+    pub revision: u64,
+    /// The previous primary handed over, so nothing was lost.
+    pub is_planned: bool,
+}
+
+/// How a primary depends on one standby site, its partner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pairing {
+    /// It acknowledges by itself, and no site takes over without an operator.
+    #[default]
+    Alone,
+    /// It needs its partner's lease. Some of its processes may not know that yet.
+    Joining,
+    /// All its processes know. The partner may still lack what was acknowledged before.
+    CatchingUp,
+    /// The partner may take over.
+    Paired,
+    /// It is alone as soon as the witness says that the partner may not take over.
+    Leaving,
+}
+
+/// What one site remembers about failovers of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Failover {
+    /// Counts the changes of this, and those of the term and the phase.
+    pub generation: u64,
+    /// Of a primary.
+    pub pairing: Pairing,
+    /// The other site of the pairing, unless the primary is alone.
+    pub partner: SiteId,
+    /// Whether acknowledgements wait for the partner.
+    pub is_synchronous: bool,
+    /// Whether the witness may name the partner as the successor.
+    pub has_witness: bool,
+    /// A standby site gives its primary no lease, because it wants to take over.
+    pub is_suspecting: bool,
+    /// Where a fenced site has left the history of the primary. The term is the last one of its own.
+    pub diverged: Option<Fork>,
 }
 
 /// Channels that have the same primary.
@@ -111,6 +152,8 @@ pub struct Group {
     pub phase: Phase,
     /// Of this site, while it is not the primary.
     pub freshness: Freshness,
+    /// Of this site.
+    pub failover: Failover,
 }
 
 impl Group {
@@ -231,6 +274,7 @@ impl Topology {
                 self.groups.push(Group {
                     phase: Phase::Active,
                     freshness: Freshness::Current,
+                    failover: Failover::default(),
                     ..group.clone()
                 });
             }

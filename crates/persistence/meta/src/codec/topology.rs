@@ -8,7 +8,9 @@ use prost::Message;
 use super::{InvalidField, Stored};
 use crate::{
     envelope, keys,
-    topology::{Fork, Freshness, Group, Phase, SITES_MAX, Site, SiteId, Topology},
+    topology::{
+        Failover, Fork, Freshness, Group, Pairing, Phase, SITES_MAX, Site, SiteId, Topology,
+    },
 };
 
 /// Terms stay below this, so that their epochs fit into the numbers of log segments.
@@ -100,15 +102,8 @@ fn group_to_wire(group: &Group) -> pb::Group {
         forks,
         phase,
         freshness,
+        failover,
     } = group;
-    let position = |(channel, lsn): (&ChannelId, &Lsn)| pb::ForkPosition {
-        channel: channel.0,
-        lsn: lsn.0,
-    };
-    let fork = |fork: &Fork| pb::Fork {
-        term: fork.term,
-        positions: fork.positions.iter().map(position).collect(),
-    };
     let phase = match phase {
         Phase::Active => pb::Phase::Active,
         Phase::Draining => pb::Phase::Draining,
@@ -128,7 +123,8 @@ fn group_to_wire(group: &Group) -> pb::Group {
         primary: primary.0,
         term: *term,
         since: since.0,
-        forks: forks.iter().map(fork).collect(),
+        forks: forks.iter().map(fork_to_wire).collect(),
+        failover: Some(failover_to_wire(failover)),
         phase: phase.into(),
         freshness: freshness.into(),
     }
@@ -144,6 +140,7 @@ fn group_from_wire(wire: pb::Group) -> Result<Group, InvalidField> {
         forks,
         phase,
         freshness,
+        failover,
     } = wire;
     if !(1..TERMS_MAX).contains(&term) {
         let problem = format!("{term} is not in 1..{TERMS_MAX}");
@@ -164,19 +161,83 @@ fn group_from_wire(wire: pb::Group) -> Result<Group, InvalidField> {
         pb::Freshness::Starting => Freshness::Starting,
         pb::Freshness::Stale => Freshness::Stale,
     };
-    let position = |pb::ForkPosition { channel, lsn }| (ChannelId(channel), Lsn(lsn));
-    let fork = |pb::Fork { term, positions }| Fork {
-        term,
-        positions: positions.into_iter().map(position).collect(),
-    };
+    let forks = forks.into_iter().map(fork_from_wire);
     Ok(Group {
         name,
         channels: channels.into_iter().map(ChannelId).collect(),
         primary: site_id("primary", primary)?,
         term,
         since: Timestamp(since),
-        forks: forks.into_iter().map(fork).collect(),
+        forks: forks.collect::<Result<_, _>>()?,
+        failover: failover_from_wire(failover.unwrap_or_default())?,
         phase,
         freshness,
+    })
+}
+
+fn fork_to_wire(fork: &Fork) -> pb::Fork {
+    let position = |(channel, lsn): (&ChannelId, &Lsn)| pb::ForkPosition {
+        channel: channel.0,
+        lsn: lsn.0,
+    };
+    pb::Fork {
+        term: fork.term,
+        positions: fork.positions.iter().map(position).collect(),
+        primary: fork.primary.0,
+        revision: fork.revision,
+        is_planned: fork.is_planned,
+    }
+}
+
+fn fork_from_wire(wire: pb::Fork) -> Result<Fork, InvalidField> {
+    let position = |pb::ForkPosition { channel, lsn }| (ChannelId(channel), Lsn(lsn));
+    Ok(Fork {
+        term: wire.term,
+        positions: wire.positions.into_iter().map(position).collect(),
+        primary: site_id("forks.primary", wire.primary)?,
+        revision: wire.revision,
+        is_planned: wire.is_planned,
+    })
+}
+
+fn failover_to_wire(failover: &Failover) -> pb::Failover {
+    let pairing = match failover.pairing {
+        Pairing::Alone => pb::Pairing::Alone,
+        Pairing::Joining => pb::Pairing::Joining,
+        Pairing::CatchingUp => pb::Pairing::CatchingUp,
+        Pairing::Paired => pb::Pairing::Paired,
+        Pairing::Leaving => pb::Pairing::Leaving,
+    };
+    pb::Failover {
+        generation: failover.generation,
+        pairing: pairing.into(),
+        partner: failover.partner.0,
+        is_synchronous: failover.is_synchronous,
+        has_witness: failover.has_witness,
+        is_suspecting: failover.is_suspecting,
+        diverged: failover.diverged.as_ref().map(fork_to_wire),
+    }
+}
+
+fn failover_from_wire(wire: pb::Failover) -> Result<Failover, InvalidField> {
+    let pairing = match pb::Pairing::try_from(wire.pairing) {
+        Ok(pb::Pairing::Alone) => Pairing::Alone,
+        Ok(pb::Pairing::Joining) => Pairing::Joining,
+        Ok(pb::Pairing::CatchingUp) => Pairing::CatchingUp,
+        Ok(pb::Pairing::Paired) => Pairing::Paired,
+        Ok(pb::Pairing::Leaving) => Pairing::Leaving,
+        Err(_) => {
+            let problem = format!("{} is not known", wire.pairing);
+            return Err(InvalidField::new("failover.pairing", problem));
+        }
+    };
+    Ok(Failover {
+        generation: wire.generation,
+        pairing,
+        partner: site_id("failover.partner", wire.partner)?,
+        is_synchronous: wire.is_synchronous,
+        has_witness: wire.has_witness,
+        is_suspecting: wire.is_suspecting,
+        diverged: wire.diverged.map(fork_from_wire).transpose()?,
     })
 }
