@@ -361,7 +361,7 @@ pub(crate) struct ClusterFlags {
 /// Selects a proxy that is asked instead of etcd.
 #[derive(Debug, Args)]
 pub(crate) struct ProxyFlags {
-    /// Ask for the status at the public gRPC API of a standalone server, or of any proxy of a
+    /// For `status` and `channels`: the public gRPC API of a standalone server, or of any proxy of a
     /// cluster. A Unix socket is named as unix:PATH.
     #[arg(long, value_name = "HOST:PORT", global = true)]
     pub(crate) server: Option<String>,
@@ -404,6 +404,12 @@ pub(crate) enum CtlCommand {
     },
     /// Spread the channels over all stream-nodes by weight. Cancels every earlier `move`.
     Rebalance,
+    /// Add channels, and wait until they have owners. Collections that are created or restored from
+    /// then on use them. Channels can't be removed.
+    Channels {
+        /// How many there should be in all, up to 64.
+        count: u32,
+    },
     /// Inspect and manage the quorum log.
     Wal {
         #[command(subcommand)]

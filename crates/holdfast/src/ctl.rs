@@ -7,8 +7,8 @@ mod wal;
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context, anyhow, ensure};
-use holdfast_admin::{ClusterClient, nodes, status::Status};
-use holdfast_proto::admin::{GetStatusRequest, cluster_client};
+use holdfast_admin::{ClusterClient, channels, nodes, status::Status};
+use holdfast_proto::admin::{ChannelCount, GetStatusRequest, cluster_client};
 use serde_json::json;
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     cli::{ClusterFlags, CtlCommand, ProxyFlags, RemoteFlags},
 };
 
-/// Timeout for a proxy to collect the status.
+/// Timeout for the answer of a proxy.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a command. Returns its output, and an error if the output is incomplete.
@@ -31,24 +31,23 @@ pub(crate) async fn run(
         "--ca-file needs --server"
     );
     ensure!(
-        proxy.server.is_none() || matches!(command, CtlCommand::Status) && !uses_etcd,
-        "--server is only for `status`, in place of --etcd, --config and --http-address"
+        proxy.server.is_none()
+            || matches!(command, CtlCommand::Status | CtlCommand::Channels { .. }) && !uses_etcd,
+        "--server is only for `status` and `channels`, in place of --etcd, --config and --http-address"
     );
+    let server = proxy.server.map(|server| RemoteFlags {
+        server,
+        token_file: flags.token_file.clone(),
+        ca_file: proxy.ca_file,
+        json: flags.json,
+    });
     let config = || flags.sources().load_client(None);
     let connect = async || ClusterClient::connect(&config()?).await;
     let mut complete = Ok(());
     let answer = match command {
         CtlCommand::Status => {
-            let status = match proxy.server {
-                Some(server) => {
-                    ask_server(&RemoteFlags {
-                        server,
-                        token_file: flags.token_file.clone(),
-                        ca_file: proxy.ca_file,
-                        json: flags.json,
-                    })
-                    .await?
-                }
+            let status = match &server {
+                Some(server) => ask_server(server).await?,
                 None => {
                     Status::read(config()?, authorization(flags.token_file.as_deref())?).await?
                 }
@@ -77,6 +76,16 @@ pub(crate) async fn run(
             }
         }
         CtlCommand::Rebalance => rebalance(&connect().await?).await?,
+        CtlCommand::Channels { count } => {
+            match &server {
+                Some(server) => grow_channels_of(server, *count).await?,
+                None => channels::grow(&connect().await?, *count).await?,
+            }
+            Answer {
+                json: json!({ "channels": count }),
+                text: format!("there are {count} channels\n"),
+            }
+        }
         CtlCommand::Wal { command } => wal::run(&connect().await?, command).await?,
     };
     Ok((answer.shown(flags.json), complete))
@@ -91,6 +100,16 @@ async fn ask_server(flags: &RemoteFlags) -> anyhow::Result<Status> {
     let answer = asking.await.with_context(silent)?;
     let answer = answer.map_err(|refused| remote::explain(flags, &refused))?;
     serde_json::from_str(&answer.into_inner().json).context("invalid answer from the server")
+}
+
+/// Has a proxy add channels.
+async fn grow_channels_of(flags: &RemoteFlags, count: u32) -> anyhow::Result<()> {
+    let mut client = cluster_client::ClusterClient::new(remote::open(flags).await?);
+    let asking = tokio::time::timeout(SERVER_TIMEOUT, client.grow_channels(ChannelCount { count }));
+    let silent = || format!("{} does not answer", flags.server);
+    let answer = asking.await.with_context(silent)?;
+    answer.map_err(|refused| remote::explain(flags, &refused))?;
+    Ok(())
 }
 
 async fn drain(client: &ClusterClient, node: &str, wait: bool) -> anyhow::Result<Answer> {

@@ -10,7 +10,7 @@ use holdfast_access::Gate;
 use holdfast_admin::{AdminService, report::Reporter};
 use holdfast_coordinator::CoordinatorService;
 use holdfast_members::{Member, MemberRole, Members};
-use holdfast_meta::{Catalog, MetaStore, claim_epoch};
+use holdfast_meta::{Catalog, Channels, MetaStore, claim_epoch};
 use holdfast_models::ModelServers;
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
 use holdfast_node_rpc::Services;
@@ -19,11 +19,11 @@ use holdfast_proxy::{Proxy, audit::AuditLog};
 use holdfast_query_node::{Membership, QueryNodeService};
 use holdfast_recovery::second_bucket::Copier;
 use holdfast_routing::LocalCoordinator;
-use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Reservation, Shutdown, SteadyClock};
+use holdfast_runtime::{Clock, CpuPool, MemoryBudget, MemoryKind, Shutdown, SteadyClock};
 use holdfast_settings::{Config, ConfiguredRole, machine};
 use holdfast_storage::{Manifests, Store};
 use holdfast_stream_node::StreamNodeService;
-use holdfast_types::{ChannelId, Timestamp};
+use holdfast_types::Timestamp;
 use holdfast_wal::Wal;
 use holdfast_worker::WorkerService;
 use tokio::sync::watch;
@@ -55,8 +55,7 @@ pub(crate) struct Backends {
     pub(crate) store: Arc<Store>,
     pub(crate) wal: Arc<dyn Wal>,
     pub(crate) budget: Arc<MemoryBudget>,
-    /// The share of the budget that the log keeps for its buffers.
-    pub(crate) log_memory: Reservation,
+    pub(crate) channels: Channels,
 }
 
 /// How the proxy and the coordinator reach the nodes.
@@ -72,7 +71,6 @@ pub(crate) struct Roles {
     pub(crate) services: Services,
     /// What the public port serves, if the process has the proxy role.
     pub(crate) admin: AdminService,
-    _log_memory: Reservation,
 }
 
 impl Roles {
@@ -103,6 +101,26 @@ impl Process<'_> {
         Ok(Catalog::open(Arc::clone(&self.meta), now).await?)
     }
 
+    /// Follows the channels, and reserves the log's buffers for each before it appears. They
+    /// fill up and stay full, so the reservation is permanent. `size` limits the buffers of new
+    /// channels to their share among so many, and returns what one takes.
+    pub(crate) async fn reserve_log_memory(
+        &self,
+        budget: &Arc<MemoryBudget>,
+        size: impl Fn(u32) -> u64 + Send + 'static,
+    ) -> anyhow::Result<Channels> {
+        let channels = Channels::follow(Arc::clone(&self.meta), self.config.channels).await?;
+        let count = channels.count();
+        let mut memory = budget.charge(MemoryKind::Wal, size(count) * u64::from(count));
+        let (channels, reserving) = channels.after(count, move |_, count| {
+            memory.resize(memory.bytes() + size(count));
+            std::future::ready(Ok(()))
+        });
+        let shutdown = self.shutdown;
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(reserving)));
+        Ok(channels)
+    }
+
     /// Starts the configured roles. Without a `cluster`, it also takes over all channels and
     /// replays their logs.
     pub(crate) async fn start_roles(
@@ -116,7 +134,7 @@ impl Process<'_> {
             store,
             wal,
             budget,
-            log_memory,
+            mut channels,
         } = backends;
         let clock: Arc<dyn Clock> = self.clock.clone();
         let pool = CpuPool::new(match config.cpu_threads {
@@ -124,7 +142,6 @@ impl Process<'_> {
             threads => threads,
         })?;
         let manifests = Arc::new(Manifests::new(Arc::clone(meta), Arc::clone(&store)));
-        let channels: Vec<ChannelId> = (0..config.channels).map(ChannelId).collect();
         let coordinates = config.has(ConfiguredRole::Coordinator);
         let mut services = Services {
             clock: Some(Arc::clone(&self.clock)),
@@ -145,9 +162,10 @@ impl Process<'_> {
                 budget: Arc::clone(&budget),
             };
             let (name, options) = (config.name(), &config.stream_node);
+            let first = channels.now();
             let service = Arc::new(match cluster {
                 None => {
-                    StreamNodeService::open(&channels, name, options, &components, shutdown).await?
+                    StreamNodeService::open(&first, name, options, &components, shutdown).await?
                 }
                 Some(_) => StreamNodeService::new(name, options, &components, shutdown),
             });
@@ -159,6 +177,15 @@ impl Process<'_> {
                     channels.clone(),
                     shutdown.clone(),
                 )));
+            } else {
+                // No router waits for an owner here, so a channel gets shards only once it is open.
+                let service = Arc::clone(&service);
+                let opening;
+                (channels, opening) = channels.after(first.len() as u32, move |id, _| {
+                    let service = Arc::clone(&service);
+                    async move { service.take_over(id).await }
+                });
+                drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(opening)));
             }
             services.stream_node = Some(service.clone());
             streams = Some(service);
@@ -221,7 +248,7 @@ impl Process<'_> {
             budget: Arc::clone(&budget),
             graph_builder: config.worker.graph_builder,
             clock: Arc::clone(&clock),
-            channels,
+            channels: channels.clone(),
             locations: Arc::new(config.locations()),
             access: Arc::clone(self.gate.access()),
             release: VERSION.to_owned(),
@@ -302,14 +329,12 @@ impl Process<'_> {
             meta: Arc::clone(meta),
             gate: Arc::clone(&self.gate),
             reporter,
+            channels,
             metrics: self.endpoints.renderer(),
         };
         self.endpoints.set_reporter(&admin.reporter);
-        Ok(Roles {
-            services,
-            admin,
-            _log_memory: log_memory,
-        })
+        self.endpoints.set_admin(&admin);
+        Ok(Roles { services, admin })
     }
 }
 

@@ -16,9 +16,11 @@ use holdfast_process::{
 };
 use holdfast_proxy::audit::AuditLog;
 use holdfast_recovery::{
-    bootstrap::warn_of_unknown_logins, channel_count::check_enough_channels, standalone as metadata,
+    bootstrap::warn_of_unknown_logins,
+    channel_count::{add_wanted_channels, check_enough_channels},
+    standalone as metadata,
 };
-use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation, Shutdown};
+use holdfast_runtime::Shutdown;
 use holdfast_settings::Config;
 use holdfast_stores::DataDir;
 use holdfast_tls::Listener;
@@ -138,17 +140,20 @@ async fn open(
         shutdown,
     };
     let budget = process.memory_budget();
-    let (options, log_memory) = limit_log_memory(&config.wal, config.channels, &budget);
-    let dir = data.wal();
-    let wal = tokio::task::spawn_blocking(move || LocalWal::open(dir, options)).await??;
+    let (dir, options) = (data.wal(), config.wal.clone());
+    let wal = Arc::new(tokio::task::spawn_blocking(move || LocalWal::open(dir, options)).await??);
     let catalog = process.open_catalog().await?;
-    check_enough_channels(&catalog, config.channels)?;
+    add_wanted_channels(&*process.meta, config.channels).await?;
+    let (log, options, total) = (Arc::clone(&wal), config.wal.clone(), budget.total());
+    let size = move |count: u32| size_log_buffers(&log, &options, total / u64::from(count));
+    let channels = process.reserve_log_memory(&budget, size).await?;
+    check_enough_channels(&catalog, channels.count())?;
     let backends = Backends {
         catalog,
         store: Arc::clone(&store),
-        wal: Arc::new(wal),
+        wal,
         budget,
-        log_memory,
+        channels,
     };
     let roles = process.start_roles(backends, None).await?;
     // Before the first client is answered.
@@ -156,21 +161,15 @@ async fn open(
     Ok(roles)
 }
 
-/// Limits the log's newest records and write buffers to their shares of the memory budget, and
-/// reserves those shares permanently: the buffers fill up and stay full.
-fn limit_log_memory(
-    options: &holdfast_wal::local::Options,
-    channels: u32,
-    budget: &Arc<MemoryBudget>,
-) -> (holdfast_wal::local::Options, Reservation) {
-    let part = |share: u64| {
-        usize::try_from(budget.total() / share / u64::from(channels)).unwrap_or(usize::MAX)
-    };
+/// Limits the newest records and the write buffer of new channels to their shares of `budget`.
+/// Returns what one channel takes.
+fn size_log_buffers(wal: &LocalWal, options: &holdfast_wal::local::Options, budget: u64) -> u64 {
+    let part = |share: u64| usize::try_from(budget / share).unwrap_or(usize::MAX);
     let options = holdfast_wal::local::Options {
         ring_bytes_max: options.ring_bytes_max.min(part(RING_SHARE)),
-        batch_bytes_max: options.batch_bytes_max.min(part(BATCH_SHARE)).max(1),
+        batch_bytes_max: options.batch_bytes_max.min(part(BATCH_SHARE)),
         ..options.clone()
     };
-    let bytes = (options.ring_bytes_max + options.batch_bytes_max) as u64 * u64::from(channels);
-    (options, budget.charge(MemoryKind::Wal, bytes))
+    wal.size_new_buffers(&options);
+    (options.ring_bytes_max + options.batch_bytes_max) as u64
 }

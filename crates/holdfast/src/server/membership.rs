@@ -13,12 +13,16 @@ use holdfast_node_api::{Coordinator, NodeClients, QueryNode, StreamNode, Worker}
 use holdfast_node_rpc::{RemoteNodes, Services};
 use holdfast_process::timekeeping::{self, Peers};
 use holdfast_quorum_wal::{QuorumWal, TcpConnect, write_quorum::WriteQuorum};
-use holdfast_recovery::{channel_count::check_channel_count, cluster::Metadata};
+use holdfast_recovery::{
+    channel_count::{add_wanted_channels, check_channel_count},
+    cluster::Metadata,
+};
 use holdfast_routing::{
     CoordinatorRouter, LocalCoordinator, QueryRouter, RetryTimeout, StreamRouter, WorkerRouter,
     election::{ElectionParticipant, OpenCoordinator},
 };
-use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation, Shutdown};
+use holdfast_runtime::Shutdown;
+use holdfast_settings::ConfiguredRole;
 use holdfast_stores::DataDir;
 use holdfast_tls::Connector;
 use holdfast_wal_protocol::messages::ProcessId;
@@ -165,6 +169,9 @@ impl Node {
         let (config, shutdown, meta) = (process.config, process.shutdown, &process.meta);
         let budget = process.memory_budget();
         let catalog = process.open_catalog().await?;
+        if config.has(ConfiguredRole::Coordinator) {
+            add_wanted_channels(&**meta, config.channels).await?;
+        }
         check_channel_count(&**meta, &catalog, config.channels).await?;
         let members = Members::follow(Arc::clone(meta), shutdown).await?;
         let remote = RemoteNodes::new(metadata.cluster, config.name(), Arc::clone(&catalog));
@@ -180,7 +187,6 @@ impl Node {
         let store = metadata.open_store(config, data, problem).await?;
         let refilling = Arc::clone(&catalog).keep_ids_in_reserve().await?;
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(refilling)));
-        let (options, log_memory) = limit_log_memory(&config.quorum_wal, config.channels, &budget);
         let components = holdfast_quorum_wal::Components {
             meta: Arc::clone(meta),
             connect: Arc::new(TcpConnect::new(connector.clone())),
@@ -191,7 +197,16 @@ impl Node {
             },
             objects: config.log_store(metadata.cluster)?,
         };
-        let wal = Arc::new(QuorumWal::open(options, components).await?);
+        let wal = Arc::new(QuorumWal::open(config.quorum_wal.clone(), components).await?);
+        let (log, most) = (Arc::clone(&wal), config.quorum_wal.window_bytes as u64);
+        let share = budget.total() / WINDOW_SHARE;
+        let size = move |count: u32| {
+            let window = most.min(share / u64::from(count));
+            log.size_new_windows(window as usize);
+            window
+        };
+        let channels = process.reserve_log_memory(&budget, size).await?;
+        let count = channels.count();
         let cluster = Cluster {
             me,
             metadata,
@@ -208,12 +223,12 @@ impl Node {
             store,
             wal,
             budget,
-            log_memory,
+            channels,
         };
         let roles = process.start_roles(backends, Some(&cluster)).await?;
         let requirements = Requirements {
             me: cluster.me.clone(),
-            channels: config.channels,
+            channels: count,
             members: cluster.members.clone(),
             owners: cluster.owners.clone(),
             active: cluster.active.clone(),
@@ -350,20 +365,4 @@ impl Node {
             .filter(|other| other.node != self.cluster.me.node);
         others.any(|other| !other.leaving)
     }
-}
-
-/// Limits the log's window to its share of the memory budget, and reserves that share permanently.
-fn limit_log_memory(
-    options: &holdfast_quorum_wal::Options,
-    channels: u32,
-    budget: &Arc<MemoryBudget>,
-) -> (holdfast_quorum_wal::Options, Reservation) {
-    let part = budget.total() / WINDOW_SHARE / u64::from(channels);
-    let part = usize::try_from(part).unwrap_or(usize::MAX);
-    let options = holdfast_quorum_wal::Options {
-        window_bytes: options.window_bytes.min(part).max(1),
-        ..options.clone()
-    };
-    let bytes = options.window_bytes as u64 * u64::from(channels);
-    (options, budget.charge(MemoryKind::Wal, bytes))
 }

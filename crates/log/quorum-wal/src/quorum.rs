@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Weak,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -81,6 +81,8 @@ pub struct Components {
 /// The quorum log, as seen from one process.
 pub struct QuorumWal {
     options: Options,
+    /// The window of writers that are opened from now on.
+    window_bytes: AtomicUsize,
     cluster: ClusterId,
     owner: ProcessId,
     registry: Registry,
@@ -137,6 +139,7 @@ impl QuorumWal {
             began,
         });
         Ok(Self {
+            window_bytes: AtomicUsize::new(options.window_bytes),
             options,
             cluster: components.cluster,
             owner: components.owner,
@@ -149,6 +152,11 @@ impl QuorumWal {
             writer_monitor,
             follower,
         })
+    }
+
+    /// Sets [`Options::window_bytes`] for the writers that are opened from now on.
+    pub fn size_new_windows(&self, bytes: usize) {
+        self.window_bytes.store(bytes.max(1), Ordering::Relaxed);
     }
 
     fn local_writer(&self, channel: ChannelId) -> Option<Arc<Shared>> {
@@ -383,7 +391,10 @@ impl Wal for QuorumWal {
             log: channel,
             cluster: self.cluster,
             owner: self.owner.clone(),
-            options: self.options.clone(),
+            options: Options {
+                window_bytes: self.window_bytes.load(Ordering::Relaxed),
+                ..self.options.clone()
+            },
             registry: self.registry.clone(),
             network: self.network.clone(),
             began: self.began,

@@ -118,6 +118,8 @@ pub struct LocalWal {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     options: Options,
+    /// The settings of channels that are opened from now on.
+    next_options: Mutex<Options>,
     channels: Mutex<HashMap<ChannelId, Arc<OnceCell<OpenChannel>>>>,
     /// Prevents a second process from writing here. Blocking work holds the lock too, because it
     /// may outlive its caller.
@@ -157,10 +159,18 @@ impl LocalWal {
         Ok(Self {
             disk,
             root,
+            next_options: Mutex::new(options.clone()),
             options,
             channels: Mutex::new(HashMap::new()),
             lock,
         })
+    }
+
+    /// Gives the channels that are opened from now on the buffer sizes of these settings.
+    pub fn size_new_buffers(&self, options: &Options) {
+        let mut next = lock(&self.next_options);
+        next.ring_bytes_max = options.ring_bytes_max;
+        next.batch_bytes_max = options.batch_bytes_max.max(1);
     }
 
     /// Returns the channel. Recovers it first if this is its first use.
@@ -168,7 +178,7 @@ impl LocalWal {
         let cell = Arc::clone(lock(&self.channels).entry(id).or_default());
         let opened = cell.get_or_try_init(|| {
             let (disk, root) = (Arc::clone(&self.disk), self.root.clone());
-            let options = self.options.clone();
+            let options = lock(&self.next_options).clone();
             self.blocking(move || Channel::open(&disk, &root, id, &options))
         });
         Ok(Arc::clone(opened.await?.channel()))

@@ -7,6 +7,7 @@
 //! | [`status`]       | the nodes, their work, and current problems                    |
 //! | `service`        | [`AdminService`]: the same for administrators, over gRPC       |
 //! | [`nodes`]        | drains nodes and moves channels                                |
+//! | [`channels`]     | adds channels                                                  |
 //! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
 //! | [`export`]       | writes a collection to a file                                  |
 //! | [`upgrade`]      | shows the format level, and raises it                          |
@@ -15,6 +16,7 @@
 //! | `process_status` | collects the reports of all processes                          |
 //! | [`http`]         | a client for the HTTP endpoints of a process                   |
 
+pub mod channels;
 mod client;
 pub mod export;
 pub mod http;

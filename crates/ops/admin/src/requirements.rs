@@ -18,7 +18,8 @@ use tokio::sync::watch;
 pub struct Requirements {
     /// This process.
     pub me: Member,
-    /// Number of channels.
+    /// Number of channels at its start. One that is added counts once it has had an owner, because
+    /// all proxies would be unready until then.
     pub channels: u32,
     /// The members of the cluster.
     pub members: Members,
@@ -104,12 +105,14 @@ impl Requirements {
 
     fn unowned(&self) -> impl Iterator<Item = String> {
         let owners = self.owners.now();
+        let added = owners.keys().copied().filter(|id| id.0 >= self.channels);
+        let added: Vec<ChannelId> = added.collect();
         let has_owner = move |channel: &ChannelId| {
             owners
                 .get(channel)
                 .is_some_and(|owner| self.is_member(&owner.node))
         };
-        let unowned = (0..self.channels).map(ChannelId);
+        let unowned = (0..self.channels).map(ChannelId).chain(added);
         let unowned = unowned.filter(move |channel| !has_owner(channel));
         unowned.map(|channel| format!("no stream-node owns channel {channel}"))
     }

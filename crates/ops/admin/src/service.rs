@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use holdfast_access::Gate;
-use holdfast_meta::MetaStore;
+use holdfast_meta::{Channels, MetaStore};
 use holdfast_proto::admin::{
-    ClusterStatus, GetStatusRequest,
+    ChannelCount, ClusterStatus, GetStatusRequest,
     cluster_server::{Cluster, ClusterServer},
 };
 use holdfast_proxy::Proxy;
@@ -31,6 +31,8 @@ pub struct AdminService {
     pub gate: Arc<Gate>,
     /// Its own work, and its catalog.
     pub reporter: Reporter,
+    /// The channels that it knows.
+    pub channels: Channels,
     /// Renders its metrics.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
 }
@@ -59,6 +61,17 @@ impl Cluster for AdminService {
             }
         };
         let call = "GetClusterStatus";
+        self.proxy.answer_admin(call, request, answer).await
+    }
+
+    async fn grow_channels(
+        &self,
+        request: Request<ChannelCount>,
+    ) -> Result<Response<ChannelCount>, tonic::Status> {
+        let answer = |wanted: ChannelCount| async move {
+            self.add_channels(wanted.count).await.map(|()| wanted)
+        };
+        let call = "GrowChannels";
         self.proxy.answer_admin(call, request, answer).await
     }
 }

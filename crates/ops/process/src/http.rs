@@ -1,6 +1,7 @@
-//! The HTTP endpoints: health, readiness, metrics, status, version and API keys.
+//! The HTTP endpoints: health, readiness, metrics, status, version, API keys and commands.
 
 mod api_keys;
+mod channels;
 mod guard;
 
 use std::{
@@ -13,10 +14,13 @@ use axum::{
     extract::{Query, State},
     http::StatusCode,
     middleware,
-    routing::{delete, get},
+    routing::{delete, get, post},
 };
 use holdfast_access::{Gate, Options};
-use holdfast_admin::report::{Report, Reporter};
+use holdfast_admin::{
+    AdminService,
+    report::{Report, Reporter},
+};
 use holdfast_proxy::audit::AuditLog;
 use holdfast_recovery::MetadataProblem;
 use holdfast_runtime::Shutdown;
@@ -80,6 +84,7 @@ pub struct Endpoints {
     missing: Arc<OnceLock<ListProblems>>,
     warnings: Arc<OnceLock<ListProblems>>,
     reporter: Arc<OnceLock<Reporter>>,
+    admin: Arc<OnceLock<AdminService>>,
     guard: Guard,
 }
 
@@ -106,6 +111,7 @@ impl Endpoints {
             missing: Arc::default(),
             warnings: Arc::default(),
             reporter: Arc::default(),
+            admin: Arc::default(),
             guard: Guard::new(auth),
         })
     }
@@ -130,6 +136,11 @@ impl Endpoints {
     /// Sets the source of the status report and of damage reports. Only the first call counts.
     pub fn set_reporter(&self, reporter: &Reporter) {
         self.reporter.get_or_init(|| reporter.clone());
+    }
+
+    /// Sets what runs the commands of admins. Only the first call counts.
+    pub fn set_admin(&self, admin: &AdminService) {
+        self.admin.get_or_init(|| admin.clone());
     }
 
     /// Sets the authenticator and the audit log that records logins. Only the first call counts.
@@ -178,6 +189,7 @@ impl Endpoints {
             .route("/metrics", get(metrics))
             .route("/status", get(status))
             .route("/version", get(version))
+            .route("/channels", post(channels::grow))
             .with_state(self.clone());
         let keys = Router::new()
             .route("/api-keys", get(api_keys::list).post(api_keys::create))

@@ -1,15 +1,30 @@
-//! The number of channels. It must be the same in all processes of a cluster, and can't change
-//! while there are rows.
+//! Compares the setting `channels` with the number of channels that the metadata record.
 
 use anyhow::{Context, ensure};
-use holdfast_meta::{Catalog, MetaError, MetaStore, Txn, keys, store::Expect};
+use holdfast_meta::{
+    Catalog, FormatLevel, MetaError, MetaStore, Txn, channels,
+    keys::{self, CHANNEL_COUNT},
+    store::Expect,
+};
+use holdfast_storage::mirror::bootstrap::Recovered;
 
-/// Key of the number, which is stored as decimal text.
-pub(crate) const CHANNEL_COUNT: &str = "cluster/channels";
+/// Adds channels if the setting is above the recorded number. For a standalone server or a
+/// coordinator: a wrong setting of any other process must not do what can't be undone.
+///
+/// # Errors
+/// An upgrade is not finished, or the metadata store fails.
+pub async fn add_wanted_channels(meta: &dyn MetaStore, wanted: u32) -> anyhow::Result<()> {
+    let known = channels::recorded(meta).await?;
+    if let Some(known) = known.filter(|known| *known < wanted) {
+        let grown = channels::grow(meta, known, wanted).await;
+        grown.with_context(|| format!("channels: {wanted} is set here, and there are {known}"))?;
+    }
+    Ok(())
+}
 
-/// Refuses a number of channels that differs from the cluster's. If the metadata has no number yet,
-/// because the cluster is new or older than this key, `wanted` is recorded, provided that existing
-/// shards and channel owners agree with it.
+/// Refuses a number of channels that is above the cluster's. A lower one is from before channels
+/// were added. If the metadata has no number yet, because the cluster is new or older than this key,
+/// `wanted` is recorded, provided that existing shards and channel owners agree with it.
 ///
 /// # Errors
 /// The number differs, or etcd fails.
@@ -21,10 +36,11 @@ pub async fn check_channel_count(
     loop {
         let known = meta.get(CHANNEL_COUNT).await.context("etcd")?;
         if let Some(known) = known {
-            let text = std::str::from_utf8(&known.value).ok();
-            let known: Option<u32> = text.and_then(|text| text.parse().ok());
-            let damaged = || format!("etcd's key {CHANNEL_COUNT} is damaged");
-            return compare(known.with_context(damaged)?, wanted);
+            let known = channels::decode(&known.value).context("etcd")?;
+            if wanted <= known && catalog.snapshot().format_level() >= FormatLevel::V2 {
+                return Ok(());
+            }
+            return compare(known, wanted);
         }
         let owned = meta.range(keys::CHANNELS).await.context("etcd")?;
         let owned = owned.items.iter();
@@ -50,7 +66,7 @@ pub async fn check_channel_count(
 fn compare(known: u32, wanted: u32) -> anyhow::Result<()> {
     ensure!(
         known == wanted,
-        "channels: {wanted} is set here, and this cluster has {known}: set channels = {known}, as on its other nodes"
+        "channels: {wanted} is set here, and this cluster has {known}: set channels = {known}, as on its other nodes, or add channels with holdfast ctl channels first"
     );
     Ok(())
 }
@@ -66,6 +82,12 @@ pub fn check_enough_channels(catalog: &Catalog, channels: u32) -> anyhow::Result
         "channels: {channels} is set, but existing collections use {used}: set channels = {used} or more"
     );
     Ok(())
+}
+
+/// The number of channels among the keys from which metadata are bootstrapped.
+pub(crate) fn mirrored_count(recovered: &Recovered) -> Option<u32> {
+    let recorded = recovered.keys.iter().find(|(key, _)| key == CHANNEL_COUNT);
+    recorded.and_then(|(_, value)| channels::decode(value).ok())
 }
 
 /// The smallest number of channels that covers all existing shards.
@@ -113,6 +135,17 @@ mod tests {
             refused.starts_with("channels: 8 is set here, and this cluster has 4"),
             "{refused}"
         );
+    }
+
+    #[tokio::test]
+    async fn a_higher_setting_adds_channels_and_the_lower_one_stays_valid() {
+        let store = Arc::new(MemoryStore::new());
+        assert_eq!(agree(&store, 4).await, Ok(()));
+        for wanted in [8, 4] {
+            add_wanted_channels(&*store, wanted).await.unwrap();
+            assert_eq!(agree(&store, wanted).await, Ok(()));
+            assert_eq!(channels::recorded(&*store).await.unwrap(), Some(8));
+        }
     }
 
     #[tokio::test]

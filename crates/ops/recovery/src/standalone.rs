@@ -23,7 +23,7 @@ use holdfast_types::{ChannelId, Epoch, Lsn, Timestamp};
 use holdfast_wal::{LocalWal, Wal, local::Remains};
 use holdfast_wal_protocol::messages::ClusterId;
 
-use crate::bootstrap::Summary;
+use crate::{bootstrap::Summary, channel_count::mirrored_count};
 
 /// Refuses a data directory of a later release, without changing it.
 ///
@@ -238,6 +238,7 @@ async fn write_channels(
     let wal = opened.await??;
     let now = Timestamp::from_unix_ms(SystemClock::new().unix_ms());
     let used = recovered.covered.keys().map(|channel| channel.0 + 1).max();
+    let used = used.max(mirrored_count(recovered));
     let mut logs = BTreeMap::new();
     for id in (0..config.channels.max(used.unwrap_or(0))).map(ChannelId) {
         let Covered { lsn, ts } = recovered.covered.get(&id).copied().unwrap_or_default();

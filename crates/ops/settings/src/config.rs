@@ -135,7 +135,8 @@ pub struct Config {
     /// threads with a lower priority. 0: one per core.
     pub cpu_threads: usize,
     /// Number of channels, each with its own log, over which the shards of all collections are
-    /// spread. Must be the same in all processes. Fixed once there is data.
+    /// spread. It can only rise: by `holdfast ctl channels`, or when a standalone server or a
+    /// coordinator starts with a higher number.
     pub channels: u32,
     /// A process that has been silent for this long counts as dead. Other processes often notice a
     /// failure earlier.

@@ -53,6 +53,8 @@ impl FormatLevel {
                 "restores of collections with more than about 60 aliases",
                 "clustered indexes, for new indexes of the IVF types, SCANN and DISKANN",
                 "schedules of backups",
+                "adding channels",
+                "imports that write segments directly",
                 "branches, snapshots, and restores and reads of a moment",
                 "the recovery window, which begins with it",
             ],

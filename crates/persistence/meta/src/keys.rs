@@ -70,6 +70,8 @@ pub const RENAMING: &str = "renaming";
 /// Key of the number of the era: how often the metadata were bootstrapped after a loss. Decimal text,
 /// absent or 0 before the first time.
 pub const ERA: &str = "cluster/era";
+/// Key of the number of channels, as decimal text.
+pub const CHANNEL_COUNT: &str = "cluster/channels";
 /// Key that exists while the metadata are being bootstrapped. What log-nodes have is below it.
 pub const BOOTSTRAP: &str = "cluster/rebuild";
 /// Key of the cluster's identity.

@@ -6,6 +6,7 @@
 //! | `contract`   | the tests that every store passes (feature `testing`)     |
 //! | [`keys`]     | the keys of the store                                     |
 //! | [`envelope`] | version and checksum of stored values                     |
+//! | [`channels`] | the number of channels, and how it rises                  |
 //! | [`epoch`]    | epochs of the processes that write channels               |
 //! | [`format_level`] | which formats may be written to a store               |
 //! | [`model`]    | databases, collections, partitions, indexes, aliases      |
@@ -19,6 +20,7 @@
 //! | [`catalog`]  | the [`Catalog`]: snapshots that follow the store, and DDL |
 
 pub mod catalog;
+pub mod channels;
 mod codec;
 #[cfg(any(test, feature = "testing"))]
 pub mod contract;
@@ -49,6 +51,7 @@ pub use catalog::{
     schedules::StoredSchedule,
     snapshot::CatalogSnapshot,
 };
+pub use channels::Channels;
 pub use codec::{
     EpochClaim, collection_from_bytes, collection_to_bytes, database_from_bytes, database_to_bytes,
     field_from_bytes, field_to_bytes, function_from_bytes, function_to_bytes, schema_from_bytes,

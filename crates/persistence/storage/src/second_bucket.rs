@@ -33,8 +33,8 @@ mod tests;
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use futures::future::{join_all, try_join_all};
-use holdfast_meta::MetaStore;
+use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
+use holdfast_meta::{Channels, MetaStore};
 use holdfast_runtime::{Clock, MemoryBudget};
 use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use object_store::ObjectStore;
@@ -83,7 +83,7 @@ pub struct SecondBucket {
     /// Its manifests, in the first store.
     pub manifests: Arc<Manifests>,
     /// Its channels.
-    pub channels: Vec<ChannelId>,
+    pub channels: Channels,
     /// Its clock.
     pub clock: Arc<dyn Clock>,
     /// Its memory budget, which counts the records that are being copied.
@@ -104,7 +104,7 @@ struct Session<'s> {
     era: u64,
     /// Held until the second bucket has a change, so that nobody sees the state ahead of it.
     state: Mutex<State>,
-    records: BTreeMap<ChannelId, Records>,
+    records: parking_lot::Mutex<BTreeMap<ChannelId, Arc<Records>>>,
 }
 
 impl SecondBucket {
@@ -148,7 +148,7 @@ impl SecondBucket {
         if position > Some(Position { era, revision }) {
             return Err(claim::has_more("definitions"));
         }
-        let mut session = Session {
+        let session = Session {
             parts: self,
             second,
             mirror,
@@ -156,33 +156,60 @@ impl SecondBucket {
             cluster,
             era,
             state: Mutex::new(State::new(before.map(|before| before.keys))),
-            records: BTreeMap::new(),
+            records: parking_lot::Mutex::default(),
         };
         files.check_not_ahead(&present)?;
         let earlier = position.map(|at| at.era).filter(|earlier| *earlier < era);
-        let channels = self.channels.iter();
-        let opening = channels.map(|id| Records::open(&session, *id, earlier, &present));
+        let channels = self.channels.now().into_iter();
+        let opening = channels.map(|id| Records::open(&session, id, earlier, &present.items));
         let opening: Vec<_> = opening.collect();
-        session.records = try_join_all(opening).await?.into_iter().collect();
+        let opened = try_join_all(opening).await?;
+        session.records.lock().extend(opened);
         session.catch_up(present, earlier).await?;
         files.report_absent(&session).await;
         self.progress.opened();
 
-        let channels = session.records.values();
-        let channels: Vec<_> = channels.map(|lane| lane.run(&session)).collect();
-        let channels = async {
-            join_all(channels).await;
-            std::future::pending().await
-        };
         tokio::select! {
             ended = Box::pin(session.follow_definitions(revision)) => ended,
             ended = Box::pin(files.run(&session)) => ended,
-            never = channels => never,
+            ended = Box::pin(session.copy_records()) => ended,
         }
     }
 
     fn now(&self) -> Timestamp {
         Timestamp::from_unix_ms(self.clock.unix_ms())
+    }
+}
+
+impl Session<'_> {
+    /// The lanes of the channels.
+    fn lanes(&self) -> BTreeMap<ChannelId, Arc<Records>> {
+        self.records.lock().clone()
+    }
+
+    /// Runs the lanes of all channels, also of those that are added.
+    async fn copy_records(&self) -> Result<Infallible, Failure> {
+        let mut channels = self.parts.channels.clone();
+        let mut running = FuturesUnordered::new();
+        loop {
+            for id in channels.now().into_iter().skip(running.len()) {
+                running.push(self.run_lane(id));
+            }
+            tokio::select! {
+                () = channels.changed() => {}
+                Some(ended) = running.next() => return ended,
+            }
+        }
+    }
+
+    async fn run_lane(&self, id: ChannelId) -> Result<Infallible, Failure> {
+        let lane = match self.lanes().remove(&id) {
+            Some(lane) => lane,
+            // The channel is newer than the session, so all its records are copied.
+            None => Records::open(self, id, None, &[]).await?.1,
+        };
+        self.records.lock().insert(id, Arc::clone(&lane));
+        Ok(lane.run(self).await)
     }
 }
 

@@ -107,7 +107,7 @@ impl CoordinatorService {
             }
         };
         let new = NewCollection {
-            shards: self.choose_channels(shards.max(1)),
+            shards: self.choose_channels(shards.max(1), self.parts.channels.now()),
             name: collection,
             schema: Arc::new(schema),
             consistency,
@@ -123,13 +123,11 @@ impl CoordinatorService {
     }
 
     /// Chooses channels for a new collection's shards: those with the fewest shards first.
-    pub(crate) fn choose_channels(&self, shards: u32) -> Vec<ChannelId> {
+    pub(crate) fn choose_channels(&self, shards: u32, among: Vec<ChannelId>) -> Vec<ChannelId> {
         let snapshot = self.parts.catalog.snapshot();
-        let mut load: Vec<(usize, ChannelId)> = self
-            .parts
-            .channels
-            .iter()
-            .map(|&channel| (snapshot.shards_on(channel), channel))
+        let mut load: Vec<(usize, ChannelId)> = among
+            .into_iter()
+            .map(|channel| (snapshot.shards_on(channel), channel))
             .collect();
         load.sort_unstable();
         let channels = load.iter().map(|(_, channel)| *channel).cycle();

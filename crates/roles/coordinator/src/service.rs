@@ -6,7 +6,7 @@ use holdfast_access::Access;
 use holdfast_backup::{OpenLocation, OwnBackups};
 use holdfast_index::GraphBuilder;
 use holdfast_jobs::Executor;
-use holdfast_meta::{Catalog, CollectionMeta};
+use holdfast_meta::{Catalog, Channels, CollectionMeta};
 use holdfast_node_api::{QueryNode, StreamNode, Worker, coordinator::CollectionName};
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
 use holdfast_storage::{
@@ -14,7 +14,7 @@ use holdfast_storage::{
     gc::{Collector, Pins},
 };
 use holdfast_types::{
-    ChannelId, CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp, backup::BackupJob,
+    CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp, backup::BackupJob,
 };
 use parking_lot::Mutex;
 
@@ -53,7 +53,7 @@ pub struct Components {
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The channels among which shards are distributed; at least one.
-    pub channels: Vec<ChannelId>,
+    pub channels: Channels,
     /// Finds the places of backups.
     pub locations: Arc<dyn OpenLocation>,
     /// Users and roles, for backups.
@@ -114,7 +114,7 @@ impl CoordinatorService {
         options
             .validate()
             .map_err(|problem| Failure::invalid(problem).within("coordinator"))?;
-        if parts.channels.is_empty() {
+        if parts.channels.count() == 0 {
             return Err(Failure::invalid("coordinator: there is no channel"));
         }
         let hlc = Hlc::new(Arc::clone(&parts.clock));

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_members::{Members, OperatorOverrides, OverridesWatch, Owners};
+use holdfast_meta::Channels;
 use holdfast_runtime::Shutdown;
 use holdfast_types::ChannelId;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -35,7 +36,7 @@ impl StreamNodeService {
         mut members: Members,
         mut owners: Owners,
         mut overrides: OverridesWatch,
-        channels: Vec<ChannelId>,
+        channels: Channels,
         shutdown: Shutdown,
     ) {
         let mut tick = tokio::time::interval(CHECK_EVERY);
@@ -50,7 +51,7 @@ impl StreamNodeService {
                 &members,
                 &owners,
                 &overridden,
-                &channels,
+                &channels.now(),
                 is_settled,
                 may_rebalance,
             ) {

@@ -15,7 +15,7 @@ use holdfast_node_api::{Coordinator, StreamNode, coordinator::CollectionName};
 use holdfast_runtime::{Clock, Shutdown, SystemClock};
 use holdfast_testkit::{Change, Model, Rig, Settings, until};
 use holdfast_types::{
-    ChannelId, CollectionId, Epoch, Timestamp,
+    CollectionId, Epoch, Timestamp,
     backup::{
         BackupJobRequest, BackupName, BackupOutcome, BackupReport, BackupScope, BackupTask,
         NewBackup, Restore,
@@ -123,7 +123,7 @@ impl World {
             clock,
             budget: Arc::clone(&nodes.budget),
             graph_builder: Default::default(),
-            channels: vec![ChannelId(0)],
+            channels: holdfast_meta::Channels::fixed(1),
             locations: Arc::new(Folders),
             access: holdfast_access::Access::open(Arc::clone(&nodes.meta) as _)
                 .await

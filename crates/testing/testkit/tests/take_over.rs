@@ -259,7 +259,7 @@ async fn a_channel_follows_the_list_of_members_and_moves_off_leaving_nodes() {
             Members::from_watch(seen.clone()),
             owners.clone(),
             OverridesWatch::from_watch(watch::channel(Arc::default()).1),
-            vec![ChannelId(0)],
+            holdfast_meta::Channels::fixed(1),
             shutdown.clone(),
         );
         drop(shutdown.spawn(running));
@@ -303,7 +303,7 @@ async fn a_channel_is_not_taken_back_because_the_list_of_owners_is_behind() {
         Members::from_watch(watch::channel([member((0, "test"))].into()).1),
         Owners::from_watch(watch::channel(BTreeMap::from([(CHANNEL, owner)]).into()).1),
         OverridesWatch::from_watch(watch::channel(Arc::default()).1),
-        vec![CHANNEL],
+        holdfast_meta::Channels::fixed(1),
         Shutdown::new(),
     );
     let lost = async {

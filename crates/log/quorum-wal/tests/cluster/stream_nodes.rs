@@ -106,7 +106,7 @@ async fn a_standby_takes_over_from_an_owner_that_ends_without_notice() {
             Members::from_watch(members.clone()),
             owners.await.expect("owners"),
             OverridesWatch::from_watch(watch::channel(Arc::default()).1),
-            vec![ChannelId(0)],
+            holdfast_meta::Channels::fixed(1),
             process.shutdown.clone(),
         );
         drop(process.shutdown.spawn(running));

@@ -42,7 +42,7 @@ use super::{
     store_at,
 };
 use crate::{
-    channel_count::CHANNEL_COUNT,
+    channel_count::mirrored_count,
     history::{self, Verdict},
     last_change_in_bucket,
 };
@@ -133,15 +133,13 @@ pub async fn in_etcd(
         lost.extend(attendance.missing.keys());
     }
     lost.retain(|storage| !known.is_given_up(*storage));
-    let recorded = recovered.keys.iter().find(|(key, _)| key == CHANNEL_COUNT);
-    let recorded = recorded.and_then(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok());
     let logs = Logs {
         disks: &disks,
         lost: &lost,
         disks_suffice: attendance.suffices,
         objects: objects.as_ref(),
         uploaded,
-        channels: recorded.unwrap_or(config.channels),
+        channels: mirrored_count(&recovered).unwrap_or(config.channels),
         rule,
         now: Timestamp::from_unix_ms(SystemClock::new().unix_ms()),
     };

@@ -258,7 +258,7 @@ impl Files {
         let stored: BTreeMap<&str, &Bytes> = (shards.keys.iter())
             .filter_map(|(key, value)| Some((key.as_str(), value.as_ref()?)))
             .collect();
-        for (channel, records) in &session.records {
+        for (channel, records) in &session.lanes() {
             let key = keys::channel_checkpoint(*channel);
             let Some(value) = stored.get(key.as_str()) else {
                 continue;

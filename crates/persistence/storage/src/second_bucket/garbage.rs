@@ -42,7 +42,7 @@ impl Session<'_> {
         };
         self.delete_files(files, &listing).await?;
         let oldest = self.history.base(oldest).await?;
-        for (channel, records) in &self.records {
+        for (channel, records) in &self.lanes() {
             records.second.clean_up(oldest.checkpoint(*channel)).await?;
         }
         Ok(())

@@ -6,7 +6,7 @@
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 
 use futures::TryStreamExt;
-use holdfast_meta::{Range, keys};
+use holdfast_meta::{Versioned, keys};
 use holdfast_runtime::MemoryKind;
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
 use parking_lot::Mutex;
@@ -54,8 +54,8 @@ impl Records {
         session: &Session<'_>,
         channel: ChannelId,
         earlier: Option<u64>,
-        present: &Range,
-    ) -> Result<(ChannelId, Self), Failure> {
+        present: &[Versioned],
+    ) -> Result<(ChannelId, Arc<Self>), Failure> {
         let (store, era) = (session.parts.manifests.store(), session.era);
         let first = Archive::new(Arc::clone(store), era, channel);
         if let Some(earlier) = earlier {
@@ -70,7 +70,7 @@ impl Records {
         let listing = second.list().await?;
         let (mut copied, mut missing) = (listing.last(), listing.last_missing());
         let key = keys::channel_checkpoint(channel);
-        let stored = present.items.iter().find(|item| item.key == key);
+        let stored = present.iter().find(|item| item.key == key);
         let checkpoint = stored.map_or(Lsn(0), |item| state::checkpoint(&key, &item.value).0);
         // The manifests have everything up to the checkpoint, and the first store may have the rest.
         if copied == Lsn(0) || missing > checkpoint.max(listing.marked()) {
@@ -91,7 +91,7 @@ impl Records {
             true => lane.note_missing(session, missing),
             false => progress.done(Lane::Gap(channel)),
         }
-        Ok((channel, lane))
+        Ok((channel, Arc::new(lane)))
     }
 
     /// Copies new records.

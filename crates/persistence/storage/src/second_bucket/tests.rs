@@ -99,7 +99,7 @@ impl World {
                 server: server.clone(),
                 manifests: Arc::new(Manifests::new(meta.clone(), store)),
                 meta,
-                channels: vec![CHANNEL],
+                channels: holdfast_meta::Channels::fixed(1),
                 clock: Arc::new(VirtualClock(SystemClock::new().unix_ms(), Instant::now())),
                 budget: MemoryBudget::new(1 << 30),
                 retention: RETENTION,

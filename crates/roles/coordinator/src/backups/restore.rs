@@ -263,7 +263,7 @@ impl CoordinatorService {
         &self,
         ts: Timestamp,
     ) -> Result<HashMap<ChannelId, Lsn>, Failure> {
-        let (channels, streams) = (self.parts.channels.iter().copied(), &self.parts.streams);
+        let (channels, streams) = (self.parts.channels.now().into_iter(), &self.parts.streams);
         let asked = channels.clone().map(|id| streams.point_of_channel(id, ts));
         let asked: Vec<_> = asked.collect();
         let points = try_join_all(asked).await?;
@@ -295,7 +295,9 @@ impl CoordinatorService {
     ) -> Result<Placement, Failure> {
         let count = u32::try_from(meta.shards.len())
             .map_err(|_| Failure::invalid("the collection has too many shards"))?;
-        let channels = self.choose_channels(count).into_iter();
+        // A channel that was added since may still give out timestamps below those of the rows.
+        let among = points.keys().copied().collect();
+        let channels = self.choose_channels(count, among).into_iter();
         Ok(Placement {
             name: to.collection.clone(),
             shards: channels

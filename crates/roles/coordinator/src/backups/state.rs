@@ -101,7 +101,7 @@ impl CoordinatorService {
     /// A timestamp after every write that was acknowledged, and the definitions at it.
     pub(crate) async fn present(&self) -> Result<(Arc<CatalogSnapshot>, Timestamp), Failure> {
         let streams = &self.parts.streams;
-        let channels = self.parts.channels.iter().copied();
+        let channels = self.parts.channels.now().into_iter();
         let points: Vec<_> = channels
             .map(|channel| streams.point_of_channel(channel, Timestamp::ZERO))
             .collect();

@@ -10,7 +10,7 @@ use holdfast_node_api::{
 };
 use holdfast_runtime::{Clock, ManualClock, MemoryBudget};
 use holdfast_storage::{CommitError, Manifests, NextManifest, SegmentEntry, Store};
-use holdfast_types::{ChannelId, Code, CollectionSchema, Failure, PartitionId, ShardId, Timestamp};
+use holdfast_types::{Code, CollectionSchema, Failure, PartitionId, ShardId, Timestamp};
 
 use super::{
     fixtures,
@@ -73,7 +73,7 @@ impl World {
             budget: MemoryBudget::new(1 << 30),
             graph_builder: GraphBuilder::default(),
             clock: Arc::new(clock.clone()) as Arc<dyn Clock>,
-            channels: vec![ChannelId(0), ChannelId(1)],
+            channels: holdfast_meta::Channels::fixed(2),
             locations: Arc::new(holdfast_backup::testing::Folders),
             access: holdfast_access::Access::open(Arc::clone(&meta))
                 .await
