@@ -238,6 +238,7 @@ impl Process<'_> {
             Some(cluster) => cluster.route(&services, &catalog, shutdown),
             None => Nodes::local(&services).context("a standalone server needs all roles")?,
         };
+        let members = cluster.map(|cluster| cluster.members.clone());
         let components = holdfast_coordinator::Components {
             catalog: Arc::clone(&catalog),
             manifests,
@@ -245,6 +246,10 @@ impl Process<'_> {
             streams: Arc::clone(&nodes.streams),
             queries: Arc::clone(&nodes.queries),
             worker: nodes.worker,
+            workers: Arc::new(move || {
+                let workers = members.iter().flat_map(|all| all.of(MemberRole::Worker));
+                workers.filter(|worker| !worker.leaving).count().max(1)
+            }),
             budget: Arc::clone(&budget),
             graph_builder: config.worker.graph_builder,
             clock: Arc::clone(&clock),

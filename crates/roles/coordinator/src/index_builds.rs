@@ -31,18 +31,19 @@ struct MissingIndex {
 type RunningJobs = HashMap<(SegmentId, IndexId), bool>;
 
 impl CoordinatorService {
-    /// Has workers build missing indexes, a few at a time, until `shutdown`.
+    /// Has workers build missing indexes, at least one per worker at a time, until `shutdown`.
     pub(crate) async fn build_indexes(&self, shutdown: &Shutdown) {
         let mut running = FuturesUnordered::new();
         let mut running_jobs = RunningJobs::new();
         let mut missing = MissingIndexes::new();
         while !shutdown.is_triggered() {
-            if self.has_slot(&running_jobs, true) {
+            let slots = self.options.index_builds_max.max((self.parts.workers)());
+            if has_slot(&running_jobs, slots, true) {
                 self.find_missing_indexes(&mut missing).await;
                 let mut waiting = 0;
                 for MissingIndex { job, is_small } in self.index_jobs_ready(&missing, &running_jobs)
                 {
-                    if self.has_slot(&running_jobs, *is_small) {
+                    if has_slot(&running_jobs, slots, *is_small) {
                         running_jobs.insert((job.segment, job.index), *is_small);
                         running.push(self.build(job.clone()));
                     } else {
@@ -62,12 +63,6 @@ impl CoordinatorService {
                 () = self.index_work.wait(&self.parts.catalog, idle) => {}
             }
         }
-    }
-
-    /// Whether another build may start.
-    fn has_slot(&self, running: &RunningJobs, is_small: bool) -> bool {
-        running.len() < self.options.index_builds_max
-            || (is_small && running.values().all(|is_small| !is_small))
     }
 
     /// How long to wait if nothing is announced.
@@ -220,4 +215,9 @@ impl CoordinatorService {
         };
         Ok(meta.indexes.iter().map(progress).collect())
     }
+}
+
+/// Whether another build may start.
+fn has_slot(running: &RunningJobs, slots: usize, is_small: bool) -> bool {
+    running.len() < slots || (is_small && running.values().all(|is_small| !is_small))
 }

@@ -41,7 +41,7 @@ pub struct Options {
     pub iterator_age_max: Duration,
     /// Segments with fewer rows get no index, because comparing all rows is as fast.
     pub index_rows_min: u64,
-    /// Maximum concurrent index builds.
+    /// Maximum concurrent index builds, unless there are more workers: each can build one.
     pub index_builds_max: usize,
     /// Initial backoff before a failed job is retried. It doubles with each failure.
     #[serde(with = "humantime_serde")]

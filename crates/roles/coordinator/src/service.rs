@@ -46,6 +46,8 @@ pub struct Components {
     pub queries: Arc<dyn QueryNode>,
     /// The workers, as one service.
     pub worker: Arc<dyn Worker>,
+    /// Counts the workers that take jobs.
+    pub workers: Arc<dyn Fn() -> usize + Send + Sync>,
     /// The memory budget of this process. That of the workers is assumed to be the same.
     pub budget: Arc<MemoryBudget>,
     /// What builds graphs on the workers.

@@ -123,6 +123,7 @@ impl World {
             clock,
             budget: Arc::clone(&nodes.budget),
             graph_builder: Default::default(),
+            workers: Arc::new(|| 1),
             channels: holdfast_meta::Channels::fixed(1),
             locations: Arc::new(Folders),
             access: holdfast_access::Access::open(Arc::clone(&nodes.meta) as _)

@@ -173,6 +173,7 @@ impl World {
             // So small that a replay writes segments on its way.
             budget: MemoryBudget::new(48 << 10),
             graph_builder: Default::default(),
+            workers: Arc::new(|| 1),
             channels: holdfast_meta::Channels::fixed(self.rig.settings.channels),
             locations: Arc::new(Folders),
             access: access.unwrap(),

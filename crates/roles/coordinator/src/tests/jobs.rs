@@ -83,6 +83,40 @@ async fn indexes_are_built_as_soon_as_segments_or_definitions_appear() {
 }
 
 #[tokio::test]
+async fn each_worker_gets_an_index_to_build() {
+    let mut w = World::with(long_periods()).await;
+    let parts = crate::Components {
+        workers: Arc::new(|| 3),
+        ..w.service.parts.clone()
+    };
+    let opened = crate::CoordinatorService::open(long_periods(), parts).await;
+    w.service = opened.unwrap();
+    let partition = w.collection().await.partitions[0].id;
+    w.store_segments(partition, &[1, 2, 3, 4, 5], |s| {
+        (s.rows, s.bytes) = (1_000_000, 8 << 30);
+    })
+    .await;
+    w.index("vec", &[]).await.unwrap();
+    let gate = w.worker.gate.lock().await;
+    let running = w.run();
+    let started = parking_lot::Mutex::new(0);
+    eventually("three builds run", async || {
+        let calls = w.calls.take();
+        let mut started = started.lock();
+        *started += calls.iter().filter(|c| c.starts_with("build")).count();
+        *started >= 3
+    })
+    .await;
+    assert_eq!(*started.lock(), 3);
+    drop(gate);
+    eventually("all are indexed", async || {
+        w.segments().await.iter().all(|(_, indexes)| *indexes == 1)
+    })
+    .await;
+    running.stop().await;
+}
+
+#[tokio::test]
 async fn an_empty_collection_is_indexed_at_once() {
     let w = World::new().await;
     let partition = w.collection().await.partitions[0].id;

@@ -70,6 +70,7 @@ impl World {
             streams: fake::stream_node(streams.clone()),
             queries: fake::query_node(queries.clone()),
             worker: worker.clone(),
+            workers: Arc::new(|| 1),
             budget: MemoryBudget::new(1 << 30),
             graph_builder: GraphBuilder::default(),
             clock: Arc::new(clock.clone()) as Arc<dyn Clock>,
