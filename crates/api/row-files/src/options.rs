@@ -21,6 +21,9 @@ pub struct Options {
     pub files_max: usize,
     /// Maximum size of a file, in bytes, also after it is decompressed.
     pub file_bytes_max: u64,
+    /// An import whose files have at least this many bytes writes segments directly, instead of
+    /// sending its rows through the log.
+    pub direct_bytes_min: u64,
     /// Maximum number of running or pending imports.
     pub unfinished_max: usize,
     /// How long a finished import stays listed.
@@ -35,6 +38,7 @@ impl Default for Options {
             by_database: false,
             files_max: FILES_MAX,
             file_bytes_max: 16 << 30,
+            direct_bytes_min: 64 << 20,
             unfinished_max: 1_024,
             keep: Duration::from_secs(24 * 3_600),
         }

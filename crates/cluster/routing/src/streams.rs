@@ -39,6 +39,9 @@ use crate::retry::{Retries, RetryTimeout};
 /// in flight.
 const FORMER_OWNER_MAX: Duration = Duration::from_millis(100);
 
+/// A write on its way to one node.
+type Writing = BoxFuture<'static, Result<WriteAck, Failure>>;
+
 /// All stream-nodes, behind the interface of one.
 pub struct StreamRouter {
     catalog: Arc<Catalog>,
@@ -223,6 +226,30 @@ impl StreamRouter {
             .await
     }
 
+    /// Sends a write to the owner of its channel.
+    async fn send(
+        &self,
+        request: WriteRequest,
+        write: fn(Arc<dyn StreamNode>, WriteRequest) -> Writing,
+    ) -> Result<WriteAck, Failure> {
+        let Some(first) = request.parts.first() else {
+            return Err(Failure::invalid("a write without any part"));
+        };
+        // Without a number, an owner can't recognise a repeated write.
+        let idempotency = match request.request {
+            Some(_) => Idempotency::Idempotent,
+            None => Idempotency::NotIdempotent,
+        };
+        let acks = self.call_owners(
+            request.collection,
+            vec![first.shard],
+            idempotency,
+            |node, _| write(node, request.clone()),
+        );
+        let ack = acks.await?.pop();
+        ack.ok_or_else(|| Failure::internal("no owner was asked to write"))
+    }
+
     async fn points(
         &self,
         wanted: &Shards,
@@ -274,25 +301,17 @@ impl Topology for StreamRouter {
 #[async_trait]
 impl StreamNode for StreamRouter {
     async fn write(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
-        let Some(first) = request.parts.first() else {
-            return Err(Failure::invalid("a write without any part"));
-        };
-        // Without a number, an owner can't recognise a repeated write.
-        let idempotency = match request.request {
-            Some(_) => Idempotency::Idempotent,
-            None => Idempotency::NotIdempotent,
-        };
-        let acks = self.call_owners(
-            request.collection,
-            vec![first.shard],
-            idempotency,
-            |node, _| {
-                let request = request.clone();
-                async move { node.write(request).await }.boxed()
-            },
-        );
-        let ack = acks.await?.pop();
-        ack.ok_or_else(|| Failure::internal("no owner was asked to write"))
+        self.send(request, |node, request| {
+            async move { node.write(request).await }.boxed()
+        })
+        .await
+    }
+
+    async fn write_segments(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
+        self.send(request, |node, request| {
+            async move { node.write_segments(request).await }.boxed()
+        })
+        .await
     }
 
     async fn read_point(&self, wanted: Shards, guarantee: Guarantee) -> Result<ReadPoint, Failure> {

@@ -8,8 +8,10 @@
 //! |-----------|-----------------------------------------------------------------|
 //! | `rows`    | [`EncodedRows`]: rows with their bytes                          |
 //! | `encoded` | [`EncodedRecord`]: a record that only lacks its timestamp       |
+//! | `import`  | [`ImportRecord`]: a write whose rows are in segment files       |
 
 mod encoded;
+mod import;
 mod rows;
 
 use arrow_array::RecordBatch;
@@ -24,6 +26,7 @@ use prost::Message;
 
 pub use self::{
     encoded::EncodedRecord,
+    import::{ImportPart, ImportRecord},
     rows::{EncodedRows, rows_bytes},
 };
 
@@ -32,6 +35,8 @@ pub use self::{
 pub enum Record {
     /// Rows and deletes of one acknowledged request.
     Write(WriteRecord),
+    /// Rows that are in segment files.
+    Import(ImportRecord),
     /// Removes all rows of the collection that were written at or before `ts`.
     Truncate {
         /// The record's timestamp.
@@ -142,6 +147,7 @@ impl Record {
     pub fn ts(&self) -> Timestamp {
         match self {
             Self::Write(write) => write.ts,
+            Self::Import(import) => import.ts,
             Self::Truncate { ts, .. } => *ts,
         }
     }
@@ -150,6 +156,7 @@ impl Record {
     pub fn set_ts(&mut self, new: Timestamp) {
         match self {
             Self::Write(write) => write.ts = new,
+            Self::Import(import) => import.ts = new,
             Self::Truncate { ts, .. } => *ts = new,
         }
     }
@@ -159,16 +166,17 @@ impl Record {
     pub fn request(&self) -> Option<(u64, u64)> {
         match self {
             Self::Write(write) => write.request,
+            Self::Import(import) => import.request,
             Self::Truncate { .. } => None,
         }
     }
 
-    /// The parts of a write; none for a truncation.
+    /// The parts of a write; none for any other record.
     #[must_use]
     pub fn parts(&self) -> &[WritePart<RecordBatch>] {
         match self {
             Self::Write(write) => &write.parts,
-            Self::Truncate { .. } => &[],
+            Self::Import(_) | Self::Truncate { .. } => &[],
         }
     }
 
@@ -181,6 +189,7 @@ impl Record {
         let pb::Record { body } = pb::Record::decode(payload)?;
         Ok(match body.ok_or(RecordError::UnknownKind)? {
             pb::record::Body::Write(write) => Self::Write(decode_write(write)?),
+            pb::record::Body::Import(import) => Self::Import(ImportRecord::decode(import)?),
             pb::record::Body::Truncate(pb::Truncate { ts, collection }) => Self::Truncate {
                 ts: Timestamp(ts),
                 collection: CollectionId(collection),

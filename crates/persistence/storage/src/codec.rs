@@ -194,7 +194,7 @@ fn manifest_from_wire(message: wire::Manifest) -> Result<Manifest, String> {
     })
 }
 
-fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
+pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
     let SegmentEntry {
         id,
         partition,
@@ -231,7 +231,7 @@ fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
     }
 }
 
-fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, String> {
+pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, String> {
     let wire::Segment {
         id,
         partition,

@@ -18,6 +18,7 @@
 //! | [`history`]    | what definitions and shards were at earlier moments                         |
 //! | [`second_bucket`] | another store that gets the history continuously                         |
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
+//! | [`imported`]   | segments that a record of the log names, and how long they are kept         |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
 //! | [`error`]      | errors, each with the name of the object                                    |
 //! | `contract`     | tests that every object store must pass (feature `testing`)                 |
@@ -36,6 +37,7 @@ pub mod envelope;
 pub mod error;
 pub mod gc;
 pub mod history;
+pub mod imported;
 pub mod manifest;
 pub mod manifests;
 mod map;

@@ -16,8 +16,8 @@
 //! | `garbage`     | deletes what is older than its retention                         |
 //! | `progress`    | how far each lane is behind, and why                             |
 //!
-//! **Invariant:** a manifest is put after all its objects, and a base of all collections after its
-//! manifests.
+//! **Invariant:** a manifest or a record is put after all its objects, and a base of all collections
+//! after its manifests.
 //! **Invariant:** no other work waits for it, and it holds nothing back in the first store.
 
 mod claim;

@@ -50,7 +50,7 @@ impl CoordinatorService {
         self.own_backups.keep().await.inspect_err(|failure| {
             tracing::error!(error = %failure, "it is unknown what the backups in the server's own store need, so no unreachable objects are deleted; delete the backup if it is damaged");
         })?;
-        self.keep_window().await?;
+        collector.keep_for(self.keep_window().await?);
         // Neither a clock step nor a machine whose clock is behind makes an object older.
         let (clock, grace) = (&self.parts.clock, self.options.gc_grace);
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);

@@ -6,12 +6,14 @@
 //! | `options` | what a client may choose                                               |
 //! | `job`    | one import: checks all files, then writes their rows, piece by piece   |
 //! | `rows`   | the rows of a piece, from the checks of an insert to the log           |
+//! | `chunk`  | many pieces of a large import, which become segments directly          |
 //!
 //! Each import is a job, whose record has the number of rows that are stored. After a crash it
 //! resumes from there. Rows that were stored since the number was saved are written again, with the
 //! same keys and under the same request numbers, so no row is duplicated.
 
 pub(crate) mod calls;
+mod chunk;
 mod job;
 mod options;
 mod rows;

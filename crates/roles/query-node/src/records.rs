@@ -72,6 +72,17 @@ pub(crate) fn named<S>(
                     }
                 }
             }
+            Record::Import(import) => {
+                for part in &import.parts {
+                    let id = ShardId {
+                        collection: import.collection,
+                        index: part.shard,
+                    };
+                    if let Some(shard) = shards.get(&id) {
+                        add(id, shard);
+                    }
+                }
+            }
             Record::Truncate { collection, .. } => {
                 let shard = |index| ShardId {
                     collection: *collection,
@@ -95,6 +106,17 @@ pub(crate) fn apply(
 ) -> Result<(), Failure> {
     match record {
         Record::Write(write) => apply_write(lsn, write, shards, primary),
+        Record::Import(import) => {
+            let of_import = shards.values();
+            for shard in of_import.filter(|s| s.id.collection == import.collection) {
+                let parts = import.parts.iter().filter(|p| p.shard == shard.id.index);
+                let keys: Vec<PkList> = parts.map(|part| part.keys.clone()).collect();
+                if !keys.is_empty() {
+                    shard.apply(lsn, import.ts, keys);
+                }
+            }
+            Ok(())
+        }
         Record::Truncate { ts, collection } => {
             for shard in shards.values().filter(|s| s.id.collection == *collection) {
                 shard.truncate(*ts);

@@ -7,12 +7,14 @@
 //! | module      | what it knows                                        |
 //! |-------------|------------------------------------------------------|
 //! | `applying`  | how records are applied to the shards, in log order  |
+//! | `imports`   | records whose rows are in the object store           |
 //! | `loading`   | building the state from manifests and the checkpoint |
 //! | `log_bytes` | how much of the log lies after a position            |
 //! | `requests`  | answers to recent requests                           |
 //! | `upkeep`    | which shards need maintenance, and what it does      |
 
 mod applying;
+mod imports;
 mod loading;
 mod log_bytes;
 mod requests;

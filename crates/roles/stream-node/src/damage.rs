@@ -1,5 +1,5 @@
-//! Shards whose manifest can't be read. Their collections are refused, and none of their data is
-//! deleted.
+//! Shards whose manifest can't be read, or the files of an import that it does not cover. Their
+//! collections are refused, and none of their data is deleted.
 //!
 //! Only the manifest says which segments such a shard has and from which position it needs the log.
 //! So its records are not applied, and the channel's log is not trimmed and its checkpoint does not
@@ -26,7 +26,7 @@ impl Damage {
         );
         tracing::error!(
             %shard, error = %why,
-            "a manifest is damaged; its collection is refused, all else is served"
+            "a manifest or an imported file is damaged; its collection is refused, all else is served"
         );
         self.0.write().insert(shard, failure);
     }

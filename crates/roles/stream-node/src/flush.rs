@@ -7,6 +7,7 @@
 
 mod deletes;
 mod early;
+mod imports;
 mod recent;
 mod segments;
 
@@ -114,8 +115,10 @@ impl Flusher {
         let started = self.clock().monotonic();
         let oldest_read = self.oldest_read(shard.id, &cut).await;
         let rows = SealedRows::Readable { oldest_read };
-        let stored = self.store_segments(shard.id, &cut.segments, rows, cut.lsn);
-        let stored = stored.await?;
+        let (imported, unwritten) = self.adopt_imported(shard.id, &cut).await?;
+        let stored = self.store_segments(shard.id, &unwritten, rows, cut.lsn);
+        let mut stored = stored.await?;
+        stored.entries.extend(imported);
         let entries = &stored.entries;
         let mut key_files = self.recent.take_key_files(shard.id);
         let log = self

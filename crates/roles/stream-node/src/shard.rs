@@ -16,6 +16,7 @@
 //! the log up to a segment's last record contains its rows, in that segment or in one that it was
 //! merged into.
 
+mod import;
 mod segment;
 
 use std::{

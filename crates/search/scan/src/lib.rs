@@ -12,12 +12,14 @@
 //! | [`query`]      | finds the rows of all segments that a query returns, then reads their fields |
 //! | [`open`]       | opens the segment of a manifest entry, with its deletes                    |
 //! | [`deletes`]    | another Deletes file for a stored segment                                  |
+//! | [`imported`]   | the rows of the segments that a record of the log names                    |
 //! | [`index_kind`] | how a segment builds an index of the catalog, and what a manifest calls it |
 //! | [`segment_size`] | how large a segment may be within the memory budget                      |
 
 mod best_hits;
 mod deletes;
 mod fan_out;
+mod imported;
 mod index_kind;
 mod open;
 mod query;
@@ -29,6 +31,7 @@ pub use deletes::DeletesAt;
 pub use fan_out::{count, fetch, term_statistics};
 pub use holdfast_index::{Cancel, GraphBuilder};
 pub use holdfast_segment::CancelOnDrop;
+pub use imported::imported_rows;
 pub use index_kind::{index_build, index_kind_name};
 pub use open::{
     IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,

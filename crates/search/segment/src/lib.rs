@@ -23,6 +23,7 @@
 //! | `file`                       | the file formats; files are verified before they are read |
 //! | `write`                      | writes rows as the files of a segment                     |
 //! | `scratch`                    | builds files and columns in temporary files               |
+//! | `timestamps`                 | gives stored rows their timestamp                         |
 //! | `grouping`                   | grouping searches                                         |
 //! | `minhash`                    | searches over MinHash signatures                          |
 //! | `rows`                       | makes hits and ordered rows from row numbers              |
@@ -61,6 +62,7 @@ mod table;
 pub mod terms;
 #[cfg(test)]
 mod text_tests;
+mod timestamps;
 mod vectors;
 mod write;
 
@@ -87,3 +89,4 @@ pub use spec::{
     Rows, SearchParams, SearchSpec, SegmentFile, SegmentFiles, SegmentStats,
 };
 pub use terms::{TermSpec, TermStatistics};
+pub use timestamps::columns_at;

@@ -5,7 +5,7 @@ use holdfast_proto::persisted::record as pb;
 use holdfast_types::{CollectionId, PkList, Timestamp};
 use prost::Message;
 
-use super::WritePart;
+use super::{ImportRecord, WritePart};
 
 /// Stands for the timestamp until it is known. It must not be 0, which protobuf leaves out.
 const NO_TIMESTAMP: u64 = u64::MAX;
@@ -46,6 +46,24 @@ impl EncodedRecord {
             collection: collection.0,
             client: request.map(|(client, _)| client),
             sequence: request.map(|(_, sequence)| sequence),
+            parts: parts.collect(),
+        }))
+    }
+
+    /// The record of an import, whose own timestamp does not count.
+    #[must_use]
+    pub fn import(import: &ImportRecord) -> Self {
+        let parts = import.parts.iter().map(|part| pb::ImportPart {
+            shard: part.shard,
+            partition: part.partition.0,
+            keys: Some(encode_keys(&part.keys)),
+            segments: part.segments.clone(),
+        });
+        Self::new(pb::record::Body::Import(pb::Import {
+            ts: NO_TIMESTAMP,
+            collection: import.collection.0,
+            client: import.request.map(|(client, _)| client),
+            sequence: import.request.map(|(_, sequence)| sequence),
             parts: parts.collect(),
         }))
     }

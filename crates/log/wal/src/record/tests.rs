@@ -84,6 +84,27 @@ fn every_kind_of_record_survives_the_round_trip() {
 }
 
 #[test]
+fn an_import_keeps_its_bytes() {
+    let import = ImportRecord {
+        ts: TS,
+        collection: CollectionId(5),
+        request: REQUEST,
+        parts: vec![ImportPart {
+            shard: 1,
+            partition: PartitionId(3),
+            keys: PkList::Int(vec![7]),
+            segments: vec![Bytes::from_static(b"s")],
+            rows: Vec::new(),
+        }],
+    };
+    let golden: &[u8] = b"\x2a\x26\x09\x4d\0\0\0\0\0\0\0\x10\x05\x18\x00\x20\x09\
+        \x2a\x15\x08\x01\x10\x03\x1a\x0c\x0a\x0a\x0a\x08\x07\0\0\0\0\0\0\0\x22\x01s";
+    let payload = EncodedRecord::import(&import).with_timestamp(TS);
+    assert_eq!(payload, golden);
+    assert_eq!(Record::decode(payload).unwrap(), Record::Import(import));
+}
+
+#[test]
 fn a_batch_without_rows_and_a_part_without_rows_stay_different() {
     let mut parts = parts();
     parts[0].rows = Some(encoded(rows(&[])));

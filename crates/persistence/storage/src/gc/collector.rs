@@ -1,13 +1,18 @@
 //! Lists the objects, calls [`plan`] and deletes.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::TryStreamExt;
-use holdfast_types::{Code, Coded, CollectionId};
+use holdfast_types::{Code, Coded, CollectionId, Lsn};
 
 use super::{AgedObject, Condemned, Evidence, Pins, Plan, plan};
 use crate::{
     Manifests, ObjectInfo, ObjectPath, StorageError,
+    imported::{self, Replays},
     manifests::LoadError,
     paths::{self, FOLDERS, ObjectName},
 };
@@ -73,6 +78,7 @@ pub struct Collector {
     pins: Pins,
     policy: Policy,
     condemned: Condemned,
+    window: Replays,
 }
 
 impl Collector {
@@ -84,7 +90,13 @@ impl Collector {
             pins,
             policy,
             condemned: Condemned::new(),
+            window: Replays::default(),
         }
+    }
+
+    /// Keeps the imported files that the replays of the recovery window need, from now on.
+    pub fn keep_for(&mut self, window: Replays) {
+        self.window = window;
     }
 
     /// Runs one pass.
@@ -174,6 +186,7 @@ impl Collector {
             }
         }
         let mut revived: HashSet<CollectionId> = HashSet::new();
+        let mut covered = HashMap::new();
         for (shard, newest) in self.manifests.pointers().await? {
             if evidence.dropped.contains(&shard.collection) {
                 revived.insert(shard.collection);
@@ -186,7 +199,9 @@ impl Collector {
                     tracing::error!(%shard, error = %error.to_failure(), "a manifest can't be read; nothing of its shard is collected, nor files that it may share");
                     damaged += 1;
                 }
-                reached => reached?,
+                covers => {
+                    covered.insert(shard, covers?);
+                }
             }
         }
         // A commit that raced with the drop has written its pointer again.
@@ -194,18 +209,26 @@ impl Collector {
             self.manifests.delete_pointers(collection).await?;
         }
         evidence.reachable.extend(self.pins.during_pass());
+        for AgedObject { path, .. } in objects {
+            let is_unflushed = imported::written_after(path)
+                .is_some_and(|(shard, after)| covered.get(&shard).is_some_and(|lsn| *lsn <= after));
+            if is_unflushed || self.window.need(path) {
+                evidence.reachable.insert(path.clone());
+            }
+        }
         Ok((evidence, damaged))
     }
 
-    /// Adds what the retained versions of a shard need, starting at the newest.
+    /// Adds what the retained versions of a shard need, starting at the newest. Returns the position
+    /// that the newest covers.
     async fn mark_reachable(
         &self,
         newest: ObjectInfo,
         now: Now,
         evidence: &mut Evidence,
-    ) -> Result<(), LoadError> {
+    ) -> Result<Lsn, LoadError> {
         let manifest = self.manifests.manifest(&newest).await?;
-        let (shard, version) = (manifest.shard, manifest.version);
+        let (shard, version, covers) = (manifest.shard, manifest.version, manifest.covers_lsn);
         let mut reachable: Vec<ObjectPath> = vec![newest.path];
         let mut manifest = manifest;
         for kept in 0.. {
@@ -233,6 +256,6 @@ impl Collector {
         // be deleted.
         evidence.shards.insert(shard, version);
         evidence.reachable.extend(reachable);
-        Ok(())
+        Ok(covers)
     }
 }

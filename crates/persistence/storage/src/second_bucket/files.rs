@@ -340,7 +340,7 @@ impl Session<'_> {
 
     /// Copies an object, which is verified on the way, unless it is there: a branch shares it, or a
     /// copy was interrupted.
-    async fn copy_object(&self, object: &ObjectInfo) -> Result<(), StorageError> {
+    pub(super) async fn copy_object(&self, object: &ObjectInfo) -> Result<(), StorageError> {
         if self.second.size(&object.path).await? == Some(object.size) {
             return Ok(());
         }

@@ -9,12 +9,13 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_types::{Code, Coded, CollectionId, Failure, Timestamp};
+use holdfast_types::{Code, Coded, CollectionId, Failure, Lsn, ShardId, Timestamp};
 
 use super::{Files, Session};
 use crate::{
     ObjectPath,
-    history::Listing,
+    history::{Base, Listing},
+    imported,
     paths::{self, FOLDERS, ObjectName},
     store::ListedObject,
 };
@@ -40,15 +41,20 @@ impl Session<'_> {
         let Some(oldest) = listing.oldest_base() else {
             return Ok(());
         };
-        self.delete_files(files, &listing).await?;
-        let oldest = self.history.base(oldest).await?;
+        let (began, oldest) = (oldest.ts, self.history.base(oldest).await?);
+        self.delete_files(files, &listing, (began, &oldest)).await?;
         for (channel, records) in &self.lanes() {
             records.second.clean_up(oldest.checkpoint(*channel)).await?;
         }
         Ok(())
     }
 
-    async fn delete_files(&self, files: &mut Files, listing: &Listing) -> Result<(), Failure> {
+    async fn delete_files(
+        &self,
+        files: &mut Files,
+        listing: &Listing,
+        oldest: (Timestamp, &Base),
+    ) -> Result<(), Failure> {
         let mut objects: Vec<ListedObject> = Vec::new();
         for folder in FOLDERS {
             let listed: Vec<ListedObject> = self.second.list(folder).try_collect().await?;
@@ -66,7 +72,8 @@ impl Session<'_> {
         files.newest.retain(|id, _| !gone.contains(&id.collection));
         files.covers.retain(|id, _| !gone.contains(&id.collection));
 
-        let needed = self.needed(files, listing, &objects).await?;
+        let mut needed = self.needed(files, listing, &objects).await?;
+        needed.extend(self.replayed(oldest, &objects, &gone).await?);
         let old_ms = self
             .parts
             .clock
@@ -148,6 +155,39 @@ impl Session<'_> {
             needed.extend(manifest.paths().cloned());
             let ancestors = manifest.ancestors().into_iter();
             needed.extend(ancestors.map(|id| paths::ancestor(shard, id)));
+        }
+        Ok(needed)
+    }
+
+    /// The imported files whose records come after the oldest base, which was written at `began`.
+    async fn replayed(
+        &self,
+        (began, base): (Timestamp, &Base),
+        objects: &[ListedObject],
+        gone: &BTreeSet<CollectionId>,
+    ) -> Result<Vec<ObjectPath>, Failure> {
+        let mut covered: HashMap<ShardId, Option<Lsn>> = HashMap::new();
+        let mut needed = Vec::new();
+        for object in objects {
+            let Some((shard, after)) = imported::written_after(&object.path) else {
+                continue;
+            };
+            let covers = match (covered.get(&shard).copied(), base.manifests().get(&shard)) {
+                (Some(known), _) => known,
+                (None, None) => None,
+                (None, Some(manifest)) => {
+                    let manifest = self.read_manifest(&manifest.path).await?;
+                    manifest.map(|manifest| manifest.covers_lsn)
+                }
+            };
+            covered.insert(shard, covers);
+            // A base also lacks the collections that were dropped before it.
+            let age = Duration::from_millis(began.unix_ms().saturating_sub(object.modified_ms));
+            let was_dropped =
+                gone.contains(&shard.collection) && age > GRACE.min(self.parts.retention);
+            if covers.map_or(!was_dropped, |covers| covers <= after) {
+                needed.push(object.path.clone());
+            }
         }
         Ok(needed)
     }

@@ -8,12 +8,15 @@ use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration}
 use futures::TryStreamExt;
 use holdfast_meta::{Versioned, keys};
 use holdfast_runtime::MemoryKind;
-use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
+use holdfast_types::{ChannelId, Code, Failure, Lsn};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Lane, Pause, Session, claim, progress::count_gap, state};
-use crate::archive::{Archive, ArchiveError, FlushMark};
+use crate::{
+    archive::{Archive, ArchiveError, ArchivedRecord, FlushMark},
+    imported,
+};
 
 /// Time between two questions to the owner.
 const ASK_EVERY: Duration = Duration::from_millis(200);
@@ -196,19 +199,17 @@ impl Records {
                     let bytes: usize = records.iter().map(|record| record.payload.len()).sum();
                     let budget = &session.parts.budget;
                     let _memory = budget.charge(MemoryKind::Wal, 2 * bytes as u64);
-                    self.second.put(records).await?;
-                    self.advance(session, last);
-                    continue;
-                }
-                Err(gap @ ArchiveError::Gap { last, .. }) => (last, gap),
-                // A damaged file is passed once the manifests have its rows.
-                Err(error) => {
-                    let positions = self.positions.lock();
-                    if error.code() != Code::Corrupt || positions.flushed <= positions.copied {
-                        return Err(error.into());
+                    match copy_imported(session, &records).await {
+                        Ok(()) => {
+                            self.second.put(records).await?;
+                            self.advance(session, last);
+                            continue;
+                        }
+                        Err(failure) => self.pass_damage(failure)?,
                     }
-                    (positions.flushed, error)
                 }
+                Err(gap @ ArchiveError::Gap { last, .. }) => (last, gap.into()),
+                Err(error) => self.pass_damage(error.into())?,
             };
             count_gap();
             tracing::error!(
@@ -218,6 +219,15 @@ impl Records {
             self.note_missing(session, last);
             self.advance(session, last);
             return Ok(true);
+        }
+    }
+
+    /// A damaged or missing file is passed once the manifests have its rows. Returns up to where.
+    fn pass_damage(&self, failure: Failure) -> Result<(Lsn, Failure), Failure> {
+        let positions = self.positions.lock();
+        match failure.code == Code::Corrupt && positions.flushed > positions.copied {
+            true => Ok((positions.flushed, failure)),
+            false => Err(failure),
         }
     }
 
@@ -235,6 +245,16 @@ impl Records {
             format!("it lacks records up to {last}, until files with their rows have arrived");
         session.parts.progress.lacks(Lane::Gap(self.channel), what);
     }
+}
+
+/// Copies the files that these records name.
+async fn copy_imported(session: &Session<'_>, records: &[ArchivedRecord]) -> Result<(), Failure> {
+    for record in records {
+        for object in imported::objects(&record.payload)? {
+            session.copy_object(&object).await?;
+        }
+    }
+    Ok(())
 }
 
 impl Positions {

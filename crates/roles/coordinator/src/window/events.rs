@@ -206,7 +206,7 @@ impl Removals {
                     second.and_modify(|known| known.add(run)).or_insert(run);
                 }
             }
-            Record::Truncate { .. } | Record::Write(_) => {}
+            Record::Truncate { .. } | Record::Write(_) | Record::Import(_) => {}
         }
     }
 

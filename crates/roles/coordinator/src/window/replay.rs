@@ -6,7 +6,7 @@
 mod shard;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::Arc,
 };
 
@@ -14,15 +14,17 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::ExportedCollection;
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::{CpuPool, MemoryKind};
+use holdfast_scan::imported_rows;
 use holdfast_storage::{
     Manifest, StorageError,
     archive::ArchivedRecord,
     gc::Pin,
     history::{Base, Entry, Listing},
+    imported::is_import,
     manifests::LoadError,
 };
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, ShardId, Timestamp};
-use holdfast_wal::record::Record;
+use holdfast_wal::record::{Record, WriteRecord};
 
 use self::shard::{Output, ShardReplay};
 use super::{READS, records::decode};
@@ -162,8 +164,26 @@ impl CoordinatorService {
         let budget = &self.parts.budget;
         let mut memory = budget.charge(MemoryKind::Build, 0);
         let mut records = self.records(channel, after, until).await?;
-        while let Some(batch) = records.next().await? {
+        // The rows of an import are not in its record, so they are limited by taking one at a time.
+        let mut waiting: VecDeque<Vec<ArchivedRecord>> = VecDeque::new();
+        loop {
+            let Some(batch) = waiting.pop_front() else {
+                let Some(all) = records.next().await? else {
+                    break;
+                };
+                let runs = all.chunk_by(|a, b| !is_import(&a.payload) && !is_import(&b.payload));
+                waiting.extend(runs.map(<[_]>::to_vec));
+                continue;
+            };
+            let imported = self.fetch_import(&batch[0], &shards, output.pool).await?;
             let applied = output.pool.run(move || {
+                if let Some(write) = imported {
+                    let (collection, record) = (write.collection, Record::Write(write));
+                    for shard in shards.get_mut(&collection).into_iter().flatten() {
+                        shard.apply(batch[0].lsn, &record)?;
+                    }
+                    return Ok((shards, false));
+                }
                 let is_done = apply(&mut shards, &batch, until)?;
                 Ok::<_, Failure>((shards, is_done))
             });
@@ -185,6 +205,35 @@ impl CoordinatorService {
         }
         Ok(shards)
     }
+
+    /// The record as a write with its rows, if it is an import that one of the shards needs.
+    async fn fetch_import(
+        &self,
+        archived: &ArchivedRecord,
+        shards: &Shards,
+        pool: &CpuPool,
+    ) -> Result<Option<WriteRecord>, Failure> {
+        if !is_import(&archived.payload) {
+            return Ok(None);
+        }
+        let Record::Import(mut import) = decode(archived)? else {
+            return Ok(None);
+        };
+        let mut is_needed = false;
+        for shard in shards.get(&import.collection).into_iter().flatten() {
+            if archived.lsn <= shard.after() || import.ts > shard.at() {
+                continue;
+            }
+            for part in &mut import.parts {
+                if part.shard == shard.id.index {
+                    let rows = imported_rows(&self.parts.store, pool, &part.segments, &shard.meta);
+                    part.rows = rows.await?;
+                    is_needed = true;
+                }
+            }
+        }
+        Ok(is_needed.then(|| import.into_write()))
+    }
 }
 
 /// Applies records up to `until`. Returns whether there was a later one.
@@ -197,6 +246,8 @@ fn apply(shards: &mut Shards, batch: &[ArchivedRecord], until: Timestamp) -> Res
         let collection = match &record {
             Record::Write(write) => write.collection,
             Record::Truncate { collection, .. } => *collection,
+            // No shard needs it, or it would have been fetched.
+            Record::Import(_) => continue,
         };
         let Some(shards) = shards.get_mut(&collection) else {
             continue;

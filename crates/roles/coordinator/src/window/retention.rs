@@ -7,12 +7,13 @@ use std::{
 
 use holdfast_meta::{CatalogSnapshot, Definition, FormatLevel};
 use holdfast_storage::{
-    ObjectInfo, ObjectPath, StorageError,
+    ObjectPath, StorageError,
     history::{Listing, Subject},
+    imported::Replays,
     manifests::LoadError,
     paths::ObjectName,
 };
-use holdfast_types::{Code, Coded, CollectionId, Failure, Timestamp};
+use holdfast_types::{Code, Coded, CollectionId, Failure, Lsn, Timestamp};
 
 use super::recording::Written;
 use crate::CoordinatorService;
@@ -22,14 +23,14 @@ type Horizons = HashMap<CollectionId, Timestamp>;
 
 impl CoordinatorService {
     /// Prunes the history, and keeps what its bases need until this is called again. Call it before
-    /// each search for garbage.
+    /// each search for garbage. Returns from where the window replays the archive.
     ///
     /// # Errors
     /// A store is unreachable. Then it is unknown what is needed, and nothing may be deleted.
-    pub(crate) async fn keep_window(&self) -> Result<(), Failure> {
+    pub(crate) async fn keep_window(&self) -> Result<Replays, Failure> {
         let (catalog, history) = (&self.parts.catalog, &self.window.history);
         if catalog.snapshot().format_level() < FormatLevel::V2 {
-            return Ok(());
+            return Ok(Replays::default());
         }
         let listing = history.list().await?;
         // After the listing and at rest, so that it has the outcome of every change in there.
@@ -42,7 +43,7 @@ impl CoordinatorService {
         if horizon.is_none() && had_base {
             *self.window.written.lock().await = Written::default();
         }
-        let mut needed = self.reached_by_bases(&pruned?, &horizons).await?;
+        let (mut needed, replays) = self.reached_by_bases(&pruned?, &horizons).await?;
         // A replay writes objects under the id of its collection. Without the proof, those of a
         // dropped one would stay for ever.
         let dropped = horizons.into_keys();
@@ -50,7 +51,7 @@ impl CoordinatorService {
         needed
             .extend(dropped.map(|collection| ObjectPath::from(ObjectName::Dropped { collection })));
         *self.window.roots.lock() = Some(self.pins.objects(needed.into_iter().collect()));
-        Ok(())
+        Ok(replays)
     }
 
     /// The earliest time for which a window needs history; `None` if it keeps nothing.
@@ -97,12 +98,13 @@ impl CoordinatorService {
         Ok(horizons)
     }
 
-    /// The manifests of the bases that each collection needs, and all that they name.
+    /// The manifests of the bases that each collection needs, and all that they name; and where
+    /// the earliest replay of each begins.
     async fn reached_by_bases(
         &self,
         listing: &Listing,
         horizons: &Horizons,
-    ) -> Result<HashSet<ObjectPath>, Failure> {
+    ) -> Result<(HashSet<ObjectPath>, Replays), Failure> {
         let history = &self.window.history;
         // For each collection, the base from which the start of its window is replayed.
         let firsts = horizons.iter().map(|(id, horizon)| {
@@ -111,27 +113,36 @@ impl CoordinatorService {
         });
         let firsts: HashMap<CollectionId, Timestamp> = firsts.collect();
         let mut needed = HashSet::new();
+        // What each manifest covers, and what those of the first bases do.
+        let mut covers: HashMap<ObjectPath, Lsn> = HashMap::new();
+        let mut starts: HashMap<CollectionId, HashMap<u32, Lsn>> = HashMap::new();
         let bases: Vec<_> = listing.bases().collect();
         for entry in bases {
             let Some(base) = readable(history.base(entry).await)? else {
                 continue;
             };
-            let mut objects: Vec<&ObjectInfo> = Vec::new();
             for (shard, object) in base.manifests() {
-                let first = firsts.get(&shard.collection);
-                if first.is_some_and(|first| entry.ts >= *first)
-                    && needed.insert(object.path.clone())
-                {
-                    objects.push(object);
+                let first = firsts.get(&shard.collection).copied();
+                if first.is_none_or(|first| entry.ts < first) {
+                    continue;
                 }
-            }
-            for object in objects {
-                if let Some(manifest) = readable(history.manifest(object).await)? {
+                if needed.insert(object.path.clone())
+                    && let Some(manifest) = readable(history.manifest(object).await)?
+                {
                     needed.extend(manifest.paths().cloned());
+                    covers.insert(object.path.clone(), manifest.covers_lsn);
+                }
+                if let Some(covers) = covers.get(&object.path).filter(|_| first == Some(entry.ts)) {
+                    let start = starts.entry(shard.collection).or_default();
+                    start.insert(shard.index, *covers);
                 }
             }
         }
-        Ok(needed)
+        let mut replays = Replays::default();
+        for id in firsts.into_keys() {
+            replays.add(id, starts.remove(&id).unwrap_or_default());
+        }
+        Ok((needed, replays))
     }
 }
 

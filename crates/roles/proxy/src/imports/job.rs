@@ -4,12 +4,13 @@
 use std::{ops::Range, sync::Arc};
 
 use holdfast_jobs::Claim;
-use holdfast_meta::{Import, ImportFile, Job, KEY_BLOCK_ROWS, Work};
+use holdfast_meta::{FormatLevel, Import, ImportFile, Job, KEY_BLOCK_ROWS, Work};
 use holdfast_row_files::{CsvOptions, Memory, Piece, Source, groups, name_of, read};
 use holdfast_types::{CollectionSchema, Failure, FunctionKind};
 use tokio::{sync::mpsc, task::JoinHandle};
 
 use super::{
+    chunk::{Chunk, ReadyPiece},
     open,
     rows::{Rows, collection},
 };
@@ -149,6 +150,11 @@ impl<'j> Importing<'j> {
         let schema = Arc::clone(&collection(self.proxy, import)?.schema);
         let asks_model = schema.functions_of(FunctionKind::TextEmbedding).count() > 0;
         let mut pieces = Pieces::begin(self.proxy, import, sources, import.rows - begin)?;
+        // What a model server has answered is stored piece by piece, so that no crash wastes it.
+        if self.is_large() && !asks_model {
+            self.write_chunks(&mut pieces, begin).await?;
+            return pieces.end().await.map(drop);
+        }
         while let Some(piece) = pieces.next().await {
             self.check_deadline()?;
             let (first, count) = (begin + piece.first, u64::from(piece.rows));
@@ -159,10 +165,7 @@ impl<'j> Importing<'j> {
                 piece,
             };
             rows.write(self.proxy, &self.import, self.paid).await?;
-            let import = &mut self.import;
-            import.rows = first + count;
-            let written = share(100 - CHECK_PERCENT, import.rows, import.rows_total());
-            self.percent = (share(CHECK_PERCENT, 1, 1) + written).min(99);
+            self.note_stored(first + count);
             match asks_model {
                 // Rewriting a piece would incur its cost again.
                 true => self.save_now().await?,
@@ -170,6 +173,70 @@ impl<'j> Importing<'j> {
             }
         }
         pieces.end().await.map(drop)
+    }
+
+    /// Whether the rows may be stored as segments directly.
+    fn is_large(&self) -> bool {
+        let bytes: u64 = self.import.files.iter().map(|file| file.bytes).sum();
+        bytes >= self.proxy.files.options().direct_bytes_min
+            && self.proxy.snapshot().format_level() >= FormatLevel::V2
+    }
+
+    /// Writes the pieces in chunks. The next chunk is filled while one is written.
+    async fn write_chunks(&mut self, pieces: &mut Pieces, begin: u64) -> Result<(), Failure> {
+        let (mut chunk, mut left_over) = (Chunk::new(self.proxy), None);
+        let job = self.claim.job().id;
+        loop {
+            let (written, next) = tokio::join!(
+                chunk.write(self.proxy, &self.import, job),
+                self.fill_chunk(pieces, begin, &mut left_over)
+            );
+            written?;
+            if let Some(rows) = chunk.rows() {
+                self.note_stored(rows.end);
+                self.save().await?;
+            }
+            chunk = next?;
+            if chunk.rows().is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The next chunk; an empty one at the end. `left_over` is the piece that a chunk did not take.
+    async fn fill_chunk(
+        &self,
+        pieces: &mut Pieces,
+        begin: u64,
+        left_over: &mut Option<ReadyPiece>,
+    ) -> Result<Chunk, Failure> {
+        let mut chunk = Chunk::new(self.proxy);
+        if let Some(piece) = left_over.take() {
+            chunk.add(piece);
+        }
+        while let Some(piece) = pieces.next().await {
+            self.check_deadline()?;
+            let rows = Rows {
+                job: self.claim.job().id,
+                file: &pieces.name,
+                first: begin + piece.first,
+                piece,
+            };
+            let ready = ReadyPiece::new(self.proxy, &self.import, self.paid, &rows).await?;
+            if !chunk.takes(self.proxy, &ready) {
+                *left_over = Some(ready);
+                break;
+            }
+            chunk.add(ready);
+        }
+        Ok(chunk)
+    }
+
+    /// Records that this many rows are stored.
+    fn note_stored(&mut self, rows: u64) {
+        self.import.rows = rows;
+        let written = share(100 - CHECK_PERCENT, rows, self.import.rows_total());
+        self.percent = (share(CHECK_PERCENT, 1, 1) + written).min(99);
     }
 
     async fn open(&self, files: &[ImportFile]) -> Result<Vec<Source>, Failure> {

@@ -58,21 +58,13 @@ impl Rows<'_> {
         import: &Import,
         paid: &Arc<Paid>,
     ) -> Result<(), Failure> {
-        let mut pause = PAUSE_MIN;
-        loop {
-            let refused = match self.try_write(proxy, import, paid).await {
-                Err(refused) if is_temporary(refused.code) && pause < PAUSE_MAX => refused,
-                done => return done,
-            };
-            tracing::debug!(
-                job = self.job,
-                error = logged(&refused),
-                ?pause,
-                "an import waits"
-            );
-            tokio::time::sleep(pause).await;
-            pause *= 2;
-        }
+        patiently(self.job, || self.try_write(proxy, import, paid)).await
+    }
+
+    /// The id of the write of these rows.
+    pub(super) fn request(&self) -> (u64, u64) {
+        let number = (self.first << COUNT_BITS) | u64::from(self.piece.rows);
+        (self.job.unsigned_abs(), number)
     }
 
     async fn try_write(
@@ -84,14 +76,12 @@ impl Rows<'_> {
         let meta = collection(proxy, import)?;
         let ready = self.prepare(proxy, &meta, import, Some(paid)).await?;
         let Ready { parts, _memory, .. } = ready;
-        let number = (self.first << COUNT_BITS) | u64::from(self.piece.rows);
-        let request = (self.job.unsigned_abs(), number);
-        send_as(proxy, &meta, parts, None, || request).await?;
+        send_as(proxy, &meta, parts, None, || self.request()).await?;
         Ok(())
     }
 
     /// Without `paid`, the rows are only checked.
-    async fn prepare(
+    pub(super) async fn prepare(
         &self,
         proxy: &Proxy,
         meta: &Arc<CollectionMeta>,
@@ -112,6 +102,23 @@ impl Rows<'_> {
         };
         let ready = prepare(proxy, meta, router, new).await;
         ready.map_err(|failure| in_file(failure, self.file, self.piece.first))
+    }
+}
+
+/// Makes attempts while they are refused for a reason that may pass.
+pub(super) async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
+    job: i64,
+    attempt: impl Fn() -> F,
+) -> Result<T, Failure> {
+    let mut pause = PAUSE_MIN;
+    loop {
+        let refused = match attempt().await {
+            Err(refused) if is_temporary(refused.code) && pause < PAUSE_MAX => refused,
+            done => return done,
+        };
+        tracing::debug!(job, error = logged(&refused), ?pause, "an import waits");
+        tokio::time::sleep(pause).await;
+        pause *= 2;
     }
 }
 

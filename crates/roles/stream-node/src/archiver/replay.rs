@@ -265,6 +265,20 @@ impl LogContents {
                     }
                 }
             }
+            Record::Import(import) => {
+                let Some(meta) = catalog.collection(import.collection) else {
+                    return;
+                };
+                for part in &import.parts {
+                    let (collection, index) = (meta.id, part.shard);
+                    if is_unflushed(ShardId { collection, index }) {
+                        self.need(lsn);
+                        if meta.partition_by_id(part.partition).is_none() {
+                            self.undefined.entry(collection).or_insert(import.ts);
+                        }
+                    }
+                }
+            }
             Record::Truncate { collection, .. } => {
                 let collection = catalog.collection(*collection);
                 if collection.is_some_and(|collection| collection.shard_ids().any(is_unflushed)) {

@@ -10,7 +10,7 @@ use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::{
     Code, Coded, CollectionId, Failure, FieldId, PartitionId, PkList, ShardId, Timestamp,
 };
-use holdfast_wal::record::{EncodedRecord, Record, WriteRecord};
+use holdfast_wal::record::{EncodedRecord, ImportRecord, Record, WriteRecord};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Channel, PERMIT_BYTES, sequencing::NewWrite};
@@ -118,18 +118,8 @@ impl Channel {
         bytes: u64,
     ) -> Result<WriteAck, Failure> {
         let node = &self.node;
-        let has_room = node.components.wal.check_reserve();
-        has_room.map_err(|full| self.refused(&full))?;
         let budget = &node.components.budget;
-        let memory = budget
-            .reserve(MemoryKind::Growing, bytes, node.options.memory_wait_max)
-            .await
-            .map_err(|e| {
-                e.to_failure().within(
-                    "quota exceeded[reason=memory]: wait until rows are flushed, send fewer rows \
-                     at a time, or raise memory_budget",
-                )
-            })?;
+        let memory = self.reserve(bytes).await?;
         let permit = self.permit(bytes).await?;
         let primary = self.check_partitions(&request)?;
         let WriteRequest {
@@ -154,8 +144,47 @@ impl Channel {
         .await
     }
 
+    /// Reserves memory for new rows, if the log has room.
+    pub(crate) async fn reserve(&self, bytes: u64) -> Result<Reservation, Failure> {
+        let node = &self.node;
+        let has_room = node.components.wal.check_reserve();
+        has_room.map_err(|full| self.refused(&full))?;
+        let budget = &node.components.budget;
+        let reserved = budget.reserve(MemoryKind::Growing, bytes, node.options.memory_wait_max);
+        reserved.await.map_err(|e| {
+            e.to_failure().within(
+                "quota exceeded[reason=memory]: wait until rows are flushed, send fewer rows at a \
+                 time, or raise memory_budget",
+            )
+        })
+    }
+
+    /// Appends an import whose segments are stored, and waits until it is applied. `memory` is for
+    /// its rows.
+    pub(crate) async fn append_import(
+        self: &Arc<Self>,
+        import: ImportRecord,
+        memory: Reservation,
+    ) -> Result<WriteAck, Failure> {
+        let budget = Arc::clone(&self.node.components.budget);
+        let preparing = self.node.components.pool.run(move || {
+            let encoded = EncodedRecord::import(&import);
+            let keys = import.parts.iter().map(|p| Some(p.keys.clone())).collect();
+            PreparedRecord::new(Record::Import(import), keys, encoded, &budget)
+        });
+        let prepared = preparing.await?;
+        let permit = self.permit(prepared.encoded.len() as u64).await?;
+        self.append(NewWrite {
+            prepared,
+            unchanged_since: None,
+            memory: Some(memory),
+            permit,
+        })
+        .await
+    }
+
     /// Refuses rows for a partition that does not exist. Returns the field of the primary key.
-    fn check_partitions(&self, request: &WriteRequest) -> Result<FieldId, Failure> {
+    pub(crate) fn check_partitions(&self, request: &WriteRequest) -> Result<FieldId, Failure> {
         let snapshot = self.node.components.catalog.snapshot();
         let meta = snapshot.require_collection(request.collection)?;
         let mut with_rows = request.parts.iter().filter(|p| p.rows.is_some());

@@ -41,13 +41,19 @@ impl ChannelState {
     pub(crate) async fn replay(self: &Arc<Self>, entries: Vec<WalEntry>) -> Result<(), Failure> {
         let state = Arc::clone(self);
         let pool = &self.node.components.pool;
-        let (records, changed) = pool.run(move || state.decode(entries)).await??;
+        let (mut records, changed) = pool.run(move || state.decode(entries)).await??;
         for collection in changed {
             // After this the catalog's snapshot is newer than the record. A collection that is not
             // in it was dropped.
             self.node.components.catalog.latest(collection).await?;
         }
         let mut wanted = 0;
+        for (lsn, record) in &mut records {
+            if let Record::Import(import) = record {
+                self.fetch_rows(*lsn, import).await?;
+                wanted += import.parts.len();
+            }
+        }
         // The segments that may have to be started. A truncation ends all growing ones.
         let mut growing = HashSet::new();
         for (_, record) in &records {
@@ -131,7 +137,8 @@ impl ChannelState {
     ) -> Result<Timestamp, Failure> {
         let wanted = match &record {
             Record::Write(write) => write.parts.iter().filter(|p| p.rows.is_some()).count(),
-            _ => 0,
+            Record::Import(import) => import.parts.len(),
+            Record::Truncate { .. } => 0,
         };
         let ids = self.node.segment_ids.take_waiting(wanted).await?;
         self.compute(ids, move |state, ids| {
@@ -162,11 +169,9 @@ impl ChannelState {
     }
 
     fn note_request(&self, lsn: Lsn, record: &Record) {
-        if let Record::Write(write) = record
-            && let Some(request) = write.request
-        {
+        if let Some(request) = record.request() {
             let now = self.node.components.clock.monotonic();
-            self.requests().note(request, lsn, write.ts, now);
+            self.requests().note(request, lsn, record.ts(), now);
         }
     }
 
@@ -181,6 +186,11 @@ impl ChannelState {
     ) -> Result<Timestamp, Failure> {
         match record {
             Record::Write(write) => self.apply_write(catalog, lsn, write, keys, memory, ids),
+            Record::Import(import) => {
+                let ts = import.ts;
+                self.apply_import(catalog, lsn, import, memory, ids)?;
+                Ok(ts)
+            }
             Record::Truncate { ts, collection } => {
                 let shards: Vec<_> = {
                     let all = self.shards.read();

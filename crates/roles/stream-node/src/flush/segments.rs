@@ -6,7 +6,7 @@ use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::{Cancel, GraphBuilder, segment_size_max};
 use holdfast_segment::{SealedRows, SegmentFile, SegmentFiles};
 use holdfast_storage::{FileEntry, SegmentEntry, paths};
-use holdfast_types::{Failure, Lsn, SegmentId, ShardId, Timestamp};
+use holdfast_types::{Epoch, Failure, Lsn, SegmentId, ShardId, Timestamp};
 
 use super::Flusher;
 use crate::shard::{Cut, MemorySegment};
@@ -58,6 +58,19 @@ impl Flusher {
         rows: SealedRows,
         deletes_lsn: Lsn,
     ) -> Result<StoredSegments, Failure> {
+        let writer = (shard, self.channel.epoch);
+        self.store_segments_as(writer, segments, rows, deletes_lsn)
+            .await
+    }
+
+    /// The same with this epoch in the names of the files.
+    pub(super) async fn store_segments_as(
+        &self,
+        (shard, epoch): (ShardId, Epoch),
+        segments: &[Arc<MemorySegment>],
+        rows: SealedRows,
+        deletes_lsn: Lsn,
+    ) -> Result<StoredSegments, Failure> {
         let node = &self.channel.node;
         let (pool, budget) = (&node.components.pool, node.components.budget.total());
         let catalog = node.components.catalog.snapshot();
@@ -91,7 +104,7 @@ impl Flusher {
                     pk_max: stats.pk_max,
                     deletes_lsn,
                     deleted_rows: stats.deleted_rows,
-                    files: self.store_files(shard, id, files).await?,
+                    files: self.store_files((shard, epoch), id, files).await?,
                     indexes: Vec::new(),
                     level: 0,
                     clustering_run: None,
@@ -121,16 +134,15 @@ impl Flusher {
         }
     }
 
-    async fn store_files(
+    pub(super) async fn store_files(
         &self,
-        shard: ShardId,
+        (shard, epoch): (ShardId, Epoch),
         segment: SegmentId,
         files: Vec<SegmentFile>,
     ) -> Result<Vec<FileEntry>, Failure> {
         let mut stored = Vec::with_capacity(files.len());
         for SegmentFile { role, bytes, .. } in files {
-            let name =
-                |attempt| paths::segment_file(shard, segment, self.channel.epoch, attempt, role);
+            let name = |attempt| paths::segment_file(shard, segment, epoch, attempt, role);
             let object = self.put(name, bytes).await?;
             stored.push(FileEntry { role, object });
         }

@@ -69,6 +69,29 @@ impl StreamNode for StreamNodeService {
         Ok(ack)
     }
 
+    async fn write_segments(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
+        let known = |meta: &CollectionMeta| {
+            let mut parts = request.parts.iter();
+            parts.all(|part| meta.partition_by_id(part.partition).is_some())
+        };
+        let meta = self.meta(request.collection, known).await?;
+        let Some(index) = request.parts.first().map(|part| part.shard) else {
+            return Err(Failure::invalid("a write without any part"));
+        };
+        let owned = self.channel_of(&meta, index)?;
+        let shard = owned.channel.state.shard_of(&meta, index)?;
+        // In a task of its own, so that it goes on if the caller leaves.
+        let writing = async move { owned.flusher.write_segments(&shard, request).await };
+        let stopping = self.shutdown.token();
+        let written = self
+            .shutdown
+            .spawn(stopping.run_until_cancelled_owned(writing));
+        written.await.ok().flatten().unwrap_or_else(|| {
+            let problem = "the server stopped before the write was decided";
+            Err(Failure::new(Code::OutcomeUnknown, problem))
+        })
+    }
+
     async fn read_point(&self, shards: Shards, guarantee: Guarantee) -> Result<ReadPoint, Failure> {
         let collection = shards.collection;
         let meta = self.meta(collection, |_| true).await?;

@@ -12,6 +12,7 @@ use holdfast_segment::{
     FoundRow, GrowingSegment, Hit, Method, QuerySpec, SearchSpec, SearchWork, TermSpec,
     TermStatistics,
 };
+use holdfast_storage::SegmentEntry;
 use holdfast_types::{
     CollectionSchema, Failure, FieldId, Lsn, PartitionId, PkList, RowIdx, SegmentId, Timestamp,
 };
@@ -35,6 +36,8 @@ pub(crate) struct MemorySegment {
     pub(crate) partition: PartitionId,
     pub(crate) schema_version: i32,
     pub(crate) rows: GrowingSegment,
+    /// The segments that an import has stored its rows in; otherwise none.
+    pub(crate) imported: Vec<SegmentEntry>,
     /// Position of the record with its first rows.
     first: Lsn,
     memory: Mutex<Reservation>,
@@ -43,7 +46,7 @@ pub(crate) struct MemorySegment {
 
 impl MemorySegment {
     /// Starts a segment with the rows at `first`. `memory` is the reservation for them.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         id: SegmentId,
         (shard, partition): (u32, PartitionId),
         schema: &Arc<CollectionSchema>,
@@ -55,6 +58,7 @@ impl MemorySegment {
             partition,
             schema_version: schema.version,
             rows: GrowingSegment::new(id, shard, partition, Arc::clone(schema)),
+            imported: Vec::new(),
             first,
             memory: Mutex::new(memory.split(0)),
             is_searched: AtomicBool::new(false),

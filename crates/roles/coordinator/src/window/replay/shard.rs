@@ -36,8 +36,8 @@ pub(super) struct Output<'s> {
 
 /// A shard after some records.
 pub(super) struct ShardReplay {
-    id: ShardId,
-    meta: Arc<CollectionMeta>,
+    pub(super) id: ShardId,
+    pub(super) meta: Arc<CollectionMeta>,
     at: Timestamp,
     /// Records up to this one are applied.
     applied: Lsn,

@@ -1,0 +1,125 @@
+//! Segments that a record of the log names instead of carrying their rows.
+//!
+//! Whoever replays that record needs their files, whether a manifest lists them or not. So the name
+//! of such a file says after which position of the log it was written. Its writer flushes the shard
+//! only after the record, so a manifest that covers a later position has the record too.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use holdfast_proto::persisted::{manifest, record};
+use holdfast_types::{Code, CollectionId, Epoch, Failure, Lsn, ShardId};
+use prost::Message;
+
+use crate::{ObjectInfo, ObjectPath, SegmentEntry, codec, paths::ObjectName};
+
+/// The names have this epoch plus the position. No channel or worker reaches it, and the replays of
+/// the recovery window begin at twice as much.
+const IMPORT_EPOCHS: u64 = 1 << 62;
+/// The first byte of an import record: the tag of field 5 of `Record`.
+const IMPORT_TAG: u8 = 0x2a;
+
+/// The epoch in the names of files that are written for a record after this position.
+#[must_use]
+pub fn epoch(after: Lsn) -> Epoch {
+    Epoch(IMPORT_EPOCHS + after.0)
+}
+
+/// The shard of an imported file, and the position that [`epoch`] was given.
+pub(crate) fn written_after(path: &ObjectPath) -> Option<(ShardId, Lsn)> {
+    let ObjectName::SegmentFile { shard, epoch, .. } = path.name() else {
+        return None;
+    };
+    let after = epoch.0.checked_sub(IMPORT_EPOCHS)?;
+    (after < IMPORT_EPOCHS).then_some((shard, Lsn(after)))
+}
+
+/// From where the log may be replayed, for each shard of some collections.
+#[derive(Clone, Debug, Default)]
+pub struct Replays(HashMap<CollectionId, HashMap<u32, Lsn>>);
+
+impl Replays {
+    /// Adds a collection, with what the manifests of its shards cover. The other shards are replayed
+    /// from their first record.
+    pub fn add(&mut self, collection: CollectionId, covers: HashMap<u32, Lsn>) {
+        self.0.insert(collection, covers);
+    }
+
+    /// Whether this is an imported file whose record may be replayed.
+    pub(crate) fn need(&self, path: &ObjectPath) -> bool {
+        written_after(path).is_some_and(|(shard, after)| {
+            let covers = self.0.get(&shard.collection);
+            covers.is_some_and(|covers| covers.get(&shard.index).is_none_or(|lsn| *lsn <= after))
+        })
+    }
+}
+
+/// Encodes a segment for a record.
+#[must_use]
+pub fn encode(segment: &SegmentEntry) -> Bytes {
+    codec::segment_to_wire(segment).encode_to_vec().into()
+}
+
+/// Decodes a segment of a record.
+///
+/// # Errors
+/// `Corrupt`.
+pub fn decode(bytes: &Bytes) -> Result<SegmentEntry, Failure> {
+    let message = manifest::Segment::decode(bytes.clone()).map_err(|e| e.to_string());
+    message.and_then(codec::segment_from_wire).map_err(damaged)
+}
+
+/// Whether this record of the log is an import.
+#[must_use]
+pub fn is_import(payload: &[u8]) -> bool {
+    payload.first() == Some(&IMPORT_TAG)
+}
+
+/// The objects that a record of the log needs. Only an import has any.
+///
+/// # Errors
+/// `Corrupt`.
+pub fn objects(payload: &Bytes) -> Result<Vec<ObjectInfo>, Failure> {
+    let mut objects = Vec::new();
+    if !is_import(payload) {
+        return Ok(objects);
+    }
+    let message = record::Record::decode(payload.clone()).map_err(|e| damaged(e.to_string()))?;
+    if let Some(record::record::Body::Import(import)) = message.body {
+        for segment in import.parts.iter().flat_map(|part| &part.segments) {
+            objects.extend(decode(segment)?.objects().cloned());
+        }
+    }
+    Ok(objects)
+}
+
+fn damaged(mut problem: String) -> Failure {
+    problem.insert_str(0, "the record of an import is damaged: ");
+    Failure::new(Code::Corrupt, problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{FileRole, SegmentId};
+
+    use super::*;
+    use crate::paths;
+
+    #[test]
+    fn a_file_is_needed_until_a_manifest_covers_its_record() {
+        let file = |collection, index, epoch| {
+            let collection = CollectionId(collection);
+            let shard = ShardId { collection, index };
+            paths::segment_file(shard, SegmentId(1), epoch, 0, FileRole::Keys)
+        };
+        let mut replays = Replays::default();
+        replays.add(CollectionId(1), [(0, Lsn(10))].into());
+        assert!(replays.need(&file(1, 0, epoch(Lsn(10)))));
+        assert!(!replays.need(&file(1, 0, epoch(Lsn(9)))));
+        assert!(replays.need(&file(1, 1, epoch(Lsn(0)))), "no manifest");
+        assert!(!replays.need(&file(2, 0, epoch(Lsn(10)))), "no replay");
+        for other in [11, (1 << 63) + 11] {
+            assert!(!replays.need(&file(1, 0, Epoch(other))));
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Many consecutive pieces of a large import, which the owners of the shards store as segments.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    ops::Range,
+    sync::Arc,
+};
+
+use futures::future::join_all;
+use holdfast_meta::Import;
+use holdfast_node_api::write::{EncodedRows, WritePart, WriteRequest};
+use holdfast_runtime::{MemoryKind, Reservation};
+use holdfast_types::{Failure, PartitionId, PkList};
+
+use super::rows::{Rows, collection, patiently};
+use crate::{
+    Proxy,
+    write::{embedding::Paid, insert::Ready, send::send_as},
+};
+
+/// A chunk may take the memory budget divided by this. One is filled while another is written.
+const BUDGET_DIVISOR: u64 = 32;
+/// A chunk ends when less than the budget divided by this is free, which writing it needs.
+const FREE_DIVISOR: u64 = 4;
+/// Maximum bytes for one shard, which are one message between nodes.
+const SHARD_BYTES_MAX: u64 = 128 << 20;
+/// Maximum bytes of the keys, which do go through the log.
+const KEY_BYTES_MAX: u64 = 8 << 20;
+/// Smaller segments are not worth their files: the log collects such rows into larger ones.
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+/// The number of a request has this bit, which that of a piece lacks; then the shard, the first row,
+/// and in the lowest bits how many follow. [`KEY_BYTES_MAX`] keeps that count within them.
+const CHUNK_BIT: u64 = 1 << 63;
+const SHARD_SHIFT: u32 = 58;
+const FIRST_SHIFT: u32 = 22;
+
+/// A piece that is ready to be sent.
+pub(super) struct ReadyPiece {
+    request: (u64, u64),
+    rows: Range<u64>,
+    parts: Vec<WritePart>,
+    keys: PkList,
+}
+
+impl ReadyPiece {
+    /// Does everything that an insert does before it writes.
+    pub(super) async fn new(
+        proxy: &Proxy,
+        import: &Import,
+        paid: &Arc<Paid>,
+        rows: &Rows<'_>,
+    ) -> Result<Self, Failure> {
+        let prepare = || async move {
+            let meta = collection(proxy, import)?;
+            rows.prepare(proxy, &meta, import, Some(paid)).await
+        };
+        let Ready {
+            mut parts, keys, ..
+        } = patiently(rows.job, prepare).await?;
+        for part in &mut parts {
+            // Decoded rows share the memory of their bytes, so they are kept once.
+            let bytes = part.rows.take().map(EncodedRows::into_bytes);
+            let decoded = bytes.map(EncodedRows::decode).transpose();
+            part.rows = decoded.map_err(|e| Failure::internal(format!("encoded rows: {e}")))?;
+        }
+        Ok(Self {
+            request: rows.request(),
+            rows: rows.first..rows.first + u64::from(rows.piece.rows),
+            parts,
+            keys,
+        })
+    }
+
+    fn bytes(&self) -> u64 {
+        self.parts.iter().map(part_bytes).sum()
+    }
+}
+
+/// Pieces of which no two have the same key.
+pub(super) struct Chunk {
+    pieces: Vec<ReadyPiece>,
+    key_hashes: HashSet<u64>,
+    key_bytes: u64,
+    shard_bytes: BTreeMap<u32, u64>,
+    memory: Reservation,
+}
+
+impl Chunk {
+    pub(super) fn new(proxy: &Proxy) -> Self {
+        Self {
+            pieces: Vec::new(),
+            key_hashes: HashSet::new(),
+            key_bytes: 0,
+            shard_bytes: BTreeMap::new(),
+            memory: proxy.budget.charge(MemoryKind::Build, 0),
+        }
+    }
+
+    /// The numbers of its rows among those of all files; `None` if it is empty.
+    pub(super) fn rows(&self) -> Option<Range<u64>> {
+        Some(self.pieces.first()?.rows.start..self.pieces.last()?.rows.end)
+    }
+
+    /// Whether the piece may be added. The rows of a chunk get one timestamp, so a row that replaces
+    /// another has to wait for the next chunk.
+    pub(super) fn takes(&self, proxy: &Proxy, piece: &ReadyPiece) -> bool {
+        let (budget, bytes) = (&proxy.budget, piece.bytes());
+        let mut keys = piece.keys.iter();
+        self.pieces.is_empty()
+            || self.memory.bytes() + bytes <= budget.total() / BUDGET_DIVISOR
+                && budget.available(MemoryKind::Build) >= budget.total() / FREE_DIVISOR
+                && self
+                    .shard_bytes
+                    .values()
+                    .all(|b| b + bytes <= SHARD_BYTES_MAX)
+                && self.key_bytes + piece.keys.bytes() <= KEY_BYTES_MAX
+                && !keys.any(|key| self.key_hashes.contains(&key.stable_hash()))
+    }
+
+    pub(super) fn add(&mut self, piece: ReadyPiece) {
+        let hashes = piece.keys.iter().map(|key| key.stable_hash());
+        self.key_hashes.extend(hashes);
+        self.key_bytes += piece.keys.bytes();
+        for part in &piece.parts {
+            *self.shard_bytes.entry(part.shard).or_default() += part_bytes(part);
+        }
+        self.memory.resize(self.memory.bytes() + piece.bytes());
+        self.pieces.push(piece);
+    }
+
+    /// Stores the rows: as segments, or through the log if those would be small.
+    pub(super) async fn write(
+        &self,
+        proxy: &Proxy,
+        import: &Import,
+        job: i64,
+    ) -> Result<(), Failure> {
+        let Some(rows) = self.rows() else {
+            return Ok(());
+        };
+        let meta = collection(proxy, import)?;
+        let meta = &*meta;
+        let parts = self.pieces.iter().flat_map(|piece| &piece.parts);
+        let mut shards: BTreeMap<u32, Vec<WritePart>> = BTreeMap::new();
+        let mut segments: HashSet<(u32, PartitionId)> = HashSet::new();
+        for part in parts {
+            segments.insert((part.shard, part.partition));
+            shards.entry(part.shard).or_default().push(part.clone());
+        }
+        let bytes_min = SEGMENT_BYTES_MIN.min(proxy.files.options().direct_bytes_min);
+        if self.memory.bytes() < bytes_min * segments.len() as u64 {
+            for piece in &self.pieces {
+                let send = || send_as(proxy, meta, piece.parts.clone(), None, || piece.request);
+                patiently(job, send).await?;
+            }
+            return Ok(());
+        }
+        let mut writes = Vec::new();
+        for (shard, parts) in shards {
+            let place = (u64::from(shard) << SHARD_SHIFT) | (rows.start << FIRST_SHIFT);
+            let number = CHUNK_BIT | place | (rows.end - rows.start);
+            let request = WriteRequest {
+                collection: meta.id,
+                unchanged_since: None,
+                request: Some((job.unsigned_abs(), number)),
+                parts,
+            };
+            let send = move || proxy.streams.write_segments(request.clone());
+            writes.push(patiently(job, send));
+        }
+        for written in join_all(writes).await {
+            written?;
+        }
+        Ok(())
+    }
+}
+
+fn part_bytes(part: &WritePart) -> u64 {
+    part.rows
+        .as_ref()
+        .map_or(0, |rows| rows.bytes().len() as u64)
+}

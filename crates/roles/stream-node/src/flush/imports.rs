@@ -1,0 +1,190 @@
+//! Stores the rows of an import as segments before they are logged, and lists these in a manifest.
+//!
+//! Rows get their timestamp with the record, which comes after the files. So the flush writes the
+//! Columns file again, and takes all other files as they are.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use arrow_array::RecordBatch;
+use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_node_api::write::{WriteAck, WriteRequest};
+use holdfast_runtime::MemoryKind;
+use holdfast_segment::SealedRows;
+use holdfast_storage::{SegmentEntry, imported};
+use holdfast_types::{Code, Failure, FileRole, Lsn, PartitionId, PkList, ShardId, Timestamp};
+use holdfast_wal::record::{ImportPart, ImportRecord};
+
+use super::Flusher;
+use crate::{
+    metrics,
+    shard::{Cut, MemorySegment, Shard, write_bytes},
+};
+
+/// The timestamp of the rows in the files that a record names.
+const NO_TIMESTAMP: Timestamp = Timestamp(1);
+
+impl Flusher {
+    /// Makes rows of one shard durable and visible, without logging them.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe: the record could be logged after a flush that began later.
+    pub(crate) async fn write_segments(
+        &self,
+        shard: &Shard,
+        request: WriteRequest,
+    ) -> Result<WriteAck, Failure> {
+        let (channel, started) = (&self.channel, self.clock().monotonic());
+        let catalog = channel.node.components.catalog.snapshot();
+        catalog.require_level(FormatLevel::V2, "an import that writes segments")?;
+        let meta = catalog.require_collection(request.collection)?;
+        channel.check_partitions(&request)?;
+        let mut partitions: BTreeMap<PartitionId, Vec<RecordBatch>> = BTreeMap::new();
+        let (mut count, mut bytes) = (0, 0);
+        for part in request.parts {
+            let is_plain = part.shard == shard.id.index && part.deletes.is_none();
+            let rows = part.rows.filter(|rows| is_plain && rows.num_rows() > 0);
+            let rows =
+                rows.ok_or_else(|| Failure::invalid("segments take only rows of one shard"))?;
+            count += rows.num_rows();
+            bytes += write_bytes(Some(&*rows), None);
+            let batches = partitions.entry(part.partition).or_default();
+            batches.push(rows.into_batch());
+        }
+        let memory = channel.reserve(bytes).await?;
+
+        // Garbage collection relies on this: see `holdfast_storage::imported`.
+        let no_flush_meanwhile = shard.flushing.lock().await;
+        let after = channel.applied().lsn;
+        let mut parts = Vec::with_capacity(partitions.len());
+        for (partition, rows) in partitions {
+            let storing = self.store_part(meta, (shard.id, partition), rows, after);
+            parts.push(storing.await?);
+        }
+        let import = ImportRecord {
+            ts: Timestamp::ZERO,
+            collection: meta.id,
+            request: request.request,
+            parts,
+        };
+        let ack = channel.append_import(import, memory).await?;
+        drop(no_flush_meanwhile);
+        let took = self.clock().monotonic().saturating_sub(started);
+        metrics::write_done(count, 0, took.as_secs_f64());
+        tracing::info!(shard = %shard.id, rows = count, bytes, ?took, "imported as segments");
+
+        // At once, so that a standby or a restart seldom has to fetch the rows.
+        if let Err(failure) = self.flush(shard).await {
+            metrics::flush_failed();
+            tracing::warn!(
+                shard = %shard.id, error = %failure,
+                "imported rows are durable, but stay in memory until the next flush"
+            );
+        }
+        Ok(ack)
+    }
+
+    /// Stores the rows of one partition, for a record after this position.
+    async fn store_part(
+        &self,
+        meta: &CollectionMeta,
+        (shard, partition): (ShardId, PartitionId),
+        rows: Vec<RecordBatch>,
+        after: Lsn,
+    ) -> Result<ImportPart, Failure> {
+        let node = &self.channel.node;
+        let id = node.segment_ids.take(1).await?[0];
+        // The rows are counted already.
+        let mut memory = node.components.budget.charge(MemoryKind::Build, 0);
+        let place = (shard.index, partition);
+        let segment = Arc::new(MemorySegment::begin(
+            id,
+            place,
+            &meta.schema,
+            after,
+            &mut memory,
+        ));
+        let filled = Arc::clone(&segment);
+        let filling = node.components.pool.run(move || {
+            for batch in &rows {
+                filled.rows.append(batch, NO_TIMESTAMP, after)?;
+            }
+            let mut keys = Vec::with_capacity(filled.rows.len());
+            for (list, _) in filled.rows.keys_and_timestamps()? {
+                keys.extend(list.iter());
+            }
+            Ok::<_, Failure>((rows, keys.into_iter().collect::<PkList>()))
+        });
+        let (rows, keys) = filling.await??;
+        let (writer, segments) = ((shard, imported::epoch(after)), [segment]);
+        let all = SealedRows::VisibleAt(NO_TIMESTAMP);
+        let stored = self
+            .store_segments_as(writer, &segments, all, after)
+            .await?;
+        Ok(ImportPart {
+            shard: shard.index,
+            partition,
+            keys,
+            segments: stored.entries.iter().map(imported::encode).collect(),
+            rows,
+        })
+    }
+
+    /// The entries of those segments of a flush that an import has stored, and the segments that
+    /// have to be written: all others, and those that have lost rows since.
+    pub(super) async fn adopt_imported(
+        &self,
+        shard: ShardId,
+        cut: &Cut,
+    ) -> Result<(Vec<SegmentEntry>, Vec<Arc<MemorySegment>>), Failure> {
+        let (mut entries, mut unwritten) = (Vec::new(), Vec::new());
+        for segment in &cut.segments {
+            let is_stored = !segment.imported.is_empty() && segment.rows.deleted() == 0;
+            let Some((ts, _)) = segment.rows.ts_range().filter(|_| is_stored) else {
+                unwritten.push(Arc::clone(segment));
+                continue;
+            };
+            match self.adopt(shard, &segment.imported, (cut.lsn, ts)).await {
+                Ok(adopted) => entries.extend(adopted),
+                Err(failure) if failure.code == Code::Corrupt => {
+                    tracing::error!(%shard, error = %failure, "an imported file is damaged; its rows are flushed from memory");
+                    unwritten.push(Arc::clone(segment));
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok((entries, unwritten))
+    }
+
+    /// These segments with rows that were written at `ts`, and not deleted up to `deletes_lsn`.
+    async fn adopt(
+        &self,
+        shard: ShardId,
+        stored: &[SegmentEntry],
+        (deletes_lsn, ts): (Lsn, Timestamp),
+    ) -> Result<Vec<SegmentEntry>, Failure> {
+        let components = &self.channel.node.components;
+        let mut entries = stored.to_vec();
+        for entry in &mut entries {
+            for file in &mut entry.files {
+                if file.role != FileRole::Columns {
+                    continue;
+                }
+                let _memory = components
+                    .budget
+                    .charge(MemoryKind::Build, 2 * file.object.size);
+                let name = file.object.path.to_string();
+                let bytes = self.store().read(&file.object).await?;
+                let rewrite = move || holdfast_segment::columns_at(&name, &bytes, ts);
+                let columns = components.pool.run(rewrite).await??;
+                let writer = (shard, self.channel.epoch);
+                *file = self
+                    .store_files(writer, entry.id, vec![columns])
+                    .await?
+                    .remove(0);
+            }
+            entry.bytes = entry.files.iter().map(|file| file.object.size).sum();
+            (entry.min_ts, entry.max_ts, entry.deletes_lsn) = (ts, ts, deletes_lsn);
+        }
+        Ok(entries)
+    }
+}
