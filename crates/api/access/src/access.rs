@@ -54,7 +54,7 @@ pub struct Access {
     store: Arc<dyn MetaStore>,
     latest: watch::Receiver<Arc<Directory>>,
     /// Ends when this is dropped.
-    _follower: Follower,
+    follower: Follower,
 }
 
 impl Access {
@@ -70,7 +70,7 @@ impl Access {
         Ok(Arc::new(Self {
             store,
             latest,
-            _follower: follower,
+            follower,
         }))
     }
 
@@ -78,6 +78,16 @@ impl Access {
     #[must_use]
     pub fn directory(&self) -> Arc<Directory> {
         Arc::clone(&self.latest.borrow())
+    }
+
+    /// Waits until the directory has everything that the store has now.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn refresh(&self) -> Result<(), Failure> {
+        let revision = self.store.range(OPERATORS).await?.revision;
+        self.follower.wake.notify_one();
+        self.wait_for(revision).await
     }
 
     /// Prepares the first start with authentication: gives `root` this password unless it has one,
@@ -175,6 +185,10 @@ impl Access {
         let TxnOutcome::Done { revision } = self.store.txn(txn).await? else {
             return Ok(false);
         };
+        self.wait_for(revision).await.map(|()| true)
+    }
+
+    async fn wait_for(&self, revision: u64) -> Result<(), Failure> {
         let mut latest = self.latest.clone();
         let seen = latest.wait_for(|directory| directory.revision() >= revision);
         let ended = |_| {
@@ -183,7 +197,7 @@ impl Access {
                 "users and roles were changed, but this process is stopping and has not noticed",
             )
         };
-        seen.await.map(|_| true).map_err(ended)
+        seen.await.map(drop).map_err(ended)
     }
 }
 

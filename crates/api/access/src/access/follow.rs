@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 
 use futures::StreamExt;
 use holdfast_meta::{MetaError, MetaStore};
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinHandle,
+};
 
 use crate::{Directory, codec::PREFIX};
 
@@ -13,11 +16,15 @@ use crate::{Directory, codec::PREFIX};
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The task that updates the directory. It ends when this is dropped.
-pub(super) struct Follower(JoinHandle<()>);
+pub(super) struct Follower {
+    task: JoinHandle<()>,
+    /// Makes it list the directory without a change.
+    pub(super) wake: Arc<Notify>,
+}
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
     }
 }
 
@@ -27,8 +34,10 @@ pub(super) async fn start(
     let first = list(&*store).await?;
     let revision = first.revision();
     let (latest, directory) = watch::channel(first);
-    let task = tokio::spawn(async move { follow(&*store, &latest, revision).await });
-    Ok((directory, Follower(task)))
+    let wake = Arc::new(Notify::new());
+    let woken = Arc::clone(&wake);
+    let task = tokio::spawn(async move { follow(&*store, &latest, revision, &woken).await });
+    Ok((directory, Follower { task, wake }))
 }
 
 async fn list(store: &dyn MetaStore) -> Result<Arc<Directory>, MetaError> {
@@ -37,12 +46,24 @@ async fn list(store: &dyn MetaStore) -> Result<Arc<Directory>, MetaError> {
 
 /// Returns when the store is closed. While it is unreachable, the last known directory stays in
 /// use.
-async fn follow(store: &dyn MetaStore, latest: &watch::Sender<Arc<Directory>>, mut revision: u64) {
+async fn follow(
+    store: &dyn MetaStore,
+    latest: &watch::Sender<Arc<Directory>>,
+    mut revision: u64,
+    wake: &Notify,
+) {
     loop {
         let ended = async {
             let mut changes = store.watch(PREFIX, revision).await?;
-            while let Some(change) = changes.next().await {
-                if change?.revision > revision {
+            loop {
+                let is_outdated = tokio::select! {
+                    change = changes.next() => match change {
+                        Some(change) => change?.revision > revision,
+                        None => break,
+                    },
+                    () = wake.notified() => true,
+                };
+                if is_outdated {
                     let directory = list(store).await?;
                     revision = directory.revision();
                     latest.send_replace(directory);
