@@ -304,3 +304,8 @@ async def test_snapshots(aclient, simple):
     assert [it.job_id for it in await aclient.list_restore_snapshot_jobs(again)] == [job]
     await aclient.drop_snapshot("s", simple)
     await aclient.drop_collection(again)
+
+
+async def test_a_server_without_other_sites_has_no_replication(client):
+    assert not (await client.get_replicate_configuration()).clusters
+    assert await client.get_replicate_info("a", "channel_0") == {"checkpoint": None, "salvage_checkpoint": None}

@@ -13,8 +13,6 @@ from channel import authorization
 from pymilvus import AsyncMilvusClient, DataType, MilvusClient, MilvusException
 
 NOT_BUILT = 3000
-#: The answer of this call has no field for a Milvus status, so it fails with a gRPC status.
-WITHOUT_MILVUS_STATUS = "get_replicate_info"
 HERE = Path(__file__).parent
 #: The asynchronous client of pymilvus 3.0.2 has these methods, but they call others that do not exist.
 BROKEN = {"flush_all", "get_compaction_plans", "get_flush_all_state", "update_replicate_configuration"}
@@ -39,21 +37,16 @@ def everything(messages):
     return collect()
 
 
-CLUSTER = {"cluster_id": "a", "connection_param": {"uri": "http://x", "token": "t"}, "pchannels": ["p"]}
-
 #: Method -> a call that a complete Milvus would accept. `c` is a client of either kind, `n` a collection.
 NOT_BUILT_CALLS = {
     "add_collection_struct_field": lambda c, n: c.add_collection_struct_field(n, "s", structure(c), 4),
     "add_file_resource": lambda c, n: c.add_file_resource("dictionary", "words.txt"),
     "dump_messages": lambda c, n: everything(c.dump_messages("p", {"id": "1", "wal_name": "RocksMQ"})),
     "get_refresh_external_collection_progress": lambda c, n: c.get_refresh_external_collection_progress(1),
-    "get_replicate_configuration": lambda c, n: c.get_replicate_configuration(),
-    "get_replicate_info": lambda c, n: c.get_replicate_info("a", "p"),
     "list_file_resources": lambda c, n: c.list_file_resources(),
     "list_refresh_external_collection_jobs": lambda c, n: c.list_refresh_external_collection_jobs(n),
     "refresh_external_collection": lambda c, n: c.refresh_external_collection(n),
     "remove_file_resource": lambda c, n: c.remove_file_resource("dictionary"),
-    "update_replicate_configuration": lambda c, n: c.update_replicate_configuration([CLUSTER]),
 }
 
 
@@ -61,12 +54,10 @@ def methods(kind):
     return {name for name, _ in inspect.getmembers(kind, callable) if not name.startswith("_")}
 
 
-def is_refusal(method, error):
+def is_refusal(error):
     """Whether an exception reports in words that something is not built, in a form that `except MilvusException`
     catches.
     """
-    if method == WITHOUT_MILVUS_STATUS:
-        return error.code() == grpc.StatusCode.UNIMPLEMENTED and re.search(r"\w+ is not built .*", error.details())
     return isinstance(error, MilvusException) and error.code == NOT_BUILT and "not built" in error.message
 
 
@@ -81,7 +72,7 @@ def collection(shared_client, module_collection):
 def test_what_is_not_built_says_so(client, collection, method):
     with pytest.raises((grpc.RpcError, MilvusException)) as caught:
         NOT_BUILT_CALLS[method](client, collection)
-    assert is_refusal(method, caught.value), caught.value
+    assert is_refusal(caught.value), caught.value
 
 
 @pytest.mark.filterwarnings("ignore:.*is unsupported by Milvus:FutureWarning")
@@ -96,7 +87,7 @@ async def test_what_is_not_built_says_so_to_the_asynchronous_client(server, coll
             try:
                 answer = await call(client, collection)
             except (grpc.RpcError, MilvusException) as error:
-                assert is_refusal(method, error), (method, error)
+                assert is_refusal(error), (method, error)
             else:
                 raise AssertionError(f"{method} answered {answer!r}")
     finally:

@@ -80,9 +80,9 @@ def test_an_unknown_method_is_unimplemented(server):
 
 
 def test_a_method_that_is_not_built_gives_a_readable_error(server):
-    # Replication between clusters is not built.
+    # Milvus's own stream between clusters is not built.
     with open_channel(server.uri) as channel:
-        call = channel.unary_unary("/milvus.proto.milvus.MilvusService/GetReplicateInfo")
+        call = channel.unary_unary("/milvus.proto.milvus.MilvusService/CreateReplicateStream")
         with pytest.raises(grpc.RpcError) as caught:
             call(b"", timeout=5)
         assert caught.value.code() == grpc.StatusCode.UNIMPLEMENTED

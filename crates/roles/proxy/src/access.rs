@@ -33,7 +33,8 @@ use crate::{
     metrics,
     session::Caller,
 };
-use needs::Needs;
+pub(crate) use needs::Needs;
+pub(crate) use target::Target;
 
 /// Outcome of a call whose caller is not known.
 const UNAUTHENTICATED: &str = "unauthenticated";
@@ -193,7 +194,7 @@ pub(crate) fn require_query(
 
 /// Whether the caller may restore a snapshot under this name.
 pub(crate) fn may_restore(proxy: &Proxy, caller: &Caller, database: &str, name: &str) -> bool {
-    let target = target::Target::collection(database, name);
+    let target = Target::collection(database, name);
     target.allows(proxy, caller, Privilege::RestoreSnapshot)
 }
 

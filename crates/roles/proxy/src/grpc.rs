@@ -12,16 +12,15 @@ use holdfast_proto::{
 };
 use holdfast_types::{Code, Failure};
 use prost::Message;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming, metadata::AsciiMetadataValue};
 
 use crate::{
     Proxy, access,
     answer::CanFail,
     audit, ddl,
     ddl::groups,
-    imports, info, metered, metrics, read,
-    reply::{self, Reply},
-    session, snapshots, write,
+    forward::{self, Answered},
+    imports, info, jobs, metered, metrics, read, replication, reply, session, snapshots, write,
 };
 
 /// What a call returns.
@@ -46,11 +45,11 @@ pub(crate) fn known_name(call: &str) -> &'static str {
 }
 
 /// Runs a call and puts its outcome into an answer.
-async fn answer_call<T: CanFail + Message + Default, R: Into<Reply<T>>>(
+async fn answer_call<T: CanFail + Message + Default>(
     proxy: &Proxy,
     rpc: &'static str,
     event: Option<audit::Pending>,
-    call: impl Future<Output = Result<R, Failure>> + Send,
+    call: impl Future<Output = Result<Answered<T>, Failure>> + Send,
 ) -> Answer<T> {
     let timer = metrics::Call::start(rpc, &*proxy.clock);
     // A panic fails its own call only. Without an answer the client would retry the call, and panic
@@ -58,13 +57,25 @@ async fn answer_call<T: CanFail + Message + Default, R: Into<Reply<T>>>(
     let done = AssertUnwindSafe(call).catch_unwind().await;
     let result = done.unwrap_or_else(|_| Err(Failure::internal(format!("{rpc} panicked"))));
     let bytes_max = proxy.options.answer_bytes_max;
-    let answer = result.and_then(|answer| reply::encode(&proxy.budget, bytes_max, answer.into()));
+    let success = match &result {
+        Ok(answer) if answer.is_forwarded => metrics::FORWARDED,
+        _ => "ok",
+    };
+    let answer = result.and_then(|answer| reply::encode(&proxy.budget, bytes_max, answer.reply));
     let failure = answer.as_ref().err();
+    let outcome = failure.map_or(success, |failure| failure.code.name());
     if let Some(event) = event {
-        event.done(failure.map_or("ok", |failure| failure.code.name()));
+        event.done(outcome);
     }
-    timer.done(&*proxy.clock, failure);
-    Ok(answer.unwrap_or_else(|why| Response::new(T::failed(status::from_failure(&why)))))
+    timer.done(&*proxy.clock, outcome, failure);
+    Ok(answer.unwrap_or_else(|why| {
+        let mut answer = Response::new(T::failed(status::from_failure(&why)));
+        if why.code == Code::NotPrimary {
+            let yes = AsciiMetadataValue::from_static("1");
+            answer.metadata_mut().insert(forward::NOT_PRIMARY, yes);
+        }
+        answer
+    }))
 }
 
 /// The service from a table. Each row has the name of a call, its method, the types of its request
@@ -75,12 +86,11 @@ macro_rules! service {
         unbuilt { $($not:ident $none:ident($asked:ty) -> $nothing:ty;)* }
     ) => {
         /// The calls that are built.
-        pub const BUILT: &[&str] = &[$(stringify!($call)),*];
+        pub const BUILT: &[&str] = &[$(stringify!($call),)* "GetReplicateInfo"];
         /// The calls that only report that they are not built.
         pub const UNBUILT: &[&str] = &[
             $(stringify!($not),)*
             "DumpMessages",
-            "GetReplicateInfo",
             "CreateReplicateStream",
         ];
 
@@ -89,12 +99,14 @@ macro_rules! service {
             $(async fn $method(&self, request: Request<$request>) -> Answer<$answer> {
                 let refused = metered::refused(&request);
                 let (name, cut_off) = (stringify!($call), refused.is_some());
+                let origin = self.origin(request.metadata());
                 let admitted = access::admit(self, name, request, cut_off).await?;
                 let (caller, request, event) = admitted;
                 answer_call(self, name, event, async {
+                    let function = |request| $function(self, &caller, request);
                     match refused {
                         Some(failure) => Err(failure),
-                        None => $function(self, &caller, request).await,
+                        None => forward::run(self, name, &caller, origin, request, function).await,
                     }
                 })
                 .await
@@ -104,7 +116,7 @@ macro_rules! service {
                 let name = stringify!($not);
                 access::admit_any(self, name, request.metadata(), request.extensions()).await?;
                 let failed = future::err(unbuilt(name));
-                answer_call::<$nothing, $nothing>(self, name, None, failed).await
+                answer_call::<$nothing>(self, name, None, failed).await
             })*
 
             type DumpMessagesStream =
@@ -117,7 +129,7 @@ macro_rules! service {
                 access::admit_any(self, "DumpMessages", request.metadata(), request.extensions()).await?;
                 type Dumped = milvus::DumpMessagesResponse;
                 let failed = future::err(unbuilt("DumpMessages"));
-                let answer = answer_call::<Dumped, Dumped>(self, "DumpMessages", None, failed).await;
+                let answer = answer_call::<Dumped>(self, "DumpMessages", None, failed).await;
                 Ok(Response::new(stream::once(future::ready(answer.map(Response::into_inner)))))
             }
 
@@ -127,8 +139,8 @@ macro_rules! service {
                 &self,
                 request: Request<milvus::GetReplicateInfoRequest>,
             ) -> Answer<milvus::GetReplicateInfoResponse> {
-                access::admit_any(self, "GetReplicateInfo", request.metadata(), request.extensions()).await?;
-                Err(status::tonic_status(&unbuilt("GetReplicateInfo")))
+                let (_, request, event) = access::admit(self, "GetReplicateInfo", request, false).await?;
+                jobs::answer(replication::info(self, &request).await, event)
             }
 
             type CreateReplicateStreamStream =
@@ -363,6 +375,10 @@ service! {
             -> milvus::ListPrivilegeGroupsResponse = access::groups::list;
         OperatePrivilegeGroup operate_privilege_group(milvus::OperatePrivilegeGroupRequest)
             -> common::Status = access::groups::operate;
+        UpdateReplicateConfiguration update_replicate_configuration(milvus::UpdateReplicateConfigurationRequest)
+            -> common::Status = replication::update;
+        GetReplicateConfiguration get_replicate_configuration(milvus::GetReplicateConfigurationRequest)
+            -> milvus::GetReplicateConfigurationResponse = replication::configuration;
     }
     unbuilt {
         RegisterLink register_link(milvus::RegisterLinkRequest) -> milvus::RegisterLinkResponse;
@@ -403,10 +419,6 @@ service! {
         RemoveFileResource remove_file_resource(milvus::RemoveFileResourceRequest) -> common::Status;
         ListFileResources list_file_resources(milvus::ListFileResourcesRequest) -> milvus::ListFileResourcesResponse;
         ReplicateMessage replicate_message(milvus::ReplicateMessageRequest) -> milvus::ReplicateMessageResponse;
-        UpdateReplicateConfiguration update_replicate_configuration(milvus::UpdateReplicateConfigurationRequest)
-            -> common::Status;
-        GetReplicateConfiguration get_replicate_configuration(milvus::GetReplicateConfigurationRequest)
-            -> milvus::GetReplicateConfigurationResponse;
     }
 }
 

@@ -12,6 +12,8 @@
 //! | [`refusal`] | failures of requests that never reach their call                               |
 //! | [`reply`]   | answers as bytes, with the memory that they take until they are sent           |
 //! | [`grpc`]    | the public service, call by call                                               |
+//! | [`forward`] | sends calls on to the primary, and holds them during a switchover              |
+//! | [`replication`] | the sites, as Milvus's clients ask for them                                |
 //! | [`answer`]  | how each answer carries a failure                                              |
 //! | [`access`]  | who may do what; users, roles and privileges                                   |
 //! | [`audit`]   | who did what                                                                   |
@@ -38,6 +40,7 @@ mod backups;
 mod ddl;
 #[cfg(test)]
 mod fakes;
+mod forward;
 mod grpc;
 mod imports;
 mod info;
@@ -49,6 +52,7 @@ mod options;
 mod past;
 mod read;
 mod refusal;
+mod replication;
 mod reply;
 mod resolve;
 mod schedules;
@@ -58,6 +62,7 @@ mod snapshots;
 mod timestamps;
 mod write;
 
+pub use forward::Sites;
 pub use grpc::{BUILT, UNBUILT};
 pub use metered::Metered;
 pub use options::Options;

@@ -9,6 +9,9 @@ use metrics::{counter, gauge, histogram};
 /// Outcome of a call whose client disconnected.
 pub(crate) const ABANDONED: &str = "abandoned";
 
+/// Outcome of a call that the primary has answered. That site counts how it ended.
+pub(crate) const FORWARDED: &str = "forwarded";
+
 /// A call in progress. If it is dropped before it is done, it counts as abandoned: its client
 /// disconnected.
 pub(crate) struct Call {
@@ -28,8 +31,13 @@ impl Call {
     }
 
     /// Counts the call by its outcome and records how long it took.
-    pub(crate) fn done(mut self, clock: &dyn Clock, failure: Option<&Failure>) {
-        self.outcome = failure.map_or("ok", |f| f.code.name());
+    pub(crate) fn done(
+        mut self,
+        clock: &dyn Clock,
+        outcome: &'static str,
+        failure: Option<&Failure>,
+    ) {
+        self.outcome = outcome;
         let took = clock.monotonic().saturating_sub(self.started);
         histogram!("holdfast_proxy_request_seconds", "rpc" => self.rpc).record(took.as_secs_f64());
         if let Some(failure) = failure {

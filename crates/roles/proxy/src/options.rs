@@ -21,6 +21,11 @@ pub struct Options {
     pub read_wait_max: Duration,
     /// How many times a partial upsert is retried when other writes change its rows in between.
     pub write_retries_max: u32,
+    /// Whether a standby site sends changes on to its primary. Otherwise it refuses them.
+    pub forward_writes: bool,
+    /// How long a change waits for a primary: during a switchover, or while none can be reached.
+    #[serde(with = "humantime_serde")]
+    pub forward_wait_max: Duration,
 }
 
 impl Default for Options {
@@ -31,6 +36,8 @@ impl Default for Options {
             memory_wait_max: Duration::from_secs(2),
             read_wait_max: Duration::from_secs(30),
             write_retries_max: 20,
+            forward_writes: true,
+            forward_wait_max: Duration::from_secs(30),
         }
     }
 }

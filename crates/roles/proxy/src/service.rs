@@ -18,6 +18,7 @@ use tonic::codec::CompressionEncoding;
 use crate::{
     access::Entrance,
     audit::AuditLog,
+    forward::{Running, Sites},
     metered::{Metered, RequestReader},
     model_waits::ModelWaits,
     options::Options,
@@ -69,6 +70,9 @@ pub struct Proxy {
     pub(crate) models: Arc<ModelServers>,
     pub(crate) model_waits: Arc<ModelWaits>,
     pub(crate) files: Files,
+    /// Absent if every call runs here.
+    pub(crate) sites: Option<Arc<dyn Sites>>,
+    pub(crate) running: Arc<Running>,
     /// Timestamps that iterators read at, page by page.
     pub(crate) protected: Arc<ProtectedTimestamps>,
     pub(crate) plans: Arc<PlanCache>,
@@ -116,6 +120,8 @@ impl Proxy {
             entrance: Entrance { gate, audit },
             models,
             files,
+            sites: None,
+            running: Arc::default(),
             model_waits: Arc::default(),
             protected: Arc::default(),
             plans: Arc::default(),

@@ -106,6 +106,8 @@ needs! {
         ListRestoreSnapshotJobsRequest: RestoreSnapshot collection_or_database;
         ComputePhraseMatchSlopRequest: - nothing;
         RunAnalyzerRequest: - nothing;
+        GetReplicateConfigurationRequest: GetReplicateConfiguration cluster;
+        GetReplicateInfoRequest: GetReplicateConfiguration cluster;
     }
     Write {
         InsertRequest: Insert collection;
@@ -154,6 +156,7 @@ needs! {
         DropResourceGroupRequest: DropResourceGroup resource_group;
         TransferNodeRequest: TransferNode cluster;
         TransferReplicaRequest: TransferReplica cluster;
+        UpdateReplicateConfigurationRequest: UpdateReplicateConfiguration cluster;
     }
     Access {
         CreateCredentialRequest: CreateOwnership created_user;

@@ -8,8 +8,8 @@ use tonic::{Code, Status, body::Body, codegen::Service};
 use super::{BUILT, UNBUILT};
 use crate::{Options, Proxy, fakes};
 
-/// Calls whose answers have no field for a failure.
-const WITHOUT_STATUS: [&str; 2] = ["CreateReplicateStream", "GetReplicateInfo"];
+/// Calls that are not built, and whose answers have no field for a failure.
+const WITHOUT_STATUS: [&str; 1] = ["CreateReplicateStream"];
 /// A request without content.
 const EMPTY: &str = "\0\0\0\0\0";
 /// `code: 3000` in a Milvus `Status`.

@@ -1,0 +1,335 @@
+//! Runs each call at the site that can answer it: a standby site sends changes on to its primary,
+//! and a primary holds them while it hands over.
+//!
+//! A call is sent again only after a failure that says that nothing was done.
+//!
+//! | module  | what it knows                                  |
+//! |---------|------------------------------------------------|
+//! | `route` | which calls need the primary, and of what group |
+//! | `send`  | one call to another site, as bytes             |
+
+mod route;
+mod send;
+
+use std::{sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_meta::topology::{Phase, Topology};
+use holdfast_runtime::{MemoryKind, Reservation};
+use holdfast_types::{Code, Failure};
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+use tonic::{metadata::MetadataMap, transport::Channel};
+
+use crate::{Proxy, access::Needs, reply::Reply, session::Caller};
+use route::Route;
+use send::Unanswered;
+pub(crate) use send::{NOT_PRIMARY, Origin};
+
+/// pymilvus looks for another primary when an error has this text.
+const REPLICATE_VIOLATION: &str = "STREAMING_CODE_REPLICATE_VIOLATION";
+/// Pauses between attempts. A change of the topology ends them early.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// How long an answer may still take after its site has been replaced as the primary.
+const LAST_ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// What a proxy needs of its site to deal with the others.
+#[async_trait]
+pub trait Sites: Send + Sync {
+    /// The URL of this site.
+    fn address(&self) -> &str;
+
+    /// A connection to the site at this URL. It adds no login to calls.
+    ///
+    /// # Errors
+    /// The URL is invalid, or a certificate can't be read.
+    fn channel(&self, address: &str) -> Result<Channel, Failure>;
+
+    /// Returns when this site has the definitions and users that the primary of a group has now.
+    ///
+    /// # Errors
+    /// The primary is unreachable.
+    async fn catch_up(&self, group: &str) -> Result<(), Failure>;
+
+    /// Makes this site the primary of a group: by a switchover, or by a failover if `is_forced`.
+    ///
+    /// # Errors
+    /// The change is refused, or does not succeed.
+    async fn promote(&self, group: &str, is_forced: bool) -> Result<(), Failure>;
+}
+
+/// The changes that run in this process. Each holds a receiver of the current sender.
+#[derive(Debug, Default)]
+pub(crate) struct Running(Mutex<watch::Sender<()>>);
+
+/// The answer of a call.
+pub(crate) struct Answered<T> {
+    pub(crate) reply: Reply<T>,
+    /// Whether another site has made it. It may then contain a failure.
+    pub(crate) is_forwarded: bool,
+}
+
+impl Proxy {
+    /// The same proxy, which forwards calls to the other sites.
+    #[must_use]
+    pub fn with_sites(mut self, sites: Arc<dyn Sites>) -> Self {
+        self.sites = Some(sites);
+        self
+    }
+
+    /// Resolves when the changes that this process has begun so far have ended.
+    pub async fn changes_finished(&self) {
+        let before = std::mem::take(&mut *self.running.0.lock());
+        before.closed().await;
+    }
+
+    pub(crate) fn sites(&self) -> Result<&dyn Sites, Failure> {
+        let missing = || Failure::internal("this proxy knows no other sites");
+        self.sites.as_deref().ok_or_else(missing)
+    }
+
+    /// Where a call comes from, if it may have to be forwarded.
+    pub(crate) fn origin(&self, metadata: &MetadataMap) -> Option<Box<Origin>> {
+        let has_sites = self.sites.is_some() && self.snapshot().topology().is_some();
+        has_sites.then(|| Box::new(Origin::of(metadata)))
+    }
+}
+
+/// Answers a call with `function`, or with the answer of another site.
+pub(crate) async fn run<Q, T, R, F>(
+    proxy: &Proxy,
+    call: &'static str,
+    caller: &Caller,
+    origin: Option<Box<Origin>>,
+    mut request: Q,
+    function: impl Fn(Q) -> F,
+) -> Result<Answered<T>, Failure>
+where
+    Q: Needs + Message + Default,
+    T: Default,
+    R: Into<Reply<T>>,
+    F: Future<Output = Result<R, Failure>>,
+{
+    let mut attempts = origin.and_then(|origin| {
+        let route = Route::of(&proxy.snapshot(), call, caller, Q::CLASS, &request.target())?;
+        let bytes = request.encode_to_vec().into();
+        Some(Box::new(Attempts::new(proxy, call, *origin, route, bytes)))
+    });
+    loop {
+        let _running = match &mut attempts {
+            None => None,
+            Some(attempts) => match Box::pin(attempts.next()).await? {
+                Next::RunHere(running) => Some(running),
+                Next::Answer(bytes) => return Ok(forwarded(proxy, bytes)),
+            },
+        };
+        let failure = match function(request).await {
+            Err(failure) => failure,
+            Ok(answer) => {
+                return Ok(Answered {
+                    reply: answer.into(),
+                    is_forwarded: false,
+                });
+            }
+        };
+        match &mut attempts {
+            Some(attempts) if failure.code == Code::NotPrimary => {
+                request = Q::decode(attempts.request.clone())
+                    .map_err(|error| Failure::internal(format!("{call}: {error}")))?;
+                attempts.refusal = Some(failure);
+            }
+            _ => return Err(failure),
+        }
+    }
+}
+
+fn forwarded<T: Default>(proxy: &Proxy, bytes: Bytes) -> Answered<T> {
+    let memory = proxy.budget.charge(MemoryKind::Query, bytes.len() as u64);
+    Answered {
+        reply: Reply {
+            message: T::default(),
+            encoded: Some((vec![bytes], memory)),
+        },
+        is_forwarded: true,
+    }
+}
+
+/// What becomes of a call.
+enum Next {
+    /// It runs in this process, and counts as [`Running`] until the receiver is dropped.
+    RunHere(watch::Receiver<()>),
+    /// Another site has answered it.
+    Answer(Bytes),
+}
+
+/// Where the topology sends a call.
+#[derive(Debug, PartialEq, Eq)]
+enum Destination<'t> {
+    Here,
+    /// Nowhere until the primary has changed.
+    Held,
+    /// To the site at this URL.
+    Primary(&'t str),
+    /// Nowhere: this site was the primary, and does not know its successor.
+    Unknown,
+}
+
+fn destination<'t>(topology: &'t Topology, route: &Route) -> Destination<'t> {
+    let Some(group) = topology.group(&route.group) else {
+        return Destination::Here;
+    };
+    let other = topology.site(group.primary);
+    match (other.filter(|site| site.id != topology.me), group.phase) {
+        (_, Phase::Holding | Phase::Held) => Destination::Held,
+        (Some(primary), _) => Destination::Primary(&primary.address),
+        (None, Phase::Draining) if route.needs_jobs => Destination::Held,
+        (None, Phase::Active | Phase::Draining) => Destination::Here,
+        (None, Phase::Fenced | Phase::Seeding) => Destination::Unknown,
+    }
+}
+
+/// The attempts of one call.
+struct Attempts<'p> {
+    proxy: &'p Proxy,
+    call: &'static str,
+    origin: Origin,
+    route: Route,
+    request: Bytes,
+    _memory: Reservation,
+    deadline: Instant,
+    pause: Duration,
+    /// The topology of the last attempt.
+    seen: Option<Arc<Topology>>,
+    /// Why the last attempt did nothing.
+    refusal: Option<Failure>,
+}
+
+impl<'p> Attempts<'p> {
+    fn new(
+        proxy: &'p Proxy,
+        call: &'static str,
+        origin: Origin,
+        route: Route,
+        request: Bytes,
+    ) -> Self {
+        Self {
+            _memory: proxy
+                .budget
+                .charge(MemoryKind::Incoming, request.len() as u64),
+            deadline: Instant::now() + proxy.options.forward_wait_max,
+            pause: PAUSE_MIN,
+            seen: None,
+            refusal: None,
+            proxy,
+            call,
+            origin,
+            route,
+            request,
+        }
+    }
+
+    /// Waits until the call may run here, or another site has answered it.
+    async fn next(&mut self) -> Result<Next, Failure> {
+        loop {
+            if let Some(refusal) = self.refusal.take() {
+                self.pause(refusal).await?;
+            }
+            // Before the topology is read: a switchover then either waits for this call or holds it.
+            let running = self.proxy.running.0.lock().subscribe();
+            self.seen = self.proxy.snapshot().topology().cloned();
+            let Some(topology) = self.seen.clone() else {
+                return Ok(Next::RunHere(running));
+            };
+            let address = match destination(&topology, &self.route) {
+                Destination::Here => return Ok(Next::RunHere(running)),
+                Destination::Primary(address) => address,
+                Destination::Unknown => {
+                    return Err(not_primary("this site was replaced as the primary"));
+                }
+                Destination::Held => {
+                    let text = "the primary is being changed, and that takes too long: try again";
+                    self.refusal = Some(Failure::new(Code::Unavailable, text));
+                    continue;
+                }
+            };
+            drop(running);
+            // Two sites that each name the other must not pass a call back and forth.
+            if self.origin.is_forwarded || !self.proxy.options.forward_writes {
+                let text = format!("this site is a standby: send {} to {address}", self.call);
+                return Err(not_primary(&text));
+            }
+            match self.forward(address).await {
+                Ok(answer) => return Ok(Next::Answer(answer)),
+                Err(Unanswered::NotDone(refusal)) => self.refusal = Some(refusal),
+                Err(Unanswered::Failed(failure)) => return Err(failure),
+            }
+        }
+    }
+
+    /// Waits before the next attempt, or fails with `refusal` if the time is up.
+    async fn pause(&mut self, refusal: Failure) -> Result<(), Failure> {
+        if Instant::now() >= self.deadline {
+            return Err(refusal);
+        }
+        let seen = self.seen.as_deref();
+        let changed = self.proxy.catalog.wait_for_topology(|now| now != seen);
+        timeout(self.pause, changed).await.unwrap_or(Ok(()))?;
+        self.pause = PAUSE_MAX.min(self.pause * 2);
+        Ok(())
+    }
+
+    async fn forward(&self, address: &str) -> Result<Bytes, Unanswered> {
+        let (proxy, group) = (self.proxy, &*self.route.group);
+        let sites = proxy.sites().map_err(Unanswered::Failed)?;
+        let channel = sites.channel(address).map_err(Unanswered::Failed)?;
+        let term_of = |topology: Option<&Topology>| Some(topology?.group(group)?.term);
+        let term = term_of(self.seen.as_deref());
+        // A primary that has vanished never answers, and its connection takes long to break.
+        let replaced = async {
+            drop(
+                proxy
+                    .catalog
+                    .wait_for_topology(|now| term_of(now) != term)
+                    .await,
+            );
+            sleep(LAST_ANSWER_MAX).await;
+        };
+        let request = self.request.clone();
+        let answer = tokio::select! {
+            answer = send::send(channel, address, self.call, &self.origin, request) => answer?,
+            () = replaced => return Err(send::outcome_unknown(address, "it was replaced")),
+        };
+        if self.route.changes_definitions {
+            // So that the caller's next call finds the change here.
+            let catching_up = async {
+                sites.catch_up(group).await?;
+                proxy.entrance.gate.access().refresh().await
+            };
+            match timeout(proxy.options.read_wait_max, catching_up).await {
+                Ok(Ok(())) => {}
+                late => tracing::warn!(
+                    call = self.call,
+                    why = ?late,
+                    "the primary has answered a call, but its change has not arrived here"
+                ),
+            }
+        }
+        Ok(answer)
+    }
+}
+
+fn not_primary(problem: &str) -> Failure {
+    Failure::new(
+        Code::NotPrimary,
+        format!("{problem} ({REPLICATE_VIOLATION})"),
+    )
+}
+
+#[cfg(test)]
+mod tests;
