@@ -8,9 +8,11 @@
 //! | `region`   | [`Region`]: the parts of a process that all others use  |
 //! | `records`  | the records of a channel, from the log or the archive   |
 //! | `followed` | how far a standby site is                               |
+//! | `holding`  | a switchover waits for the calls that have begun        |
 //! | `terms`    | what a site does with the topology of another           |
 
 mod followed;
+mod holding;
 mod records;
 mod region;
 mod terms;
