@@ -1,0 +1,131 @@
+"""Two sites on one machine, which reach each other only through a link that can be delayed, limited and cut."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from link import Link
+from pymilvus import MilvusClient
+from server import Server, run_holdfast, wait_until
+
+#: Seconds after which a step counts as stuck.
+TIMEOUT = 90
+
+
+class Site(Server):
+    """A standalone server with another site. Clients reach it directly, and the other site at `address`."""
+
+    def __init__(self, folder: Path, name: str, link: Link, env: dict[str, str], login: str):
+        super().__init__(folder / name, folder / f"{name}.log", env=env)
+        self.name, self.login = name, login
+        self.address = f"http://127.0.0.1:{link.to(self.grpc_port)}"
+        self.env |= {"HOLDFAST_REGION__NAME": name, "HOLDFAST_REGION__ADDRESS": self.address}
+        self._flags = ["--server", self.grpc_address]
+        if login:
+            token = folder / "token"
+            token.write_text(login)
+            self._flags += ["--token-file", str(token)]
+            self.env |= {
+                "HOLDFAST_AUTH__ENABLED": "true",
+                "HOLDFAST_AUTH__ROOT_PASSWORD": login.partition(":")[2],
+                "HOLDFAST_REGION__TOKEN_FILE": str(token),
+            }
+
+    def client(self, login: str | None = None) -> MilvusClient:
+        """A client with a connection of its own."""
+        return MilvusClient(self.uri, token=login or self.login, dedicated=True)
+
+    def operate(self, *words: str) -> str:
+        """The output of a command. Its error is raised if it fails."""
+        done = run_holdfast(*words, *self._flags, timeout=5 * TIMEOUT)
+        if done.returncode != 0:
+            raise RuntimeError(done.stderr + done.stdout)
+        return done.stdout
+
+    def region(self, *words: str):
+        """The answer of `holdfast region`."""
+        return json.loads(self.operate("region", *words, "--json"))
+
+    def ask(self, path: str, body: dict | None = None, login: str | None = None, timeout: float = TIMEOUT):
+        """Status and text of the answer of the HTTP port. With a body, the request is a POST."""
+        headers = {"Content-Type": "application/json", "Authorization": f"Bearer {login or self.login}"}
+        request = urllib.request.Request(self.http + path, None if body is None else json.dumps(body).encode(), headers)
+        try:
+            with urllib.request.urlopen(request, timeout=timeout) as answer:
+                return answer.status, answer.read().decode()
+        except urllib.error.HTTPError as refused:
+            return refused.code, refused.read().decode()
+
+    def state(self) -> dict:
+        """The status of its first group; empty while it does not answer."""
+        try:
+            status, text = self.ask("/region/status?local=true", timeout=10)
+        except OSError:
+            return {}
+        return json.loads(text)["groups"][0] if status == 200 else {}
+
+    def wait_for(self, role: str, timeout: float = TIMEOUT, **protection: bool) -> None:
+        """Waits until it is ready in this role, and these fields of its protection have these values."""
+
+        def is_reached():
+            state = self.state()
+            has_role = (state.get("role"), state.get("phase")) == (role, "active")
+            return has_role and protection.items() <= state["protection"].items() and self.get("/readyz")[0] == 200
+
+        wait_until(f"{self.name} is a ready {role} with {protection}", is_reached, timeout, interval=0.05)
+
+    def metric(self, start: str) -> float:
+        """The sum of the series that begin with this text."""
+        lines = self.ask("/metrics")[1].splitlines()
+        return sum(float(line.rpartition(" ")[2]) for line in lines if line.startswith(start))
+
+
+class Regions:
+    """The sites `east`, which is the first primary, and `west`."""
+
+    def __init__(self, folder: Path, link: Link, env: dict[str, str], login: str):
+        self.link = link
+        self.sites = self.east, self.west = [Site(folder, name, link, env, login) for name in ("east", "west")]
+        self.west.args += ["--standby-of", self.east.address]
+
+    def add_standby(self, timeout: float = TIMEOUT) -> None:
+        """Starts `west`, and waits until it has caught up."""
+        self.west.start(timeout).wait_for("standby", timeout)
+
+    def by_role(self) -> tuple[Site, Site]:
+        """The site with the higher term that says it is primary, and the other."""
+
+        def rank(site):
+            state = site.state()
+            return state.get("role") == "primary", state.get("term", 0)
+
+        primary, other = sorted(self.sites, key=rank, reverse=True)
+        return primary, other
+
+
+@contextmanager
+def run_regions(
+    folder: Path, servers: list[Server], link: Link | None = None, env: dict[str, str] | None = None, login: str = ""
+) -> Iterator[Regions]:
+    """Runs the primary during the `with` block, and the standby from `add_standby` on. With `login`, such as
+    `root:password`, clients must log in. The logs of `servers` are shown when a test fails.
+    """
+    folder.mkdir(parents=True, exist_ok=True)
+    regions = Regions(folder, link or Link(), env or {}, login)
+    servers.extend(regions.sites)
+    try:
+        regions.east.start(TIMEOUT)
+        yield regions
+    finally:
+        for site in regions.sites:
+            servers.remove(site)
+            if site.running():
+                site.kill9()
+            shutil.rmtree(site.data_dir, ignore_errors=True)
+        regions.link.close()
