@@ -10,12 +10,15 @@
 //! | `followed` | how far a standby site is                               |
 //! | `holding`  | a switchover waits for the calls that have begun        |
 //! | `terms`    | what a site does with the topology of another           |
+//! | `verify`   | compares the sites                                      |
 
 mod followed;
 mod holding;
 mod records;
 mod region;
 mod terms;
+mod verify;
 
 pub use followed::Followed;
 pub use region::Region;
+pub use verify::{Difference, Verified};

@@ -1,0 +1,161 @@
+//! What one site says about its own definitions and rows.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use holdfast_meta::{CollectionMeta, collection_to_bytes, database_to_bytes, keys, topology};
+use holdfast_runtime::CpuPool;
+use holdfast_scan::{IndexFiles, Query, check_intact, open_segment};
+use holdfast_segment::QuerySpec;
+use holdfast_storage::{SegmentEntry, decode_manifest};
+use holdfast_types::{Code, CollectionId, Failure, FieldId, Timestamp};
+use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Definitions, Question, Rows, RowsQuestion, digest::Digest, to_json};
+use crate::Region;
+
+/// Rows that are read at a time, unless they are large.
+const PAGE_ROWS: usize = 50_000;
+const PAGE_BYTES: u64 = 8 << 20;
+const ACCESS: &str = "access/";
+/// Keys that are compared as they are stored. What follows the prefix names them.
+const PREFIXES: [&str; 2] = [ACCESS, keys::SCHEDULES];
+
+pub(super) async fn answer(region: &Region, question: Question) -> Result<Value, Failure> {
+    match question {
+        Question::Now => to_json(&catch_up(region).await?.0),
+        Question::Definitions => to_json(&definitions(region).await?),
+        Question::Rows(question) => to_json(&match Box::pin(rows(region, question)).await {
+            Ok(rows) => rows,
+            Err(failure) => match failure.code {
+                Code::CollectionNotFound => Rows::Absent,
+                Code::Conflict | Code::SnapshotTooOld => Rows::Outdated(failure.message),
+                Code::Corrupt => Rows::Damaged(failure.message),
+                _ => return Err(failure),
+            },
+        }),
+    }
+}
+
+/// Waits until this site has all that was acknowledged anywhere, and returns a timestamp after that.
+async fn catch_up(region: &Region) -> Result<Timestamp, Failure> {
+    let snapshot = region.catalog.snapshot();
+    let groups = snapshot.topology().into_iter().flat_map(|it| &it.groups);
+    let channels = groups.flat_map(|group| region.channels(group));
+    let now = region.coordinator.timestamp().await?;
+    let points = channels.map(|channel| region.streams.point_of_channel(channel, now));
+    let points = try_join_all(points.collect::<Vec<_>>()).await?;
+    Ok(points.iter().map(|it| it.ts).fold(now, Timestamp::max))
+}
+
+async fn definitions(region: &Region) -> Result<Definitions, Failure> {
+    catch_up(region).await?;
+    let snapshot = region.catalog.snapshot();
+    let mut found = Definitions::default();
+    for database in snapshot.databases() {
+        let hash = xxh3_64(&database_to_bytes(database));
+        (found.hashes).insert(format!("database {}", database.name), hash);
+        for meta in snapshot.collections_of(&database.name)? {
+            // Each site places replicas itself.
+            let mut bytes = vec![u8::from(meta.load.is_some())];
+            bytes.extend(collection_to_bytes(&CollectionMeta {
+                load: None,
+                ..CollectionMeta::clone(&meta)
+            }));
+            let name = format!("{}.{}", database.name, meta.name);
+            (found.hashes).insert(format!("collection {name}"), xxh3_64(&bytes));
+            found.collections.insert(meta.id.0, name);
+        }
+    }
+    for prefix in PREFIXES {
+        let items = region.meta.range(prefix).await?.items;
+        for item in items.iter().filter(|it| topology::is_followed(&it.key)) {
+            let name = item.key.trim_start_matches(ACCESS);
+            (found.hashes).insert(name.replacen('/', " ", 1), xxh3_64(&item.value));
+        }
+    }
+    Ok(found)
+}
+
+async fn rows(region: &Region, question: RowsQuestion) -> Result<Rows, Failure> {
+    let (id, at) = (CollectionId(question.collection), Timestamp(question.at));
+    let exported = region.streams.export(id.into(), at).await?;
+    let Some(meta) = region.catalog.latest(id).await? else {
+        return Ok(Rows::Absent);
+    };
+    // Merges may have removed values that a change since then has dropped.
+    if meta.redefined > at || meta.created > at {
+        return Ok(Rows::Outdated(
+            "its definition changed meanwhile".to_owned(),
+        ));
+    }
+    let ttl_s = meta.properties.get("collection.ttl.seconds");
+    let ttl_s = ttl_s.and_then(|text| text.parse::<u64>().ok());
+    let spec = QuerySpec {
+        filter: None,
+        keys: None,
+        fields: stored_fields(&meta),
+        limit: Some(PAGE_ROWS),
+        after: None,
+        at,
+        ttl_before: ttl_s.filter(|seconds| *seconds > 0).map(|seconds| {
+            let ttl_ms = seconds.saturating_mul(1_000);
+            Timestamp::from_unix_ms(question.expiry_ms.saturating_sub(ttl_ms))
+        }),
+    };
+    // Not the threads that answer searches.
+    let pool = CpuPool::new(1).map_err(|error| Failure::internal(error.to_string()))?;
+    let mut digest = Digest::default();
+    for bytes in exported.into_iter().filter_map(|shard| shard.manifest) {
+        let manifest = decode_manifest(&bytes).map_err(Failure::internal)?;
+        for entry in &manifest.segments {
+            // Rows of a dropped partition may not have been removed yet.
+            if meta.partition_by_id(entry.partition).is_some() {
+                let reading = add_segment(region, &pool, entry, &meta, (&spec, &question), digest);
+                digest = reading.await?;
+            }
+        }
+    }
+    let redefined = meta.redefined.0;
+    Ok(Rows::Read { redefined, digest })
+}
+
+/// All fields but the terms of texts, which may be filled in the background.
+fn stored_fields(meta: &CollectionMeta) -> Vec<FieldId> {
+    let ids = meta.schema.fields.iter().map(|field| field.id);
+    ids.filter(|id| meta.schema.bm25_of(*id).is_none())
+        .collect()
+}
+
+async fn add_segment(
+    region: &Region,
+    pool: &CpuPool,
+    entry: &SegmentEntry,
+    meta: &CollectionMeta,
+    (spec, question): (&QuerySpec, &RowsQuestion),
+    mut digest: Digest,
+) -> Result<Digest, Failure> {
+    let segment = open_segment(&region.store, pool, entry, meta, IndexFiles::default()).await?;
+    let mut after = None;
+    loop {
+        let query = Query {
+            spec: Arc::new(QuerySpec {
+                after,
+                ..spec.clone()
+            }),
+            schema: Arc::clone(&meta.schema),
+            bytes_max: Some(PAGE_BYTES),
+            budget: Arc::clone(region.proxy.budget()),
+        };
+        let page = query.run(pool, vec![Arc::clone(&segment)]).await?;
+        if page.is_empty() {
+            check_intact(&segment)?;
+            return Ok(digest);
+        }
+        after = page.last_key()?;
+        let (partition, listed) = (entry.partition, question.listed.clone());
+        let added = pool.run(move || digest.add(&page.batch, partition, &listed).map(|()| digest));
+        digest = added.await??;
+    }
+}
