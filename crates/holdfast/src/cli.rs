@@ -92,6 +92,13 @@ pub(crate) enum Command {
         #[command(flatten)]
         export: crate::export::ExportFlags,
     },
+    /// Print the inserts, deletes and definitions of a collection in order, as JSON Lines.
+    Changes {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(flatten)]
+        changes: crate::changes::ChangesFlags,
+    },
     /// List, show and cancel imports, backups, restores and compactions.
     Jobs {
         #[command(flatten)]

@@ -8,6 +8,7 @@
 //! | [`ctl`]             | commands for operators of a cluster                               |
 //! | [`backups`]         | backups and restores                                              |
 //! | [`export`]          | writes a collection to a file                                     |
+//! | [`changes`]         | prints the changes of a collection                                |
 //! | [`jobs`]            | lists, shows and cancels jobs                                     |
 //! | [`bootstrap`]       | a server from a backup or from its object store                   |
 //! | [`store_check`]     | what a bucket supports                                            |
@@ -23,6 +24,7 @@ mod allocator;
 mod backups;
 mod bootstrap;
 mod certs;
+mod changes;
 mod cli;
 mod ctl;
 mod export;
@@ -103,6 +105,9 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Branch { server, branch } => answer(backups::branch(&server, branch)),
         cli::Command::Export { server, export } => {
             print(&runtime(None)?.block_on(export::run(&server, export))?)
+        }
+        cli::Command::Changes { server, changes } => {
+            runtime(None)?.block_on(changes::run(&server, changes))
         }
         cli::Command::History { server, history } => answer(backups::history(&server, history)),
         cli::Command::Jobs { server, command } => {

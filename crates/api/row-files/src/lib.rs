@@ -48,4 +48,4 @@ pub use options::Options;
 pub use pieces::{Form, Piece, groups, name_of, read};
 pub use place::{NAME_BYTES_MAX, Place};
 pub use source::Source;
-pub use write::{Format, Writer};
+pub use write::{Format, Writer, json_rows};

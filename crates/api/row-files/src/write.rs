@@ -123,6 +123,21 @@ impl Writer {
     }
 }
 
+/// Each row as the JSON object that a file of JSON Lines has for it. The columns have the layout of
+/// [`holdfast_types::columns`], and there is one for each field.
+///
+/// # Errors
+/// A column has other values than its field can have.
+pub fn json_rows(fields: &[FieldSchema], stored: &[ArrayRef]) -> io::Result<Vec<String>> {
+    let plain = stored.iter().zip(fields);
+    let plain = plain.map(|(column, field)| columns::plain(Arc::clone(column), field));
+    let plain: Vec<ArrayRef> = plain.collect::<io::Result<_>>()?;
+    let (mut text, rows) = (Vec::new(), stored.first().map_or(0, |column| column.len()));
+    lines::write(&mut text, fields, &plain, rows)?;
+    let text = String::from_utf8(text).map_err(io::Error::other)?;
+    Ok(text.lines().map(str::to_owned).collect())
+}
+
 fn parquet_schema(fields: &[FieldSchema]) -> io::Result<SchemaRef> {
     let fields = fields.iter().map(|field| {
         let empty = columns::plain(new_empty_array(&arrow_type(field)), field)?;

@@ -25,7 +25,7 @@ pub(crate) struct RemoteFlags {
         default_value = "127.0.0.1:19530"
     )]
     pub(crate) server: String,
-    /// File with `user:password` or an API key, of an administrator except for `export`.
+    /// File with `user:password` or an API key, of an administrator except for `export` and `changes`.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// CAs of the server's certificate, in PEM, if it requires TLS.

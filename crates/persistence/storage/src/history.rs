@@ -49,6 +49,7 @@ pub struct Base {
     /// The keys that it was made of.
     keys: Vec<StoredKey>,
     checkpoints: BTreeMap<ChannelId, Lsn>,
+    checkpoint_timestamps: BTreeMap<ChannelId, Timestamp>,
     manifests: BTreeMap<ShardId, ObjectInfo>,
 }
 
@@ -57,6 +58,13 @@ impl Base {
     #[must_use]
     pub fn checkpoint(&self, channel: ChannelId) -> Lsn {
         self.checkpoints.get(&channel).copied().unwrap_or_default()
+    }
+
+    /// No record up to the checkpoint of a channel has a later timestamp than this.
+    #[must_use]
+    pub fn checkpoint_ts(&self, channel: ChannelId) -> Timestamp {
+        let found = self.checkpoint_timestamps.get(&channel);
+        found.copied().unwrap_or_default()
     }
 
     /// The manifest of each shard that had one.
@@ -77,7 +85,9 @@ impl Base {
         for (key, value) in &stored {
             let value = value.clone().unwrap_or_default();
             if let Some(channel) = keys::checkpoint_channel(key) {
-                base.checkpoints.insert(channel, position(key, &value)?);
+                let (lsn, ts) = position(key, &value)?;
+                base.checkpoints.insert(channel, lsn);
+                base.checkpoint_timestamps.insert(channel, ts);
             } else {
                 let (shard, pointer) = manifests::parse(key, &value)?;
                 base.manifests.insert(shard, pointer.manifest);
@@ -88,14 +98,18 @@ impl Base {
     }
 }
 
-/// The position in a checkpoint: its first eight bytes.
-fn position(key: &str, value: &Bytes) -> Result<Lsn, MetaError> {
+/// The position in a checkpoint: its first eight bytes. Its timestamp is in the next eight.
+fn position(key: &str, value: &Bytes) -> Result<(Lsn, Timestamp), MetaError> {
     let payload = holdfast_meta::envelope::open(key, value)?;
     let lsn = payload.first_chunk().ok_or_else(|| MetaError::Damaged {
         what: key.to_owned(),
         problem: "it is not a checkpoint".to_owned(),
     })?;
-    Ok(Lsn(u64::from_le_bytes(*lsn)))
+    let ts = payload[8..].first_chunk().copied().unwrap_or_default();
+    Ok((
+        Lsn(u64::from_le_bytes(*lsn)),
+        Timestamp(u64::from_le_bytes(ts)),
+    ))
 }
 
 /// The objects of the history.

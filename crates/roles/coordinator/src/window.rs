@@ -12,7 +12,9 @@
 //! | `records`   | reads the archive of a channel up to a timestamp                |
 //! | `dropped`   | dropped collections, partitions and databases                   |
 //! | `events`    | what happened to a collection, and when                         |
+//! | `definitions` | the definitions that a collection had, for the change stream  |
 
+mod definitions;
 mod dropped;
 mod events;
 mod moments;
@@ -29,7 +31,7 @@ use holdfast_types::{CollectionId, Failure, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use self::recording::Written;
+use self::{moments::Past, recording::Written};
 use crate::CoordinatorService;
 
 /// Of a collection: its own recovery window.
@@ -65,6 +67,8 @@ pub(crate) struct Window {
     roots: Mutex<Option<Pin>>,
     /// The windows that dropped collections had.
     dropped: Mutex<HashMap<CollectionId, Duration>>,
+    /// The last listing for a change stream, whose readers ask often.
+    listed: Mutex<Option<Arc<Past>>>,
 }
 
 impl Window {
@@ -74,6 +78,7 @@ impl Window {
             written: tokio::sync::Mutex::default(),
             roots: Mutex::default(),
             dropped: Mutex::default(),
+            listed: Mutex::default(),
         }
     }
 }

@@ -10,11 +10,13 @@
 //! | `grants`  | what roles allow                                             |
 //! | `groups`  | groups of privileges                                         |
 //! | `backup`  | all of them as one message                                   |
+//! | `reader`  | callers who read a collection through another service        |
 
 pub(crate) mod backup;
 pub(crate) mod grants;
 pub(crate) mod groups;
 mod needs;
+pub(crate) mod reader;
 pub(crate) mod roles;
 mod target;
 pub(crate) mod users;

@@ -62,6 +62,7 @@ mod snapshots;
 mod timestamps;
 mod write;
 
+pub use access::reader::CollectionReader;
 pub use forward::Sites;
 pub use grpc::{BUILT, UNBUILT};
 pub use metered::Metered;

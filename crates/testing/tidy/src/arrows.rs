@@ -104,6 +104,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("region", "*"),
     ("settings", "*"),
     ("recovery", "*"),
+    // The change stream. Not in the proxy, because it reads the log and the object store.
+    ("changes", "*"),
     ("admin", "*"),
     ("process", "*"),
     ("holdfast", "*"),

@@ -251,7 +251,10 @@ fn or_note(
 }
 
 /// A human-readable description of a change. Loading and releasing are left out.
-fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMeta>) -> Vec<String> {
+pub(super) fn differences(
+    before: Option<&CollectionMeta>,
+    after: Option<&CollectionMeta>,
+) -> Vec<String> {
     let (before, after) = match (before, after) {
         (None, None) => return Vec::new(),
         (None, Some(new)) => return vec![format!("created as {}", new.name)],

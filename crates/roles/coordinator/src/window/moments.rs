@@ -88,6 +88,15 @@ impl CoordinatorService {
     /// The format level is too low, or no window is kept; or a store is unreachable.
     pub(super) async fn past(&self) -> Result<Past, Failure> {
         let (snapshot, now) = self.present().await?;
+        self.past_of(snapshot, now).await
+    }
+
+    /// The history that leads to a snapshot, which was taken at `now`.
+    pub(super) async fn past_of(
+        &self,
+        snapshot: Arc<CatalogSnapshot>,
+        now: Timestamp,
+    ) -> Result<Past, Failure> {
         snapshot.require_level(FormatLevel::V2, "the recovery window")?;
         // After the snapshot, so that it has every change of that.
         let listing = self.window.history.list().await?;

@@ -1,0 +1,175 @@
+//! `holdfast changes`: prints the changes of a collection as JSON Lines.
+
+use std::{
+    error::Error,
+    fs,
+    io::{self, Write},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, anyhow, bail};
+use clap::Args;
+use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_proto::admin::{
+    Change, ChangeBatch, ReadChanges,
+    change::{Key, Kind},
+    changes_client::ChangesClient,
+    read_changes::From,
+};
+use holdfast_types::Timestamp;
+use serde_json::json;
+use tonic::{Code, Status};
+
+use crate::{
+    backups::remote,
+    cli::{RemoteFlags, parse_time, split_collection},
+};
+
+const WAIT_MS: u32 = 10_000;
+/// How long a server may be unable to answer, and the pause between tries.
+const PATIENCE: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(500);
+/// Interval between the cursors that are printed while nothing changes.
+const IDLE_CURSORS: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Args)]
+pub(crate) struct ChangesFlags {
+    /// The collection. It need not be loaded.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// Begin after this moment, such as 2027-01-05T10:31:07.250Z or '10 minutes ago'. Without this or
+    /// a cursor, now.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "cursor")]
+    since: Option<Timestamp>,
+    /// Continue at a cursor that was printed earlier.
+    #[arg(long)]
+    cursor: Option<String>,
+    /// Keep the cursor in this file. If the file exists, continue there.
+    #[arg(long, value_name = "FILE", conflicts_with = "cursor")]
+    cursor_file: Option<PathBuf>,
+    /// Wait for more changes instead of ending at the present.
+    #[arg(long, short)]
+    follow: bool,
+    /// About how many bytes of changes come between two cursors.
+    #[arg(long, value_name = "BYTES", default_value_t = 8 << 20)]
+    batch_bytes: u32,
+}
+
+/// Runs `holdfast changes`, until the present, the drop of the collection, or a closed output.
+pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Result<()> {
+    let (database, collection) = split_collection(&flags.collection);
+    let stored = flags.cursor_file.as_deref().map(read_cursor).transpose()?;
+    let cursor = stored.flatten().or(flags.cursor).map(From::Cursor);
+    let mut request = ReadChanges {
+        database: database.unwrap_or(DEFAULT_DATABASE).to_owned(),
+        collection: collection.to_owned(),
+        from: cursor.or(flags.since.map(|ts| From::SinceMs(ts.unix_ms()))),
+        wait_ms: if flags.follow { WAIT_MS } else { 0 },
+        bytes_max: flags.batch_bytes,
+    };
+    let client = ChangesClient::new(remote::open(server).await?);
+    let mut client = client.max_decoding_message_size(usize::MAX);
+    let (mut answered, mut printed) = (None::<Instant>, Instant::now());
+    loop {
+        let answer = tokio::time::timeout(PATIENCE, client.read(request.clone())).await;
+        let answer = answer.map_err(|_| anyhow!("the server has not answered for {PATIENCE:?}"));
+        let batch = match answer? {
+            Ok(batch) => batch.into_inner(),
+            Err(lost) if is_passing(&lost) && answered.is_some_and(|t| t.elapsed() < PATIENCE) => {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            Err(no) if matches!(no.code(), Code::Unauthenticated | Code::PermissionDenied) => {
+                let advice = "give --token-file the login of a user who may query the collection";
+                bail!("{}: {advice}", no.message())
+            }
+            Err(refused) => return Err(remote::explain(server, &refused)),
+        };
+        let is_dropped = batch
+            .changes
+            .last()
+            .is_some_and(|it| it.kind() == Kind::Drop);
+        let is_last = is_dropped || (batch.is_caught_up && !flags.follow);
+        if is_last || !batch.changes.is_empty() || printed.elapsed() >= IDLE_CURSORS {
+            match print(&batch) {
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+                written => written.context("standard output")?,
+            }
+            printed = Instant::now();
+        }
+        if let Some(file) = &flags.cursor_file {
+            let written = write_cursor(file, &batch.cursor);
+            written.with_context(|| format!("--cursor-file: {}", file.display()))?;
+        }
+        if is_last {
+            return Ok(());
+        }
+        (request.from, answered) = (Some(From::Cursor(batch.cursor)), Some(Instant::now()));
+    }
+}
+
+/// Whether a server is busy, restarts or changes its role. With a source, the connection broke.
+fn is_passing(lost: &Status) -> bool {
+    matches!(lost.code(), Code::Unavailable | Code::ResourceExhausted) || lost.source().is_some()
+}
+
+fn print(batch: &ChangeBatch) -> io::Result<()> {
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    for change in &batch.changes {
+        print_change(&mut out, change)?;
+    }
+    let time = Timestamp(batch.timestamp).to_utc();
+    let cursor = json!({"op": "cursor", "time": time, "cursor": batch.cursor});
+    writeln!(out, "{cursor}")?;
+    out.flush()
+}
+
+fn print_change(out: &mut impl Write, change: &Change) -> io::Result<()> {
+    let (op, has_shard, object) = match change.kind() {
+        Kind::Insert => ("insert", true, Some("row")),
+        Kind::Delete => ("delete", true, None),
+        Kind::Truncate => ("truncate", true, None),
+        Kind::Definition => ("definition", false, Some("definition")),
+        Kind::Drop => ("drop", false, None),
+        Kind::Unspecified => {
+            let problem = "the server has sent a change of an unknown kind: upgrade this program";
+            return Err(io::Error::other(problem));
+        }
+    };
+    // The timestamp is a string, because many readers of JSON round large numbers.
+    let (ts, time) = (change.timestamp, Timestamp(change.timestamp).to_utc());
+    write!(out, r#"{{"op":"{op}","time":"{time}","timestamp":"{ts}""#)?;
+    if has_shard {
+        write!(out, r#","shard":{}"#, change.shard)?;
+    }
+    if !change.partition.is_empty() {
+        write!(out, r#","partition":{}"#, json!(change.partition))?;
+    }
+    match &change.key {
+        Some(Key::IntKey(key)) => write!(out, r#","key":{key}"#)?,
+        Some(Key::TextKey(key)) => write!(out, r#","key":{}"#, json!(key))?,
+        None => {}
+    }
+    if let Some(name) = object {
+        write!(out, r#","{name}":{}"#, change.json)?;
+    }
+    writeln!(out, "}}")
+}
+
+fn read_cursor(file: &Path) -> anyhow::Result<Option<String>> {
+    match fs::read_to_string(file) {
+        Ok(text) => Ok(Some(text.trim().to_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("--cursor-file: {}", file.display())),
+    }
+}
+
+/// After a crash the file has this cursor or an earlier one.
+fn write_cursor(file: &Path, cursor: &str) -> io::Result<()> {
+    let new = file.with_added_extension("new");
+    let mut written = fs::File::create(&new)?;
+    writeln!(written, "{cursor}")?;
+    written.sync_all()?;
+    fs::rename(new, file)
+}

@@ -1,0 +1,291 @@
+//! The changes that a record or a definition stands for.
+
+use std::sync::Arc;
+
+use arrow_array::RecordBatch;
+use holdfast_meta::CollectionMeta;
+use holdfast_proto::{
+    admin::{
+        Change,
+        change::{Key, Kind},
+    },
+    field_data,
+};
+use holdfast_region::Region;
+use holdfast_scan::{IndexFiles, check_intact, open_segment};
+use holdfast_segment::SealedSegment;
+use holdfast_storage::{SegmentEntry, imported};
+use holdfast_types::{
+    ChannelId, CollectionId, Failure, FieldId, FieldSchema, FileRole, PartitionId, Pk, PkList,
+    RowIdx, Timestamp, columns,
+};
+use holdfast_wal::record::Record;
+use serde_json::{Map, Value, json};
+
+/// Consecutive changes of one kind in one shard.
+#[derive(Clone)]
+pub(crate) struct Run {
+    shard: u32,
+    content: Content,
+}
+
+#[derive(Clone)]
+enum Content {
+    Deletes(Arc<PkList>),
+    Rows(PartitionId, RecordBatch),
+    /// Rows of an import. [`Run::open`] makes them readable.
+    Stored(Arc<SegmentEntry>, Option<Arc<SealedSegment>>),
+    Truncate,
+}
+
+/// The collection that a record changes, if it changes any.
+pub(crate) fn collection_of(record: &Record) -> Option<CollectionId> {
+    match record {
+        Record::Write(write) => (!write.parts.is_empty()).then_some(write.collection),
+        Record::Import(import) => Some(import.collection),
+        Record::Truncate { collection, .. } => Some(*collection),
+    }
+}
+
+/// Whether a definition has all partitions and fields of a record's rows.
+pub(crate) fn knows(meta: &CollectionMeta, record: &Record) -> bool {
+    if let Record::Import(import) = record {
+        let mut parts = import.parts.iter();
+        return parts.all(|part| meta.partition_by_id(part.partition).is_some());
+    }
+    record.parts().iter().all(|part| {
+        part.rows.as_ref().is_none_or(|rows| {
+            let mut fields = rows.schema_ref().fields().iter();
+            meta.partition_by_id(part.partition).is_some()
+                && fields.all(|it| columns::field_id(it).is_none_or(|id| id < meta.next_field_id))
+        })
+    })
+}
+
+/// The changes of a record of this channel. Deletes come first, because they spare the rows of their
+/// own record.
+pub(crate) fn runs(
+    record: Record,
+    channel: ChannelId,
+    meta: &CollectionMeta,
+) -> Result<Vec<Run>, Failure> {
+    let (mut runs, mut inserts) = (Vec::new(), Vec::new());
+    match record {
+        Record::Write(write) => {
+            for part in write.parts {
+                let run = |content| Run {
+                    shard: part.shard,
+                    content,
+                };
+                runs.extend(part.deletes.map(|keys| run(Content::Deletes(keys.into()))));
+                inserts.extend((part.rows).map(|rows| run(Content::Rows(part.partition, rows))));
+            }
+        }
+        Record::Import(import) => {
+            for part in import.parts {
+                for segment in &part.segments {
+                    inserts.push(Run {
+                        shard: part.shard,
+                        content: Content::Stored(Arc::new(imported::decode(segment)?), None),
+                    });
+                }
+            }
+        }
+        Record::Truncate { .. } => {
+            let shards = (0..).zip(&meta.shards).filter(|(_, its)| **its == channel);
+            runs.extend(shards.map(|(shard, _)| Run {
+                shard,
+                content: Content::Truncate,
+            }));
+        }
+    }
+    runs.append(&mut inserts);
+    Ok(runs)
+}
+
+impl Run {
+    /// The number of its changes.
+    pub(crate) fn len(&self) -> usize {
+        match &self.content {
+            Content::Deletes(keys) => keys.len(),
+            Content::Rows(_, rows) => rows.num_rows(),
+            Content::Stored(entry, _) => entry.rows as usize,
+            Content::Truncate => 1,
+        }
+    }
+
+    /// Opens the segment that has its rows, if they are not in the log.
+    pub(crate) async fn open(
+        &mut self,
+        region: &Region,
+        meta: &CollectionMeta,
+    ) -> Result<(), Failure> {
+        if let Content::Stored(entry, segment @ None) = &mut self.content {
+            let (pool, no_indexes) = (region.proxy.pool(), IndexFiles::default());
+            *segment = Some(open_segment(&region.store, pool, entry, meta, no_indexes).await?);
+        }
+        Ok(())
+    }
+
+    /// `count` of its changes, from `first` on.
+    pub(crate) fn changes(
+        &self,
+        (first, count): (usize, usize),
+        ts: Timestamp,
+        meta: &CollectionMeta,
+    ) -> Result<Vec<Change>, Failure> {
+        let change = |kind: Kind, key: Option<Pk>| Change {
+            kind: kind.into(),
+            timestamp: ts.0,
+            shard: self.shard,
+            key: key.map(|key| match key {
+                Pk::Int(number) => Key::IntKey(number),
+                Pk::Str(text) => Key::TextKey(text.into()),
+            }),
+            ..Change::default()
+        };
+        let delete = |key| change(Kind::Delete, Some(key));
+        let (partition, rows) = match &self.content {
+            Content::Truncate => return Ok(vec![change(Kind::Truncate, None)]),
+            Content::Deletes(keys) => {
+                return Ok((first..first + count)
+                    .map(|i| delete(keys.get(i)))
+                    .collect());
+            }
+            Content::Rows(partition, rows) => (*partition, rows.slice(first, count)),
+            Content::Stored(entry, segment) => {
+                let closed = || Failure::internal("an imported segment is not open");
+                let segment = segment.as_deref().ok_or_else(closed)?;
+                let rows = stored_rows(entry, segment, (first, count), meta)?;
+                (entry.partition, rows)
+            }
+        };
+        let keys = columns::column(&rows, meta.schema.primary().id);
+        let keys = keys.and_then(|column| PkList::from_array(&**column));
+        let keys = keys.ok_or_else(|| Failure::internal("logged rows have no keys"))?;
+        // A write that raced with the drop of its partition only replaces older rows.
+        let Some(partition) = meta.partition_by_id(partition) else {
+            return Ok(keys.iter().map(delete).collect());
+        };
+        let inserts = keys.iter().zip(json_rows(&rows, meta)?);
+        let inserts = inserts.map(|(key, json)| Change {
+            partition: partition.name.clone(),
+            json,
+            ..change(Kind::Insert, Some(key))
+        });
+        Ok(inserts.collect())
+    }
+}
+
+/// Rows of an imported segment, without vector fields that it has no file for.
+fn stored_rows(
+    entry: &SegmentEntry,
+    segment: &SealedSegment,
+    (first, count): (usize, usize),
+    meta: &CollectionMeta,
+) -> Result<RecordBatch, Failure> {
+    let has_file = |id| entry.files.iter().any(|it| it.role == FileRole::Vector(id));
+    let fields = meta.schema.fields.iter();
+    let fields = fields.filter(|field| !field.data_type.is_vector() || has_file(field.id));
+    let fields: Vec<FieldId> = fields.map(|field| field.id).collect();
+    let rows: Vec<RowIdx> = (0..).skip(first).take(count).map(RowIdx).collect();
+    let rows = segment.fetch(&rows, &fields)?;
+    check_intact(segment)?;
+    Ok(rows)
+}
+
+/// The fields that a query for `*` returns. One that was added during the write has its default.
+fn json_rows(rows: &RecordBatch, meta: &CollectionMeta) -> Result<Vec<String>, Failure> {
+    let (mut fields, mut values) = (Vec::new(), Vec::new());
+    let readable = meta.schema.fields.iter();
+    for field in readable.filter(|field| meta.schema.bm25_of(field.id).is_none()) {
+        values.push(match columns::column(rows, field.id) {
+            Some(column) => Arc::clone(column),
+            None if meta.schema.function_of(field.id).is_some() || field.is_dynamic => continue,
+            None => field_data::absent_column(field, rows.num_rows())?,
+        });
+        fields.push(field.clone());
+    }
+    let json = holdfast_row_files::json_rows(&fields, &values);
+    json.map_err(|error| Failure::internal(format!("logged rows can't be encoded: {error}")))
+}
+
+/// The change that gives a collection this definition, or drops it.
+pub(crate) fn definition(
+    ts: Timestamp,
+    meta: Option<&CollectionMeta>,
+    differences: &[String],
+) -> Change {
+    let Some(meta) = meta else {
+        return Change {
+            kind: Kind::Drop.into(),
+            timestamp: ts.0,
+            ..Change::default()
+        };
+    };
+    let name_of = |id| meta.schema.field_by_id(id).map(|field| &field.name);
+    let fields = meta.schema.fields.iter().map(field);
+    let functions = meta.schema.functions.iter().map(|function| {
+        json!({
+            "name": function.name,
+            "input": name_of(function.input),
+            "output": name_of(function.output),
+        })
+    });
+    let indexes = meta.indexes.iter().map(|index| {
+        let params = index.asked.iter().map(|(k, v)| (k.clone(), json!(v)));
+        let params: Map<String, Value> = params.collect();
+        json!({"name": index.name, "field": name_of(index.field), "params": params})
+    });
+    let partitions = meta.partitions.iter().map(|partition| &partition.name);
+    let definition = json!({
+        "name": meta.name,
+        "differences": differences,
+        "shards": meta.shards.len(),
+        "fields": fields.collect::<Vec<_>>(),
+        "functions": functions.collect::<Vec<_>>(),
+        "partitions": partitions.collect::<Vec<_>>(),
+        "indexes": indexes.collect::<Vec<_>>(),
+        "aliases": meta.aliases,
+        "properties": meta.properties,
+    });
+    Change {
+        kind: Kind::Definition.into(),
+        timestamp: ts.0,
+        json: definition.to_string(),
+        ..Change::default()
+    }
+}
+
+/// A field, without what does not apply to it.
+fn field(field: &FieldSchema) -> Value {
+    let mut shown = json!({
+        "name": field.name,
+        "type": field.data_type.to_string(),
+        "dim": field.dim,
+        "max_length": field.max_length,
+        "max_capacity": field.max_capacity,
+        "is_primary": field.is_primary,
+        "auto_id": field.auto_id,
+        "is_partition_key": field.is_partition_key,
+        "is_dynamic": field.is_dynamic,
+        "nullable": field.nullable,
+    });
+    if let Value::Object(members) = &mut shown {
+        members.retain(|_, value| !matches!(value, Value::Null | Value::Bool(false)));
+        let default = field.default.as_ref().map(value);
+        members.extend(default.map(|default| ("default".to_owned(), default)));
+    }
+    shown
+}
+
+fn value(of: &holdfast_types::Value) -> Value {
+    match of {
+        holdfast_types::Value::Null => Value::Null,
+        holdfast_types::Value::Bool(it) => json!(it),
+        holdfast_types::Value::Int(it) => json!(it),
+        holdfast_types::Value::Float(it) => json!(it),
+        holdfast_types::Value::Str(it) => json!(it),
+        holdfast_types::Value::List(items) => items.iter().map(value).collect(),
+    }
+}

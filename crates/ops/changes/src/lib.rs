@@ -1,0 +1,21 @@
+//! The change stream of a collection, for other systems.
+//!
+//! It is made of what is stored anyway: the records of the collection's channels, from the log or the
+//! archive, and the history of its definitions. The reader keeps the cursor, so a server stores
+//! nothing for it and holds no log back.
+//!
+//! | module    | responsibility                                           |
+//! |-----------|----------------------------------------------------------|
+//! | `service` | the gRPC call: privileges, where to begin, waiting       |
+//! | `cursor`  | how far a reader is, as text                             |
+//! | `merge`   | puts the channels and the definitions into one order     |
+//! | `log`     | the records of one channel after a position              |
+//! | `events`  | the changes that a record or a definition stands for     |
+
+mod cursor;
+mod events;
+mod log;
+mod merge;
+mod service;
+
+pub use service::ChangeStream;

@@ -1,0 +1,233 @@
+//! Puts the records of a collection's channels and its definitions into the order of their timestamps.
+//!
+//! The channels are closed at a timestamp first, so no record up to it can still appear.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use holdfast_meta::{CollectionMeta, collection_from_bytes};
+use holdfast_node_api::coordinator::DefinitionsReply;
+use holdfast_proto::admin::{Change, ChangeBatch};
+use holdfast_region::Region;
+use holdfast_types::{ChannelId, CollectionId, Failure, Timestamp};
+use holdfast_wal::record::Record;
+use prost::Message;
+
+use crate::{
+    cursor::{Cursor, fingerprint, not_a_cursor},
+    events::{self, Run},
+    log::{Log, Next},
+};
+
+/// A batch ends after this many bytes of records, even if all were about other collections.
+const SCAN_BYTES_MAX: usize = 64 << 20;
+/// What a change takes in memory beside its encoded size.
+const CHANGE_BYTES: usize = size_of::<Change>();
+
+/// A collection at a cursor, and what became of it.
+pub(crate) struct Definitions {
+    /// `None` before its creation and after its drop.
+    pub(crate) current: Option<Arc<CollectionMeta>>,
+    later: VecDeque<Redefinition>,
+    has_more: bool,
+    /// Where its recovery window begins.
+    begin: Timestamp,
+}
+
+struct Redefinition {
+    ts: Timestamp,
+    meta: Option<Arc<CollectionMeta>>,
+    differences: Vec<String>,
+}
+
+impl Definitions {
+    pub(crate) fn decode(reply: DefinitionsReply) -> Result<Self, Failure> {
+        let decode = |bytes: &[u8]| {
+            let meta = (!bytes.is_empty()).then(|| collection_from_bytes(bytes).map(Arc::new));
+            meta.transpose().map_err(Failure::internal)
+        };
+        let later = reply.changes.into_iter().map(|change| {
+            Ok(Redefinition {
+                ts: Timestamp(change.ts),
+                meta: decode(&change.definition)?,
+                differences: change.differences,
+            })
+        });
+        Ok(Self {
+            current: decode(&reply.definition)?,
+            later: later.collect::<Result<_, Failure>>()?,
+            has_more: reply.has_more,
+            begin: Timestamp(reply.begin),
+        })
+    }
+
+    /// The last one in which the collection existed.
+    pub(crate) fn newest(&self) -> Option<&Arc<CollectionMeta>> {
+        let mut later = self.later.iter().rev();
+        let found = later.find_map(|change| change.meta.as_ref());
+        found.or(self.current.as_ref())
+    }
+}
+
+/// A batch that is being filled.
+pub(crate) struct Merge<'r> {
+    pub(crate) region: &'r Region,
+    pub(crate) cursor: Cursor,
+    pub(crate) definitions: Definitions,
+    pub(crate) changes: Vec<Change>,
+    /// The bytes that the batch still takes.
+    pub(crate) room: usize,
+}
+
+impl Merge<'_> {
+    /// Adds the changes up to `until`, as far as there is room.
+    pub(crate) async fn run(
+        mut self,
+        mut logs: Vec<Log>,
+        mut until: Timestamp,
+    ) -> Result<ChangeBatch, Failure> {
+        let is_cut = self.definitions.has_more;
+        if let Some(last) = self.definitions.later.back().filter(|_| is_cut) {
+            until = until.min(last.ts);
+        }
+        let mut scanned = 0;
+        let is_at_end = loop {
+            let heads = logs.iter_mut().filter_map(|log| {
+                let ts = log.next.as_ref()?.record.ts();
+                (ts <= until).then_some((ts, log))
+            });
+            let Some((ts, log)) = heads.min_by_key(|(ts, _)| *ts) else {
+                self.reach(until);
+                self.define_until(until);
+                break true;
+            };
+            self.reach(Timestamp(ts.0.saturating_sub(1)));
+            if self.room == 0 || scanned >= SCAN_BYTES_MAX {
+                break false;
+            }
+            self.define_until(ts);
+            let Some(next) = log.next.take().filter(|_| !self.is_dropped()) else {
+                break true;
+            };
+            let lsn = next.lsn;
+            scanned += next.bytes;
+            let delivered = self.deliver(ChannelId(log.position.channel), next).await?;
+            (log.position.lsn, log.position.ts) = (lsn.0, ts.0);
+            log.position.delivered = delivered.unwrap_or(0);
+            if delivered.is_some() {
+                break false;
+            }
+            log.advance(self.region).await?;
+        };
+        self.cursor.positions = logs.iter().map(|log| log.position).collect();
+        Ok(ChangeBatch {
+            is_caught_up: (is_at_end && !is_cut) || self.is_dropped(),
+            cursor: self.cursor.to_text(),
+            timestamp: self.cursor.ts,
+            changes: self.changes,
+        })
+    }
+
+    fn is_dropped(&self) -> bool {
+        self.definitions.newest().is_none()
+    }
+
+    /// Notes that every record up to `ts` was delivered or skipped.
+    fn reach(&mut self, ts: Timestamp) {
+        self.cursor.ts = self.cursor.ts.max(ts.0);
+        if ts.0 >= self.cursor.since {
+            self.cursor.since = 0;
+        }
+    }
+
+    fn define_until(&mut self, ts: Timestamp) {
+        while let Some(change) = self.definitions.later.pop_front_if(|it| it.ts <= ts) {
+            let meta = change.meta.as_deref();
+            if !change.differences.is_empty() {
+                self.push(events::definition(change.ts, meta, &change.differences));
+            }
+            (self.cursor.defined, self.cursor.fingerprint) = (change.ts.0, fingerprint(meta));
+            self.definitions.current = change.meta;
+        }
+    }
+
+    /// The definition that the rows of a record are read with. If clocks differ, or a standby site has
+    /// got several changes as one, rows can be older than their definition. That comes first then.
+    fn definition_for(&mut self, record: &Record) -> Option<Arc<CollectionMeta>> {
+        let knows = |meta: &Option<Arc<CollectionMeta>>| {
+            meta.as_ref().is_some_and(|it| events::knows(it, record))
+        };
+        if !knows(&self.definitions.current) {
+            let mut later = self.definitions.later.iter();
+            if let Some(ts) = later.find(|it| knows(&it.meta)).map(|it| it.ts) {
+                self.define_until(ts);
+            }
+        }
+        self.definitions.current.clone()
+    }
+
+    /// Adds the changes of a record. If not all of them fit, returns how many are delivered by now.
+    async fn deliver(&mut self, channel: ChannelId, next: Next) -> Result<Option<u64>, Failure> {
+        let ts = next.record.ts();
+        let collection = CollectionId(self.cursor.collection);
+        if events::collection_of(&next.record) != Some(collection) || ts.0 <= self.cursor.since {
+            return Ok(None);
+        }
+        if ts < self.definitions.begin && ts.0 < self.cursor.ts {
+            return Err(not_a_cursor());
+        }
+        let Some(meta) = self.definition_for(&next.record) else {
+            return Ok(None);
+        };
+        let mut before = 0;
+        for mut run in events::runs(next.record, channel, &meta)? {
+            let skipped = next.delivered.saturating_sub(before);
+            let mut first = usize::try_from(skipped).unwrap_or(usize::MAX);
+            while first < run.len() {
+                let delivered = before + first as u64;
+                // Zero would stand for the whole record.
+                if self.room == 0 && delivered > 0 {
+                    return Ok(Some(delivered));
+                }
+                run.open(self.region, &meta).await?;
+                let (changes, room) = self.encode(&run, first, ts, &meta).await?;
+                first += changes.len();
+                self.changes.extend(changes);
+                self.room = room;
+            }
+            before += run.len() as u64;
+        }
+        Ok(None)
+    }
+
+    /// At least one change of a run from `first` on, and the room that is left after them.
+    async fn encode(
+        &self,
+        run: &Run,
+        first: usize,
+        ts: Timestamp,
+        meta: &Arc<CollectionMeta>,
+    ) -> Result<(Vec<Change>, usize), Failure> {
+        let (run, meta, mut room) = (run.clone(), Arc::clone(meta), self.room);
+        let encoded = self.region.proxy.pool().run(move || {
+            // The size of rows is known only afterwards, so the steps begin small.
+            let (mut changes, mut step) = (Vec::new(), 1);
+            while first + changes.len() < run.len() && (room > 0 || changes.is_empty()) {
+                let next = first + changes.len();
+                for change in run.changes((next, step.min(run.len() - next)), ts, &meta)? {
+                    if room > 0 || changes.is_empty() {
+                        room = room.saturating_sub(change.encoded_len() + CHANGE_BYTES);
+                        changes.push(change);
+                    }
+                }
+                step = (step * 4).min(256);
+            }
+            Ok::<_, Failure>((changes, room))
+        });
+        encoded.await?
+    }
+
+    pub(crate) fn push(&mut self, change: Change) {
+        self.room = self.room.saturating_sub(change.encoded_len());
+        self.changes.push(change);
+    }
+}
