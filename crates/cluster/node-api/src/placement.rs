@@ -10,7 +10,7 @@
 //! The order comes from weighted rendezvous hashing: Thaler and Ravishankar, *Using Name-Based
 //! Mappings to Increase Hit Rates* (1998), with the weights of Schindelhauer and Schomaker (2005).
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use holdfast_types::{PinnedSegments, Pk, SegmentId};
 
@@ -186,6 +186,42 @@ impl PreparedFilter<'_> {
                 choice.placement.candidates[holders[turn]].node == choice.chosen
             })
         })
+    }
+}
+
+/// What recent filters have selected from one list of segments.
+///
+/// A filter compares all nodes for each segment. Reads keep sending the same few filters, so with
+/// this a read costs a node only as much as it has segments.
+#[derive(Debug, Default)]
+pub struct Selections(Mutex<Vec<(SegmentFilter, Arc<[usize]>)>>);
+
+impl Selections {
+    /// There is one filter for each replica, and more while nodes fail.
+    const FILTERS_MAX: usize = 16;
+
+    /// The places of the segments that the filter contains. `segments` must be the same in every
+    /// call.
+    pub fn of(
+        &self,
+        filter: &SegmentFilter,
+        segments: impl Iterator<Item = SegmentId>,
+    ) -> Arc<[usize]> {
+        // Held meanwhile, so that concurrent reads do not all do the same work.
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, places)) = known.iter().find(|(other, _)| other == filter) {
+            return Arc::clone(places);
+        }
+        let prepared = filter.prepare();
+        let selected = segments
+            .enumerate()
+            .filter(|(_, id)| prepared.contains(*id));
+        let places: Arc<[usize]> = selected.map(|(place, _)| place).collect();
+        if known.len() == Self::FILTERS_MAX {
+            known.remove(0);
+        }
+        known.push((filter.clone(), Arc::clone(&places)));
+        places
     }
 }
 

@@ -224,15 +224,12 @@ impl Node {
                 &existing
             }
         };
-        let share = share.prepare();
-        let wanted = |entry: &SegmentEntry| {
-            partitions.contains(&entry.partition) && share.contains(entry.id)
-        };
+        let wanted = (share, partitions);
         // In parallel, because segments may have to be opened.
         let mut groups: Vec<SegmentGroup> = try_join_all(
             view.shards
                 .iter()
-                .map(|requested| self.read_shard(&shards, &meta, requested, at, &wanted)),
+                .map(|requested| self.read_shard(&shards, &meta, requested, at, wanted)),
         )
         .await?;
         // Usually the same truncation, or none, applies to all shards: read them together.
@@ -253,11 +250,11 @@ impl Node {
         meta: &Arc<CollectionMeta>,
         requested: &ShardView,
         at: Timestamp,
-        wanted: &(dyn Fn(&SegmentEntry) -> bool + Sync),
+        (share, partitions): (&SegmentFilter, &[PartitionId]),
     ) -> Result<SegmentGroup, Failure> {
         let (shard, view) = self.shard_view(shards, meta, requested).await?;
         view.check_read(at)?;
-        let wanted: Vec<&SegmentEntry> = view.entries().iter().filter(|e| wanted(e)).collect();
+        let wanted: Vec<&SegmentEntry> = view.share(share, partitions);
         let segments = self.open_segments(shard, &view, meta, &wanted).await?;
         // The schema may be newer than the served version, which follows it with a delay.
         for segment in &segments {

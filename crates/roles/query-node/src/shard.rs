@@ -70,6 +70,7 @@ impl State {
             manifest,
             schema_version,
             generation: self.generation,
+            selections: Default::default(),
         });
         self.live.push(Arc::downgrade(&view));
         view

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use holdfast_node_api::placement::{SegmentFilter, Selections};
 use holdfast_segment::SealedSegment;
 use holdfast_storage::{Manifest, SegmentEntry};
-use holdfast_types::{Code, Failure, IndexId, Lsn, ManifestVersion, Timestamp};
+use holdfast_types::{Code, Failure, IndexId, Lsn, ManifestVersion, PartitionId, Timestamp};
 
 /// One open segment.
 #[derive(Debug)]
@@ -35,6 +36,7 @@ pub(crate) struct View {
     pub(crate) schema_version: i32,
     /// See [`ServedShard::reset`].
     pub(crate) generation: u64,
+    pub(crate) selections: Selections,
 }
 
 impl View {
@@ -65,6 +67,22 @@ impl View {
             Code::SnapshotTooOld,
             format!("snapshot too old[shard={shard}]: {why}"),
         ))
+    }
+
+    /// The segments of these partitions that a node answers for.
+    pub(crate) fn share(
+        &self,
+        share: &SegmentFilter,
+        partitions: &[PartitionId],
+    ) -> Vec<&SegmentEntry> {
+        let entries = self.entries();
+        let is_wanted = |entry: &&SegmentEntry| partitions.contains(&entry.partition);
+        if share.choices.is_empty() {
+            return entries.iter().filter(is_wanted).collect();
+        }
+        let places = self.selections.of(share, entries.iter().map(|e| e.id));
+        let selected = places.iter().map(|place| &entries[*place]);
+        selected.filter(is_wanted).collect()
     }
 
     pub(crate) fn entries(&self) -> &[SegmentEntry] {
