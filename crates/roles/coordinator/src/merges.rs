@@ -1,6 +1,10 @@
 //! The loop that schedules merges: first those that clients wait for, then worthwhile ones.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_jobs::Claim;
 use holdfast_meta::{CollectionMeta, Compaction, FormatLevel, IndexKind, IndexMeta, Work};
@@ -500,10 +504,14 @@ fn placed(
     manifests: &[Arc<Manifest>],
     jobs: Vec<CompactionJob>,
 ) -> Vec<PlannedMerge> {
+    if jobs.is_empty() {
+        return Vec::new();
+    }
+    let segments = manifests.iter().flat_map(|m| &m.segments);
+    let partitions: HashMap<_, _> = segments.map(|s| (s.id, s.partition)).collect();
     // Rows of a partition that is being dropped are not worth merging.
     let placed = jobs.into_iter().filter_map(|job| {
-        let first = manifests.iter().find_map(|m| m.segment(job.sources[0]))?;
-        let partition = meta.partition_by_id(first.partition)?.id;
+        let partition = meta.partition_by_id(*partitions.get(&job.sources[0])?)?.id;
         Some(PlannedMerge { job, partition })
     });
     placed.collect()

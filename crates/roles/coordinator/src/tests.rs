@@ -9,4 +9,5 @@ mod loads;
 mod moves;
 mod property_ddl;
 mod roles;
+mod scale;
 mod world;

@@ -1,0 +1,190 @@
+//! A collection with as many segments as ten billion vectors have, and the steps that place and plan
+//! them.
+//!
+//! The test counts what each step produces. `benches/scale.py` runs one step at a time, and counts
+//! its machine instructions.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_node_api::{
+    coordinator::CreateCollection,
+    placement::{Candidate, Choice, Placement, SegmentFilter, Selections},
+};
+use holdfast_storage::{
+    CommitError, Manifest, NextManifest, SegmentEntry, encode_manifest,
+    gc::{self, AgedObject, Condemned, Evidence},
+};
+use holdfast_types::{ShardId, Timestamp};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use super::{
+    fixtures,
+    world::{World, new, on},
+};
+use crate::index_jobs;
+
+const SHARDS: u32 = 16;
+/// A row with 768 dimensions.
+const ROW_BYTES: u64 = 3_100;
+/// What one query-node serves: about 500 GB.
+const SEGMENTS_PER_NODE: usize = 120;
+const SEARCHES: usize = 1_000;
+const STEPS: [&str; 6] = [
+    "routing", "merges", "forced", "indexes", "commit", "garbage",
+];
+
+struct Simulation {
+    world: World,
+    manifests: Vec<Arc<Manifest>>,
+}
+
+impl Simulation {
+    /// Most segments are large, some full, a few small. One in ten lacks its index.
+    async fn new(segments: usize) -> Self {
+        let world = World::new().await;
+        let create = CreateCollection {
+            shards: SHARDS,
+            ..new("c", fixtures::schema())
+        };
+        world.service.create_collection(create).await.unwrap();
+        let hnsw = [("index_type", "HNSW"), ("metric_type", "L2")];
+        world.index("vec", &hnsw).await.unwrap();
+        let (meta, mut rng) = (world.c(), StdRng::seed_from_u64(7));
+        let shards: Vec<ShardId> = meta.shard_ids().collect();
+        let mut entries = vec![Vec::new(); shards.len()];
+        for number in 0..segments {
+            let (at, id) = (number % shards.len(), 1_000_000 + number as i64);
+            let mut entry = fixtures::segment(shards[at], meta.partitions[0].id, id);
+            let mebibytes: u64 = match number % 7 {
+                0 => rng.random_range(64..256),
+                1 | 2 => rng.random_range(256..512),
+                _ => rng.random_range(3_072..4_096),
+            };
+            (entry.bytes, entry.rows) = (mebibytes << 20, (mebibytes << 20) / ROW_BYTES);
+            if number % 10 != 0 {
+                let index = fixtures::index_entry(shards[at], entry.id, meta.indexes[0].id);
+                entry.indexes.push(index);
+            }
+            entries[at].push(entry);
+        }
+        let mut manifests = Vec::new();
+        for (shard, entries) in shards.into_iter().zip(entries) {
+            manifests.push(commit(&world, shard, entries).await);
+        }
+        Self { world, manifests }
+    }
+
+    fn segments(&self) -> impl Iterator<Item = &SegmentEntry> {
+        self.manifests.iter().flat_map(|m| &m.segments)
+    }
+
+    /// Runs a step, and returns how much it has produced.
+    async fn run(&self, step: &str) -> usize {
+        let (service, meta) = (&self.world.service, self.world.c());
+        match step {
+            "routing" => self.route(),
+            // What the loop does after each commit: it finds the next merge.
+            "merges" => usize::from(service.plan_merge().await),
+            "forced" => {
+                let id = service.compact(&on("c"), true).await.unwrap();
+                service.compaction_progress(id).await.unwrap().plans.len()
+            }
+            "indexes" => {
+                service.index_progress(&on("c"), None).await.unwrap();
+                index_jobs::missing(&meta, &self.manifests, 1).len()
+            }
+            "commit" => {
+                let shard = self.manifests[0].shard;
+                let entry = fixtures::segment(shard, meta.partitions[0].id, 999_999);
+                encode_manifest(&*commit(&self.world, shard, vec![entry]).await).len()
+            }
+            "garbage" => {
+                service.collect_garbage().await.unwrap();
+                self.condemn()
+            }
+            _ => 0,
+        }
+    }
+
+    /// The segments that one query-node looks at for many searches, in a cluster that has grown with
+    /// the collection. The first search with each filter looks at all.
+    fn route(&self) -> usize {
+        let nodes = self.segments().count().div_ceil(SEGMENTS_PER_NODE).max(2);
+        let candidates = (0..nodes).map(|number| Candidate {
+            node: format!("query-{number}").into(),
+            zone: format!("zone-{}", number % 3).into(),
+            weight: 1.0,
+        });
+        let placement = Placement {
+            candidates: candidates.collect(),
+            copies: 1,
+            placed: Arc::default(),
+        };
+        let filter = SegmentFilter {
+            choices: vec![Choice {
+                placement,
+                turn: 0,
+                chosen: "query-0".into(),
+            }],
+        };
+        let mut looked_at = 0;
+        for manifest in &self.manifests {
+            let selections = Selections::default();
+            for _ in 0..SEARCHES {
+                let ids = manifest.segments.iter().map(|s| s.id);
+                let own = selections.of(&filter, ids.inspect(|_| looked_at += 1));
+                looked_at += own.len();
+            }
+        }
+        looked_at
+    }
+
+    /// Plans a pass over the objects of all segments and of as many that merges have replaced.
+    fn condemn(&self) -> usize {
+        let (mut objects, mut evidence) = (Vec::new(), Evidence::default());
+        let age = Duration::from_secs(3_600);
+        for manifest in &self.manifests {
+            evidence.shards.insert(manifest.shard, manifest.version);
+            evidence.reachable.extend(manifest.paths().cloned());
+            for entry in &manifest.segments {
+                let replaced = fixtures::segment(manifest.shard, entry.partition, entry.id.0 << 8);
+                for object in entry.objects().chain(replaced.objects()) {
+                    let (path, size) = (object.path.clone(), object.size);
+                    objects.push(AgedObject { path, size, age });
+                }
+            }
+        }
+        let plan = gc::plan(&objects, &evidence, &Condemned::new(), age, age / 2);
+        assert_eq!(plan.condemned.len(), self.segments().count());
+        plan.condemned.len()
+    }
+}
+
+async fn commit(world: &World, shard: ShardId, more: Vec<SegmentEntry>) -> Arc<Manifest> {
+    let update = world.manifests.update(shard, |current| {
+        let empty = NextManifest::empty(Timestamp::ZERO);
+        let mut next = current.map_or(empty, |m| m.next(Timestamp::ZERO));
+        next.segments.extend(more.iter().cloned());
+        Ok::<_, CommitError>(Some(next))
+    });
+    update.await.unwrap().unwrap()
+}
+
+#[tokio::test]
+async fn work_grows_no_faster_than_the_segments() {
+    let setting = |name| std::env::var_os(name).map(|value| value.into_string().unwrap());
+    if let Some(step) = setting("HOLDFAST_SCALE_STEP") {
+        let segments = setting("HOLDFAST_SCALE_SEGMENTS").unwrap();
+        let simulation = Simulation::new(segments.parse().unwrap()).await;
+        println!("{step}: {}", simulation.run(&step).await);
+        return;
+    }
+    let (billion, ten_billion) = (Simulation::new(720).await, Simulation::new(7_200).await);
+    for step in STEPS {
+        let (before, after) = (billion.run(step).await, ten_billion.run(step).await);
+        println!("{step}: {before} for 720 segments, {after} for 7,200");
+        // A query-node has as much to do in a cluster that is ten times as large.
+        let growth_max = if step == "routing" { 2 } else { 12 };
+        assert!(before > 0 && after <= before * growth_max, "{step}");
+    }
+}
