@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import clients
 import numpy as np
@@ -80,30 +82,59 @@ def merge(setup: Setup) -> Iterator[Finding]:
     yield from beside(setup, prepare, work)
 
 
-@case
-def imports(setup: Setup) -> Iterator[Finding]:
-    """Small requests while a Parquet file is imported"""
-    rows, dim, folder = setup.size(20_000, 300_000), 768, setup.folder / "imports"
+def write_parquet(folder: Path, rows: int, dim: int) -> None:
+    """Writes `rows.parquet`."""
     folder.mkdir(parents=True)
     vectors = pa.FixedSizeListArray.from_arrays(clients.vectors_of(0, rows, dim).ravel(), dim)
     table = pa.table({"id": np.arange(rows), "v": vectors.cast(pa.list_(pa.float32()))})
     pq.write_table(table, folder / "rows.parquet", use_dictionary=False, compression="none")
 
+
+def import_parquet(_: MilvusClient, container: Container) -> None:
+    """Imports `rows.parquet` into the collection `large`."""
+    job = bulk_import(container.uri, "large", files=[["rows.parquet"]]).json()["data"]["jobId"]
+
+    def is_done() -> bool:
+        progress = get_import_progress(container.uri, job).json()["data"]
+        if progress["state"] == "Failed":
+            raise RuntimeError(progress["reason"])
+        return progress["state"] == "Completed"
+
+    wait("the import", is_done, 3_600)
+
+
+@case
+def imports(setup: Setup) -> Iterator[Finding]:
+    """Small requests while a Parquet file is imported"""
+    dim, folder = 768, setup.folder / "imports"
+    write_parquet(folder, setup.size(20_000, 300_000), dim)
+
     def prepare(client: MilvusClient, _: Container) -> None:
         clients.create(client, "large", dim)
 
-    def work(_: MilvusClient, container: Container) -> None:
-        job = bulk_import(container.uri, "large", files=[["rows.parquet"]]).json()["data"]["jobId"]
+    yield from beside(setup, prepare, import_parquet, import__location=str(folder))
 
-        def is_done() -> bool:
-            progress = get_import_progress(container.uri, job).json()["data"]
-            if progress["state"] == "Failed":
-                raise RuntimeError(progress["reason"])
-            return progress["state"] == "Completed"
 
-        wait("the import", is_done, 3_600)
-
-    yield from beside(setup, prepare, work, import__location=str(folder))
+@case
+def import_rate(setup: Setup) -> Iterator[Finding]:
+    """A Parquet file is imported and flushed: as segments directly, and through the log"""
+    rows, dim, folder = setup.rows or setup.size(10_000, 300_000), 768, setup.folder / "imports"
+    write_parquet(folder, rows, dim)
+    for way, least in (("directly", 1), ("through the log", 2**62)):
+        settings = {"import__location": str(folder), "import__direct_bytes_min": str(least)}
+        with setup.container(8_192, None, **settings) as container:
+            client, server = MilvusClient(container.uri), container.server
+            clients.create(client, "large", dim, index=None)
+            began, spent = time.monotonic(), server.cpu_seconds()
+            import_parquet(client, container)
+            client.flush("large")
+            seconds, spent = time.monotonic() - began, server.cpu_seconds() - spent
+            stored = client.get_collection_stats("large")["row_count"]
+            yield Finding(f"{way}, rows stored", f"{stored:,}", f"{rows:,}", stored == rows)
+            yield Finding(f"{way}, rate", f"{rows / seconds:,.0f} rows/s")
+            yield Finding(f"{way}, processor time", f"{spent / rows * 1e6:,.1f} us per row")
+            yield memory(container)
+        shutil.rmtree(server.data_dir)
 
 
 @case

@@ -15,6 +15,7 @@ use holdfast_types::{
 use holdfast_wal::{
     AppendError, EncodedRecord, EncodedRows, LocalWal, Record, Wal, WalError, WritePart,
     local::Options,
+    record::{ImportPart, ImportRecord},
 };
 use tempfile::TempDir;
 
@@ -37,8 +38,31 @@ static RECORD: LazyLock<Vec<u8>> = LazyLock::new(|| {
     record.with_timestamp(Timestamp(1 << 40)).to_vec()
 });
 
+static IMPORT: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let part = ImportPart {
+        shard: 0,
+        partition: PartitionId(7),
+        keys: PkList::Int(vec![1, -1]),
+        // A segment with its id and its range of keys.
+        segments: vec![Bytes::from_static(
+            b"\x08\x01\x3a\x03\x12\x01a\x42\x03\x12\x01b",
+        )],
+        rows: Vec::new(),
+    };
+    let record = EncodedRecord::import(&ImportRecord {
+        ts: Timestamp::ZERO,
+        collection: CollectionId(5),
+        request: Some((1, 2)),
+        parts: vec![part],
+    });
+    record.with_timestamp(Timestamp(1 << 40)).to_vec()
+});
+
 /// Decodes a record. Every row of an accepted record can be read, and encoded again.
 pub fn record(input: &[u8]) {
+    let import = Bytes::from(edits::file(&IMPORT, input, |_| {}));
+    drop(holdfast_storage::imported::objects(&import));
+    drop(Record::decode(import));
     let bytes = edits::file(&RECORD, input, |_| {});
     let Ok(record) = Record::decode(Bytes::from(bytes)) else {
         return;

@@ -167,3 +167,21 @@ def test_a_drained_node_owns_nothing_until_that_is_cancelled(cluster, client):
     assert count(client) == rows + 10
     run(cluster, "drain", "server-2", "--cancel")
     settled(cluster)
+
+
+def test_channels_are_added_and_a_node_with_the_lower_setting_still_starts(cluster, client):
+    # It comes last, because channels can't be removed.
+    assert run(cluster, "channels", "4") == "there are 4 channels\n"
+    with pytest.raises(RuntimeError, match="none can be removed"):
+        run(cluster, "channels", "3")
+    cluster["server-2"].kill9()
+    cluster.start_missing()
+    client.create_collection("wide", dimension=2, num_shards=4, consistency_level="Strong")
+    client.insert("wide", [{"id": n, "vector": [n, 1.0]} for n in range(100)])
+    assert client.query("wide", filter="", output_fields=["count(*)"])[0]["count(*)"] == 100
+
+    def all_are_written():
+        channels = status(cluster)["channels"]
+        return [channel["channel"] for channel in channels if channel["owner"] and channel["applied"]] == [0, 1, 2, 3]
+
+    wait_until("every channel has records", all_are_written, timeout=60)

@@ -493,6 +493,28 @@ impl Nodes {
         delete_first: bool,
         unchanged_since: Option<Timestamp>,
     ) -> Result<Timestamp, Failure> {
+        let request = WriteRequest {
+            unchanged_since,
+            ..self.request(rows, partitions, delete_first)?
+        };
+        Ok(self.fleet.write(request).await?.ts)
+    }
+
+    /// Writes rows of one shard as segments, like a large import.
+    ///
+    /// # Errors
+    /// Those of the stream-node.
+    pub async fn import(&self, rows: &[(i64, i64)], partitions: i64) -> Result<Timestamp, Failure> {
+        let request = self.request(rows, partitions, false)?;
+        Ok(self.fleet.write_segments(request).await?.ts)
+    }
+
+    fn request(
+        &self,
+        rows: &[(i64, i64)],
+        partitions: i64,
+        delete_first: bool,
+    ) -> Result<WriteRequest, Failure> {
         let meta = self.meta();
         let mut of: BTreeMap<(u32, PartitionId), Vec<(i64, i64)>> = BTreeMap::new();
         for row in rows {
@@ -516,13 +538,12 @@ impl Nodes {
                 rows: Some(rows::batch(&meta.schema, &rows)),
             })
             .collect();
-        let request = WriteRequest {
+        Ok(WriteRequest {
             collection: self.collection,
-            unchanged_since,
+            unchanged_since: None,
             request: None,
             parts,
-        };
-        Ok(self.fleet.write(request).await?.ts)
+        })
     }
 
     /// Deletes keys.

@@ -160,3 +160,68 @@ async fn a_start_begins_at_the_checkpoint_though_the_log_has_more() {
     expected.extend(rows_of(30..32, 2));
     assert_eq!(rig.strong().await.1, expected);
 }
+
+/// Imports keys 0 to 9, and then 5 to 14 with a flush that fails. Returns the rows.
+async fn import_without_flush(rig: &Rig) -> BTreeMap<i64, i64> {
+    let (first, second) = (rows_of(0..10, 1), rows_of(5..15, 2));
+    rig.import(&first, 1).await.unwrap();
+    let files = rig.newest().await[0].segments[0].files.len();
+    let puts = std::iter::repeat_n(None, files).chain([Some(Fault::Full)]);
+    rig.faulty.fail_puts(puts);
+    rig.import(&second, 1).await.unwrap();
+    assert_eq!(rig.newest().await[0].segments.len(), 1);
+    first.into_iter().chain(second).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn imported_files_are_kept_for_a_replay_and_then_become_a_segment() {
+    let mut rig = Rig::new(Settings {
+        standbys: 1,
+        ..Settings::default()
+    })
+    .await;
+    let expected = import_without_flush(&rig).await;
+    assert_eq!(rig.strong().await.1, expected);
+    // Only the first Columns file of the first import is garbage.
+    assert_eq!(look(&rig, 2).await[1].deleted, 1);
+    rig.fleet.take_over(1).await.unwrap();
+    assert_eq!(rig.strong().await.1, expected);
+    rig.crash().await;
+    assert_eq!(rig.strong().await.1, expected);
+    rig.flush().await.unwrap();
+    assert_eq!(look(&rig, 2).await[1].deleted, 1);
+    rig.crash().await;
+    assert_eq!(rig.strong().await.1, expected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn imported_rows_that_are_deleted_before_their_flush_stay_deleted() {
+    let mut rig = Rig::new(Settings::default()).await;
+    let mut expected = import_without_flush(&rig).await;
+    rig.delete(&[7]).await.unwrap();
+    expected.remove(&7);
+    rig.flush().await.unwrap();
+    rig.crash().await;
+    assert_eq!(rig.strong().await.1, expected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_whose_imported_files_are_lost_is_refused() {
+    let mut rig = Rig::new(Settings::default()).await;
+    import_without_flush(&rig).await;
+    let listed = rig.newest().await[0].segments[0].id;
+    let folder = rig.objects().join(format!("data/{}", rig.first_shard()));
+    rig.stop().await;
+    for entry in std::fs::read_dir(folder).unwrap().flatten() {
+        if !entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with(&format!("{listed}."))
+        {
+            std::fs::remove_dir_all(entry.path()).unwrap();
+        }
+    }
+    rig.start().await;
+    let refused = rig.put(&[(1, 1)], 1, false).await.unwrap_err();
+    assert!(refused.message.contains("can't be served"), "{refused}");
+}

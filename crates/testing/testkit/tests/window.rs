@@ -449,7 +449,10 @@ impl World {
                 self.number += 1;
                 let keys = self.keys().into_iter();
                 let rows: Vec<(i64, i64)> = keys.map(|key| (key, self.number)).collect();
-                let ts = self.rig.put(&rows, 2, self.number % 2 == 0).await;
+                let ts = match self.number % 3 {
+                    0 => self.rig.import(&rows, 2).await,
+                    _ => self.rig.put(&rows, 2, self.number % 2 == 0).await,
+                };
                 self.wrote(ts.unwrap(), Change::Put(rows));
             }
             10..14 => {

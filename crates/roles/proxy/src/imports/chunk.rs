@@ -10,7 +10,7 @@ use futures::future::join_all;
 use holdfast_meta::Import;
 use holdfast_node_api::write::{EncodedRows, WritePart, WriteRequest};
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_types::{Failure, PartitionId, PkList};
+use holdfast_types::{Failure, PartitionId, PkList, limits::MAX_NODE_MESSAGE_BYTES};
 
 use super::rows::{Rows, collection, patiently};
 use crate::{
@@ -22,8 +22,9 @@ use crate::{
 const BUDGET_DIVISOR: u64 = 32;
 /// A chunk ends when less than the budget divided by this is free, which writing it needs.
 const FREE_DIVISOR: u64 = 4;
-/// Maximum bytes for one shard, which are one message between nodes.
-const SHARD_BYTES_MAX: u64 = 128 << 20;
+/// Maximum bytes for one shard, which are one message between nodes. With the default settings, a
+/// segment of this size is full, so that no merge of small ones writes it again.
+const SHARD_BYTES_MAX: u64 = MAX_NODE_MESSAGE_BYTES as u64 - (12 << 20);
 /// Maximum bytes of the keys, which do go through the log.
 const KEY_BYTES_MAX: u64 = 8 << 20;
 /// Smaller segments are not worth their files: the log collects such rows into larger ones.
