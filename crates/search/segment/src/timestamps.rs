@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::{RecordBatch, UInt64Array};
 use bytes::Bytes;
-use holdfast_types::{FileRole, Timestamp, columns, schema::TIMESTAMP_FIELD};
+use holdfast_types::{Failure, FileRole, Timestamp, columns, schema::TIMESTAMP_FIELD};
 
 use crate::{SegmentError, SegmentFile, file};
 
@@ -13,7 +13,7 @@ use crate::{SegmentError, SegmentFile, file};
 ///
 /// # Errors
 /// The file is damaged. The error names it as `name`.
-pub fn columns_at(name: &str, bytes: &Bytes, ts: Timestamp) -> Result<SegmentFile, SegmentError> {
+pub fn columns_at(name: &str, bytes: &Bytes, ts: Timestamp) -> Result<SegmentFile, Failure> {
     let stored = file::arrow::read(name, bytes)?;
     let place = columns::position(&stored.schema, TIMESTAMP_FIELD)
         .ok_or(SegmentError::UnknownField(TIMESTAMP_FIELD))?;
@@ -22,7 +22,9 @@ pub fn columns_at(name: &str, bytes: &Bytes, ts: Timestamp) -> Result<SegmentFil
         arrays[place] = Arc::new(UInt64Array::from(vec![ts.0; batch.num_rows()]));
         RecordBatch::try_new(batch.schema(), arrays)
     });
-    let batches = batches.collect::<Result<Vec<_>, _>>()?;
+    let batches = batches
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(SegmentError::from)?;
     Ok(SegmentFile {
         role: FileRole::Columns,
         name: FileRole::Columns.to_string(),
