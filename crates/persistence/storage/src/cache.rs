@@ -5,6 +5,18 @@
 //! evicted. A copy is written under a temporary name and then renamed. Nothing is synced, because a
 //! copy can always be fetched again. For the same reason, a copy left by an earlier process is used
 //! only after its hash has been checked once.
+//!
+//! Blocks of objects share the budget with these copies, and give way to them.
+//!
+//! | module   | what it does                                          |
+//! |----------|-------------------------------------------------------|
+//! | `ranges` | fetches and verifies the blocks that a read lacks     |
+//! | `blocks` | which blocks are cached, and which of them are evicted |
+//! | `slots`  | the file that holds the blocks                        |
+
+mod blocks;
+mod ranges;
+mod slots;
 
 use std::{
     collections::HashMap,
@@ -18,6 +30,11 @@ use object_store::ObjectStore;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 
+pub use self::{
+    blocks::Block,
+    ranges::{PinnedBlocks, RangedObject},
+};
+use self::{blocks::Blocks, ranges::Fetcher};
 use crate::{
     Digest, ObjectInfo, StorageError,
     map::{HUGE_PAGE, MappedFile},
@@ -30,27 +47,29 @@ use crate::{
 pub struct CacheOptions {
     /// Folder of the copies. Only one process at a time may use it.
     pub folder: PathBuf,
-    /// Maximum bytes of all copies together.
+    /// Maximum bytes of all copies and blocks together.
     pub bytes_max: u64,
 }
 
 const TEMPORARY: &str = ".partial";
-const FETCH_LOCKS: usize = 64;
 
 /// The local copies of remote objects.
 #[derive(Debug)]
 pub(crate) struct Cache {
     folder: PathBuf,
     state: Arc<Mutex<State>>,
-    /// Only one caller at a time fetches an object; the next one finds the copy. Locks are shared
-    /// by objects whose hashes have the same first byte, modulo their number.
-    fetch_locks: Vec<tokio::sync::Mutex<()>>,
+    /// Only one caller at a time fetches an object; the next one finds the copy.
+    fetch_locks: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
+    blocks: Arc<Blocks>,
+    fetcher: Arc<Fetcher>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     bytes_max: u64,
+    /// Bytes of copies and blocks.
     bytes: u64,
+    block_bytes: u64,
     /// Counts uses; also the source of serial numbers.
     uses: u64,
     copies: HashMap<Digest, CachedCopy>,
@@ -76,23 +95,32 @@ enum CopyState {
 
 impl Cache {
     /// Opens the folder: deletes temporary files, and keeps as many copies as fit into the budget.
-    pub(crate) fn open(options: &CacheOptions) -> Result<Self, StorageError> {
+    pub(crate) fn open(
+        options: &CacheOptions,
+        objects: Arc<dyn ObjectStore>,
+    ) -> Result<Self, StorageError> {
         let CacheOptions { folder, bytes_max } = options;
         let mut state = State {
             bytes_max: *bytes_max,
             ..State::default()
         };
-        state
-            .adopt_folder(folder)
-            .map_err(|e| StorageError::of_io("open cache", &folder.display(), e))?;
+        let opening = |e| StorageError::of_io("open cache", &folder.display(), e);
+        state.adopt_folder(folder).map_err(opening)?;
         metrics::record_cache_size(state.bytes, state.bytes_max);
+        let state = Arc::new(Mutex::new(state));
+        let blocks = Arc::new(Blocks::open(folder, Arc::clone(&state)).map_err(opening)?);
         Ok(Self {
             folder: folder.clone(),
-            state: Arc::new(Mutex::new(state)),
-            fetch_locks: (0..FETCH_LOCKS)
-                .map(|_| tokio::sync::Mutex::new(()))
-                .collect(),
+            state,
+            fetch_locks: Mutex::default(),
+            fetcher: Arc::new(Fetcher::new(objects, Arc::clone(&blocks), *bytes_max)),
+            blocks,
         })
+    }
+
+    /// The object, for reads by ranges.
+    pub(crate) fn ranged(&self, info: &ObjectInfo) -> RangedObject {
+        RangedObject::new(info, &self.fetcher)
     }
 
     /// The object's local copy. Fetches it if there is none, or none that can be read.
@@ -105,8 +133,7 @@ impl Cache {
             metrics::count_cache_read(FoundIn::Mapped);
             return Ok(bytes);
         }
-        let stripe = usize::from(info.blake3.0[0]) % FETCH_LOCKS;
-        let _fetching = self.fetch_locks[stripe].lock().await;
+        let _fetching = self.fetch_lock(info.blake3).lock_owned().await;
         if let Some(bytes) = self.in_use(info) {
             metrics::count_cache_read(FoundIn::Mapped);
             return Ok(bytes);
@@ -117,6 +144,15 @@ impl Cache {
         }
         metrics::count_cache_read(FoundIn::Store);
         Operation::start("fetch").done(self.fetch(objects, info).await)
+    }
+
+    fn fetch_lock(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.fetch_locks.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(&digest).and_then(Weak::upgrade);
+        let lock = lock.unwrap_or_default();
+        locks.insert(digest, Arc::downgrade(&lock));
+        lock
     }
 
     /// A copy that is mapped at the moment.
@@ -176,7 +212,7 @@ impl Cache {
         objects: &dyn ObjectStore,
         info: &ObjectInfo,
     ) -> Result<Arc<MappedFile>, StorageError> {
-        let (serial, evicted) = self.state.lock().reserve(info)?;
+        let (serial, evicted) = self.reserve(info).await?;
         let partial = PartialCopy {
             state: Arc::clone(&self.state),
             digest: info.blake3,
@@ -221,6 +257,29 @@ impl Cache {
         Ok(self.publish(info, mapped))
     }
 
+    /// Like [`State::reserve`], and evicts blocks if that makes enough space.
+    async fn reserve(&self, info: &ObjectInfo) -> Result<(u64, Vec<(Digest, u64)>), StorageError> {
+        let _waiting = self.blocks.stop_growing();
+        loop {
+            let (lacking, budget, block_bytes) = {
+                let mut state = self.state.lock();
+                match state.reserve(info) {
+                    Ok(reserved) => return Ok(reserved),
+                    Err(lacking) => (lacking, state.bytes_max, state.block_bytes),
+                }
+            };
+            let blocks = Arc::clone(&self.blocks);
+            let shrink = move || blocks.shrink(lacking);
+            if lacking > block_bytes || !blocking("make room for", &info.path, shrink).await? {
+                return Err(StorageError::CacheFull {
+                    path: info.path.to_string(),
+                    needed: info.size,
+                    budget,
+                });
+            }
+        }
+    }
+
     fn publish(&self, info: &ObjectInfo, mapped: MappedFile) -> Arc<MappedFile> {
         let mapped = Arc::new(mapped);
         let mut state = self.state.lock();
@@ -232,7 +291,7 @@ impl Cache {
     }
 
     fn file(&self, digest: &Digest, serial: u64) -> PathBuf {
-        self.folder.join(format!("{digest}.{serial}"))
+        copy_file(&self.folder, digest, serial)
     }
 }
 
@@ -274,9 +333,13 @@ impl State {
         Some(copy)
     }
 
-    /// Makes space for the object and counts its bytes. Returns the serial of its copy, and the
-    /// copies that must be removed from disk. Changes nothing if there is not enough space.
-    fn reserve(&mut self, info: &ObjectInfo) -> Result<(u64, Vec<(Digest, u64)>), StorageError> {
+    /// Evicts idle copies until `size` more bytes fit, and returns those that must be removed from
+    /// disk. If that is not enough, it changes nothing and returns the bytes that are lacking.
+    fn make_room(&mut self, size: u64) -> Result<Vec<(Digest, u64)>, u64> {
+        let lacking = |bytes: u64| bytes.saturating_add(size).saturating_sub(self.bytes_max);
+        if lacking(self.bytes) == 0 {
+            return Ok(Vec::new());
+        }
         let mut idle: Vec<(u64, Digest, u64, u64)> = self
             .copies
             .iter()
@@ -291,23 +354,45 @@ impl State {
         let mut bytes = self.bytes;
         let mut evicted = Vec::new();
         for (_, digest, serial, size) in idle {
-            if bytes.saturating_add(info.size) <= self.bytes_max {
+            if lacking(bytes) == 0 {
                 break;
             }
             bytes -= size;
             evicted.push((digest, serial));
         }
-        if bytes.saturating_add(info.size) > self.bytes_max {
-            return Err(StorageError::CacheFull {
-                path: info.path.to_string(),
-                needed: info.size,
-                budget: self.bytes_max,
-            });
+        if lacking(bytes) > 0 {
+            return Err(lacking(bytes));
         }
         for (digest, _) in &evicted {
             self.forget(digest);
         }
         metrics::count_evictions(evicted.len());
+        Ok(evicted)
+    }
+
+    /// Counts more bytes of blocks, if there is space. Returns the copies that must be removed from
+    /// disk.
+    fn reserve_for_blocks(&mut self, bytes: u64) -> Option<Vec<(Digest, u64)>> {
+        let evicted = self.make_room(bytes).ok()?;
+        self.set_block_bytes(self.block_bytes + bytes);
+        Some(evicted)
+    }
+
+    fn release_for_blocks(&mut self, bytes: u64) {
+        self.set_block_bytes(self.block_bytes - bytes);
+    }
+
+    fn set_block_bytes(&mut self, bytes: u64) {
+        self.bytes = self.bytes - self.block_bytes + bytes;
+        self.block_bytes = bytes;
+        metrics::record_cache_size(self.bytes, self.bytes_max);
+        metrics::record_block_bytes(bytes);
+    }
+
+    /// Makes space for the object and counts its bytes. Returns the serial of its copy, and the
+    /// copies that must be removed from disk. Fails as [`Self::make_room`] does.
+    fn reserve(&mut self, info: &ObjectInfo) -> Result<(u64, Vec<(Digest, u64)>), u64> {
+        let evicted = self.make_room(info.size)?;
         self.forget(&info.blake3);
         self.bytes += info.size;
         self.uses += 1;
@@ -364,6 +449,10 @@ impl Drop for PartialCopy {
             }
         }
     }
+}
+
+fn copy_file(folder: &Path, digest: &Digest, serial: u64) -> PathBuf {
+    folder.join(format!("{digest}.{serial}"))
 }
 
 /// The hash and the serial in a copy's file name.

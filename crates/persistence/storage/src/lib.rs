@@ -6,8 +6,8 @@
 //! | [`paths`]      | object names, and the only way to make one                                  |
 //! | [`store`]      | durable create-once puts, verified reads, memory-mapped reads               |
 //! | [`transfer`]   | objects between this store and another one                                  |
-//! | `map`          | memory-mapped files, and what happens to lost pages: the only `unsafe` here |
-//! | `cache`        | local copies of remote objects within a byte budget                         |
+//! | `map`          | memory-mapped files, and what happens to lost pages                         |
+//! | `cache`        | local copies of remote objects and of their blocks, within a budget         |
 //! | `metrics`      | metrics of the store and its cache                                          |
 //! | [`envelope`]   | a header with magic, version, length and checksum                           |
 //! | [`manifest`]   | what makes up one version of a shard                                        |
@@ -50,7 +50,7 @@ pub mod store;
 pub mod testing;
 pub mod transfer;
 
-pub use cache::CacheOptions;
+pub use cache::{Block, CacheOptions, PinnedBlocks, RangedObject};
 pub use codec::{decode_manifest, encode_manifest};
 pub use error::StorageError;
 pub use manifest::{DeleteLogEntry, FileEntry, IndexEntry, Manifest, Previous, SegmentEntry};

@@ -1,5 +1,4 @@
-//! Memory maps of whole files, and what happens when a page can't be read later. The only `unsafe`
-//! of this crate.
+//! Memory maps of whole files, and what happens when a page can't be read later.
 //!
 //! Every byte is read once before a file is mapped, so a disk that can't return it causes an error
 //! with the file's name. Later the kernel may drop a page from memory and read it again when it is

@@ -71,3 +71,32 @@ pub(crate) fn record_cache_size(bytes: u64, bytes_max: u64) {
 pub(crate) fn count_evictions(copies: usize) {
     counter!("holdfast_storage_cache_evictions_total").increment(copies as u64);
 }
+
+/// Records the part of the cache that blocks take.
+pub(crate) fn record_block_bytes(bytes: u64) {
+    gauge!("holdfast_storage_cache_block_bytes").set(bytes as f64);
+}
+
+/// Counts a read of a block.
+pub(crate) fn count_block_read(is_cached: bool) {
+    match is_cached {
+        true => counter!("holdfast_storage_block_reads_total", "result" => "hit"),
+        false => counter!("holdfast_storage_block_reads_total", "result" => "miss"),
+    }
+    .increment(1);
+}
+
+/// Counts a block that was evicted.
+pub(crate) fn count_block_eviction() {
+    counter!("holdfast_storage_block_evictions_total").increment(1);
+}
+
+/// Counts a block that did not verify, by where it came from.
+pub(crate) fn count_damaged_block(from: &'static str) {
+    counter!("holdfast_storage_damaged_blocks_total", "from" => from).increment(1);
+}
+
+/// Counts the bytes that a request for a range has returned.
+pub(crate) fn count_range_bytes(bytes: usize) {
+    counter!("holdfast_storage_range_bytes_total").increment(bytes as u64);
+}

@@ -21,7 +21,7 @@ use object_store::{
 
 use crate::{
     ObjectPath, StorageError,
-    cache::{Cache, CacheOptions},
+    cache::{Cache, CacheOptions, RangedObject},
     map::MappedFile,
     metrics::Operation,
     paths::FOLDERS,
@@ -175,11 +175,12 @@ impl Store {
     /// # Errors
     /// The cache's folder can't be created or read.
     pub fn new(objects: Arc<dyn ObjectStore>, cache: &CacheOptions) -> Result<Self, StorageError> {
+        let cache = Cache::open(cache, Arc::clone(&objects))?;
         Ok(Self {
             objects,
             scratch_folder: cache.folder.clone(),
             backing: Backing::Remote {
-                cache: Some(Cache::open(cache)?),
+                cache: Some(cache),
                 conditional: AtomicBool::new(true),
             },
         })
@@ -321,6 +322,16 @@ impl Store {
     /// As [`Self::map`].
     pub async fn map_checked(&self, info: &ObjectInfo) -> Result<Bytes, StorageError> {
         self.map_for(info, Readers::Checking).await
+    }
+
+    /// The object, for reads by ranges through the cache. `None` if it is a local file, which can
+    /// be mapped without a copy.
+    #[must_use]
+    pub fn ranged(&self, info: &ObjectInfo) -> Option<RangedObject> {
+        match &self.backing {
+            Backing::Local { .. } => None,
+            Backing::Remote { cache, .. } => cache.as_ref().map(|cache| cache.ranged(info)),
+        }
     }
 
     async fn map_for(&self, info: &ObjectInfo, readers: Readers) -> Result<Bytes, StorageError> {
@@ -556,7 +567,7 @@ pub(crate) async fn verified<'a>(
     ))
 }
 
-fn check_size(info: &ObjectInfo, found: u64) -> Result<(), StorageError> {
+pub(crate) fn check_size(info: &ObjectInfo, found: u64) -> Result<(), StorageError> {
     if found == info.size {
         return Ok(());
     }
