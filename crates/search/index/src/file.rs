@@ -143,7 +143,7 @@ impl Writer {
     }
 }
 
-/// A file whose checksums have all been verified.
+/// A file, or its first bytes, with all sections in them verified.
 pub(crate) struct Reader {
     bytes: Bytes,
     version: u32,
@@ -173,6 +173,13 @@ impl Reader {
     /// Verifies the container. `bytes` is not copied, unless its start is not aligned as the
     /// sections need it.
     pub(crate) fn open(bytes: Bytes, kind: Kind) -> Result<Self, DamagedIndex> {
+        let size = bytes.len();
+        Self::open_head(bytes, size, kind)
+    }
+
+    /// Like [`Self::open`], for the first bytes of a file of `size` bytes. They must include the
+    /// section table. Of sections that end after them, only the place is known.
+    pub(crate) fn open_head(bytes: Bytes, size: usize, kind: Kind) -> Result<Self, DamagedIndex> {
         let bytes = aligned(bytes);
         if bytes.len() < HEADER {
             return Err(damaged(
@@ -193,9 +200,9 @@ impl Reader {
         if u32_at(&bytes, 12) != kind as u32 {
             return Err(damaged("header", 12, format!("not a {kind:?} index")));
         }
-        if u64_at(&bytes, 16) != bytes.len() as u64 {
+        if u64_at(&bytes, 16) != size as u64 {
             let expected = u64_at(&bytes, 16);
-            let problem = format!("the file has {} bytes instead of {expected}", bytes.len());
+            let problem = format!("the file has {size} bytes instead of {expected}");
             return Err(damaged("header", 16, problem));
         }
         let count = u32_at(&bytes, 24) as usize;
@@ -227,21 +234,22 @@ impl Reader {
             let fits = at == expected as u64
                 && at
                     .checked_add(len)
-                    .is_some_and(|end| end <= bytes.len() as u64);
+                    .is_some_and(|end| end <= size as u64);
             if !fits {
                 return Err(damaged("section table", entry, "section at a wrong offset"));
             }
-            // Both fit a usize, because they are not larger than the length of `bytes`.
+            // Both fit a usize, because they are not larger than `size`.
             let (at, len) = (at as usize, len as usize);
-            zeros(&bytes, end, at)?;
-            if crc32c::crc32c(&bytes[at..at + len]) != u32_at(&bytes, entry + 4) {
+            zeros(&bytes, end.min(bytes.len()), at.min(bytes.len()))?;
+            let checksum = bytes.get(at..at + len).map(crc32c::crc32c);
+            if checksum.is_some_and(|checksum| checksum != u32_at(&bytes, entry + 4)) {
                 let problem = format!("checksum mismatch in tag {}", u32_at(&bytes, entry));
                 return Err(damaged("section", at, problem));
             }
             table.push((u32_at(&bytes, entry), at, len));
             end = at + len;
         }
-        if end != bytes.len() {
+        if end != size {
             return Err(damaged("end", end, "bytes after the last section"));
         }
         Ok(Self {
@@ -264,12 +272,42 @@ impl Reader {
             .map(move |&(tag, at, len)| (tag, &bytes[at..at + len]))
     }
 
-    fn find(&self, tag: u32, name: &'static str) -> Result<(usize, usize), DamagedIndex> {
+    /// Offset and length of a section.
+    pub(crate) fn place(
+        &self,
+        tag: u32,
+        name: &'static str,
+    ) -> Result<(usize, usize), DamagedIndex> {
         self.table
             .iter()
             .find(|(t, ..)| *t == tag)
             .map(|&(_, at, len)| (at, len))
             .ok_or_else(|| damaged(name, HEADER, "section is missing"))
+    }
+
+    /// The offset of a section that must have `count` elements. Its bytes need not be at hand.
+    pub(crate) fn place_of_array<T: Pod>(
+        &self,
+        tag: u32,
+        name: &'static str,
+        count: usize,
+    ) -> Result<usize, DamagedIndex> {
+        let (at, len) = self.place(tag, name)?;
+        if count.checked_mul(size_of::<T>()) != Some(len) {
+            let size = size_of::<T>();
+            let problem = format!("{len} bytes are not {count} elements of {size} bytes");
+            return Err(damaged(name, at, problem));
+        }
+        Ok(at)
+    }
+
+    /// Like [`Self::place`], for a section whose bytes are read.
+    fn find(&self, tag: u32, name: &'static str) -> Result<(usize, usize), DamagedIndex> {
+        let (at, len) = self.place(tag, name)?;
+        match at + len <= self.bytes.len() {
+            true => Ok((at, len)),
+            false => Err(damaged(name, at, "section is not in the head of the file")),
+        }
     }
 
     /// The bytes of a section.
@@ -285,12 +323,8 @@ impl Reader {
         name: &'static str,
         count: usize,
     ) -> Result<Section<T>, DamagedIndex> {
+        self.place_of_array::<T>(tag, name, count)?;
         let (at, len) = self.find(tag, name)?;
-        if count.checked_mul(size_of::<T>()) != Some(len) {
-            let size = size_of::<T>();
-            let problem = format!("{len} bytes are not {count} elements of {size} bytes");
-            return Err(damaged(name, at, problem));
-        }
         Ok(Section::new(self.bytes.slice(at..at + len), name, at))
     }
 
@@ -370,6 +404,11 @@ impl<T: Pod> Section<T> {
         }
     }
 
+    /// A section without elements.
+    pub(crate) fn empty() -> Self {
+        Self::new(Bytes::new(), "", 0)
+    }
+
     /// The elements.
     #[inline]
     pub(crate) fn get(&self) -> &[T] {
@@ -423,6 +462,13 @@ pub(crate) fn as_bytes<T: Pod>(elements: &[T]) -> &[u8] {
     // SAFETY: `Pod` types have no padding.
     // The bytes are little-endian, because the crate compiles for little-endian machines only.
     unsafe { std::slice::from_raw_parts(elements.as_ptr().cast::<u8>(), size_of_val(elements)) }
+}
+
+/// The bytes of the elements, to be overwritten.
+pub(crate) fn as_bytes_mut<T: Pod>(elements: &mut [T]) -> &mut [u8] {
+    let len = size_of_val(elements);
+    // SAFETY: `Pod` types have no padding, and every bit pattern is valid for them.
+    unsafe { std::slice::from_raw_parts_mut(elements.as_mut_ptr().cast::<u8>(), len) }
 }
 
 #[cfg(test)]

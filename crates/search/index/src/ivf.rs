@@ -10,6 +10,7 @@
 //! | [`build`]  | parameters, memory, and the steps of a build                   |
 //! | [`write`]  | encodes the lists, and writes the file                         |
 //! | [`index`]  | opens the file and validates it                                |
+//! | [`ranged`] | reads lists one by one, if the file is read by ranges          |
 //! | [`probe`]  | chooses and scans lists: the candidates, without their vectors |
 //! | [`search`] | one search: candidates, then exact distances                   |
 
@@ -17,6 +18,7 @@ mod build;
 mod index;
 mod kmeans;
 mod probe;
+mod ranged;
 mod search;
 mod space;
 mod write;

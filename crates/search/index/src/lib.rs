@@ -14,6 +14,7 @@
 //! | [`ivf`]     | the clustered index over dense vectors       |
 //! | [`sparse`]  | inverted lists over sparse vectors           |
 //! | [`scalar`]  | indexes over scalar and array columns        |
+//! | [`ranges`]  | files of which only some blocks are at hand  |
 //! | [`error`]   | why building or opening an index failed      |
 //! | `aligned`   | arrays on cache lines and huge pages         |
 //! | `file`      | the container format of all index files      |
@@ -29,6 +30,7 @@ mod golden;
 pub mod hnsw;
 pub mod ivf;
 mod kernel;
+pub mod ranges;
 mod rotation;
 mod rows;
 pub mod scalar;
@@ -45,6 +47,7 @@ pub use hnsw::{
     build_bytes, build_hnsw, lay_out_fast,
 };
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf};
+pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use scalar::{ScalarIndex, ScalarIndexKind, build_scalar};
 pub use search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats};
 pub use sparse::{

@@ -1,6 +1,6 @@
 //! Errors of segments.
 
-use holdfast_index::Cancelled;
+use holdfast_index::{Cancelled, MissingBlocks, ReadError};
 use holdfast_types::{Code, Coded, FieldId};
 
 /// A file of a segment is damaged. It is refused, and nothing of it is used.
@@ -48,6 +48,12 @@ pub enum SegmentError {
     /// The local disk did not take a file that is being written.
     #[error("a temporary file can't be written: {0}")]
     Scratch(String),
+    /// The segment is read by ranges. The caller must fetch these blocks and ask again.
+    #[error("blocks of the segment are not cached")]
+    Missing(MissingBlocks),
+    /// A file that is read by ranges is damaged.
+    #[error(transparent)]
+    Damaged(#[from] DamagedSegment),
     /// A bug in Holdfast, such as columns that do not fit together.
     #[error("{0}")]
     Internal(String),
@@ -60,7 +66,72 @@ impl Coded for SegmentError {
             Self::UnknownField(_) | Self::Invalid(_) => Code::InvalidArgument,
             Self::Unsupported(_) => Code::Unsupported,
             Self::Scratch(_) => Code::Unavailable,
-            Self::NoSuchRow { .. } | Self::Internal(_) => Code::Internal,
+            Self::Damaged(damaged) => damaged.code(),
+            Self::NoSuchRow { .. } | Self::Missing(_) | Self::Internal(_) => Code::Internal,
+        }
+    }
+}
+
+impl SegmentError {
+    /// The same error. If it asks for blocks, `change` can add those that are likely to be needed
+    /// next.
+    #[must_use]
+    pub fn with_blocks(mut self, change: impl FnOnce(&mut MissingBlocks)) -> Self {
+        if let Self::Missing(missing) = &mut self {
+            change(missing);
+        }
+        self
+    }
+}
+
+/// Collects results. It goes on after one that lacks blocks, so that those of all are fetched in one
+/// round.
+///
+/// # Errors
+/// The first error of another kind, or else all missing blocks.
+pub fn all<T>(
+    results: impl Iterator<Item = Result<T, SegmentError>>,
+) -> Result<Vec<T>, SegmentError> {
+    let mut values = Vec::with_capacity(results.size_hint().0);
+    let mut missing: Option<MissingBlocks> = None;
+    for result in results {
+        match result {
+            Ok(value) => values.push(value),
+            Err(SegmentError::Missing(more)) => missing.get_or_insert_default().add(more),
+            Err(other) => return Err(other),
+        }
+    }
+    missing.map_or(Ok(values), |missing| Err(missing.into()))
+}
+
+/// Like [`all`], for two results.
+pub(crate) fn both<A, B>(
+    a: Result<A, SegmentError>,
+    b: Result<B, SegmentError>,
+) -> Result<(A, B), SegmentError> {
+    match (a, b) {
+        (Ok(a), Ok(b)) => Ok((a, b)),
+        (Err(SegmentError::Missing(a)), Err(b)) => Err(b.with_blocks(|missing| missing.add(a))),
+        (Err(error), _) | (_, Err(error)) => Err(error),
+    }
+}
+
+impl From<MissingBlocks> for SegmentError {
+    fn from(missing: MissingBlocks) -> Self {
+        Self::Missing(missing)
+    }
+}
+
+impl From<ReadError> for SegmentError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Cancelled(_) => Self::Cancelled,
+            ReadError::Missing(missing) => Self::Missing(missing),
+            ReadError::Damaged { file, damage } => Self::Damaged(DamagedSegment {
+                file,
+                offset: damage.offset,
+                problem: damage.to_string(),
+            }),
         }
     }
 }

@@ -7,6 +7,7 @@
 //! |-------------|---------------------------------------------------------|
 //! | [`blocks`]  | CRC32C checksums of 64 KiB blocks                       |
 //! | [`arrow`]   | Arrow IPC files with checksums in their footer          |
+//! | [`ranged`]  | reads rows of such files by ranges                      |
 //! | [`frame`]   | the header and checksum table of Holdfast's own formats |
 //! | [`keys`]    | the sorted primary keys, with a Bloom filter            |
 //! | [`bloom`]   | a split-block Bloom filter                              |
@@ -18,3 +19,4 @@ pub(crate) mod bloom;
 pub(crate) mod deletes;
 pub(crate) mod frame;
 pub(crate) mod keys;
+pub(crate) mod ranged;

@@ -83,7 +83,10 @@ pub use past_deletes::{PastDeletes, StoredDeletes};
 pub use query_vector::query_vector;
 pub use rows::newest_of_each_key;
 pub use scratch::{Fill, Scratch};
-pub use sealed::{Candidates, Prefetch, SealedSegment, best_of_candidates};
+pub use sealed::{
+    Candidates, Heads, Prefetch, RangedFiles, RangedIndex, SealedSegment, best_of_candidates,
+    blocks_of_likely_hits,
+};
 pub use spec::{
     FoundRow, GroupBy, GroupValue, Hit, Holder, IndexBuild, IndexFile, JsonCast, QuerySpec, RowRef,
     Rows, SearchParams, SearchSpec, SegmentFile, SegmentFiles, SegmentStats,

@@ -7,6 +7,8 @@
 //! | module       | what it does                                                |
 //! |--------------|-------------------------------------------------------------|
 //! | `open`       | verifies the files and checks that they belong together     |
+//! | `scalars`    | the scalar columns, mapped or read by ranges                |
+//! | `ranged`     | segments whose files are read by ranges                     |
 //! | `visibility` | the deleted rows, and which rows are visible at a timestamp |
 //! | `indexes`    | opens index files, and evaluates conditions with them       |
 //! | `filtering`  | finds the rows that pass a filter                           |
@@ -25,6 +27,8 @@ mod indexes;
 mod open;
 mod pruning;
 mod query;
+mod ranged;
+mod scalars;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -32,21 +36,24 @@ mod visibility;
 
 use std::{borrow::Cow, sync::Arc};
 
-use arrow_array::{Array, RecordBatch, UInt64Array};
+use arrow_array::{Array, RecordBatch};
 use bytes::Bytes;
+use holdfast_index::Neighbor;
 use holdfast_types::{
     CollectionSchema, FieldId, FieldSchema, IndexId, PartitionId, Pk, PkList, SegmentId, Timestamp,
 };
 use parking_lot::RwLock;
 use roaring::RoaringBitmap;
 
-pub use self::candidates::{Candidates, Prefetch, best_of_candidates};
-use self::{filter_cache::FilterCache, indexes::OpenIndex, pruning::Ranges, visibility::Deletes};
+pub use self::{
+    candidates::{Candidates, Prefetch, best_of_candidates},
+    ranged::{Heads, RangedFiles, RangedIndex, blocks_of_likely_hits},
+};
+use self::{filter_cache::FilterCache, indexes::OpenIndex, pruning::Ranges, scalars::Scalars, visibility::Deletes};
 use crate::{
-    DamagedSegment, IndexFile, SegmentError, SegmentStats,
+    DamagedSegment, GroupValue, Hit, Holder, IndexFile, SegmentError, SegmentStats,
     fields::ReadSchema,
     file::keys::Keys,
-    table::{self, RowChunk},
     terms::TermCache,
     vectors::VectorColumn,
 };
@@ -64,7 +71,7 @@ struct Core {
     id: SegmentId,
     partition: PartitionId,
     read_schema: ReadSchema,
-    chunks: Vec<ScalarChunk>,
+    scalars: Scalars,
     /// The vector fields of the schema with which the segment was opened. Fields that the files
     /// lack are null.
     vectors: Vec<(FieldId, VectorColumn)>,
@@ -77,24 +84,6 @@ struct Core {
     ranges: Ranges,
     /// Names and bytes of the files that reads use, without indexes.
     files: Vec<(String, Bytes)>,
-}
-
-/// One record batch of the Columns file.
-#[derive(Debug)]
-struct ScalarChunk {
-    base: usize,
-    batch: RecordBatch,
-    timestamps: UInt64Array,
-}
-
-impl RowChunk for ScalarChunk {
-    fn scalars(&self) -> &RecordBatch {
-        &self.batch
-    }
-
-    fn base(&self) -> usize {
-        self.base
-    }
 }
 
 impl SealedSegment {
@@ -152,11 +141,11 @@ impl SealedSegment {
         self.core.deletes.read().len()
     }
 
-    /// Memory for the set of deleted rows and for the answers to filters, in bytes. The segment's
-    /// other data is in its files.
+    /// Memory for the set of deleted rows, the answers to filters, and the heads of files that are
+    /// read by ranges, in bytes. The segment's other data is in its files.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.core.deletes.read().bytes() + FilterCache::bytes_max(self.len())
+        self.core.deletes.read().bytes() + FilterCache::bytes_max(self.len()) + self.head_bytes()
     }
 
     /// The segment's indexes.
@@ -184,6 +173,9 @@ impl SealedSegment {
     /// Deletes the rows with these keys that are older than `ts`. Returns the number of rows that
     /// were not deleted yet. Repeating a delete has no effect. If a row is deleted several times,
     /// the earliest timestamp counts.
+    ///
+    /// A segment that is read by ranges may need the timestamps of the rows to decide. It then leaves
+    /// that to the next read, and does not count them.
     pub fn delete(&self, keys: &PkList, ts: Timestamp) -> usize {
         let core = &self.core;
         let versions = keys.iter().map(|key| core.keys.rows(&key));
@@ -194,7 +186,10 @@ impl SealedSegment {
         let mut deletes = core.deletes.write();
         versions
             .into_iter()
-            .map(|rows| deletes.delete_key(rows, ts, |row| core.timestamp(row)))
+            .map(|rows| match &core.scalars {
+                Scalars::Whole(_) => deletes.delete_key(rows, ts, |row| core.timestamp(row)),
+                Scalars::Ranged(_) => deletes.delete_by_range(rows, ts, &core.stats),
+            })
             .sum()
     }
 
@@ -246,7 +241,7 @@ impl SealedSegment {
     }
 
     pub(crate) fn batches(&self) -> Vec<(usize, RecordBatch)> {
-        let chunks = self.core.chunks.iter();
+        let chunks = self.core.scalars.whole().iter();
         chunks
             .map(|chunk| (chunk.base, chunk.batch.clone()))
             .collect()
@@ -262,12 +257,7 @@ impl SealedSegment {
         field: FieldId,
     ) -> Result<arrow_array::ArrayRef, SegmentError> {
         let schema = self.core.read_schema.get();
-        let columns = self
-            .core
-            .chunks
-            .iter()
-            .map(|chunk| crate::fields::column(&chunk.batch, &schema, field))
-            .collect::<Result<Vec<_>, _>>()?;
+        let columns = self.core.scalars.columns(&schema, field)?;
         let arrays: Vec<&dyn arrow_array::Array> = columns.iter().map(|c| &**c).collect();
         Ok(arrow_select::concat::concat(&arrays)?)
     }
@@ -282,28 +272,37 @@ impl Core {
             .ok_or(SegmentError::UnknownField(field))
     }
 
-    /// The chunk of a row, and the row's position in it. The row must exist.
-    fn chunk(&self, row: usize) -> (&ScalarChunk, usize) {
-        let chunk = self.chunks.partition_point(|chunk| chunk.base <= row) - 1;
-        let chunk = &self.chunks[chunk];
-        (chunk, row - chunk.base)
+    /// Only for segments that were opened as a whole.
+    fn timestamp(&self, row: usize) -> Timestamp {
+        self.scalars.timestamp(row)
     }
 
-    fn timestamp(&self, row: usize) -> Timestamp {
-        let (chunk, i) = self.chunk(row);
-        Timestamp(chunk.timestamps.value(i))
+    /// Turns rows into hits.
+    fn hits(&self, found: Vec<(Neighbor, Option<GroupValue>)>) -> Result<Vec<Hit>, SegmentError> {
+        let rows: Vec<u32> = found.iter().map(|(neighbor, _)| neighbor.row).collect();
+        let timestamps = self.scalars.timestamps(&rows)?;
+        let mut hits = crate::rows::hits((self.id, Holder::QueryNode), found, |row| {
+            Ok((self.keys.get(row as usize), Timestamp::default()))
+        })?;
+        for (hit, ts) in hits.iter_mut().zip(timestamps) {
+            hit.ts = ts;
+        }
+        Ok(hits)
     }
 
     /// The rows in which a scalar field is null.
     fn null_rows(&self, field: FieldId) -> Result<RoaringBitmap, SegmentError> {
         let schema = self.read_schema.get();
         let mut rows = RoaringBitmap::new();
-        for chunk in &self.chunks {
-            let column = crate::fields::column(&chunk.batch, &schema, field)?;
+        if self.scalars.has_no_nulls(field) {
+            return Ok(rows);
+        }
+        for (chunk, column) in self.scalars.columns(&schema, field)?.iter().enumerate() {
+            let base = self.scalars.rows_of(chunk).start;
             if let Some(nulls) = column.nulls().filter(|nulls| nulls.null_count() > 0) {
                 let valid = nulls.iter().enumerate();
                 rows.extend(
-                    valid.filter_map(|(i, valid)| (!valid).then_some((chunk.base + i) as u32)),
+                    valid.filter_map(|(i, valid)| (!valid).then_some((base + i) as u32)),
                 );
             }
         }
@@ -316,7 +315,11 @@ impl Core {
             .field_by_id(field)
             .filter(|f| f.data_type.is_vector())
         {
-            None => table::gather(&self.chunks, &schema, field, rows),
+            // The keys are at hand, unlike their column.
+            None if field == schema.primary().id && matches!(self.scalars, Scalars::Ranged(_)) => {
+                Ok(self.keys.column(rows))
+            }
+            None => self.scalars.gather(&schema, field, rows),
             Some(definition) => {
                 let column = self.vectors_or_null(definition)?;
                 crate::vectors::gather(definition, &[(0, &*column)], rows)

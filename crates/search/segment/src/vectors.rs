@@ -1,5 +1,7 @@
 //! The vectors of one field: a column without nulls, and the numbers of its rows.
 
+mod ranged;
+
 use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use arrow_array::{
@@ -11,12 +13,13 @@ use arrow_schema::DataType as Arrow;
 use arrow_select::{interleave::interleave, take::take};
 use half::{bf16, slice::HalfBitsSliceExt};
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, Neighbor, QueryVector, TermStatistics, VectorData, flat_search,
+    AllowedRows, BitSet, Cancel, IvfIndex, Neighbor, QueryVector, TermStatistics, VectorData, flat_search,
     flat_sparse_search, flat_term_statistics,
 };
 use holdfast_types::{FieldSchema, VectorType, columns};
 use roaring::RoaringBitmap;
 
+use self::ranged::RangedVectors;
 use crate::{SearchSpec, SegmentError, fields::downcast, minhash::Signatures, sparse_column};
 
 /// The vectors of consecutive rows of a segment. A *position* is the number of a vector, not
@@ -27,8 +30,10 @@ pub(crate) struct VectorColumn {
     dim: usize,
     /// The row of each position, ascending. `None` if every row has a vector.
     rows: Option<UInt32Array>,
-    /// One vector per position, no nulls.
+    /// One vector per position, no nulls. Empty if they are `ranged`.
     values: ArrayRef,
+    /// The file, if the vectors are read by ranges.
+    ranged: Option<Arc<RangedVectors>>,
     /// For bfloat16, the values as 16-bit numbers, because Arrow has no such type and stores bytes.
     bits: Option<ScalarBuffer<u16>>,
     /// Number of rows, null ones included.
@@ -85,26 +90,14 @@ impl VectorColumn {
                 values.null_count()
             ));
         }
-        match &rows {
-            None if values.len() != len => {
-                return wrong(format!("{} vectors for {len} rows", values.len()));
-            }
-            Some(rows)
-                if rows.len() != values.len()
-                    || rows.null_count() > 0
-                    || rows.values().windows(2).any(|pair| pair[0] >= pair[1])
-                    || rows.values().last().is_some_and(|row| *row as usize >= len) =>
-            {
-                return wrong("the rows of a nullable vector do not ascend".to_owned());
-            }
-            _ => {}
-        }
+        check_rows(rows.as_ref(), values.len(), len)?;
         let column = Self {
             data_type,
             dim: field.dim.unwrap_or(0) as usize,
             bits: half_bits(data_type, &*values)?,
             rows,
             values,
+            ranged: None,
             len,
         };
         // If this fails, it should fail here, not in each search.
@@ -122,7 +115,13 @@ impl VectorColumn {
 
     /// Number of vectors.
     pub(crate) fn positions(&self) -> usize {
-        self.values.len()
+        let ranged = self.ranged.as_ref();
+        ranged.map_or(self.values.len(), |ranged| ranged.len())
+    }
+
+    /// Whether a clustered index can be searched with these vectors.
+    pub(crate) fn fits(&self, index: &IvfIndex) -> bool {
+        index.fits_vectors(self.positions(), self.dim, self.data_type)
     }
 
     /// The row of each position. `None` if the two are the same.
@@ -131,7 +130,11 @@ impl VectorColumn {
     }
 
     /// The vectors without nulls.
+    ///
+    /// # Panics
+    /// If they are read by ranges.
     pub(crate) fn values(&self) -> &ArrayRef {
+        assert!(!self.is_ranged(), "the vectors are read by ranges");
         &self.values
     }
 
@@ -173,6 +176,10 @@ impl VectorColumn {
 
     /// The vectors in the form that the `index` crate reads.
     pub(crate) fn data(&self) -> Result<VectorData<'_>, SegmentError> {
+        if self.is_ranged() {
+            let problem = "all vectors of a field are needed, but they are read by ranges";
+            return Err(SegmentError::Internal(problem.to_owned()));
+        }
         let dim = self.dim;
         let values = &*self.values;
         Ok(match self.data_type {
@@ -215,6 +222,9 @@ impl VectorColumn {
         k: usize,
         cancel: &Cancel,
     ) -> Result<Vec<Neighbor>, SegmentError> {
+        if let Some(ranged) = &self.ranged {
+            return Ok(self.to_rows(ranged.nearest(query, spec, allow, k, cancel)?));
+        }
         let within = &spec.within;
         if let (Some(params), QueryVector::Binary(query)) = (spec.params.minhash, query) {
             let positions = (0..self.positions() as u32).filter(|at| allow.allows(*at as usize));
@@ -281,6 +291,23 @@ impl VectorColumn {
     }
 }
 
+/// Checks the row numbers of `vectors` vectors in a column of `len` rows.
+fn check_rows(rows: Option<&UInt32Array>, vectors: usize, len: usize) -> Result<(), SegmentError> {
+    let wrong = |problem: String| Err(SegmentError::Internal(problem));
+    match rows {
+        None if vectors != len => wrong(format!("{vectors} vectors for {len} rows")),
+        Some(rows)
+            if rows.len() != vectors
+                || rows.null_count() > 0
+                || rows.values().windows(2).any(|pair| pair[0] >= pair[1])
+                || rows.values().last().is_some_and(|row| *row as usize >= len) =>
+        {
+            wrong("the rows of a nullable vector do not ascend".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The values of a bfloat16 column as aligned 16-bit numbers. `None` for other types.
 fn half_bits(
     data_type: VectorType,
@@ -315,6 +342,11 @@ pub(crate) fn gather(
     let arrow_type = columns::arrow_type(field);
     if rows.is_empty() {
         return Ok(new_null_array(&arrow_type, 0));
+    }
+    if let [(0, column)] = parts
+        && let Some(ranged) = &column.ranged
+    {
+        return ranged.gather(column, rows);
     }
     let null = new_null_array(&arrow_type, 1);
     let mut arrays: Vec<&dyn Array> = parts.iter().map(|(_, part)| &**part.values()).collect();

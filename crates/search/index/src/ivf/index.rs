@@ -1,9 +1,12 @@
 //! Opens the file of a clustered index, and validates it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use holdfast_types::{Metric, VectorType};
 
 use super::{
+    ranged::RangedLists,
     space::Space,
     write::{List, REFINED_TAIL, meta, tag},
 };
@@ -12,11 +15,15 @@ use crate::{
     error::DamagedIndex,
     file::{Kind, Reader, Section, as_bytes, metric_of},
     kernel::lookup::{BITS_MAX, BITS_STEP, ROWS, TAIL},
+    ranges::{RangedFile, ReadError, read_unverified},
     rotation::PASSES,
     vectors::VectorData,
 };
 
-/// A clustered index, read in place.
+/// The header and the section table are within this many bytes.
+const TABLE_BYTES: usize = 4 << 10;
+
+/// A clustered index, read in place or by ranges.
 pub struct IvfIndex {
     metric: Metric,
     data_type: VectorType,
@@ -28,9 +35,13 @@ pub struct IvfIndex {
     pub(super) outliers: Section<u32>,
     pub(super) lists: Section<List>,
     pub(super) centroids: Section<u8>,
+    /// Whether it has 8-bit codes.
+    pub(super) is_refined: bool,
     /// The 8-bit codes of each slot of each block. Empty if there are none.
     pub(super) refined: Section<u8>,
     pub(super) blocks: Section<u32>,
+    /// If it is read by ranges, this takes the place of `refined` and `blocks`.
+    pub(super) ranged: Option<RangedLists>,
 }
 
 impl std::fmt::Debug for IvfIndex {
@@ -51,7 +62,33 @@ impl IvfIndex {
     /// [`DamagedIndex`] if a checksum, a length, a place or a row number is wrong. A search in an index
     /// that was opened never reads out of bounds.
     pub fn open(bytes: Bytes) -> Result<Self, DamagedIndex> {
-        let file = Reader::open(bytes, Kind::Ivf)?;
+        Self::read(&Reader::open(bytes, Kind::Ivf)?, None)
+    }
+
+    /// Opens an index of which only the head is kept in memory. Searches read the lists that they scan,
+    /// and check each of them.
+    ///
+    /// # Errors
+    /// The head is not at hand, or is damaged.
+    pub fn open_by_ranges(file: &Arc<dyn RangedFile>) -> Result<Self, ReadError> {
+        let damaged = |damage| ReadError::Damaged {
+            file: file.name().to_owned(),
+            damage,
+        };
+        let first = |len: usize| {
+            let bytes = read_unverified(file, 0..len).map_err(ReadError::Missing)?;
+            Reader::open_head(bytes.into(), file.size(), Kind::Ivf).map_err(damaged)
+        };
+        let table = first(TABLE_BYTES.min(file.size()))?;
+        let (head_bytes, _) = table.place(tag::REFINED, "8-bit codes").map_err(damaged)?;
+        let head = match head_bytes <= TABLE_BYTES {
+            true => table,
+            false => first(head_bytes)?,
+        };
+        Self::read(&head, Some(file)).map_err(damaged)
+    }
+
+    fn read(file: &Reader, ranged: Option<&Arc<dyn RangedFile>>) -> Result<Self, DamagedIndex> {
         let head = file.array::<u32>(tag::META, "meta", meta::WORDS)?;
         let word = |i: usize| head.get()[i];
         let metric = metric_of(word(meta::METRIC))
@@ -61,7 +98,7 @@ impl IvfIndex {
             .ok_or_else(|| {
                 head.damaged(meta::DATA_TYPE, "the metric does not apply to this type")
             })?;
-        let space = open_space(&file, &head)?;
+        let space = open_space(file, &head)?;
         let bits = space.bits();
         let lists = file.array_of_any_length::<List>(tag::LISTS, "lists")?;
         let mut blocks = 0;
@@ -78,7 +115,8 @@ impl IvfIndex {
                 return Err(head.damaged(meta::REFINED, format!("the flag is {other}, not 0 or 1")));
             }
         };
-        let index = Self {
+        let (refined_bytes, words) = (blocks * refined_stride, blocks * (bits + TAIL));
+        let mut index = Self {
             metric,
             data_type,
             len: word(meta::ROWS) as usize,
@@ -86,8 +124,10 @@ impl IvfIndex {
             space,
             outliers: file.array_of_any_length(tag::OUTLIERS, "outliers")?,
             centroids: file.array(tag::CENTROIDS, "centroids", lists.get().len() * bits)?,
-            refined: file.array(tag::REFINED, "8-bit codes", blocks * refined_stride)?,
-            blocks: file.array(tag::BLOCKS, "blocks", blocks * (bits + TAIL))?,
+            is_refined: refined_stride > 0,
+            refined: Section::empty(),
+            blocks: Section::empty(),
+            ranged: None,
             lists,
         };
         let listed = index.lists.get().iter().map(|list| list.rows as usize);
@@ -95,8 +135,33 @@ impl IvfIndex {
         if rows != index.len {
             return Err(head.damaged(meta::ROWS, format!("the lists have {rows} rows")));
         }
-        index.check_lists(refined_stride)?;
+        if let Some(ranged) = ranged {
+            index.outliers.check_below(rows)?;
+            index.ranged = Some(RangedLists {
+                file: Arc::clone(ranged),
+                bits,
+                rows,
+                refined_at: file.place_of_array::<u8>(tag::REFINED, "8-bit codes", refined_bytes)?,
+                blocks_at: file.place_of_array::<u32>(tag::BLOCKS, "blocks", words)?,
+            });
+        } else {
+            index.refined = file.array(tag::REFINED, "8-bit codes", refined_bytes)?;
+            index.blocks = file.array(tag::BLOCKS, "blocks", words)?;
+            index.check_lists(refined_stride)?;
+        }
         Ok(index)
+    }
+
+    /// Whether it was opened by [`Self::open_by_ranges`].
+    #[must_use]
+    pub fn is_read_by_ranges(&self) -> bool {
+        self.ranged.is_some()
+    }
+
+    /// The memory of the head of an index that is read by ranges, in bytes. Otherwise 0.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.ranged.as_ref().map_or(0, |ranged| ranged.refined_at)
     }
 
     /// The metric that the index was built for.
@@ -126,9 +191,15 @@ impl IvfIndex {
     /// Whether the index can be searched with these vectors: as many, of the same type and dimension.
     #[must_use]
     pub fn fits(&self, data: &VectorData<'_>) -> bool {
-        data.len() == self.len
-            && (self.is_empty() || data.dim() == self.space.mean.len())
-            && data.data_type() == self.data_type
+        self.fits_vectors(data.len(), data.dim(), data.data_type())
+    }
+
+    /// Like [`Self::fits`], for vectors that are not at hand.
+    #[must_use]
+    pub fn fits_vectors(&self, len: usize, dim: usize, data_type: VectorType) -> bool {
+        len == self.len
+            && (self.is_empty() || dim == self.space.mean.len())
+            && data_type == self.data_type
     }
 
     /// Checks each list against its checksums, and that no row occurs twice.

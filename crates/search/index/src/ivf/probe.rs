@@ -22,6 +22,7 @@ use crate::{
         lookup::{Bounds, LookupQuery, ROWS, TAIL},
         ones, ordered, prefetch, with_wide_vectors,
     },
+    ranges::ReadError,
     rows::{float_query, normalise, square},
     search::{Cancel, Cancelled, Neighbor, TopK},
     vectors::QueryVector,
@@ -43,6 +44,8 @@ const ROUNDING: f32 = 4e-6;
 const DOUBLINGS: usize = 2;
 /// A search estimates at least this number of allowed rows for each hit.
 const ROWS_PER_HIT: usize = 8;
+/// When 8-bit codes must be fetched, those of at least this many further candidates are fetched too.
+const REFINED_AHEAD: usize = 64;
 
 /// How sure a search wants to be.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -183,7 +186,7 @@ pub(super) fn candidates(
     search: &IvfSearch<'_>,
     effort: Effort,
     cancel: &Cancel,
-) -> Result<Option<Candidates>, Cancelled> {
+) -> Result<Option<Candidates>, ReadError> {
     let Some(query) = Query::new(index, query) else {
         return Ok(None);
     };
@@ -220,11 +223,11 @@ pub(super) fn candidates(
     let bound = probe.bound;
     let mut found = std::mem::take(&mut probe.candidates);
     found.retain(|c| start(&c.estimate) <= bound);
-    let mut rows = match index.refined.get() {
-        [] => found.iter().map(|c| c.estimate).collect(),
-        refined => with_wide_vectors(
+    let mut rows = match index.is_refined {
+        false => found.iter().map(|c| c.estimate).collect(),
+        true => with_wide_vectors(
             #[inline(always)]
-            || probe.refine(found, refined, &mut estimates),
+            || probe.refine(found, &mut estimates),
         )?,
     };
     let unscaled = |x: f32| (f64::from(x) * probe.query.unit) as f32;
@@ -243,8 +246,10 @@ pub(super) fn candidates(
 impl Probe<'_> {
     /// Scans the `nprobe` nearest lists, and more while those may not have the hits.
     #[inline(always)]
-    fn scan_lists(&mut self, nprobe: usize) -> Result<(), Cancelled> {
-        let ranked = self.ranked_lists();
+    fn scan_lists(&mut self, nprobe: usize) -> Result<(), ReadError> {
+        let (index, ranked) = (self.index, self.ranked_lists());
+        let list_of = |ranked: &Neighbor| &index.lists.get()[ranked.row as usize];
+        let mut read = Vec::new();
         let mut lists = nprobe.clamp(1, ranked.len().max(1));
         let mut rows = self.k.saturating_mul(ROWS_PER_HIT);
         if matches!(self.search.allow, AllowedRows::Bits(_)) {
@@ -271,7 +276,22 @@ impl Probe<'_> {
                 }
                 (lists, doublings) = (2 * rank, doublings - 1);
             }
-            self.scan_list(list.row as usize, rank as u32)?;
+            let blocks = match &index.ranged {
+                None => list_of(list).part(index.blocks.get(), self.query.point.len() + TAIL),
+                Some(ranged) => {
+                    if !ranged.read_codes(list_of(list), &mut read)? {
+                        // A further round costs more than lists that turn out not to be needed.
+                        let by_rows = 1.25 * rows as f64 / self.search.passing as f64;
+                        let by_rows = (by_rows * ranked.len() as f64) as usize;
+                        let by_lists = lists * (1 + doublings.min(1));
+                        let end = by_lists.max(by_rows).max(rank + rank / 2 + 1);
+                        let next = &ranked[rank..end.min(ranked.len())];
+                        return Err(ranged.want_codes(next.iter().map(list_of)));
+                    }
+                    &read[..]
+                }
+            };
+            self.scan_list(list.row as usize, blocks, rank as u32)?;
         }
         Ok(())
     }
@@ -300,12 +320,11 @@ impl Probe<'_> {
     }
 
     #[inline(always)]
-    fn scan_list(&mut self, number: usize, rank: u32) -> Result<(), Cancelled> {
+    fn scan_list(&mut self, number: usize, blocks: &[u32], rank: u32) -> Result<(), Cancelled> {
         let (index, bits) = (self.index, self.query.point.len());
         let list = &index.lists.get()[number];
         let mut known = None;
         let mut estimates = [0.0; ROWS];
-        let blocks = list.part(index.blocks.get(), bits + TAIL);
         for (i, block) in blocks.chunks_exact(bits + TAIL).enumerate() {
             self.cancel.check()?;
             let rows = &block[bits + 2 * ROWS..][..(list.rows as usize - i * ROWS).min(ROWS)];
@@ -398,13 +417,18 @@ impl Probe<'_> {
     fn refine(
         &mut self,
         mut found: Vec<Candidate>,
-        refined: &[u8],
         estimates: &mut u64,
-    ) -> Result<Vec<Estimate>, Cancelled> {
+    ) -> Result<Vec<Estimate>, ReadError> {
         found.sort_unstable_by(|a, b| start(&a.estimate).total_cmp(&start(&b.estimate)));
         let bits = self.query.point.len();
         let stride = bits + REFINED_TAIL;
-        let record = |c: &Candidate| &refined[c.slot * stride..][..stride];
+        let index = self.index;
+        let (refined, lists) = (index.refined.get(), index.lists.get());
+        let in_place = |c: &Candidate| &refined[c.slot * stride..][..stride];
+        let list_of = |c: &Candidate| {
+            &lists[lists.partition_point(|list| list.first_block as usize * ROWS <= c.slot) - 1]
+        };
+        let mut read = Vec::new();
         let mut ends = TopK::new(self.k, found.len());
         let mut rows = Vec::new();
         // The bound of the 1-bit codes may be too near, and must not leave fewer than `k` rows here.
@@ -414,12 +438,26 @@ impl Probe<'_> {
             if start(&candidate.estimate) > self.bound {
                 break;
             }
-            if let Some(ahead) = found.get(i + 2) {
-                prefetch(record(ahead));
-            }
+            let record = match &index.ranged {
+                None => {
+                    if let Some(ahead) = found.get(i + 2) {
+                        prefetch(in_place(ahead));
+                    }
+                    in_place(candidate)
+                }
+                Some(ranged) => {
+                    if !ranged.read_refined(list_of(candidate), candidate.slot, &mut read) {
+                        let next = found[i..].iter().take(i + self.search.k + REFINED_AHEAD);
+                        let next = next.take_while(|c| start(&c.estimate) <= self.bound);
+                        let next = std::iter::once(candidate).chain(next);
+                        return Err(ranged.want_refined(next.map(list_of)));
+                    }
+                    &read[..]
+                }
+            };
             *estimates += 1;
             let (row, near) = (candidate.estimate.row, candidate.list);
-            let (codes, tail) = record(candidate).split_at(bits);
+            let (codes, tail) = record.split_at(bits);
             let [addend, factor] = [0, 1].map(|i| f32::from_le_bytes(tail.as_chunks().0[i]));
             // Not by the codes of the query: near a centroid, its rounding would be like that of the rows.
             let dot = self.query.sum_with(codes, |q, code| q * code);

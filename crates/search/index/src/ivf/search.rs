@@ -9,12 +9,15 @@ use crate::{
     estimates::Estimates,
     flat::Rescore,
     kernel::{lookup::ROWS, with_distance},
-    search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats},
+    ranges::ReadError,
+    search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats, TopK},
     vectors::{QueryVector, VectorData},
 };
 
 /// The default `nprobe` is this many times the square root of the number of lists.
 const NPROBE_FACTOR: f64 = 2.5;
+/// Vectors that may have to be fetched are asked for in batches, the first of `k` and this many more.
+const FIRST_BATCH: usize = 32;
 
 /// What a search asks for.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +80,8 @@ impl IvfIndex {
     ///
     /// # Panics
     /// If `data` does not fit the index ([`Self::fits`]), the query does not fit the data
-    /// ([`VectorData::check_query`]), or `search.rows` has fewer rows than the index.
+    /// ([`VectorData::check_query`]), `search.rows` has fewer rows than the index, or the index is read
+    /// by ranges.
     pub fn search(
         &self,
         data: &VectorData<'_>,
@@ -86,7 +90,70 @@ impl IvfIndex {
         cancel: &Cancel,
     ) -> Result<(Vec<Neighbor>, SearchStats), Cancelled> {
         assert!(self.fits(data), "the vectors are not those of the index");
-        cancel.check()?;
+        assert!(self.ranged.is_none(), "the index is read by ranges");
+        let found = self.search_with(query, search, cancel, |candidates| {
+            let rescore = Rescore {
+                data,
+                candidates,
+                k: search.k,
+                within: search.within,
+                cancel,
+            };
+            with_distance(data, query, self.metric(), rescore).map_err(ReadError::from)
+        });
+        // Nothing else goes wrong in a file that was verified as a whole.
+        found.map_err(|_| Cancelled)
+    }
+
+    /// The same hits as those of [`Self::search`], where lists or vectors may be read by ranges.
+    /// `distances` returns the exact distances of data rows.
+    ///
+    /// # Errors
+    /// Those of `distances` and of [`Self::estimate`].
+    ///
+    /// # Panics
+    /// If `search.rows` has fewer rows than the index.
+    pub fn search_by_ranges<E: From<ReadError>>(
+        &self,
+        distances: impl Fn(&[u32]) -> Result<Vec<f32>, E>,
+        query: &QueryVector,
+        search: &IvfSearch<'_>,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Neighbor>, SearchStats), E> {
+        self.search_with(query, search, cancel, |candidates| {
+            let mut top = TopK::new(search.k, candidates.len());
+            let is_open = |top: &TopK, start: f32| top.farthest().is_none_or(|last| start <= last);
+            let mut done = 0;
+            loop {
+                cancel.check().map_err(ReadError::from)?;
+                let next = candidates[done..].iter();
+                let next = next.take(done + search.k + FIRST_BATCH);
+                let next = next.take_while(|candidate| is_open(&top, candidate.distance));
+                let rows: Vec<u32> = next.map(|candidate| candidate.row).collect();
+                if rows.is_empty() {
+                    return Ok(top.into_sorted());
+                }
+                for (candidate, distance) in candidates[done..].iter().zip(distances(&rows)?) {
+                    if is_open(&top, candidate.distance) && search.within.contains(distance) {
+                        let row = candidate.row;
+                        top.offer(Neighbor { row, distance });
+                    }
+                }
+                done += rows.len();
+            }
+        })
+    }
+
+    /// `rescore` gets the candidates, ascending by the least distance that each can have, and returns
+    /// the hits among them.
+    fn search_with<E: From<ReadError>>(
+        &self,
+        query: &QueryVector,
+        search: &IvfSearch<'_>,
+        cancel: &Cancel,
+        rescore: impl Fn(&[Neighbor]) -> Result<Vec<Neighbor>, E>,
+    ) -> Result<(Vec<Neighbor>, SearchStats), E> {
+        cancel.check().map_err(ReadError::from)?;
         let mut hits = Vec::new();
         let mut stats = SearchStats {
             method: SearchMethod::ClusteredLists,
@@ -99,14 +166,7 @@ impl IvfIndex {
             let (found, method) = self.candidates(query, search, effort, cancel)?;
             let starts = found.starts();
             stats.method = method;
-            let rescore = Rescore {
-                data,
-                candidates: &starts,
-                k: search.k,
-                within: search.within,
-                cancel,
-            };
-            hits = with_distance(data, query, self.metric(), rescore)?;
+            hits = rescore(&starts)?;
             let last = hits.get(search.k - 1);
             let last = last.map_or(f32::INFINITY, |hit| hit.distance);
             let compared = starts.partition_point(|row| row.distance <= last);
@@ -126,7 +186,8 @@ impl IvfIndex {
     /// both ends, they are at least `k`, or all that are allowed.
     ///
     /// # Errors
-    /// [`Cancelled`] soon after `cancel` is set.
+    /// [`ReadError::Cancelled`] soon after `cancel` is set. The others only if the index is read by
+    /// ranges.
     ///
     /// # Panics
     /// If `search.rows` has fewer rows than the index.
@@ -135,7 +196,7 @@ impl IvfIndex {
         query: &QueryVector,
         search: &IvfSearch<'_>,
         cancel: &Cancel,
-    ) -> Result<(Estimates, SearchStats), Cancelled> {
+    ) -> Result<(Estimates, SearchStats), ReadError> {
         let (found, method) = self.candidates(query, search, Effort::Asked, cancel)?;
         let (mut estimated, distances) = (found.rows, found.estimates);
         for estimate in &mut estimated {
@@ -154,7 +215,7 @@ impl IvfIndex {
         search: &IvfSearch<'_>,
         effort: Effort,
         cancel: &Cancel,
-    ) -> Result<(Candidates, SearchMethod), Cancelled> {
+    ) -> Result<(Candidates, SearchMethod), ReadError> {
         if let Some(found) = probe::candidates(self, query, search, effort, cancel)? {
             return Ok((found, SearchMethod::ClusteredLists));
         }

@@ -14,6 +14,7 @@
 
 use std::{
     io::{self, Write},
+    ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
@@ -34,9 +35,12 @@ use crate::{DamagedSegment, SegmentError};
 const INTEGRITY_KEY: &str = "holdfast.integrity";
 const VERSION: &str = "holdfast-segment/1;";
 const TAIL_MARK: &[u8] = b";tail-crc32c=";
-const HEX: usize = 8;
+/// Digits of a checksum.
+pub(super) const HEX: usize = 8;
 /// Footer length and magic.
 const TRAILER_BYTES: usize = 10;
+/// The marker between the body and the footer.
+const END_OF_STREAM_BYTES: usize = 8;
 const ALIGNMENT: usize = 64;
 
 /// Writes `batches` as one file. Buffers start at multiples of 64 bytes.
@@ -139,43 +143,27 @@ pub(crate) struct ArrowFile {
 /// Verifies every byte of `bytes`, then decodes it. Columns share the memory of `bytes` if its
 /// address is a multiple of 64; otherwise it is copied once.
 pub(crate) fn read(file: &str, bytes: &Bytes) -> Result<ArrowFile, DamagedSegment> {
-    let footer = verify(file, bytes)?;
+    let footer = verify_tail(file, bytes, 0)?;
+    blocks::verify(file, 0, &bytes[..footer.body], &footer.crcs)?;
     // Correct checksums do not prove that Holdfast wrote the file. arrow-ipc trusts the lengths
     // that it reads, and panics if they are wrong. After a panic, nothing from within the closure
     // is used.
-    catch_unwind(AssertUnwindSafe(|| decode(file, bytes, &footer))).unwrap_or_else(|_| {
-        let problem = "the checksums are correct, but it is not a valid Arrow file";
-        Err(damaged(file, footer.start, problem))
-    })
+    catch_unwind(AssertUnwindSafe(|| decode(file, bytes, &footer))).unwrap_or_else(|_| Err(footer.not_arrow(file)))
 }
 
 fn decode(file: &str, bytes: &Bytes, footer: &Footer) -> Result<ArrowFile, DamagedSegment> {
-    let arrow = |error: ArrowError| damaged(file, footer.start, error.to_string());
     let mut buffer = Buffer::from(bytes.clone());
     if !(buffer.as_ptr() as usize).is_multiple_of(ALIGNMENT) {
         buffer = Buffer::from_slice_ref(bytes);
     }
-    let tables = root_as_footer(&bytes[footer.start..footer.end])
-        .map_err(|e| damaged(file, footer.start, format!("the footer is invalid: {e}")))?;
-    let schema = tables
-        .schema()
-        .ok_or_else(|| damaged(file, footer.start, "the footer has no schema"))?;
-    let schema = SchemaRef::new(try_fb_to_schema(schema).map_err(arrow)?);
-    if tables.dictionaries().is_some_and(|d| !d.is_empty()) {
-        return Err(damaged(
-            file,
-            footer.start,
-            "the file has dictionaries, which Holdfast never writes",
-        ));
-    }
-    let decoder = FileDecoder::new(schema.clone(), tables.version()).with_require_alignment(false);
+    let contents = footer.contents(file, bytes)?;
+    let schema = contents.schema;
+    let decoder = FileDecoder::new(schema.clone(), contents.version).with_require_alignment(false);
     let mut batches = Vec::new();
-    for block in tables.recordBatches().iter().flatten() {
-        let range = block_range(block, footer.body)
-            .ok_or_else(|| damaged(file, footer.start, "a record batch is not within the body"))?;
+    for (block, range) in contents.batches {
         let (at, len) = (range.start, range.len());
         let batch = decoder
-            .read_record_batch(block, &buffer.slice_with_length(at, len))
+            .read_record_batch(&block, &buffer.slice_with_length(at, len))
             .map_err(|e| damaged(file, at, e.to_string()))?
             .ok_or_else(|| damaged(file, at, "a record batch has no content"))?;
         batches.push(batch);
@@ -184,7 +172,7 @@ fn decode(file: &str, bytes: &Bytes, footer: &Footer) -> Result<ArrowFile, Damag
 }
 
 /// The range of a record batch's message, if it is within the body.
-fn block_range(block: &arrow_ipc::Block, body: usize) -> Option<std::ops::Range<usize>> {
+fn block_range(block: &arrow_ipc::Block, body: usize) -> Option<Range<usize>> {
     let start = usize::try_from(block.offset()).ok()?;
     let metadata = usize::try_from(block.metaDataLength()).ok()?;
     let data = usize::try_from(block.bodyLength()).ok()?;
@@ -192,15 +180,63 @@ fn block_range(block: &arrow_ipc::Block, body: usize) -> Option<std::ops::Range<
     (end <= body && metadata >= 8).then_some(start..end)
 }
 
-struct Footer {
+/// A footer whose checksum has been verified.
+pub(super) struct Footer {
     /// Length of the body in bytes.
-    body: usize,
-    start: usize,
-    end: usize,
+    pub(super) body: usize,
+    /// The checksum of each block of the body.
+    pub(super) crcs: Vec<u32>,
+    /// Its offset in the file.
+    offset: usize,
+    /// Its place in the bytes that it was found in.
+    place: Range<usize>,
 }
 
-/// Verifies the checksums of the footer and of the body. Returns where the footer is.
-fn verify(file: &str, bytes: &[u8]) -> Result<Footer, DamagedSegment> {
+/// What a footer says.
+pub(super) struct Contents {
+    pub(super) schema: SchemaRef,
+    version: arrow_ipc::MetadataVersion,
+    /// The message of each record batch, and its range, which is within the body.
+    pub(super) batches: Vec<(arrow_ipc::Block, Range<usize>)>,
+}
+
+impl Footer {
+    /// Parses the footer in the bytes that it was found in. Panics for some invalid schemas.
+    pub(super) fn contents(&self, file: &str, bytes: &[u8]) -> Result<Contents, DamagedSegment> {
+        let bad = |problem: &str| damaged(file, self.offset, problem);
+        let tables = root_as_footer(&bytes[self.place.clone()])
+            .map_err(|e| bad(&format!("the footer is invalid: {e}")))?;
+        let schema = tables.schema();
+        let schema = schema.ok_or_else(|| bad("the footer has no schema"))?;
+        let schema = try_fb_to_schema(schema).map_err(|e: ArrowError| bad(&e.to_string()))?;
+        if tables.dictionaries().is_some_and(|d| !d.is_empty()) {
+            return Err(bad("the file has dictionaries, which Holdfast never writes"));
+        }
+        let blocks = tables.recordBatches().into_iter().flatten();
+        let batches = blocks.map(|block| Some((*block, block_range(block, self.body)?)));
+        let batches: Option<_> = batches.collect();
+        Ok(Contents {
+            schema: schema.into(),
+            version: tables.version(),
+            batches: batches.ok_or_else(|| bad("a record batch is not within the body"))?,
+        })
+    }
+
+    pub(super) fn not_arrow(&self, file: &str) -> DamagedSegment {
+        let problem = "the checksums are correct, but it is not a valid Arrow file";
+        damaged(file, self.offset, problem)
+    }
+}
+
+/// The size of the tail according to the last bytes of a file, which are not verified.
+pub(super) fn tail_bytes(last: &[u8]) -> Option<usize> {
+    let footer = read_footer_length(*last.last_chunk()?).ok()?;
+    Some(END_OF_STREAM_BYTES + footer + TRAILER_BYTES)
+}
+
+/// Verifies the checksum of the tail. `bytes` are those of the file from offset `base` on.
+pub(super) fn verify_tail(file: &str, bytes: &[u8], base: usize) -> Result<Footer, DamagedSegment> {
+    let damaged = |file, at: usize, problem: String| damaged(file, base + at, problem);
     let end = bytes.len().checked_sub(TRAILER_BYTES).ok_or_else(|| {
         let problem = format!("{} bytes are too few for an Arrow file", bytes.len());
         damaged(file, 0, problem)
@@ -217,7 +253,7 @@ fn verify(file: &str, bytes: &[u8]) -> Result<Footer, DamagedSegment> {
         )
     })?;
     let footer = &bytes[start..end];
-    let bad = |problem: &str| damaged(file, start, problem);
+    let bad = |problem: &str| damaged(file, start, problem.to_owned());
     let mark = find_mark(footer).ok_or_else(|| bad("the footer has no integrity record"))?;
     let digits = mark + TAIL_MARK.len();
     let tail_crc = footer
@@ -235,28 +271,31 @@ fn verify(file: &str, bytes: &[u8]) -> Result<Footer, DamagedSegment> {
         .and_then(|r| r.split_once(";blocks="))
         .and_then(|(body, crcs)| Some((body.parse::<usize>().ok()?, crcs.as_bytes())))
         .ok_or_else(|| bad("the integrity record cannot be read"))?;
-    if body > start {
-        return Err(bad("the body overlaps the footer"));
-    }
+    let tail = body.checked_sub(base).filter(|tail| *tail <= start);
+    let tail = tail.ok_or_else(|| bad("the body does not end before the footer"))?;
     // The tail's checksum was computed with zeros in place of its own digits.
     let at = start + digits;
-    let crc = crc32c::crc32c(&bytes[body..at]);
+    let crc = crc32c::crc32c(&bytes[tail..at]);
     let crc = crc32c::crc32c_append(crc, b"00000000");
     let crc = crc32c::crc32c_append(crc, &bytes[at + HEX..]);
     if crc != tail_crc {
         return Err(damaged(
             file,
-            body,
+            tail,
             format!("the footer's CRC32C is {crc:08x}, expected {tail_crc:08x}"),
         ));
     }
-    if !crcs.len().is_multiple_of(HEX) {
-        return Err(bad("the integrity record's checksums are truncated"));
+    if crcs.len() != body.div_ceil(blocks::BLOCK_BYTES) * HEX {
+        return Err(bad("the integrity record has not one checksum for each block"));
     }
     let crcs: Option<Vec<u32>> = crcs.chunks_exact(HEX).map(hex).collect();
     let crcs = crcs.ok_or_else(|| bad("a block's checksum is not a number"))?;
-    blocks::verify(file, 0, &bytes[..body], &crcs)?;
-    Ok(Footer { body, start, end })
+    Ok(Footer {
+        body,
+        crcs,
+        offset: base + start,
+        place: start..end,
+    })
 }
 
 /// Accepts lower-case digits only, so that each value has exactly one form.

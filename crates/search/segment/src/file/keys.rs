@@ -6,9 +6,9 @@
 //! first. The i-th key belongs to row i, so the rows of a delete are found without reading a
 //! column.
 
-use std::{cmp::Ordering, ops::Range};
+use std::{cmp::Ordering, ops::Range, sync::Arc};
 
-use arrow_array::{Array, cast::AsArray, types::Int64Type};
+use arrow_array::{Array, ArrayRef, Int64Array, StringArray, cast::AsArray, types::Int64Type};
 use bytes::Bytes;
 use holdfast_types::{Pk, PkList};
 
@@ -151,6 +151,18 @@ impl Keys {
         match &self.list {
             List::Int(keys) => Pk::Int(int(keys, row)),
             List::Str { offsets, text } => Pk::Str(string(offsets, text, row).into()),
+        }
+    }
+
+    /// The keys of these rows as a column.
+    pub(crate) fn column(&self, rows: &[u32]) -> ArrayRef {
+        let rows = rows.iter().map(|row| *row as usize);
+        match &self.list {
+            List::Int(keys) => Arc::new(Int64Array::from_iter_values(rows.map(|r| int(keys, r)))),
+            List::Str { offsets, text } => {
+                let keys = rows.map(|row| string(offsets, text, row));
+                Arc::new(StringArray::from_iter_values(keys))
+            }
         }
     }
 

@@ -5,15 +5,17 @@
 //! together, compute. The distance of the last hit so far, in whichever segment, rules out the rest.
 //! So ten segments need about as many vectors as one.
 
-use holdfast_index::{Cancel, Estimate, Estimates, Neighbor, QueryVector, exact_distances};
+use holdfast_index::{Cancel, Estimate, Estimates, Neighbor, QueryVector};
 
 use super::SealedSegment;
 use crate::{
-    Hit, Holder, SearchSpec, SearchWork, SegmentError, merge_hits, rows, vectors::VectorColumn,
+    Hit, SearchSpec, SearchWork, SegmentError, error::all, merge_hits, vectors::VectorColumn,
 };
 
 /// Minimum number of vectors in the first round. They show how far estimates are off.
 const FIRST_ROUND_MIN: usize = 8;
+/// When vectors must be fetched, so are those of the next round, and this many more.
+const FETCHED_AHEAD: usize = 48;
 
 /// Is told which bytes of a segment's files are read next, so that they can be fetched together.
 pub type Prefetch<'a> = &'a dyn Fn(&mut dyn Iterator<Item = &[u8]>);
@@ -67,7 +69,8 @@ pub fn best_of_candidates(
         let lists = lists.map(|(_, candidates)| std::mem::take(&mut candidates.lists[at]));
         let outcomes = comparison.run(lists.collect())?;
         let mut parts = Vec::new();
-        for ((segment, candidates), outcome) in segments.iter_mut().zip(outcomes) {
+        let outcomes = segments.iter_mut().zip(outcomes);
+        all(outcomes.map(|((segment, candidates), outcome)| {
             candidates.work.distances += outcome.compared;
             if outcome.is_unsure || outcome.hits.len() >= candidates.hits_max {
                 let alone = SearchSpec {
@@ -79,13 +82,11 @@ pub fn best_of_candidates(
                 candidates.work.distances += work.distances;
                 parts.extend(hits);
             } else if !outcome.hits.is_empty() {
-                let core = &*segment.core;
                 let found = outcome.hits.into_iter().map(|hit| (hit, None)).collect();
-                parts.push(rows::hits((core.id, Holder::QueryNode), found, |row| {
-                    Ok((core.keys.get(row as usize), core.timestamp(row as usize)))
-                })?);
+                parts.push(segment.core.hits(found)?);
             }
-        }
+            Ok(())
+        }))?;
         answers.push(match parts.len() {
             0 | 1 => parts.pop().unwrap_or_default(),
             _ => merge_hits(parts, spec.top_k, None),
@@ -171,7 +172,17 @@ impl Comparison<'_> {
                 break bound;
             }
             round.sort_unstable_by_key(|c| (c.segment, c.estimate.row));
-            for (candidate, distance) in round.iter().zip(self.distances(&round)?) {
+            let distances = self.distances(&round).map_err(|error| {
+                error.with_blocks(|missing| {
+                    let next = open.iter().filter(|c| !c.is_ruled_out(bound, stretch));
+                    for c in next.take(2 * size + FETCHED_AHEAD) {
+                        if let Some(column) = self.columns[c.segment] {
+                            missing.add(column.blocks_of_row(c.estimate.row));
+                        }
+                    }
+                })
+            })?;
+            for (candidate, distance) in round.iter().zip(distances) {
                 let Open {
                     segment, estimate, ..
                 } = *candidate;
@@ -212,15 +223,18 @@ impl Comparison<'_> {
             let column = self.columns[part[0].segment].ok_or_else(no_vector)?;
             let positions = part.iter().map(|c| column.position(c.estimate.row));
             let positions: Option<Vec<u32>> = positions.collect();
-            parts.push((column.data()?, positions.ok_or_else(no_vector)?));
+            parts.push((column, positions.ok_or_else(no_vector)?));
         }
-        (self.prefetch)(&mut parts.iter().flat_map(|(data, positions)| {
+        let mapped = parts.iter().filter(|(column, _)| !column.is_ranged());
+        let mapped = mapped.map(|(column, positions)| Ok((column.data()?, positions)));
+        let mapped = mapped.collect::<Result<Vec<_>, SegmentError>>()?;
+        (self.prefetch)(&mut mapped.iter().flat_map(|(data, positions)| {
             positions.iter().map(move |at| data.row_bytes(*at as usize))
         }));
-        let distances = parts.iter().flat_map(|(data, positions)| {
-            exact_distances(data, self.query, self.spec.metric, positions)
-        });
-        Ok(distances.collect())
+        let (query, metric) = (self.query, self.spec.metric);
+        let distances = parts.iter();
+        let distances = distances.map(|(column, at)| column.distances(query, metric, at));
+        Ok(all(distances)?.concat())
     }
 }
 

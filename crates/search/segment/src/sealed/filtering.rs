@@ -24,7 +24,7 @@ impl SealedSegment {
         if filter.is_some_and(|filter| self.core.rules_out(filter)) {
             return Ok(RowSet::Some(Arc::new(BitSet::new(self.len()))));
         }
-        let visible = self.core.visible(at, ttl_before);
+        let visible = self.core.visible(at, ttl_before)?;
         let Some(filter) = filter.filter(|f| !f.is_always_true()) else {
             return Ok(visible);
         };
@@ -56,12 +56,12 @@ impl SealedSegment {
         let (mut bits, rest) = self.filter_by_indexes(rows, filter, cancel)?;
         if let Some(rest) = rest {
             let texts = self.text_matches(&rest, cancel)?;
-            for chunk in 0..self.core.chunks.len() {
+            for chunk in 0..self.core.scalars.chunks() {
                 let passing = self
                     .core
                     .passing_in_chunk(chunk, &rest, &texts, &bits, cancel)?;
                 if let Some(words) = passing {
-                    bits = with_words(bits, self.core.chunks[chunk].base, &words);
+                    bits = with_words(bits, self.core.scalars.rows_of(chunk).start, &words);
                 }
             }
         }
@@ -143,16 +143,16 @@ impl Core {
         cancel: &Cancel,
     ) -> Result<Option<Vec<u64>>, SegmentError> {
         cancel.check()?;
-        let chunk = &self.chunks[chunk];
+        let rows = self.scalars.rows_of(chunk);
         // Chunks start at whole words, which was checked when the segment was opened.
-        let words = chunk.base / 64..(chunk.base + chunk.batch.num_rows()).div_ceil(64);
+        let words = rows.start / 64..rows.end.div_ceil(64);
         let selected = &bits.words()[words];
         if truth::count(selected) == 0 {
             return Ok(None);
         }
-        let rows = chunk.base..chunk.base + chunk.batch.num_rows();
+        let batch = self.scalars.batch(chunk, filter)?;
         let schema = self.read_schema.get();
-        let batch = filter::with_presence(filter, &chunk.batch, &schema, |field| {
+        let batch = filter::with_presence(filter, &batch, &schema, |field| {
             let field = schema
                 .field_by_id(field)
                 .ok_or(SegmentError::UnknownField(field))?;
@@ -161,7 +161,7 @@ impl Core {
         let rows = filter::Slice {
             batch: &batch,
             schema: &schema,
-            first_row: chunk.base,
+            first_row: rows.start,
             texts,
         };
         filter::passing(filter, rows, selected, cancel).map(Some)

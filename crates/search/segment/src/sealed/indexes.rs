@@ -11,7 +11,7 @@ use holdfast_text::inverted::TextIndex;
 use holdfast_types::{DataType, FieldId, IndexId, Metric, MinHashParams, Value};
 use roaring::RoaringBitmap;
 
-use super::{Core, SealedSegment};
+use super::{Core, RangedIndex, SealedSegment};
 use crate::{DamagedSegment, IndexBuild, IndexFile, JsonCast, file::blocks::damaged, filter::text};
 
 /// One index of a segment.
@@ -78,10 +78,7 @@ impl OpenIndex {
             }
             IndexBuild::Ivf { metric, .. } => {
                 let lists = IvfIndex::open(file.bytes).map_err(broken)?;
-                if !lists.fits(&data()?) || lists.metric() != metric {
-                    return Err(foreign("the index was built over other vectors".to_owned()));
-                }
-                Kind::Vectors(VectorIndex::Ivf(lists.into()))
+                clustered(core, file.field, metric, lists, &name)?
             }
             IndexBuild::Sparse | IndexBuild::SparseBm25 => {
                 let lists = SparseIndex::open(file.bytes).map_err(broken)?;
@@ -115,7 +112,30 @@ impl OpenIndex {
         })
     }
 
-    /// Name and bytes of the index file.
+    /// Checks that a clustered index which is read by ranges was built over these rows.
+    pub(super) fn ranged(
+        core: &Core,
+        of: &RangedIndex,
+        lists: IvfIndex,
+    ) -> Result<Self, DamagedSegment> {
+        let name = of.file.name();
+        Ok(Self {
+            id: of.index,
+            field: of.field,
+            kind: clustered(core, of.field, of.metric, lists, name)?,
+            file: (name.to_owned(), Bytes::new()),
+        })
+    }
+
+    /// Memory that it takes besides its mapped file, if it is read by ranges.
+    pub(super) fn memory_bytes(&self) -> usize {
+        match &self.kind {
+            Kind::Vectors(VectorIndex::Ivf(lists)) => lists.memory_bytes(),
+            _ => 0,
+        }
+    }
+
+    /// Name and bytes of the index file. No bytes if it is read by ranges.
     pub(super) fn file(&self) -> &(String, Bytes) {
         &self.file
     }
@@ -168,6 +188,19 @@ impl OpenIndex {
             _ => None,
         }
     }
+}
+
+fn clustered(
+    core: &Core,
+    field: FieldId,
+    metric: Metric,
+    lists: IvfIndex,
+    name: &str,
+) -> Result<Kind, DamagedSegment> {
+    if !core.vectors(field).is_ok_and(|column| column.fits(&lists)) || lists.metric() != metric {
+        return Err(damaged(name, 0, "the index was built over other vectors"));
+    }
+    Ok(Kind::Vectors(VectorIndex::Ivf(lists.into())))
 }
 
 impl SealedSegment {

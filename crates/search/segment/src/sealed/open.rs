@@ -10,7 +10,10 @@ use holdfast_types::{
 };
 use parking_lot::RwLock;
 
-use super::{Core, Deletes, OpenIndex, ScalarChunk, SealedSegment};
+use super::{
+    Core, Deletes, Heads, OpenIndex, SealedSegment,
+    scalars::{ScalarChunk, Scalars},
+};
 use crate::{
     DamagedSegment, IndexFile, SegmentFile, SegmentStats,
     fields::ReadSchema,
@@ -38,6 +41,35 @@ impl SealedSegment {
         files: Vec<SegmentFile>,
         indexes: Vec<IndexFile>,
     ) -> Result<Self, DamagedSegment> {
+        Self::open_with(id, partition, schema, files, indexes, None)
+    }
+
+    /// Like [`Self::open`], for a segment of which some files are read by ranges. `files` and
+    /// `indexes` are the others. `stats` must be those of its files, which are not read to check that.
+    ///
+    /// Such a segment answers reads. It can't be merged, and no index can be built from it.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_by_ranges(
+        id: SegmentId,
+        partition: PartitionId,
+        schema: Arc<CollectionSchema>,
+        files: Vec<SegmentFile>,
+        indexes: Vec<IndexFile>,
+        (heads, stats): (Heads, SegmentStats),
+    ) -> Result<Self, DamagedSegment> {
+        Self::open_with(id, partition, schema, files, indexes, Some((heads, stats)))
+    }
+
+    fn open_with(
+        id: SegmentId,
+        partition: PartitionId,
+        schema: Arc<CollectionSchema>,
+        files: Vec<SegmentFile>,
+        indexes: Vec<IndexFile>,
+        ranged: Option<(Heads, SegmentStats)>,
+    ) -> Result<Self, DamagedSegment> {
         let bytes = files.iter().map(|f| f.bytes.len() as u64).sum();
         // The Deletes file is read completely here, and not needed later.
         let read_later = files.iter().filter(|f| f.role != FileRole::Deletes);
@@ -54,48 +86,51 @@ impl SealedSegment {
                 .remove(&role)
                 .ok_or_else(|| damaged(&role.to_string(), 0, "the file is missing"))
         };
-        let (columns, keys) = (take(FileRole::Columns)?, take(FileRole::Keys)?);
-        let deletes = take(FileRole::Deletes)?;
-        let chunks = open_columns(&schema, &columns)?;
-        let rows = chunks.last().map_or(0, |p| p.base + p.batch.num_rows());
-        let opened_keys = open_keys(&schema, &keys, &columns.name, &chunks, rows)?;
+        let (mut ranged_vectors, mut ranged_indexes) = (HashMap::new(), Vec::new());
+        let (scalars, keys, mut stats) = if let Some((heads, stats)) = ranged {
+            let file = take(FileRole::Keys)?;
+            let keys = open_keys(&schema, &file, heads.rows)?;
+            if (&keys.get(0), &keys.get(heads.rows - 1)) != (&stats.pk_min, &stats.pk_max) {
+                return Err(damaged(&file.name, 0, "the keys are of another segment"));
+            }
+            ranged_vectors.extend(heads.vectors);
+            ranged_indexes = heads.indexes;
+            (Scalars::Ranged(heads.columns), keys, stats)
+        } else {
+            let (columns, file) = (take(FileRole::Columns)?, take(FileRole::Keys)?);
+            let chunks = open_columns(&schema, &columns)?;
+            let rows = chunks.last().map_or(0, |p| p.base + p.batch.num_rows());
+            let keys = open_keys(&schema, &file, rows)?;
+            check_keys(&schema, (&keys, &file.name), (&chunks, &columns.name))?;
+            let stats = stats_of(&chunks, &keys, bytes);
+            (Scalars::Whole(chunks), keys, stats)
+        };
+        let (deletes, rows) = (take(FileRole::Deletes)?, keys.len());
         let vectors = schema
             .vectors()
             .map(|field| {
-                let column = match by_role.get(&FileRole::Vector(field.id)) {
-                    Some(file) => open_vectors(field, file, rows)?,
-                    None if field.nullable => VectorColumn::all_null(field, rows)
-                        .map_err(|e| damaged(&columns.name, 0, e.to_string()))?,
-                    None => {
-                        let name = FileRole::Vector(field.id).to_string();
-                        return Err(damaged(&name, 0, "the file is missing"));
+                let role = FileRole::Vector(field.id);
+                let bad = |problem: String| damaged(&role.to_string(), 0, problem);
+                let column = match (ranged_vectors.remove(&field.id), by_role.get(&role)) {
+                    (Some(column), _) => column,
+                    (None, Some(file)) => open_vectors(field, file, rows)?,
+                    (None, None) if field.nullable => {
+                        VectorColumn::all_null(field, rows).map_err(|e| bad(e.to_string()))?
                     }
+                    (None, None) => return Err(bad("the file is missing".to_owned())),
                 };
                 Ok((field.id, column))
             })
             .collect::<Result<Vec<(FieldId, VectorColumn)>, DamagedSegment>>()?;
         let deleted = file::deletes::read(&deletes.name, &deletes.bytes, rows)?;
-        let timestamps = || {
-            chunks
-                .iter()
-                .flat_map(|chunk| chunk.timestamps.values().iter())
-        };
-        let stats = SegmentStats {
-            rows: rows as u64,
-            bytes,
-            min_ts: Timestamp(timestamps().min().copied().unwrap_or(0)),
-            max_ts: Timestamp(timestamps().max().copied().unwrap_or(0)),
-            pk_min: opened_keys.get(0),
-            pk_max: opened_keys.get(rows - 1),
-            deleted_rows: deleted.len() as u64,
-        };
+        stats.deleted_rows = deleted.len() as u64;
         let core = Arc::new(Core {
             id,
             partition,
             read_schema: ReadSchema::new(schema),
-            chunks,
+            scalars,
             vectors,
-            keys: opened_keys,
+            keys,
             stats,
             deletes: RwLock::new(Deletes::new(rows, deleted)),
             terms: TermCache::default(),
@@ -103,11 +138,28 @@ impl SealedSegment {
             ranges: super::Ranges::default(),
             files: read_later,
         });
+        let ranged_indexes = ranged_indexes.into_iter();
         let indexes = indexes
             .into_iter()
-            .map(|file| OpenIndex::open(&core, file).map(Arc::new))
+            .map(|file| OpenIndex::open(&core, file))
+            .chain(ranged_indexes.map(|(of, lists)| OpenIndex::ranged(&core, &of, lists)))
+            .map(|index| index.map(Arc::new))
             .collect::<Result<_, _>>()?;
         Ok(Self { core, indexes })
+    }
+}
+
+/// The statistics of a segment without deletes.
+fn stats_of(chunks: &[ScalarChunk], keys: &Keys, bytes: u64) -> SegmentStats {
+    let timestamps = || chunks.iter().flat_map(|c| c.timestamps.values().iter());
+    SegmentStats {
+        rows: keys.len() as u64,
+        bytes,
+        min_ts: Timestamp(timestamps().min().copied().unwrap_or(0)),
+        max_ts: Timestamp(timestamps().max().copied().unwrap_or(0)),
+        pk_min: keys.get(0),
+        pk_max: keys.get(keys.len() - 1),
+        deleted_rows: 0,
     }
 }
 
@@ -119,24 +171,13 @@ fn open_columns(
     let bad = |problem: String| damaged(&file.name, 0, problem);
     let mut chunks: Vec<ScalarChunk> = Vec::with_capacity(batches.len());
     let mut base = 0;
-    let batch_rows = batches.first().map_or(0, RecordBatch::num_rows);
-    let last = batches.len().saturating_sub(1);
-    for (i, batch) in batches.into_iter().enumerate() {
+    check_batches(batches.iter().map(RecordBatch::num_rows)).map_err(bad)?;
+    for batch in batches {
         let rows = batch.num_rows();
-        // Bit sets over all rows are split where a batch ends, so each batch must end at a whole
-        // word.
-        let regular = i == last || (rows == batch_rows && rows.is_multiple_of(64));
-        if rows == 0 || rows > BATCH_ROWS || rows > batch_rows || !regular {
-            return Err(bad(format!(
-                "record batch {i} has an invalid number of rows: {rows}"
-            )));
-        }
         for field in schema.fields.iter().filter(|f| !f.data_type.is_vector()) {
-            if let Some(column) = columns::column(&batch, field.id) {
-                check_column(field, &**column).map_err(bad)?;
-            } else if !field.nullable && field.default.is_none() {
-                return Err(bad(format!("field {} has no column", field.name)));
-            }
+            let column = columns::column(&batch, field.id);
+            check_column(field, column.map(|c| (c.data_type(), c.null_count() > 0)))
+                .map_err(bad)?;
         }
         let timestamps = table::timestamps(&batch)
             .map_err(|e| bad(e.to_string()))?
@@ -151,32 +192,47 @@ fn open_columns(
         });
         base += rows;
     }
-    if chunks.is_empty() {
-        return Err(bad("the segment has no rows".to_owned()));
-    }
     Ok(chunks)
 }
 
-fn check_column(field: &FieldSchema, column: &dyn Array) -> Result<(), String> {
-    if *column.data_type() != columns::arrow_type(field) {
-        return Err(format!(
-            "the column of {} is {}, not {}",
-            field.name,
-            column.data_type(),
-            columns::arrow_type(field)
-        ));
+/// Checks the number of rows of each record batch of a Columns file. Returns their sum.
+pub(super) fn check_batches(batches: impl Iterator<Item = usize>) -> Result<usize, String> {
+    let batches: Vec<usize> = batches.collect();
+    let first = *batches.first().ok_or("the segment has no rows")?;
+    for (i, &rows) in batches.iter().enumerate() {
+        // Bit sets over all rows are split where a batch ends, so each batch must end at a whole
+        // word.
+        let regular = i + 1 == batches.len() || (rows == first && rows.is_multiple_of(64));
+        if rows == 0 || rows > BATCH_ROWS || rows > first || !regular {
+            return Err(format!(
+                "record batch {i} has an invalid number of rows: {rows}"
+            ));
+        }
     }
-    if !field.nullable && column.null_count() > 0 {
-        return Err(format!("the column of {} has nulls", field.name));
+    Ok(batches.iter().sum())
+}
+
+/// Checks the column of a field, given as its type and whether it has nulls.
+pub(super) fn check_column(
+    field: &FieldSchema,
+    column: Option<(&Arrow, bool)>,
+) -> Result<(), String> {
+    let (name, expected) = (&field.name, columns::arrow_type(field));
+    match column {
+        None if !field.nullable && field.default.is_none() => {
+            Err(format!("field {name} has no column"))
+        }
+        Some((found, _)) if *found != expected => {
+            Err(format!("the column of {name} is {found}, not {expected}"))
+        }
+        Some((_, true)) if !field.nullable => Err(format!("the column of {name} has nulls")),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 fn open_keys(
     schema: &CollectionSchema,
     file: &SegmentFile,
-    columns_name: &str,
-    chunks: &[ScalarChunk],
     rows: usize,
 ) -> Result<Keys, DamagedSegment> {
     let keys = Keys::open(&file.name, &file.bytes)?;
@@ -192,13 +248,22 @@ fn open_keys(
             ),
         ));
     }
+    Ok(keys)
+}
+
+/// Checks that the keys are those of the rows. Each is given with the name of its file.
+fn check_keys(
+    schema: &CollectionSchema,
+    (keys, keys_name): (&Keys, &str),
+    (chunks, columns_name): (&[ScalarChunk], &str),
+) -> Result<(), DamagedSegment> {
     for chunk in chunks {
-        let column = columns::column(&chunk.batch, primary.id)
+        let column = columns::column(&chunk.batch, schema.primary().id)
             .ok_or_else(|| damaged(columns_name, 0, "the primary key has no column"))?;
         for i in 0..chunk.batch.num_rows() {
             if !keys.is_key_of(chunk.base + i, &**column, i) {
                 return Err(damaged(
-                    &file.name,
+                    keys_name,
                     0,
                     format!(
                         "key {} is not that of its row in {columns_name}",
@@ -208,7 +273,7 @@ fn open_keys(
             }
         }
     }
-    Ok(keys)
+    Ok(())
 }
 
 fn open_vectors(

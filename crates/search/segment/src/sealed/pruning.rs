@@ -10,9 +10,12 @@ use parking_lot::Mutex;
 
 use super::{Core, SealedSegment};
 use crate::{
-    QuerySpec, fields,
+    QuerySpec,
     filter::ranges::{self, ValueRange},
 };
+
+/// A column that is read by ranges gets no range if it has more bytes than this.
+const COLUMN_BYTES_MAX: usize = 32 << 20;
 
 /// The ranges that were computed, each with its field and the version of the schema. Rows that are
 /// older than a field have its default value, which is part of the schema.
@@ -63,11 +66,13 @@ impl Core {
         found.map(|(.., range)| Arc::clone(range))
     }
 
-    /// `None` if the field cannot be read. Evaluating the filter then reports why.
+    /// `None` if the field cannot be read. Evaluating the filter then reports why, or asks for its
+    /// blocks.
     fn compute_range(&self, schema: &CollectionSchema, field: FieldId) -> Option<Arc<ValueRange>> {
-        let chunks = self.chunks.iter();
-        let columns = chunks.map(|chunk| fields::column(&chunk.batch, schema, field));
-        let columns: Vec<_> = columns.collect::<Result<_, _>>().ok()?;
+        if self.scalars.bytes_to_read(field) > COLUMN_BYTES_MAX {
+            return None;
+        }
+        let columns = self.scalars.columns(schema, field).ok()?;
         let range = Arc::new(ValueRange::of(&columns).ok()?);
         let mut ranges = self.ranges.0.lock();
         ranges.retain(|(id, ..)| *id != field);

@@ -2,10 +2,10 @@
 
 use arrow_array::RecordBatch;
 use holdfast_index::{BitSet, Cancel};
-use holdfast_types::{FieldId, RowIdx};
+use holdfast_types::{FieldId, RowIdx, Timestamp};
 
 use super::{SealedSegment, visibility::RowSet};
-use crate::{FoundRow, QuerySpec, Rows, SegmentError, filter::TextMatches, table};
+use crate::{FoundRow, QuerySpec, Rows, SegmentError, error::all, filter::TextMatches, table};
 
 impl SealedSegment {
     /// Rows by filter or key, ordered by key, with the newest row of each key. Rows are stored in
@@ -33,7 +33,7 @@ impl SealedSegment {
         self.each_passing(spec, cancel, &mut |row| {
             let row = FoundRow {
                 key: core.keys.get(row),
-                ts: core.timestamp(row),
+                ts: Timestamp::default(),
                 row: RowIdx(row as u32),
             };
             // Versions of the same key are adjacent, oldest first.
@@ -45,6 +45,10 @@ impl SealedSegment {
             found.push(row);
             true
         })?;
+        let rows: Vec<u32> = found.iter().map(|found| found.row.0).collect();
+        for (found, ts) in found.iter_mut().zip(core.scalars.timestamps(&rows)?) {
+            found.ts = ts;
+        }
         Ok(found)
     }
 
@@ -73,11 +77,11 @@ impl SealedSegment {
     pub fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, SegmentError> {
         let core = &*self.core;
         let rows: Vec<u32> = rows.iter().map(|row| row.0).collect();
-        table::addresses(&core.chunks, &rows)?;
-        let columns = fields
-            .iter()
-            .map(|field| Ok((*field, core.gather(*field, &rows)?)))
-            .collect::<Result<Vec<_>, SegmentError>>()?;
+        if let Some(&row) = rows.iter().find(|row| **row as usize >= self.len()) {
+            let rows = self.len();
+            return Err(SegmentError::NoSuchRow { row, rows });
+        }
+        let columns = all(fields.iter().map(|id| Ok((*id, core.gather(*id, &rows)?))))?;
         table::batch_of(&core.read_schema.get(), columns, rows.len())
     }
 
@@ -93,10 +97,10 @@ impl SealedSegment {
             return Ok(());
         }
         let visible = match &spec.keys {
-            None => core.visible(spec.at, spec.ttl_before),
+            None => core.visible(spec.at, spec.ttl_before)?,
             Some(keys) => {
                 let mut bits = core.rows_of(keys);
-                if let RowSet::Some(visible) = core.visible(spec.at, spec.ttl_before) {
+                if let RowSet::Some(visible) = core.visible(spec.at, spec.ttl_before)? {
                     bits.and(&visible);
                 }
                 RowSet::Some(bits.into())
@@ -113,7 +117,8 @@ impl SealedSegment {
             Some(rest) => self.text_matches(rest, cancel)?,
             None => TextMatches::default(),
         };
-        for (i, chunk) in core.chunks.iter().enumerate() {
+        for i in 0..core.scalars.chunks() {
+            let rows = core.scalars.rows_of(i);
             let words = match &rest {
                 Some(rest) => match core.passing_in_chunk(i, rest, &texts, &bits, cancel)? {
                     Some(words) => words,
@@ -121,13 +126,12 @@ impl SealedSegment {
                 },
                 None => {
                     cancel.check()?;
-                    let end = (chunk.base + chunk.batch.num_rows()).div_ceil(64);
-                    bits.words()[chunk.base / 64..end].to_vec()
+                    bits.words()[rows.start / 64..rows.end.div_ceil(64)].to_vec()
                 }
             };
-            let passing = BitSet::from_words(words, chunk.batch.num_rows());
+            let passing = BitSet::from_words(words, rows.len());
             for row in passing.ones() {
-                if !take(chunk.base + row) {
+                if !take(rows.start + row) {
                     return Ok(());
                 }
             }

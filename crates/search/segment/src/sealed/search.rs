@@ -1,9 +1,13 @@
 //! Plans and runs vector searches: finds the allowed rows, and decides whether to use an index.
 
-use std::{cell::Cell, ops::Bound, time::Duration};
+use std::{
+    cell::Cell,
+    ops::{Bound, Range},
+    time::Duration,
+};
 
 use holdfast_index::{
-    AllowedRows, Cancel, DistanceRange, Estimates, IvfIndex, IvfSearch, Neighbor, QueryVector,
+    AllowedRows, BitSet, Cancel, DistanceRange, Estimates, IvfIndex, IvfSearch, Neighbor, QueryVector,
     TermStatistics,
 };
 use holdfast_types::Metric;
@@ -13,8 +17,8 @@ use super::{
     visibility::RowSet,
 };
 use crate::{
-    GroupValue, Hit, Holder, Method, SearchParams, SearchSpec, SearchWork, SegmentError, TermSpec,
-    grouping, minhash::Signatures, rows, vectors::VectorColumn,
+    GroupValue, Hit, Method, SearchParams, SearchSpec, SearchWork, SegmentError, TermSpec,
+    error::all, grouping, minhash::Signatures, rows, vectors::VectorColumn,
 };
 
 /// A segment with fewer vectors than this is searched exactly, unless the search is large.
@@ -84,8 +88,7 @@ impl SealedSegment {
         let column = core.vectors_or_null(field)?;
         let plan = self.plan(spec, &column, &allowed);
         let search = VectorSearch::new(spec, &column, allowed, plan, cancel);
-        let mut answers = Vec::with_capacity(spec.queries.len());
-        for query in spec.queries.iter() {
+        let answers = all(spec.queries.iter().map(|query| {
             let found: Vec<(Neighbor, Option<GroupValue>)> = match &spec.group_by {
                 None => {
                     let found = search.nearest(query, spec.top_k)?;
@@ -104,11 +107,43 @@ impl SealedSegment {
                     found.into_iter().map(|(n, g)| (n, Some(g))).collect()
                 }
             };
-            answers.push(rows::hits((core.id, Holder::QueryNode), found, |row| {
-                Ok((core.keys.get(row as usize), core.timestamp(row as usize)))
-            })?);
-        }
+            core.hits(found)
+        }))?;
         Ok((answers, self.work_of(&search)))
+    }
+
+    /// Like [`Self::candidates`], by comparing all allowed rows of one of [`Self::parts_of_search`].
+    ///
+    /// # Errors
+    /// As [`Self::search`].
+    pub fn search_part(
+        &self,
+        spec: &SearchSpec,
+        part: Range<usize>,
+        cancel: &Cancel,
+    ) -> Result<Candidates, SegmentError> {
+        let schema = self.schema();
+        let field = rows::check_search(&schema, spec)?;
+        let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
+        let column = self.core.vectors_or_null(field)?;
+        let passed = passing_vectors(&column, &allowed) as u64;
+        let mut bits = BitSet::new(self.len());
+        part.for_each(|row| bits.set(row));
+        if let Some(allowed) = allowed.some() {
+            bits.and(allowed);
+        }
+        let search = VectorSearch::new(spec, &column, RowSet::Some(bits.into()), Plan::Flat, cancel);
+        // All query vectors need the same blocks.
+        let lists = spec.queries.iter();
+        let lists = lists.map(|query| search.flat(query, spec.top_k).map(Estimates::from));
+        Ok(Candidates {
+            lists: lists.collect::<Result<_, _>>()?,
+            hits_max: usize::MAX,
+            work: SearchWork {
+                passed,
+                ..self.work_of(&search)
+            },
+        })
     }
 
     /// The first step of a search without `group_by`: the rows that may be hits, for
@@ -143,7 +178,7 @@ impl SealedSegment {
         let lists = spec.queries.iter();
         let lists = lists.map(|query| search.candidates(query, beam, prefetch));
         Ok(Candidates {
-            lists: lists.collect::<Result<_, _>>()?,
+            lists: all(lists)?,
             hits_max: beam.map_or(usize::MAX, |beam| beam.hits_max),
             work: self.work_of(&search),
         })
@@ -225,7 +260,7 @@ impl SealedSegment {
             .field_by_id(spec.field)
             .ok_or(SegmentError::UnknownField(spec.field))?;
         let column = core.vectors_or_null(field)?;
-        let visible = core.visible(spec.at, spec.ttl_before).some().cloned();
+        let visible = core.visible(spec.at, spec.ttl_before)?.some().cloned();
         let rows = visible.clone();
         let lists = self
             .indexes
@@ -335,6 +370,7 @@ impl<'a> VectorSearch<'a> {
     fn prefetch_passing(&self, prefetch: Prefetch<'_>) -> Result<(), SegmentError> {
         if let (Plan::Flat, Some(rows)) = (&self.plan, self.allowed.some())
             && self.passing <= PREFETCHED_MAX
+            && !self.column.is_ranged()
         {
             let data = self.column.data()?;
             let positions = rows
@@ -475,10 +511,9 @@ impl<'a> VectorSearch<'a> {
         query: &QueryVector,
         k: usize,
     ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
-        let data = self.column.data()?;
         match index {
             VectorIndex::Hnsw(graph) => {
-                let ef = self.ef(k);
+                let (data, ef) = (self.column.data()?, self.ef(k));
                 let search = |within| {
                     let (found, stats) = graph.search_explained(
                         &data,
@@ -507,7 +542,12 @@ impl<'a> VectorSearch<'a> {
             // It scans further lists by itself until it has enough rows.
             VectorIndex::Ivf(lists) => {
                 let search = self.in_lists(lists, k, &self.spec.within);
-                let (found, stats) = lists.search(&data, query, &search, self.cancel)?;
+                let (found, stats) = if self.column.is_ranged() || lists.is_read_by_ranges() {
+                    let distances = |at: &[u32]| self.column.distances(query, self.spec.metric, at);
+                    lists.search_by_ranges(distances, query, &search, self.cancel)?
+                } else {
+                    lists.search(&self.column.data()?, query, &search, self.cancel)?
+                };
                 self.count(stats.method.into(), stats.distances);
                 Ok(Some(found))
             }
@@ -534,7 +574,7 @@ impl<'a> VectorSearch<'a> {
                 };
                 self.count(Method::InvertedLists, 0);
                 let found = lists.search(
-                    &data,
+                    &self.column.data()?,
                     query,
                     self.spec.params.scoring,
                     k,

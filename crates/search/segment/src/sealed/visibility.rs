@@ -6,10 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use arrow_array::UInt64Array;
 use holdfast_index::BitSet;
-use holdfast_types::{Timestamp, time::visible};
+use holdfast_types::{Timestamp, schema::TIMESTAMP_FIELD};
 
 use super::Core;
+use crate::{SegmentError, SegmentStats, fields::downcast};
 
 /// With this many versions or more, a delete of a key resumes where the last one stopped.
 const MANY_VERSIONS: usize = 8;
@@ -24,6 +26,8 @@ pub(super) struct Deletes {
     /// For keys with many versions, by their first row: the timestamp of the last delete, and the
     /// row where it stopped. Without this, a key that is written n times would cost n² steps.
     progress: HashMap<usize, (Timestamp, usize)>,
+    /// Deletes that count only if the row is older, which is not known yet.
+    undecided: BTreeSet<(u32, Timestamp)>,
 }
 
 /// A set of rows.
@@ -68,6 +72,7 @@ impl Deletes {
             by_row: deletes.into_iter().collect(),
             live: Arc::new(live),
             progress: HashMap::new(),
+            undecided: BTreeSet::new(),
         }
     }
 
@@ -78,7 +83,7 @@ impl Deletes {
     /// Memory of the maps and the bit set, in bytes. A conservative estimate.
     pub(super) fn bytes(&self) -> usize {
         (self.by_row.capacity() + self.progress.capacity()) * 26
-            + self.by_time.len() * 32
+            + (self.by_time.len() + self.undecided.len()) * 32
             + self.live.len() / 8
     }
 
@@ -115,6 +120,23 @@ impl Deletes {
         deleted
     }
 
+    /// Like [`Self::delete_key`], if only the range of the segment's timestamps is at hand. That
+    /// decides nearly always, because a delete mostly comes after the flush.
+    pub(super) fn delete_by_range(
+        &mut self,
+        rows: Range<usize>,
+        ts: Timestamp,
+        stats: &SegmentStats,
+    ) -> usize {
+        if ts > stats.max_ts {
+            return self.delete_key(rows, ts, |_| stats.max_ts);
+        }
+        if ts > stats.min_ts {
+            self.undecided.extend(rows.map(|row| (row as u32, ts)));
+        }
+        0
+    }
+
     /// Marks a row as deleted at `ts`, unless it was deleted earlier. Returns whether it was not
     /// deleted before.
     fn delete(&mut self, row: u32, ts: Timestamp) -> bool {
@@ -138,42 +160,66 @@ impl Deletes {
 
 impl Core {
     /// The rows that are visible at `at` and newer than `ttl_before`.
-    pub(super) fn visible(&self, at: Timestamp, ttl_before: Option<Timestamp>) -> RowSet {
-        let deletes = self.deletes.read();
+    pub(super) fn visible(
+        &self,
+        at: Timestamp,
+        ttl_before: Option<Timestamp>,
+    ) -> Result<RowSet, SegmentError> {
+        let mut deletes = self.deletes.read();
+        if !deletes.undecided.is_empty() {
+            drop(deletes);
+            self.decide_deletes()?;
+            deletes = self.deletes.read();
+        }
         let all_inserted = at >= self.stats.max_ts;
         let none_expired = ttl_before.is_none_or(|expired| expired < self.stats.min_ts);
         if all_inserted && none_expired {
             if deletes.by_row.is_empty() {
-                return RowSet::All;
+                return Ok(RowSet::All);
             }
             let mut later = deletes.by_time.range((at.next(), 0)..).peekable();
             // `next` saturates, so the range is wrong for the latest timestamp. No delete can be
             // after that.
             if at == Timestamp::MAX || later.peek().is_none() {
-                return RowSet::Some(deletes.live.clone());
+                return Ok(RowSet::Some(deletes.live.clone()));
             }
             let mut bits = BitSet::clone(&deletes.live);
             for (_, row) in later {
                 bits.set(*row as usize);
             }
-            return RowSet::Some(Arc::new(bits));
+            return Ok(RowSet::Some(Arc::new(bits)));
         }
         let mut bits = BitSet::new(self.keys.len());
-        for chunk in &self.chunks {
-            for (i, inserted) in chunk.timestamps.values().iter().enumerate() {
-                let (row, inserted) = (chunk.base + i, Timestamp(*inserted));
+        let schema = self.read_schema.get();
+        let columns = self.scalars.columns(&schema, TIMESTAMP_FIELD)?;
+        for (chunk, column) in columns.iter().enumerate() {
+            let timestamps = downcast::<UInt64Array>(&**column)?.values();
+            for (row, inserted) in self.scalars.rows_of(chunk).zip(timestamps.iter()) {
+                let inserted = Timestamp(*inserted);
                 if inserted <= at && ttl_before.is_none_or(|expired| inserted > expired) {
                     bits.set(row);
                 }
             }
         }
-        for (row, deleted) in &deletes.by_row {
-            let inserted = self.timestamp(*row as usize);
-            if !visible(inserted, Some(*deleted), at) {
-                bits.clear(*row as usize);
-            }
+        for (_, row) in deletes.by_time.range(..=(at, u32::MAX)) {
+            bits.clear(*row as usize);
         }
-        RowSet::Some(Arc::new(bits))
+        Ok(RowSet::Some(Arc::new(bits)))
+    }
+
+    /// Applies the deletes that have waited for the timestamps of their rows.
+    fn decide_deletes(&self) -> Result<(), SegmentError> {
+        let undecided = self.deletes.read().undecided.clone();
+        let rows: Vec<u32> = undecided.iter().map(|(row, _)| *row).collect();
+        let inserted = self.scalars.timestamps(&rows)?;
+        let mut deletes = self.deletes.write();
+        for ((row, ts), inserted) in undecided.into_iter().zip(inserted) {
+            if inserted < ts {
+                deletes.delete(row, ts);
+            }
+            deletes.undecided.remove(&(row, ts));
+        }
+        Ok(())
     }
 }
 

@@ -1,0 +1,148 @@
+//! Segments that are read by ranges: what is read to open them, and how reads are divided.
+//!
+//! Only keys, deletes, and indexes other than clustered ones must be at hand. Any read of such a
+//! segment may fail with [`SegmentError::Missing`], and succeeds after a few rounds of fetching. Its
+//! answer is that of the whole segment.
+
+use std::{ops::Range, sync::Arc};
+
+use holdfast_index::{IvfIndex, MissingBlocks, RangedFile};
+use holdfast_types::{CollectionSchema, FieldId, IndexId, Metric};
+
+use super::{Candidates, SealedSegment, indexes::OpenIndex, scalars::Scalars};
+use crate::{
+    SearchSpec, SegmentError,
+    error::{all, both},
+    file::{blocks::damaged, ranged::RangedArrow},
+    vectors::VectorColumn,
+};
+
+/// The files of a segment that are read by ranges.
+#[derive(Clone, Debug)]
+pub struct RangedFiles {
+    /// The Columns file.
+    pub columns: Arc<dyn RangedFile>,
+    /// Vector files. Not those of fields with a graph or an index of inverted lists.
+    pub vectors: Vec<(FieldId, Arc<dyn RangedFile>)>,
+    /// Clustered indexes.
+    pub indexes: Vec<RangedIndex>,
+}
+
+/// A clustered index that is read by ranges.
+#[derive(Clone, Debug)]
+pub struct RangedIndex {
+    /// The index definition it belongs to.
+    pub index: IndexId,
+    /// The indexed field.
+    pub field: FieldId,
+    /// The metric that it was built for.
+    pub metric: Metric,
+    /// The file.
+    pub file: Arc<dyn RangedFile>,
+}
+
+/// The verified headers and footers of [`RangedFiles`], for [`SealedSegment::open_by_ranges`].
+#[derive(Debug)]
+pub struct Heads {
+    pub(super) columns: RangedArrow,
+    pub(super) rows: usize,
+    pub(super) vectors: Vec<(FieldId, VectorColumn)>,
+    pub(super) indexes: Vec<(RangedIndex, IvfIndex)>,
+}
+
+impl RangedFiles {
+    /// Reads the headers and footers of a segment with this number of rows. That takes two rounds, or
+    /// three with nullable vectors.
+    ///
+    /// # Errors
+    /// [`SegmentError::Missing`]; [`SegmentError::Damaged`].
+    pub fn heads(&self, schema: &CollectionSchema, rows: usize) -> Result<Heads, SegmentError> {
+        let vectors = all(self.vectors.iter().map(|(id, file)| {
+            let field = schema.field_by_id(*id);
+            let field = field.ok_or(SegmentError::UnknownField(*id))?;
+            Ok((*id, VectorColumn::open_by_ranges(field, file, rows)?))
+        }));
+        let indexes = self.indexes.iter();
+        let indexes = all(indexes.map(|i| Ok((i.clone(), IvfIndex::open_by_ranges(&i.file)?))));
+        let columns = RangedArrow::open(&self.columns);
+        let (columns, (vectors, indexes)) = both(columns, both(vectors, indexes))?;
+        let bad = |problem| damaged(self.columns.name(), 0, problem);
+        let found = super::scalars::check_ranged(schema, &columns).map_err(bad)?;
+        if found != rows {
+            return Err(bad(format!("the file has {found} rows, not {rows}")).into());
+        }
+        Ok(Heads {
+            columns,
+            rows,
+            vectors,
+            indexes,
+        })
+    }
+}
+
+impl SealedSegment {
+    /// Whether reads may fail with [`SegmentError::Missing`].
+    #[must_use]
+    pub fn is_read_by_ranges(&self) -> bool {
+        matches!(self.core.scalars, Scalars::Ranged(_))
+    }
+
+    /// If a search compares all rows, and their vectors are read by ranges: the rows in parts of about
+    /// this many bytes, for [`Self::search_part`]. Otherwise none.
+    #[must_use]
+    pub fn parts_of_search(&self, spec: &SearchSpec, bytes: usize) -> Vec<Range<usize>> {
+        let is_usable = |index: &Arc<OpenIndex>| index.vectors(spec.field, spec.metric).is_some();
+        let is_exact = spec.params.exact || !self.indexes.iter().any(is_usable);
+        match self.core.vectors(spec.field) {
+            Ok(column) if is_exact && spec.group_by.is_none() => column.parts(bytes),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Memory of the headers and footers, in bytes.
+    pub(super) fn head_bytes(&self) -> usize {
+        let Scalars::Ranged(columns) = &self.core.scalars else {
+            return 0;
+        };
+        let vectors = self.core.vectors.iter();
+        let vectors = vectors.map(|(_, column)| column.ranged_memory_bytes());
+        let indexes = self.indexes.iter().map(|index| index.memory_bytes());
+        columns.memory_bytes() + vectors.chain(indexes).sum::<usize>()
+    }
+}
+
+impl Candidates {
+    /// Those of one query vector, without the work so far.
+    #[must_use]
+    pub fn of_query(&self, query: usize) -> Self {
+        let mut work = self.work;
+        (work.distances, work.time) = Default::default();
+        Self {
+            lists: vec![self.lists[query].clone()],
+            work,
+            ..*self
+        }
+    }
+}
+
+/// The blocks with the timestamps of the likeliest hits of a query vector. If they are fetched along
+/// with the vectors, the hits mostly need no further round.
+#[must_use]
+pub fn blocks_of_likely_hits<'a>(
+    segments: impl Iterator<Item = (&'a SealedSegment, &'a Candidates)>,
+    query: usize,
+    top_k: usize,
+) -> MissingBlocks {
+    let mut rows: Vec<(f32, &SealedSegment, u32)> = Vec::new();
+    for (segment, candidates) in segments {
+        let list = &candidates.lists[query];
+        rows.extend(list.exact.iter().map(|x| (x.distance, segment, x.row)));
+        rows.extend(list.estimated.iter().map(|x| (x.distance, segment, x.row)));
+    }
+    rows.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+    let mut blocks = MissingBlocks::default();
+    for (_, segment, row) in rows.into_iter().take(top_k.saturating_mul(3)) {
+        blocks.add(segment.core.scalars.block_of_timestamp(row as usize));
+    }
+    blocks
+}

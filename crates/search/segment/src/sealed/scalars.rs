@@ -1,0 +1,269 @@
+//! The scalar columns and the timestamps of a segment: mapped as a whole, or read by ranges.
+
+use std::{borrow::Cow, collections::BTreeMap, ops::Range, sync::Arc};
+
+use arrow_array::{
+    Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt64Array, new_empty_array,
+};
+use arrow_schema::{DataType as Arrow, Schema};
+use arrow_select::interleave::interleave;
+use holdfast_expr::Predicate;
+use holdfast_index::MissingBlocks;
+use holdfast_types::{CollectionSchema, FieldId, Timestamp, columns, schema::TIMESTAMP_FIELD};
+
+use crate::{
+    SegmentError,
+    error::all,
+    fields::{self, downcast},
+    file::ranged::{ArrayLayout, RangedArrow, runs_of},
+    table::{self, RowChunk},
+};
+
+/// A filter that lacks its columns asks for those of the next chunks too, up to this many bytes.
+const READ_AHEAD_BYTES: usize = 32 << 20;
+
+/// The Columns file. Its record batches are called chunks. There is at least one.
+#[derive(Debug)]
+pub(super) enum Scalars {
+    Whole(Vec<ScalarChunk>),
+    /// All chunks but the last have the same number of rows.
+    Ranged(RangedArrow),
+}
+
+/// One record batch of the Columns file.
+#[derive(Debug)]
+pub(super) struct ScalarChunk {
+    pub(super) base: usize,
+    pub(super) batch: RecordBatch,
+    pub(super) timestamps: UInt64Array,
+}
+
+impl RowChunk for ScalarChunk {
+    fn scalars(&self) -> &RecordBatch {
+        &self.batch
+    }
+
+    fn base(&self) -> usize {
+        self.base
+    }
+}
+
+impl Scalars {
+    /// The chunks, for merges and index builds.
+    ///
+    /// # Panics
+    /// If the file is read by ranges.
+    pub(super) fn whole(&self) -> &[ScalarChunk] {
+        match self {
+            Self::Whole(chunks) => chunks,
+            Self::Ranged(file) => panic!("{} was not opened as a whole", file.name()),
+        }
+    }
+
+    /// Number of chunks.
+    pub(super) fn chunks(&self) -> usize {
+        match self {
+            Self::Whole(chunks) => chunks.len(),
+            Self::Ranged(file) => file.batches.len(),
+        }
+    }
+
+    /// The rows of a chunk.
+    pub(super) fn rows_of(&self, chunk: usize) -> Range<usize> {
+        let (base, rows) = match self {
+            Self::Whole(chunks) => (chunks[chunk].base, chunks[chunk].batch.num_rows()),
+            Self::Ranged(file) => (chunk * file.batches[0].rows, file.batches[chunk].rows),
+        };
+        base..base + rows
+    }
+
+    /// A chunk with at least those of its columns that the filter reads.
+    pub(super) fn batch(
+        &self,
+        chunk: usize,
+        filter: &Predicate,
+    ) -> Result<Cow<'_, RecordBatch>, SegmentError> {
+        let file = match self {
+            Self::Whole(chunks) => return Ok(Cow::Borrowed(&chunks[chunk].batch)),
+            Self::Ranged(file) => file,
+        };
+        let ids = filter.fields().into_iter();
+        let places: Vec<usize> = ids
+            .filter_map(|id| columns::position(&file.schema, id))
+            .collect();
+        let layouts = |chunk: usize| places.iter().map(move |at| layout(file, chunk, *at));
+        let arrays = all(layouts(chunk).map(|array| read_whole(file, array)));
+        let arrays = arrays.map_err(|error| {
+            error.with_blocks(|missing| {
+                let mut bytes = 0;
+                for next in chunk..file.batches.len() {
+                    if bytes >= READ_AHEAD_BYTES {
+                        break;
+                    }
+                    bytes += layouts(next).map(ArrayLayout::bytes).sum::<usize>();
+                    layouts(next).for_each(|array| missing.add(file.blocks_of(array)));
+                }
+            })
+        })?;
+        let schema: Arc<Schema> = file.schema.project(&places)?.into();
+        let options = RecordBatchOptions::new().with_row_count(Some(file.batches[chunk].rows));
+        let batch = RecordBatch::try_new_with_options(schema, arrays, &options)?;
+        Ok(Cow::Owned(batch))
+    }
+
+    /// The column of a field or of the timestamps, chunk by chunk.
+    pub(super) fn columns(
+        &self,
+        schema: &CollectionSchema,
+        field: FieldId,
+    ) -> Result<Vec<ArrayRef>, SegmentError> {
+        match self {
+            Self::Whole(chunks) => {
+                let column = |chunk: &ScalarChunk| fields::column(&chunk.batch, schema, field);
+                chunks.iter().map(column).collect()
+            }
+            Self::Ranged(file) => {
+                let place = columns::position(&file.schema, field);
+                all(file.batches.iter().map(|batch| match place {
+                    Some(at) => read_whole(file, &batch.columns[at]),
+                    None => default_column(schema, field, batch.rows),
+                }))
+            }
+        }
+    }
+
+    /// The bytes that [`Self::columns`] copies. 0 if the file is mapped.
+    pub(super) fn bytes_to_read(&self, field: FieldId) -> usize {
+        self.layouts(field).map(ArrayLayout::bytes).sum()
+    }
+
+    /// Whether it is known without reading that a field has no nulls.
+    pub(super) fn has_no_nulls(&self, field: FieldId) -> bool {
+        let without = self.layouts(field).filter(|array| !array.has_nulls());
+        without.count() == self.chunks()
+    }
+
+    /// The values of a field or the timestamps of these rows, which exist, in the given order.
+    pub(super) fn gather(
+        &self,
+        schema: &CollectionSchema,
+        field: FieldId,
+        rows: &[u32],
+    ) -> Result<ArrayRef, SegmentError> {
+        match self {
+            Self::Whole(chunks) => table::gather(chunks, schema, field, rows),
+            Self::Ranged(file) => match columns::position(&file.schema, field) {
+                Some(at) => gather(file, at, rows),
+                None => default_column(schema, field, rows.len()),
+            },
+        }
+    }
+
+    /// The timestamps of these rows, which exist.
+    pub(super) fn timestamps(&self, rows: &[u32]) -> Result<Vec<Timestamp>, SegmentError> {
+        let Self::Ranged(file) = self else {
+            return Ok(rows.iter().map(|r| self.timestamp(*r as usize)).collect());
+        };
+        let at = columns::position(&file.schema, TIMESTAMP_FIELD);
+        let column = gather(file, at.ok_or(SegmentError::UnknownField(TIMESTAMP_FIELD))?, rows)?;
+        let values = downcast::<UInt64Array>(&*column)?.values();
+        Ok(values.iter().copied().map(Timestamp).collect())
+    }
+
+    /// The timestamp of a row that exists.
+    ///
+    /// # Panics
+    /// If the file is read by ranges.
+    pub(super) fn timestamp(&self, row: usize) -> Timestamp {
+        let chunks = self.whole();
+        let chunk = &chunks[chunks.partition_point(|chunk| chunk.base <= row) - 1];
+        Timestamp(chunk.timestamps.value(row - chunk.base))
+    }
+
+    /// The block with the timestamp of a row. None unless the file is read by ranges.
+    pub(super) fn block_of_timestamp(&self, row: usize) -> MissingBlocks {
+        let Self::Ranged(file) = self else {
+            return MissingBlocks::default();
+        };
+        let (chunk, at) = address(file, row);
+        let array = self.layouts(TIMESTAMP_FIELD).nth(chunk);
+        array.map_or_else(MissingBlocks::default, |a| file.blocks_of_rows(a, at..at + 1))
+    }
+
+    /// Where a field is in each chunk. Empty if the file is mapped, or is older than the field.
+    fn layouts(&self, field: FieldId) -> impl Iterator<Item = &ArrayLayout> {
+        let column = match self {
+            Self::Whole(_) => None,
+            Self::Ranged(file) => columns::position(&file.schema, field).map(|at| (file, at)),
+        };
+        let column = column.into_iter();
+        column.flat_map(|(file, at)| file.batches.iter().map(move |batch| &batch.columns[at]))
+    }
+}
+
+fn layout(file: &RangedArrow, chunk: usize, column: usize) -> &ArrayLayout {
+    &file.batches[chunk].columns[column]
+}
+
+/// The chunk of a row, and the row's position in it.
+fn address(file: &RangedArrow, row: usize) -> (usize, usize) {
+    let rows = file.batches[0].rows;
+    (row / rows, row % rows)
+}
+
+/// If blocks are missing, it asks for all of the array, and not for the offsets first.
+fn read_whole(file: &RangedArrow, array: &ArrayLayout) -> Result<ArrayRef, SegmentError> {
+    let read = file.read(array, std::slice::from_ref(&(0..array.len())));
+    read.map_err(|error| error.with_blocks(|missing| *missing = file.blocks_of(array)))
+}
+
+fn gather(file: &RangedArrow, column: usize, rows: &[u32]) -> Result<ArrayRef, SegmentError> {
+    // For each chunk that has some of the rows, its number among those, and the rows.
+    let mut wanted: BTreeMap<usize, (usize, Vec<usize>)> = BTreeMap::new();
+    let mut addresses = Vec::with_capacity(rows.len());
+    for row in rows {
+        let ((chunk, at), next) = (address(file, *row as usize), wanted.len());
+        let (part, own) = wanted.entry(chunk).or_insert_with(|| (next, Vec::new()));
+        addresses.push((*part, own.len()));
+        own.push(at);
+    }
+    let mut wanted: Vec<_> = wanted.into_iter().collect();
+    wanted.sort_unstable_by_key(|(_, (part, _))| *part);
+    let read = |(chunk, (_, rows))| file.read(layout(file, chunk, column), &runs_of(rows));
+    let parts: Vec<ArrayRef> = all(wanted.into_iter().map(read))?;
+    match &parts[..] {
+        [] => Ok(new_empty_array(file.schema.field(column).data_type())),
+        [only] => Ok(Arc::clone(only)),
+        _ => {
+            let parts: Vec<&dyn Array> = parts.iter().map(|part| &**part).collect();
+            Ok(interleave(&parts, &addresses)?)
+        }
+    }
+}
+
+fn default_column(
+    schema: &CollectionSchema,
+    id: FieldId,
+    rows: usize,
+) -> Result<ArrayRef, SegmentError> {
+    let field = schema.field_by_id(id);
+    let field = field.ok_or(SegmentError::UnknownField(id))?;
+    Ok(fields::default_column(field, rows))
+}
+
+/// Checks what the footer and the metadata of a Columns file say, as `open` checks a mapped one.
+pub(super) fn check_ranged(schema: &CollectionSchema, file: &RangedArrow) -> Result<usize, String> {
+    let rows = super::open::check_batches(file.batches.iter().map(|batch| batch.rows))?;
+    let arrays = |id: FieldId| {
+        let at = columns::position(&file.schema, id)?;
+        let has_nulls = file.batches.iter().any(|b| b.columns[at].has_nulls());
+        Some((file.schema.field(at).data_type(), has_nulls))
+    };
+    for field in schema.fields.iter().filter(|f| !f.data_type.is_vector()) {
+        super::open::check_column(field, arrays(field.id))?;
+    }
+    match arrays(TIMESTAMP_FIELD) {
+        Some((Arrow::UInt64, false)) => Ok(rows),
+        _ => Err("a row has no timestamp".to_owned()),
+    }
+}

@@ -1,0 +1,205 @@
+//! The vectors of a file that is read by ranges.
+//!
+//! Each use reads the vectors that it needs into a small column, and does with that what it would
+//! do with the whole one.
+
+use std::{ops::Range, sync::Arc};
+
+use arrow_array::{ArrayRef, UInt32Array, cast::AsArray, new_empty_array, types::UInt32Type};
+use holdfast_index::{
+    AllowedRows, Cancel, MissingBlocks, Neighbor, QueryVector, RangedFile, exact_distances,
+};
+use holdfast_types::{FieldSchema, Metric, columns};
+
+use super::VectorColumn;
+use crate::{
+    SearchSpec, SegmentError,
+    error::all,
+    file::{
+        blocks::damaged,
+        ranged::{ArrayLayout, RangedArrow, runs_of},
+    },
+    write::ROW_COLUMN,
+};
+
+/// About this many bytes of vectors are in memory at a time.
+const WINDOW_BYTES: usize = 1 << 20;
+
+/// The file of a vector field.
+#[derive(Debug)]
+pub(super) struct RangedVectors {
+    file: RangedArrow,
+    /// The position of the vectors among the columns of its only record batch.
+    column: usize,
+    field: FieldSchema,
+}
+
+impl RangedVectors {
+    pub(super) fn len(&self) -> usize {
+        self.layout().len()
+    }
+
+    fn layout(&self) -> &ArrayLayout {
+        &self.file.batches[0].columns[self.column]
+    }
+
+    /// The number of vectors that take about this many bytes.
+    fn vectors_in(&self, bytes: usize) -> usize {
+        let each = self.layout().bytes() / self.len().max(1);
+        (bytes / each.max(1)).max(1)
+    }
+
+    /// A column with the vectors at these positions. `rows` and `len` are as in [`VectorColumn`].
+    fn read(
+        &self,
+        positions: &[u32],
+        rows: Option<UInt32Array>,
+        len: usize,
+    ) -> Result<VectorColumn, SegmentError> {
+        let runs = runs_of(positions.iter().map(|at| *at as usize));
+        let values = self.file.read(self.layout(), &runs)?;
+        let column = VectorColumn::new(&self.field, values, rows, len);
+        column.map_err(|e| damaged(self.file.name(), 0, e.to_string()).into())
+    }
+
+    /// Calls `work` for one part of the positions after the other, with their vectors.
+    fn in_windows<T>(
+        &self,
+        positions: &[u32],
+        work: impl Fn(&[u32], &VectorColumn) -> Result<T, SegmentError>,
+    ) -> Result<Vec<T>, SegmentError> {
+        let windows = positions.chunks(self.vectors_in(WINDOW_BYTES));
+        all(windows.map(|window| work(window, &self.read(window, None, window.len())?)))
+    }
+
+    /// As [`VectorColumn::nearest`], but with positions in place of rows.
+    pub(super) fn nearest(
+        &self,
+        query: &QueryVector,
+        spec: &SearchSpec,
+        allow: AllowedRows<'_>,
+        k: usize,
+        cancel: &Cancel,
+    ) -> Result<Vec<Neighbor>, SegmentError> {
+        let positions: Vec<u32> = match allow {
+            AllowedRows::All => (0..self.len() as u32).collect(),
+            AllowedRows::Bits(bits) => bits.ones().map(|at| at as u32).collect(),
+        };
+        let found = self.in_windows(&positions, |window, vectors| {
+            let mut found = vectors.nearest(query, spec, AllowedRows::All, k, cancel)?;
+            for neighbor in &mut found {
+                neighbor.row = window[neighbor.row as usize];
+            }
+            Ok(found)
+        });
+        let mut found = found?.concat();
+        found.sort_unstable();
+        found.truncate(k);
+        Ok(found)
+    }
+
+    /// As [`super::gather`], for the column of these vectors.
+    pub(super) fn gather(
+        &self,
+        column: &VectorColumn,
+        rows: &[u32],
+    ) -> Result<ArrayRef, SegmentError> {
+        let places: Vec<u32> = (0..rows.len() as u32).collect();
+        let with_vector = places.iter().zip(rows);
+        let with_vector = with_vector.filter_map(|(at, row)| Some((*at, column.position(*row)?)));
+        let (present, positions): (Vec<u32>, Vec<u32>) = with_vector.unzip();
+        let read = self.read(&positions, Some(present.into()), rows.len())?;
+        super::gather(&self.field, &[(0, &read)], &places)
+    }
+}
+
+impl VectorColumn {
+    /// Opens the file of a field, for a segment with `len` rows. Only the row numbers of a nullable
+    /// field are kept in memory.
+    pub(crate) fn open_by_ranges(
+        field: &FieldSchema,
+        file: &Arc<dyn RangedFile>,
+        len: usize,
+    ) -> Result<Self, SegmentError> {
+        let file = RangedArrow::open(file)?;
+        let bad = |problem: String| SegmentError::from(damaged(file.name(), 0, problem));
+        let [batch] = &file.batches[..] else {
+            let count = file.batches.len();
+            return Err(bad(format!("{count} record batches instead of one")));
+        };
+        let column = columns::position(&file.schema, field.id)
+            .ok_or_else(|| bad(format!("field {} has no column", field.name)))?;
+        let rows = match file.schema.column_with_name(ROW_COLUMN) {
+            None => None,
+            Some((at, _)) => {
+                let rows = file.read(&batch.columns[at], std::slice::from_ref(&(0..batch.rows)))?;
+                let rows = rows.as_primitive_opt::<UInt32Type>().cloned();
+                Some(rows.ok_or_else(|| bad(format!("{ROW_COLUMN} is not UInt32")))?)
+            }
+        };
+        // Without vectors at first, to have the type checked.
+        let none = new_empty_array(batch.columns[column].data_type());
+        let empty = super::check_rows(rows.as_ref(), batch.rows, len)
+            .and_then(|()| Self::new(field, none, None, 0))
+            .map_err(|e| bad(e.to_string()))?;
+        let field = field.clone();
+        let ranged = RangedVectors {
+            file,
+            column,
+            field,
+        };
+        Ok(Self {
+            rows,
+            len,
+            ranged: Some(Arc::new(ranged)),
+            ..empty
+        })
+    }
+
+    /// Whether the vectors are read by ranges. Then there is no [`Self::data`].
+    pub(crate) fn is_ranged(&self) -> bool {
+        self.ranged.is_some()
+    }
+
+    /// Memory that a column which is read by ranges takes, in bytes. Otherwise 0.
+    pub(crate) fn ranged_memory_bytes(&self) -> usize {
+        let ranged = self.ranged.as_ref();
+        ranged.map_or(0, |ranged| ranged.file.memory_bytes() + self.bytes())
+    }
+
+    /// The exact distances of the dense vectors at these positions.
+    pub(crate) fn distances(
+        &self,
+        query: &QueryVector,
+        metric: Metric,
+        positions: &[u32],
+    ) -> Result<Vec<f32>, SegmentError> {
+        let Some(ranged) = &self.ranged else {
+            return Ok(exact_distances(&self.data()?, query, metric, positions));
+        };
+        let distances = ranged.in_windows(positions, |window, vectors| {
+            let each: Vec<u32> = (0..window.len() as u32).collect();
+            vectors.distances(query, metric, &each)
+        });
+        Ok(distances?.concat())
+    }
+
+    /// The blocks with the dense vector of a row. None unless the column is read by ranges.
+    pub(crate) fn blocks_of_row(&self, row: u32) -> MissingBlocks {
+        match (&self.ranged, self.position(row).map(|at| at as usize)) {
+            (Some(ranged), Some(at)) => ranged.file.blocks_of_rows(ranged.layout(), at..at + 1),
+            _ => MissingBlocks::default(),
+        }
+    }
+
+    /// Divides the rows into parts whose vectors take about this many bytes. None unless the column
+    /// is read by ranges.
+    pub(crate) fn parts(&self, bytes: usize) -> Vec<Range<usize>> {
+        let Some(ranged) = &self.ranged else {
+            return Vec::new();
+        };
+        let rows = ranged.vectors_in(bytes);
+        let starts = (0..self.len).step_by(rows);
+        starts.map(|at| at..self.len.min(at + rows)).collect()
+    }
+}
