@@ -231,10 +231,8 @@ impl Reader {
             let at = u64_at(&bytes, entry + 8);
             let len = u64_at(&bytes, entry + 16);
             let expected = end.next_multiple_of(ALIGNMENT);
-            let fits = at == expected as u64
-                && at
-                    .checked_add(len)
-                    .is_some_and(|end| end <= size as u64);
+            let fits =
+                at == expected as u64 && at.checked_add(len).is_some_and(|end| end <= size as u64);
             if !fits {
                 return Err(damaged("section table", entry, "section at a wrong offset"));
             }

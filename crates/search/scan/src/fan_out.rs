@@ -6,10 +6,10 @@ use arrow_array::RecordBatch;
 use futures::future::try_join_all;
 use holdfast_index::{Cancel, TermStatistics};
 use holdfast_runtime::CpuPool;
-use holdfast_segment::{QuerySpec, RowRef, TermSpec, gather};
-use holdfast_types::{Code, CollectionSchema, Failure, FieldId, SegmentId};
+use holdfast_segment::{QuerySpec, RowRef, SealedSegment, SegmentError, TermSpec, gather};
+use holdfast_types::{Code, CollectionSchema, Failure, FieldId, RowIdx, SegmentId};
 
-use crate::{CancelOnDrop, Readable};
+use crate::{CancelOnDrop, Readable, ranges};
 
 pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     pool: &CpuPool,
@@ -26,6 +26,22 @@ pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     results.into_iter().collect()
 }
 
+/// The result of a read for each segment: of `sealed` if some are read by ranges, else of `any`.
+pub(crate) async fn read_each<S: Readable, Q: Send + Sync + 'static, T: Send + 'static>(
+    pool: &CpuPool,
+    segments: Vec<Arc<S>>,
+    spec: &Arc<Q>,
+    any: fn(&S, &Q, &Cancel) -> Result<T, Failure>,
+    sealed: fn(&SealedSegment, &Q, &Cancel) -> Result<T, SegmentError>,
+) -> Result<Vec<T>, Failure> {
+    let spec = Arc::clone(spec);
+    if let Some(segments) = ranges::if_any(segments.iter()) {
+        let read = ranges::read_each(pool, segments, move |s, cancel| sealed(s, &spec, cancel));
+        return Box::pin(read).await;
+    }
+    run_on_each(pool, segments, move |s, cancel| any(&s, &spec, cancel)).await
+}
+
 /// Number of matching rows of all segments.
 ///
 /// # Errors
@@ -38,11 +54,7 @@ pub async fn count<S: Readable>(
     segments: Vec<Arc<S>>,
     spec: &Arc<QuerySpec>,
 ) -> Result<u64, Failure> {
-    let spec = Arc::clone(spec);
-    let parts = run_on_each(pool, segments, move |segment, cancel| {
-        segment.count(&spec, cancel)
-    })
-    .await?;
+    let parts = read_each(pool, segments, spec, S::count, SealedSegment::count).await?;
     Ok(parts.into_iter().sum())
 }
 
@@ -59,11 +71,8 @@ pub async fn term_statistics<S: Readable>(
     spec: &Arc<TermSpec>,
 ) -> Result<TermStatistics, Failure> {
     let mut sum = TermStatistics::of_no_rows(spec.terms.len());
-    let spec = Arc::clone(spec);
-    let parts = run_on_each(pool, segments, move |segment, cancel| {
-        segment.term_statistics(&spec, cancel)
-    })
-    .await?;
+    let sealed = SealedSegment::term_statistics;
+    let parts = read_each(pool, segments, spec, S::term_statistics, sealed).await?;
     parts.iter().for_each(|part| sum.add(part));
     Ok(sum)
 }
@@ -79,15 +88,55 @@ pub async fn fetch<S: Readable, H: BuildHasher + Send + 'static>(
     fields: Vec<FieldId>,
     schema: Arc<CollectionSchema>,
 ) -> Result<RecordBatch, Failure> {
+    let ranged = ranges::if_any(segments.values());
+    if let Some(segments) = ranged {
+        return Box::pin(fetch_by_ranges(pool, segments, rows, fields, schema)).await;
+    }
     let columns = fields.iter().filter_map(|id| schema.field_by_id(*id));
     let row_bytes: u64 = columns.map(|field| field.value_bytes_max().max(64)).sum();
     pool.run_sized(row_bytes.saturating_mul(rows.len() as u64), move || {
         gather(&rows, &fields, &schema, |id, rows| {
-            let segment = segments.get(&id).ok_or_else(|| {
-                Failure::new(Code::Conflict, format!("segment {id} is no longer held"))
-            })?;
+            let segment = segments.get(&id).ok_or_else(|| not_held(id))?;
             segment.fetch(rows, &fields)
         })
     })
     .await?
+}
+
+async fn fetch_by_ranges(
+    pool: &CpuPool,
+    segments: Vec<Arc<SealedSegment>>,
+    rows: Vec<RowRef>,
+    fields: Vec<FieldId>,
+    schema: Arc<CollectionSchema>,
+) -> Result<RecordBatch, Failure> {
+    let mut rows_of: HashMap<SegmentId, Vec<RowIdx>> = HashMap::new();
+    for row in &rows {
+        rows_of.entry(row.segment).or_default().push(row.row);
+    }
+    let (mut ids, mut reads) = (Vec::new(), Vec::new());
+    for segment in segments {
+        if let Some(own) = rows_of.remove(&segment.id()) {
+            ids.push(segment.id());
+            reads.push(ranges::fetch(
+                pool,
+                segment,
+                own,
+                Vec::new(),
+                fields.clone(),
+            ));
+        }
+    }
+    let batches = ranges::together(reads).await?;
+    let mut batches: HashMap<SegmentId, RecordBatch> = ids.into_iter().zip(batches).collect();
+    pool.run(move || {
+        gather(&rows, &fields, &schema, |id, _| {
+            batches.remove(&id).ok_or_else(|| not_held(id))
+        })
+    })
+    .await?
+}
+
+fn not_held(id: SegmentId) -> Failure {
+    Failure::new(Code::Conflict, format!("segment {id} is no longer held"))
 }

@@ -11,6 +11,7 @@
 //! | [`search`](mod@search) | searches many segments, with one exact comparison for the sealed ones |
 //! | [`query`]      | finds the rows of all segments that a query returns, then reads their fields |
 //! | [`open`]       | opens the segment of a manifest entry, with its deletes                    |
+//! | [`ranges`]     | opens and reads segments of which the cache has only some blocks           |
 //! | [`deletes`]    | another Deletes file for a stored segment                                  |
 //! | [`imported`]   | the rows of the segments that a record of the log names                    |
 //! | [`index_kind`] | how a segment builds an index of the catalog, and what a manifest calls it |
@@ -23,6 +24,7 @@ mod imported;
 mod index_kind;
 mod open;
 mod query;
+mod ranges;
 mod readable;
 mod search;
 mod segment_size;
@@ -38,6 +40,7 @@ pub use open::{
     open_segment,
 };
 pub use query::Query;
+pub use ranges::{open_by_ranges, whole_file_bytes};
 pub use readable::Readable;
 pub use search::search;
 pub use segment_size::{large_size_max, segment_size_max};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{IndexFile, SealedSegment, SegmentFile};
-use holdfast_storage::{DeleteLogEntry, ObjectInfo, SegmentEntry, Store, delete_log};
+use holdfast_storage::{DeleteLogEntry, FileEntry, ObjectInfo, SegmentEntry, Store, delete_log};
 use holdfast_types::{Code, Failure, FileRole, Lsn};
 
 use crate::index_build;
@@ -67,16 +67,9 @@ pub async fn open_segment(
         {
             continue;
         }
-        let bytes = match is_checked_while_read(file.role, meta) {
-            true => store.map_checked(&file.object).await?,
-            false => store.map(&file.object).await?,
-        };
-        mapped.0.push((file.object.clone(), bytes.clone()));
-        files.push(SegmentFile {
-            role: file.role,
-            name: file.object.path.to_string(),
-            bytes,
-        });
+        let opened = map_file(store, file, meta).await?;
+        mapped.0.push((file.object.clone(), opened.bytes.clone()));
+        files.push(opened);
     }
     let (id, partition, schema) = (entry.id, entry.partition, Arc::clone(&meta.schema));
     let segment = pool
@@ -87,6 +80,22 @@ pub async fn open_segment(
         })
         .await??;
     Ok(Arc::new(segment))
+}
+
+pub(crate) async fn map_file(
+    store: &Store,
+    file: &FileEntry,
+    meta: &CollectionMeta,
+) -> Result<SegmentFile, Failure> {
+    let bytes = match is_checked_while_read(file.role, meta) {
+        true => store.map_checked(&file.object).await?,
+        false => store.map(&file.object).await?,
+    };
+    Ok(SegmentFile {
+        role: file.role,
+        name: file.object.path.to_string(),
+        bytes,
+    })
 }
 
 /// Whether the code that reads the file checks every number that it follows. Texts and lists are

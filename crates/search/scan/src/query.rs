@@ -3,16 +3,19 @@
 //! First each segment finds its rows. Fields are read only of those that are returned, in steps for
 //! which there is memory.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, future::ready, ops::Range, sync::Arc};
 
+use futures::FutureExt;
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind};
-use holdfast_segment::{FoundRow, QuerySpec, Rows, merge_rows, newest_of_each_key};
-use holdfast_types::{Coded, CollectionSchema, Failure, FieldId};
+use holdfast_segment::{FoundRow, QuerySpec, Rows, SealedSegment, merge_rows, newest_of_each_key};
+use holdfast_types::{Coded, CollectionSchema, Failure, FieldId, RowIdx};
 
-use crate::{Readable, fan_out::run_on_each};
+use crate::{Readable, fan_out::read_each, ranges};
 
 /// Memory that one step may need if all its values are as large as the schema allows.
 const STEP_BYTES: u64 = 8 << 20;
+/// A step that waits for blocks also asks for those of this many rows after it.
+const ROWS_AHEAD: usize = 2_048;
 
 /// A query over segments.
 #[derive(Clone, Debug)]
@@ -41,34 +44,38 @@ impl Query {
         pool: &CpuPool,
         segments: Vec<Arc<S>>,
     ) -> Result<Rows, Failure> {
-        let spec = Arc::clone(&self.spec);
-        let found = run_on_each(pool, segments.clone(), move |segment, cancel| {
-            segment.find(&spec, cancel)
-        });
-        let found = found.await?;
+        let (spec, limit) = (&self.spec, self.spec.limit);
+        let found = read_each(pool, segments.clone(), spec, S::find, SealedSegment::find).await?;
+        if let Some(segments) = ranges::if_any(segments.iter()) {
+            let found = pool.run(move || newest_of_each_key(found, limit)).await?;
+            let step = |rows| self.read_step_by_ranges(pool, &segments, &found, rows);
+            return Box::pin(self.read(found.len(), step)).await;
+        }
         pool.run(move || {
-            let found = newest_of_each_key(found, self.spec.limit);
-            self.read(&segments, &found)
+            let found = newest_of_each_key(found, limit);
+            let columns = self.spec.columns(&self.schema);
+            let step =
+                |rows: Range<usize>| ready(self.read_step(&segments, &found[rows], &columns));
+            let read = self.read(found.len(), step).now_or_never();
+            read.expect("no step waits")
         })
         .await?
     }
 
-    /// The rows with their fields, as far as `bytes_max` and the memory go. `found` has the index of
-    /// each row's segment.
-    fn read<S: Readable>(
+    /// The `found` rows with their fields, as far as `bytes_max` and the memory go. `read_step` reads
+    /// some of them.
+    async fn read<F: Future<Output = Result<Rows, Failure>>>(
         &self,
-        segments: &[Arc<S>],
-        found: &[(usize, FoundRow)],
+        found: usize,
+        read_step: impl Fn(Range<usize>) -> F,
     ) -> Result<Rows, Failure> {
-        let columns = self.spec.columns(&self.schema);
         let Some(bytes_max) = self.bytes_max else {
-            return self.read_step(segments, found, &columns);
+            return read_step(0..found).await;
         };
-        let fields = columns.iter().filter_map(|id| self.schema.field_by_id(*id));
-        let row_bytes = fields.map(|field| field.value_bytes_max()).sum::<u64>() + 8;
+        let row_bytes = self.row_bytes_max();
         let mut memory = self.budget.charge(MemoryKind::Query, 0);
         let mut steps = Vec::new();
-        let mut left = found;
+        let mut left = 0..found;
         while !left.is_empty() && memory.bytes() < bytes_max {
             let step_bytes = STEP_BYTES.min(bytes_max);
             let count = (left.len() as u64).min(step_bytes / row_bytes).max(1);
@@ -85,15 +92,15 @@ impl Query {
                     ));
                 }
             };
-            let (step, rest) = left.split_at(usize::try_from(count).unwrap_or(left.len()));
-            let rows = self.read_step(segments, step, &columns)?;
+            let end = left.start + usize::try_from(count).unwrap_or(left.len());
+            let rows = read_step(left.start..end).await?;
             reserved.resize(rows.batch.get_array_memory_size() as u64);
             memory.merge(reserved);
             steps.push(rows);
-            left = rest;
+            left.start = end;
         }
         if steps.is_empty() {
-            return self.read_step(segments, &[], &columns);
+            return read_step(0..0).await;
         }
         let rows = merge_rows(steps, None)?;
         Ok(Rows {
@@ -102,6 +109,13 @@ impl Query {
         })
     }
 
+    fn row_bytes_max(&self) -> u64 {
+        let columns = self.spec.columns(&self.schema);
+        let fields = columns.iter().filter_map(|id| self.schema.field_by_id(*id));
+        fields.map(|field| field.value_bytes_max()).sum::<u64>() + 8
+    }
+
+    /// `found` has the index of each row's segment.
     fn read_step<S: Readable>(
         &self,
         segments: &[Arc<S>],
@@ -111,11 +125,7 @@ impl Query {
         if found.is_empty() {
             return Rows::none(&self.spec, &self.schema).map_err(Failure::from);
         }
-        let mut rows_of: BTreeMap<usize, Vec<_>> = BTreeMap::new();
-        for (segment, found) in found {
-            rows_of.entry(*segment).or_default().push(found.row);
-        }
-        let parts = rows_of.into_iter().map(|(segment, rows)| {
+        let parts = by_segment(found).into_iter().map(|(segment, rows)| {
             Ok(Rows {
                 batch: segments[segment].fetch(&rows, columns)?,
                 is_cut: false,
@@ -123,4 +133,39 @@ impl Query {
         });
         merge_rows(parts.collect::<Result<_, Failure>>()?, None).map_err(Failure::from)
     }
+
+    async fn read_step_by_ranges(
+        &self,
+        pool: &CpuPool,
+        segments: &[Arc<SealedSegment>],
+        found: &[(usize, FoundRow)],
+        step: Range<usize>,
+    ) -> Result<Rows, Failure> {
+        if step.is_empty() {
+            return Rows::none(&self.spec, &self.schema).map_err(Failure::from);
+        }
+        let mut next = by_segment(&found[step.end..found.len().min(step.end + ROWS_AHEAD)]);
+        let mut reads = Vec::new();
+        for (at, rows) in by_segment(&found[step]) {
+            let (segment, next) = (Arc::clone(&segments[at]), next.remove(&at));
+            let (next, columns) = (next.unwrap_or_default(), self.spec.columns(&self.schema));
+            reads.push(ranges::fetch(pool, segment, rows, next, columns));
+        }
+        let batches = ranges::together(reads).await?;
+        let merge = move || {
+            let is_cut = false;
+            let parts = batches.into_iter().map(|batch| Rows { batch, is_cut });
+            merge_rows(parts.collect(), None)
+        };
+        Ok(pool.run(merge).await??)
+    }
+}
+
+/// The rows for each index of a segment.
+fn by_segment(found: &[(usize, FoundRow)]) -> BTreeMap<usize, Vec<RowIdx>> {
+    let mut rows_of: BTreeMap<usize, Vec<RowIdx>> = BTreeMap::new();
+    for (segment, found) in found {
+        rows_of.entry(*segment).or_default().push(found.row);
+    }
+    rows_of
 }

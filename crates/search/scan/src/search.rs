@@ -18,6 +18,7 @@ use crate::{
     Readable,
     best_hits::BestHits,
     fan_out::run_on_each,
+    ranges,
     readable::{read_files, read_files_of},
 };
 
@@ -50,6 +51,9 @@ pub async fn search<S: Readable>(
     }
     if segments.is_empty() {
         return Ok(vec![Vec::new(); spec.queries.len()]);
+    }
+    if let Some(segments) = ranges::if_any(segments.iter()) {
+        return Box::pin(ranges::search(pool, segments, spec, rows)).await;
     }
     let left = segments.iter().try_fold(SHORT_COST_MAX, |left, segment| {
         left.checked_sub(match segment.sealed() {

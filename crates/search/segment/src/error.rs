@@ -86,10 +86,7 @@ impl SegmentError {
 
 /// Collects results. It goes on after one that lacks blocks, so that those of all are fetched in one
 /// round.
-///
-/// # Errors
-/// The first error of another kind, or else all missing blocks.
-pub fn all<T>(
+pub(crate) fn all<T>(
     results: impl Iterator<Item = Result<T, SegmentError>>,
 ) -> Result<Vec<T>, SegmentError> {
     let mut values = Vec::with_capacity(results.size_hint().0);

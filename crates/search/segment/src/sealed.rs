@@ -49,13 +49,13 @@ pub use self::{
     candidates::{Candidates, Prefetch, best_of_candidates},
     ranged::{Heads, RangedFiles, RangedIndex, blocks_of_likely_hits},
 };
-use self::{filter_cache::FilterCache, indexes::OpenIndex, pruning::Ranges, scalars::Scalars, visibility::Deletes};
+use self::{
+    filter_cache::FilterCache, indexes::OpenIndex, pruning::Ranges, scalars::Scalars,
+    visibility::Deletes,
+};
 use crate::{
     DamagedSegment, GroupValue, Hit, Holder, IndexFile, SegmentError, SegmentStats,
-    fields::ReadSchema,
-    file::keys::Keys,
-    terms::TermCache,
-    vectors::VectorColumn,
+    fields::ReadSchema, file::keys::Keys, terms::TermCache, vectors::VectorColumn,
 };
 
 /// A sealed segment. Only its set of deleted rows can change.
@@ -301,9 +301,7 @@ impl Core {
             let base = self.scalars.rows_of(chunk).start;
             if let Some(nulls) = column.nulls().filter(|nulls| nulls.null_count() > 0) {
                 let valid = nulls.iter().enumerate();
-                rows.extend(
-                    valid.filter_map(|(i, valid)| (!valid).then_some((base + i) as u32)),
-                );
+                rows.extend(valid.filter_map(|(i, valid)| (!valid).then_some((base + i) as u32)));
             }
         }
         Ok(rows)

@@ -13,8 +13,8 @@ use arrow_schema::DataType as Arrow;
 use arrow_select::{interleave::interleave, take::take};
 use half::{bf16, slice::HalfBitsSliceExt};
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, IvfIndex, Neighbor, QueryVector, TermStatistics, VectorData, flat_search,
-    flat_sparse_search, flat_term_statistics,
+    AllowedRows, BitSet, Cancel, IvfIndex, Neighbor, QueryVector, TermStatistics, VectorData,
+    flat_search, flat_sparse_search, flat_term_statistics,
 };
 use holdfast_types::{FieldSchema, VectorType, columns};
 use roaring::RoaringBitmap;

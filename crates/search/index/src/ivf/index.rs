@@ -141,7 +141,11 @@ impl IvfIndex {
                 file: Arc::clone(ranged),
                 bits,
                 rows,
-                refined_at: file.place_of_array::<u8>(tag::REFINED, "8-bit codes", refined_bytes)?,
+                refined_at: file.place_of_array::<u8>(
+                    tag::REFINED,
+                    "8-bit codes",
+                    refined_bytes,
+                )?,
                 blocks_at: file.place_of_array::<u32>(tag::BLOCKS, "blocks", words)?,
             });
         } else {

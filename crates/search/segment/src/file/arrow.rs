@@ -148,7 +148,8 @@ pub(crate) fn read(file: &str, bytes: &Bytes) -> Result<ArrowFile, DamagedSegmen
     // Correct checksums do not prove that Holdfast wrote the file. arrow-ipc trusts the lengths
     // that it reads, and panics if they are wrong. After a panic, nothing from within the closure
     // is used.
-    catch_unwind(AssertUnwindSafe(|| decode(file, bytes, &footer))).unwrap_or_else(|_| Err(footer.not_arrow(file)))
+    catch_unwind(AssertUnwindSafe(|| decode(file, bytes, &footer)))
+        .unwrap_or_else(|_| Err(footer.not_arrow(file)))
 }
 
 fn decode(file: &str, bytes: &Bytes, footer: &Footer) -> Result<ArrowFile, DamagedSegment> {
@@ -210,7 +211,9 @@ impl Footer {
         let schema = schema.ok_or_else(|| bad("the footer has no schema"))?;
         let schema = try_fb_to_schema(schema).map_err(|e: ArrowError| bad(&e.to_string()))?;
         if tables.dictionaries().is_some_and(|d| !d.is_empty()) {
-            return Err(bad("the file has dictionaries, which Holdfast never writes"));
+            return Err(bad(
+                "the file has dictionaries, which Holdfast never writes",
+            ));
         }
         let blocks = tables.recordBatches().into_iter().flatten();
         let batches = blocks.map(|block| Some((*block, block_range(block, self.body)?)));
@@ -286,7 +289,9 @@ pub(super) fn verify_tail(file: &str, bytes: &[u8], base: usize) -> Result<Foote
         ));
     }
     if crcs.len() != body.div_ceil(blocks::BLOCK_BYTES) * HEX {
-        return Err(bad("the integrity record has not one checksum for each block"));
+        return Err(bad(
+            "the integrity record has not one checksum for each block",
+        ));
     }
     let crcs: Option<Vec<u32>> = crcs.chunks_exact(HEX).map(hex).collect();
     let crcs = crcs.ok_or_else(|| bad("a block's checksum is not a number"))?;

@@ -82,7 +82,8 @@ impl RangedArrow {
         let (name, size) = (file.name(), file.size());
         let last = |len: usize| read_unverified(file, size.saturating_sub(len)..size);
         let mut tail = last(size.div_ceil(BLOCK_BYTES) * arrow::HEX + SCHEMA_BYTES)?;
-        if let Some(len) = arrow::tail_bytes(&tail).filter(|len| *len > tail.len() && *len <= size) {
+        if let Some(len) = arrow::tail_bytes(&tail).filter(|len| *len > tail.len() && *len <= size)
+        {
             tail = last(len)?;
         }
         let footer = arrow::verify_tail(name, &tail, size - tail.len())?;
@@ -129,14 +130,20 @@ impl RangedArrow {
     pub(crate) fn blocks_of_rows(&self, array: &ArrayLayout, rows: Range<usize>) -> MissingBlocks {
         let part = |buffer: &Range<usize>, width: usize| {
             let at = |row: usize| buffer.start.saturating_add(row.saturating_mul(width));
-            self.blocks(std::iter::once(at(rows.start)..at(rows.end).min(buffer.end)))
+            self.blocks(std::iter::once(
+                at(rows.start)..at(rows.end).min(buffer.end),
+            ))
         };
         match &array.values {
             Values::Fixed(values, width) => part(values, *width),
             Values::FixedList(size, child) => {
                 self.blocks_of_rows(child, rows.start * size..rows.end * size)
             }
-            Values::Bits(_) | Values::Variable { .. } | Values::List(..) => MissingBlocks::default(),
+            Values::Variable {
+                offsets, is_large, ..
+            } => part(offsets, if *is_large { 8 } else { 4 }),
+            Values::List(offsets, _) => part(offsets, 4),
+            Values::Bits(bits) => self.blocks(std::iter::once(bits.clone())),
         }
     }
 
@@ -147,14 +154,19 @@ impl RangedArrow {
         range: Range<usize>,
     ) -> Result<BatchLayout, SegmentError> {
         let data = range.start + block.metaDataLength() as usize..range.end;
-        let metadata = self.copy(&range, std::iter::once(MESSAGE_PREFIX..data.start - range.start))?;
+        let metadata = self.copy(
+            &range,
+            std::iter::once(MESSAGE_PREFIX..data.start - range.start),
+        )?;
         let bad = || {
             let problem = "the metadata of a record batch do not fit its schema or its size";
             damaged(self.name(), range.start, problem)
         };
         let message = root_as_message(&metadata).map_err(|_| bad())?;
         let batch = message.header_as_record_batch();
-        let batch = batch.filter(|b| b.compression().is_none()).ok_or_else(bad)?;
+        let batch = batch
+            .filter(|b| b.compression().is_none())
+            .ok_or_else(bad)?;
         let size = |number: i64| usize::try_from(number).ok();
         let nodes = batch.nodes().into_iter().flatten();
         let mut nodes = nodes.map_while(|node| Some((size(node.length())?, node.null_count() > 0)));
@@ -260,7 +272,9 @@ impl RangedArrow {
             (own, rest) = rest.split_at(run.len() + 1);
             let (first, last) = (own[0], own[run.len()]);
             if first < 0 || !own.is_sorted() || last as usize > self.body.saturating_mul(8) {
-                return Err(self.invalid("offsets descend, or lead out of the file").into());
+                return Err(self
+                    .invalid("offsets descend, or lead out of the file")
+                    .into());
             }
             offsets.extend(own[1..].iter().map(|offset| end + (offset - first)));
             elements.push(first as usize..last as usize);
@@ -284,7 +298,9 @@ impl RangedArrow {
         parts: impl Iterator<Item = Range<usize>> + Clone,
     ) -> Result<Buffer, SegmentError> {
         if parts.clone().any(|part| part.end > buffer.len()) {
-            return Err(self.invalid("a value is beyond the end of its buffer").into());
+            return Err(self
+                .invalid("a value is beyond the end of its buffer")
+                .into());
         }
         let parts = parts.map(|part| buffer.start + part.start..buffer.start + part.end);
         let mut out = MutableBuffer::new(parts.clone().map(|part| part.len()).sum());

@@ -32,6 +32,13 @@ pub struct Candidates {
 }
 
 impl Candidates {
+    /// A segment passes on at most this number of candidates of a query vector. If it has more, it
+    /// compares them at once, so that they take no memory.
+    #[must_use]
+    pub fn count_max(top_k: usize) -> usize {
+        top_k.saturating_mul(4).saturating_add(256)
+    }
+
     /// Number of candidates of all query vectors.
     #[must_use]
     pub fn count(&self) -> usize {

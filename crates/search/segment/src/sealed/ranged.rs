@@ -7,7 +7,7 @@
 use std::{ops::Range, sync::Arc};
 
 use holdfast_index::{IvfIndex, MissingBlocks, RangedFile};
-use holdfast_types::{CollectionSchema, FieldId, IndexId, Metric};
+use holdfast_types::{CollectionSchema, FieldId, IndexId, Metric, RowIdx, schema::TIMESTAMP_FIELD};
 
 use super::{Candidates, SealedSegment, indexes::OpenIndex, scalars::Scalars};
 use crate::{
@@ -99,6 +99,26 @@ impl SealedSegment {
         }
     }
 
+    /// Blocks that [`Self::fetch`] reads first for these rows, which exist.
+    #[must_use]
+    pub fn blocks_of_rows(&self, rows: &[RowIdx], fields: &[FieldId]) -> MissingBlocks {
+        let (core, primary) = (&*self.core, self.schema().primary().id);
+        let mut blocks = MissingBlocks::default();
+        for &field in fields.iter().filter(|field| **field != primary) {
+            let vectors = core.vectors(field).ok();
+            for row in rows {
+                blocks.add(match vectors {
+                    Some(column) => column.blocks_of_row(row.0),
+                    None => core.scalars.blocks_of_row(field, row.0),
+                });
+            }
+        }
+        blocks
+            .0
+            .dedup_by(|a, b| a.1 == b.1 && Arc::ptr_eq(&a.0, &b.0));
+        blocks
+    }
+
     /// Memory of the headers and footers, in bytes.
     pub(super) fn head_bytes(&self) -> usize {
         let Scalars::Ranged(columns) = &self.core.scalars else {
@@ -142,7 +162,7 @@ pub fn blocks_of_likely_hits<'a>(
     rows.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     let mut blocks = MissingBlocks::default();
     for (_, segment, row) in rows.into_iter().take(top_k.saturating_mul(3)) {
-        blocks.add(segment.core.scalars.block_of_timestamp(row as usize));
+        blocks.add(segment.core.scalars.blocks_of_row(TIMESTAMP_FIELD, row));
     }
     blocks
 }

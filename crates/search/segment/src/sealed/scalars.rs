@@ -2,9 +2,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Range, sync::Arc};
 
-use arrow_array::{
-    Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt64Array, new_empty_array,
-};
+use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt64Array, new_empty_array};
 use arrow_schema::{DataType as Arrow, Schema};
 use arrow_select::interleave::interleave;
 use holdfast_expr::Predicate;
@@ -165,7 +163,11 @@ impl Scalars {
             return Ok(rows.iter().map(|r| self.timestamp(*r as usize)).collect());
         };
         let at = columns::position(&file.schema, TIMESTAMP_FIELD);
-        let column = gather(file, at.ok_or(SegmentError::UnknownField(TIMESTAMP_FIELD))?, rows)?;
+        let column = gather(
+            file,
+            at.ok_or(SegmentError::UnknownField(TIMESTAMP_FIELD))?,
+            rows,
+        )?;
         let values = downcast::<UInt64Array>(&*column)?.values();
         Ok(values.iter().copied().map(Timestamp).collect())
     }
@@ -180,14 +182,16 @@ impl Scalars {
         Timestamp(chunk.timestamps.value(row - chunk.base))
     }
 
-    /// The block with the timestamp of a row. None unless the file is read by ranges.
-    pub(super) fn block_of_timestamp(&self, row: usize) -> MissingBlocks {
+    /// The blocks that are read first for a field of a row. None unless the file is read by ranges.
+    pub(super) fn blocks_of_row(&self, field: FieldId, row: u32) -> MissingBlocks {
         let Self::Ranged(file) = self else {
             return MissingBlocks::default();
         };
-        let (chunk, at) = address(file, row);
-        let array = self.layouts(TIMESTAMP_FIELD).nth(chunk);
-        array.map_or_else(MissingBlocks::default, |a| file.blocks_of_rows(a, at..at + 1))
+        let (chunk, at) = address(file, row as usize);
+        let array = self.layouts(field).nth(chunk);
+        array.map_or_else(MissingBlocks::default, |a| {
+            file.blocks_of_rows(a, at..at + 1)
+        })
     }
 
     /// Where a field is in each chunk. Empty if the file is mapped, or is older than the field.

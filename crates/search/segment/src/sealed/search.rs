@@ -7,8 +7,8 @@ use std::{
 };
 
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, DistanceRange, Estimates, IvfIndex, IvfSearch, Neighbor, QueryVector,
-    TermStatistics,
+    AllowedRows, BitSet, Cancel, DistanceRange, Estimates, IvfIndex, IvfSearch, Neighbor,
+    QueryVector, TermStatistics,
 };
 use holdfast_types::Metric;
 
@@ -29,9 +29,6 @@ const LARGE_SEARCH_ROWS: usize = 4 * FLAT_ROWS;
 /// An exact search prefetches up to this number of vectors. More of them lie close enough together
 /// for the disk's read-ahead.
 const PREFETCHED_MAX: usize = 1_024;
-/// A segment passes on at most this number of candidates, and as many for each hit as given. If it
-/// has more, it compares them at once, so that they take no memory.
-const CANDIDATES_MAX: (usize, usize) = (256, 4);
 /// With fewer passing rows than this, comparing their vectors is as fast as comparing codes first.
 const FLAT_PASSING: usize = 128;
 /// If fewer than this share of the rows pass, inverted lists mostly hold rows that do not.
@@ -132,7 +129,8 @@ impl SealedSegment {
         if let Some(allowed) = allowed.some() {
             bits.and(allowed);
         }
-        let search = VectorSearch::new(spec, &column, RowSet::Some(bits.into()), Plan::Flat, cancel);
+        let search =
+            VectorSearch::new(spec, &column, RowSet::Some(bits.into()), Plan::Flat, cancel);
         // All query vectors need the same blocks.
         let lists = spec.queries.iter();
         let lists = lists.map(|query| search.flat(query, spec.top_k).map(Estimates::from));
@@ -396,7 +394,7 @@ impl<'a> VectorSearch<'a> {
         if found.len() < wanted.min(self.passing) {
             return self.flat(query, k).map(Estimates::from);
         }
-        if found.len() <= CANDIDATES_MAX.0 + CANDIDATES_MAX.1 * k {
+        if found.len() <= Candidates::count_max(k) {
             return Ok(found);
         }
         let alone = Comparison {

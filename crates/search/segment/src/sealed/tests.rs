@@ -24,6 +24,7 @@ use crate::{
 mod candidates;
 mod planned;
 mod pruning;
+mod ranged;
 
 fn dense() -> Arc<CollectionSchema> {
     schema_of(vec![

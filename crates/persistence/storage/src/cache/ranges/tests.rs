@@ -71,7 +71,10 @@ impl World {
         numbers.into_iter().map(block).collect()
     }
 
-    async fn fetch(&self, numbers: impl IntoIterator<Item = usize>) -> Result<PinnedBlocks, Failure> {
+    async fn fetch(
+        &self,
+        numbers: impl IntoIterator<Item = usize>,
+    ) -> Result<PinnedBlocks, Failure> {
         let mut pinned = PinnedBlocks::default();
         pinned.fetch(self.blocks(numbers)).await?;
         Ok(pinned)
@@ -106,7 +109,10 @@ async fn neighbours_and_concurrent_reads_share_a_request() {
     let reads = (0..5).map(|_| world.fetch([0, 1, 3, 20, 40, 41]));
     try_join_all(reads).await.unwrap();
     assert_eq!(world.bucket.get_count(), 3);
-    assert_eq!([0, 1, 2, 3].map(|n| world.has(n)), [true, true, false, true]);
+    assert_eq!(
+        [0, 1, 2, 3].map(|n| world.has(n)),
+        [true, true, false, true]
+    );
     for (at, len) in [(0, 1), (4_000, 200), (SLOT_BYTES - 1, 2), (BLOCK - 9, 9)] {
         let mut out = vec![0; len];
         assert!(world.object.read(world.block(41), at, &mut out));

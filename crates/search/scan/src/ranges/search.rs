@@ -1,0 +1,161 @@
+//! Searches segments of which some are read by ranges.
+//!
+//! The steps are those of [`crate::search()`], and so are the hits. Each step of each segment, and the
+//! comparison of each query vector, has its own rounds. So a round repeats little work, and blocks are
+//! pinned only briefly.
+
+use std::{ops::Range, sync::Arc, time::Instant};
+
+use holdfast_index::Cancel;
+use holdfast_runtime::CpuPool;
+use holdfast_segment::{
+    Candidates, Hit, SealedSegment, SearchSpec, SearchWork, SegmentError, best_of_candidates,
+    blocks_of_likely_hits, merge_hit_lists,
+};
+use holdfast_storage::Prefetcher;
+use holdfast_types::Failure;
+
+use super::{PART_BYTES, in_rounds, read_each, together};
+
+/// At most this many query vectors are searched at a time.
+const QUERIES_MAX: usize = 16;
+/// Fewer are if that many would have more candidates than this, about 12 MiB.
+const CANDIDATES_MAX: usize = 1 << 20;
+
+/// A segment, or some rows of one whose vectors are all compared.
+#[derive(Clone)]
+struct Part {
+    segment: Arc<SealedSegment>,
+    rows: Option<Range<usize>>,
+}
+
+/// `rows_searched` is the number of rows in all segments, including those that were ruled out.
+pub(crate) async fn search(
+    pool: &CpuPool,
+    segments: Vec<Arc<SealedSegment>>,
+    spec: &SearchSpec,
+    rows_searched: usize,
+) -> Result<Vec<Vec<Hit>>, Failure> {
+    let mut parts = Vec::new();
+    for segment in &segments {
+        let divided = segment.parts_of_search(spec, PART_BYTES);
+        let whole = divided.is_empty().then_some(None);
+        parts.extend(divided.into_iter().map(Some).chain(whole).map(|rows| Part {
+            segment: Arc::clone(segment),
+            rows,
+        }));
+    }
+    let per_query = parts
+        .len()
+        .saturating_mul(Candidates::count_max(spec.top_k));
+    let queries = (CANDIDATES_MAX / per_query.max(1)).clamp(1, QUERIES_MAX);
+    let mut hits = Vec::with_capacity(spec.queries.len());
+    for start in (0..spec.queries.len()).step_by(queries) {
+        let spec = with_queries(spec, start..spec.queries.len().min(start + queries));
+        let found = match spec.group_by.is_some() {
+            true => grouped(pool, segments.clone(), spec).await?,
+            false => nearest(pool, &parts, spec, rows_searched).await?,
+        };
+        hits.extend(found);
+    }
+    Ok(hits)
+}
+
+async fn grouped(
+    pool: &CpuPool,
+    segments: Vec<Arc<SealedSegment>>,
+    spec: Arc<SearchSpec>,
+) -> Result<Vec<Vec<Hit>>, Failure> {
+    let own = Arc::clone(&spec);
+    let found = read_each(pool, segments, move |segment, cancel| {
+        let started = Instant::now();
+        let (hits, work) = segment.search_explained(&own, cancel)?;
+        explain(&own, [work], started);
+        Ok(hits)
+    });
+    let found = found.await?;
+    Ok(pool.run(move || merge_hit_lists(found, &spec)).await?)
+}
+
+async fn nearest(
+    pool: &CpuPool,
+    parts: &[Part],
+    spec: Arc<SearchSpec>,
+    rows_searched: usize,
+) -> Result<Vec<Vec<Hit>>, Failure> {
+    let mut reads = Vec::with_capacity(parts.len());
+    for part in parts {
+        let (own, part, spec) = (Arc::clone(&part.segment), part.clone(), Arc::clone(&spec));
+        reads.push(in_rounds(pool, vec![own], move |cancel| {
+            let found = part.candidates(&spec, rows_searched, cancel)?;
+            Ok((Arc::clone(&part.segment), found))
+        }));
+    }
+    let found = Arc::new(together(reads).await?);
+    let mut comparisons = Vec::with_capacity(spec.queries.len());
+    for query in 0..spec.queries.len() {
+        let segments = parts.iter().map(|part| Arc::clone(&part.segment)).collect();
+        let (found, spec) = (Arc::clone(&found), with_queries(&spec, query..query + 1));
+        comparisons.push(in_rounds(pool, segments, move |cancel| {
+            compare(&found, query, &spec, cancel)
+        }));
+    }
+    together(comparisons).await
+}
+
+impl Part {
+    fn candidates(
+        &self,
+        spec: &SearchSpec,
+        rows_searched: usize,
+        cancel: &Cancel,
+    ) -> Result<Candidates, SegmentError> {
+        let (started, prefetcher) = (Instant::now(), Prefetcher::default());
+        let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
+        let found = match self.rows.clone() {
+            Some(rows) => self.segment.search_part(spec, rows, cancel)?,
+            None => (self.segment).candidates(spec, rows_searched, &prefetch, cancel)?,
+        };
+        explain(spec, [found.work], started);
+        Ok(found)
+    }
+}
+
+/// The hits among the candidates of a query vector, which is the only one of `spec`.
+fn compare(
+    found: &[(Arc<SealedSegment>, Candidates)],
+    query: usize,
+    spec: &SearchSpec,
+    cancel: &Cancel,
+) -> Result<Vec<Hit>, SegmentError> {
+    let (started, prefetcher) = (Instant::now(), Prefetcher::default());
+    let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
+    let mut own: Vec<Candidates> = found.iter().map(|(_, all)| all.of_query(query)).collect();
+    let segments = found.iter().map(|(segment, _)| &**segment);
+    let mut parts: Vec<_> = segments.zip(&mut own).collect();
+    let mut hits = best_of_candidates(&mut parts, spec, &prefetch, cancel).map_err(|error| {
+        let found = found.iter().map(|(segment, all)| (&**segment, all));
+        error.with_blocks(|missing| missing.add(blocks_of_likely_hits(found, query, spec.top_k)))
+    })?;
+    explain(spec, own.iter().map(|candidates| candidates.work), started);
+    Ok(hits.pop().unwrap_or_default())
+}
+
+fn with_queries(spec: &SearchSpec, queries: Range<usize>) -> Arc<SearchSpec> {
+    Arc::new(SearchSpec {
+        queries: spec.queries[queries].into(),
+        ..spec.clone()
+    })
+}
+
+/// Reports the work of a step's last round, with its time divided among the segments.
+fn explain(spec: &SearchSpec, work: impl IntoIterator<Item = SearchWork>, started: Instant) {
+    let Some(explanation) = &spec.explain else {
+        return;
+    };
+    let work: Vec<SearchWork> = work.into_iter().collect();
+    let time = started.elapsed().div_f64(work.len().max(1) as f64);
+    for work in work {
+        explanation.add(SearchWork { time, ..work });
+    }
+}

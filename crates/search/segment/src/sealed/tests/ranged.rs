@@ -1,0 +1,315 @@
+//! A segment that is read by ranges answers as the whole one does.
+
+use std::{
+    any::Any,
+    collections::HashSet,
+    fmt::Debug,
+    ops::Bound,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+use holdfast_index::{FileBlock, IvfParams, RangedFile};
+use holdfast_types::VectorType;
+use parking_lot::Mutex;
+
+use super::*;
+use crate::{SearchSpec, fixture::query_vector};
+
+/// A file that has only the blocks that were fetched.
+#[derive(Debug)]
+struct Remote {
+    name: String,
+    bytes: Bytes,
+    cached: Mutex<HashSet<FileBlock>>,
+}
+
+impl RangedFile for Remote {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn read(&self, block: FileBlock, at: usize, out: &mut [u8]) -> bool {
+        let is_cached = self.cached.lock().contains(&block);
+        if is_cached {
+            out.copy_from_slice(&self.bytes[block.offset..][..block.len][at..][..out.len()]);
+        }
+        is_cached
+    }
+}
+
+fn remote(name: &str, bytes: &Bytes) -> Arc<dyn RangedFile> {
+    Arc::new(Remote {
+        name: name.to_owned(),
+        bytes: bytes.clone(),
+        cached: Mutex::default(),
+    })
+}
+
+fn as_remote(file: &Arc<dyn RangedFile>) -> &Remote {
+    (&**file as &dyn Any).downcast_ref().unwrap()
+}
+
+/// The result of a read that begins with an empty cache, the number of its rounds, and the bytes
+/// that were fetched.
+fn cold<T>(read: impl Fn() -> Result<T, SegmentError>) -> (Result<T, SegmentError>, usize, usize) {
+    let (mut fetched, mut rounds) = (Vec::new(), 0);
+    let result = loop {
+        let missing = match read() {
+            Err(SegmentError::Missing(missing)) => missing,
+            result => break result,
+        };
+        let before = fetched.len();
+        for (file, block) in missing.0 {
+            let remote = as_remote(&file);
+            let found = crc32c::crc32c(&remote.bytes[block.offset..][..block.len]);
+            assert_eq!(block.crc32c.unwrap_or(found), found, "{block:?}");
+            let is_new = remote.cached.lock().insert(block);
+            fetched.extend(is_new.then_some((file, block.len)));
+        }
+        assert!(fetched.len() > before, "only cached blocks were asked for");
+        rounds += 1;
+    };
+    for (file, _) in &fetched {
+        as_remote(file).cached.lock().clear();
+    }
+    (result, rounds, fetched.iter().map(|(_, len)| len).sum())
+}
+
+/// One segment, opened in both ways.
+struct Pair {
+    whole: SealedSegment,
+    ranged: SealedSegment,
+    /// Of the last read.
+    rounds: AtomicUsize,
+    bytes: AtomicUsize,
+}
+
+impl Pair {
+    /// With a clustered index over the field `v`, if there are parameters.
+    fn new(schema: &Arc<CollectionSchema>, files: &SegmentFiles, lists: Option<IvfParams>) -> Self {
+        let (id, partition, metric) = (SegmentId(1), PartitionId(1), Metric::L2);
+        let whole = SealedSegment::open(id, partition, schema.clone(), files.files.clone(), vec![]);
+        let mut whole = whole.unwrap();
+        let columns = files.files.iter().find(|f| f.role == FileRole::Columns);
+        let mut ranged = RangedFiles {
+            columns: remote("columns", &columns.unwrap().bytes),
+            vectors: Vec::new(),
+            indexes: Vec::new(),
+        };
+        let mut local = Vec::new();
+        for file in &files.files {
+            match file.role {
+                FileRole::Vector(id) => ranged.vectors.push((id, remote(&file.name, &file.bytes))),
+                FileRole::Keys | FileRole::Deletes => local.push(file.clone()),
+                FileRole::Columns => {}
+            }
+        }
+        if let Some(params) = lists {
+            let (index, field) = (IndexId(1), schema.field("v").unwrap().id);
+            let (build, options) = (IndexBuild::Ivf { metric, params }, Default::default());
+            let bytes = build_index(&whole, field, &build, &options, &Cancel::new()).unwrap();
+            let (name, file) = ("lists".to_owned(), remote("lists", &bytes));
+            ranged.indexes.push(RangedIndex {
+                index,
+                field,
+                metric,
+                file,
+            });
+            let file = IndexFile {
+                index,
+                field,
+                build,
+                name,
+                bytes,
+            };
+            whole = whole.with_index(file).unwrap();
+        }
+        let (heads, rounds, _) = cold(|| ranged.heads(schema, whole.len()));
+        assert!(rounds <= 3, "{rounds}");
+        let heads = (heads.unwrap(), whole.stats().clone());
+        let ranged =
+            SealedSegment::open_by_ranges(id, partition, schema.clone(), local, vec![], heads);
+        Self {
+            whole,
+            ranged: ranged.unwrap(),
+            rounds: AtomicUsize::new(0),
+            bytes: AtomicUsize::new(0),
+        }
+    }
+
+    /// The answer, which must be the same from both.
+    #[track_caller]
+    fn same<T: PartialEq + Debug>(
+        &self,
+        read: impl Fn(&SealedSegment, &Cancel) -> Result<T, SegmentError>,
+    ) -> T {
+        let (found, rounds, bytes) = cold(|| read(&self.ranged, &Cancel::new()));
+        self.rounds.store(rounds, Relaxed);
+        self.bytes.store(bytes, Relaxed);
+        let expected = read(&self.whole, &Cancel::new()).unwrap();
+        assert_eq!(found.unwrap(), expected);
+        expected
+    }
+
+    fn delete(&self, keys: &PkList, ts: u64) {
+        self.whole.delete(keys, Timestamp(ts));
+        self.ranged.delete(keys, Timestamp(ts));
+    }
+}
+
+/// A search in the two steps of one over many segments.
+fn in_steps(
+    segment: &SealedSegment,
+    spec: &SearchSpec,
+    cancel: &Cancel,
+) -> Result<Vec<Vec<Hit>>, SegmentError> {
+    let mut found = Vec::new();
+    for part in segment.parts_of_search(spec, 100_000) {
+        found.push(segment.search_part(spec, part, cancel)?);
+    }
+    if found.is_empty() {
+        found.push(segment.candidates(spec, segment.len(), &|_| (), cancel)?);
+    }
+    let mut parts: Vec<_> = found.iter_mut().map(|found| (segment, found)).collect();
+    best_of_candidates(&mut parts, spec, &|_| (), cancel)
+}
+
+#[test]
+fn values_of_every_type_are_fetched_filtered_and_searched() {
+    for key_type in [DataType::Int64, DataType::VarChar] {
+        let schema = every_type(key_type);
+        let pair = Pair::new(&schema, &sealed_files(&schema, &descending(1_500), 4), None);
+        let fields: Vec<FieldId> = schema.fields.iter().map(|field| field.id).collect();
+        let scattered = [1_499, 0, 7, 8, 9, 7, 700, 63, 64].map(RowIdx);
+        let every: Vec<RowIdx> = (0..1_500).map(RowIdx).collect();
+        for rows in [&scattered[..], &every[..], &[]] {
+            pair.same(|segment, _| segment.fetch(rows, &fields));
+            assert!(pair.rounds.load(Relaxed) <= 3);
+        }
+        for filter in [
+            "flag and i8 > 0",
+            "i32 is null or f64 < 0",
+            "text like '%1%' or array_length(ints) > 1",
+            "texts is not null and v16 is null",
+            "doc is not null",
+        ] {
+            let mut spec = query_spec();
+            (spec.filter, spec.fields) = (Some(predicate(&schema, filter)), fields.clone());
+            let found = pair.same(|segment, cancel| segment.query(&spec, cancel));
+            assert!(!found.is_empty(), "{filter}");
+        }
+        for field in schema.vectors() {
+            let metric = match field.data_type.vector() == Some(VectorType::Binary) {
+                true => Metric::Hamming,
+                false => Metric::Ip,
+            };
+            let spec = search_spec(field, metric, 7);
+            pair.same(|segment, cancel| segment.search(&spec, cancel));
+        }
+    }
+}
+
+#[test]
+fn deletes_expiry_and_limits_count_in_every_chunk() {
+    let schema = dense();
+    // Timestamps are 10 for the first 700 keys, 11 for the next, and so on.
+    let keys: Vec<i64> = (0..66_000).collect();
+    let pair = Pair::new(&schema, &sealed_files(&schema, &keys, 2), None);
+    // After all rows, before all, and after only some.
+    pair.delete(&PkList::Int(vec![1, 65_535, 65_536]), 500);
+    pair.delete(&PkList::Int(vec![2, 65_540]), 5);
+    pair.delete(&PkList::Int(vec![3, 699, 700, 65_541]), 11);
+    let mut spec = query_spec();
+    assert_eq!(pair.same(|s, cancel| s.count(&spec, cancel)), 66_000 - 5);
+    pair.same(|s, cancel| s.count(&spec, cancel));
+    assert_eq!(pair.bytes.load(Relaxed), 0);
+
+    spec.fields = schema.fields.iter().map(|field| field.id).collect();
+    (spec.after, spec.limit) = (Some(Pk::Int(65_500)), Some(100));
+    for (at, ttl_before) in [(499, None), (500, Some(Timestamp(20))), (103, None)] {
+        (spec.at, spec.ttl_before) = (Timestamp(at), ttl_before);
+        for filter in [None, Some(predicate(&schema, "n % 2 == 0"))] {
+            spec.filter = filter;
+            assert!(!pair.same(|s, cancel| s.query(&spec, cancel)).is_empty());
+            pair.same(|s, cancel| s.count(&spec, cancel));
+        }
+    }
+    let (mut spec, keys) = (query_spec(), vec![65_999, 3, 4]);
+    (spec.keys, spec.fields) = (Some(PkList::Int(keys)), vec![FieldId(120)]);
+    let found = pair.same(|s, cancel| s.query(&spec, cancel));
+    assert_eq!(ints_of(&found), [4, 65_999]);
+    // A block of timestamps and one or two of vectors for each row.
+    assert!(pair.bytes.load(Relaxed) <= 6 << 16);
+}
+
+#[test]
+fn a_clustered_index_is_searched_by_its_lists() {
+    let schema = dense();
+    let (v, n) = (schema.field("v").unwrap(), schema.field("n").unwrap());
+    let files = sealed_files(&schema, &descending(9_000), 3);
+    for refine in [false, true] {
+        let nlist = Some(64);
+        let pair = Pair::new(&schema, &files, Some(IvfParams { nlist, refine }));
+        pair.delete(&PkList::Int((0..9_000).step_by(7).collect()), 50);
+        let mut plain = search_spec(v, Metric::L2, 10);
+        plain.queries = (0..3).map(|seed| query_vector(v, seed)).collect();
+        let hits = pair.same(|s, cancel| in_steps(s, &plain, cancel));
+        assert!(pair.rounds.load(Relaxed) <= 8);
+        let (_, work) = pair.whole.search_explained(&plain, &Cancel::new()).unwrap();
+        assert_eq!(work.method, crate::Method::ClusteredLists);
+
+        let changed = |change: &dyn Fn(&mut SearchSpec)| {
+            let mut spec = plain.clone();
+            change(&mut spec);
+            spec
+        };
+        let filter = |text| changed(&|spec| spec.filter = Some(predicate(&schema, text)));
+        for spec in [
+            filter("n % 2 == 0"),
+            filter("id % 20 == 0"),
+            filter("id < 50"),
+            changed(&|spec| spec.top_k = 300),
+            changed(&|spec| spec.params.exact = true),
+            changed(&|spec| spec.params.nprobe = Some(1)),
+            changed(&|spec| spec.at = Timestamp(15)),
+            // The next page of an iterator.
+            changed(&|spec| spec.within.from = Bound::Excluded(hits[0][9].distance)),
+        ] {
+            assert!(!pair.same(|s, cancel| in_steps(s, &spec, cancel))[0].is_empty());
+        }
+        plain.group_by = Some(GroupBy {
+            access: FieldAccess::column(n),
+            group_size: 2,
+            strict: true,
+        });
+        pair.same(|s, cancel| s.search(&plain, cancel));
+    }
+}
+
+#[test]
+fn damage_to_a_footer_is_refused() {
+    let schema = dense();
+    let files = sealed_files(&schema, &descending(100), 1).files;
+    let good = files.iter().find(|f| f.role == FileRole::Columns);
+    let good = &good.unwrap().bytes;
+    let heads = |bytes: &Bytes, rows| {
+        let files = RangedFiles {
+            columns: remote("columns", bytes),
+            vectors: Vec::new(),
+            indexes: Vec::new(),
+        };
+        cold(|| files.heads(&schema, rows)).0
+    };
+    heads(good, 100).unwrap();
+    assert!(matches!(heads(good, 99), Err(SegmentError::Damaged(_))));
+    for at in good.len() - 400..good.len() {
+        let mut bad = good.to_vec();
+        bad[at] ^= 0x10;
+        let refused = heads(&bad.into(), 100);
+        assert!(matches!(refused, Err(SegmentError::Damaged(_))), "{at}");
+    }
+}
