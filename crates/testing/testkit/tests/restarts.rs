@@ -164,11 +164,11 @@ async fn a_start_begins_at_the_checkpoint_though_the_log_has_more() {
 /// Imports keys 0 to 9, and then 5 to 14 with a flush that fails. Returns the rows.
 async fn import_without_flush(rig: &Rig) -> BTreeMap<i64, i64> {
     let (first, second) = (rows_of(0..10, 1), rows_of(5..15, 2));
-    rig.import(&first, 1).await.unwrap();
+    rig.import(&first, 1).await.expect("an import");
     let files = rig.newest().await[0].segments[0].files.len();
     let puts = std::iter::repeat_n(None, files).chain([Some(Fault::Full)]);
     rig.faulty.fail_puts(puts);
-    rig.import(&second, 1).await.unwrap();
+    rig.import(&second, 1).await.expect("it needs no flush");
     assert_eq!(rig.newest().await[0].segments.len(), 1);
     first.into_iter().chain(second).collect()
 }
