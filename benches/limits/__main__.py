@@ -25,7 +25,7 @@ from pathlib import Path
 from setup import CASES, Setup
 
 # Each of these files registers its cases. They run in this order.
-for file in ("latency", "budget", "tenants", "growth", "everything"):
+for file in ("latency", "budget", "tenants", "growth", "partition_key", "everything"):
     importlib.import_module(file)
 
 
@@ -68,11 +68,11 @@ def main() -> int:
     parser.add_argument("--scratch", type=Path, help="where the servers keep their data (default: a temporary folder)")
     parser.add_argument("--cgroup", action="store_true", help="run each server in a control group (needs root)")
     parser.add_argument("--wrapper", default="", help="a command that starts the server, like `env LD_PRELOAD=FILE`")
-    growth = parser.add_argument_group("fresh_rows, steady_inserts, ten_times_the_rows, beyond_memory, replaced_rows")
+    growth = parser.add_argument_group("the cases of a growing collection")
     growth.add_argument("--rows", type=int, help="how many rows; where there are two sizes, the larger")
     growth.add_argument("--seconds", type=int, help="the pause of fresh_rows, and the length of steady_inserts")
     growth.add_argument("--container-mib", type=int, help="for beyond_memory (default: 2,048 per million rows)")
-    growth.add_argument("--data", type=Path, help="a folder with real embeddings, for fresh_rows and steady_inserts")
+    growth.add_argument("--data", type=Path, help="a folder with real embeddings, for the cases with 384 dimensions")
     growth.add_argument("--index", default="AUTOINDEX", help="the index type")
     growth.add_argument("--search-params", type=json.loads, default={}, help="""like '{"ef": 100}'""")
     growth.add_argument(

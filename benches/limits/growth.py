@@ -98,6 +98,7 @@ class Searches:
     setup: Setup
     container: Container
     queries: np.ndarray
+    filter: str = ""
     #: Of each round: the server's processor time per search, and the median elapsed time, in milliseconds.
     cpu: list[float] = dataclasses.field(default_factory=list)
     elapsed: list[float] = dataclasses.field(default_factory=list)
@@ -111,8 +112,8 @@ class Searches:
         """Sends the next query. Returns the milliseconds that it took, and the keys of the hits."""
         query = self.queries[self._sent % len(self.queries)]
         self._sent += 1
-        began = time.perf_counter()
-        hits = self._client.search(NAME, [query], limit=LIMIT, search_params={"params": self.setup.search_params})[0]
+        params, began = {"params": self.setup.search_params}, time.perf_counter()
+        hits = self._client.search(NAME, [query], self.filter, limit=LIMIT, search_params=params)[0]
         return (time.perf_counter() - began) * 1e3, list(hits.ids)
 
     def during(self, seconds: float) -> list[float]:
@@ -259,6 +260,8 @@ def ten_times_the_rows(setup: Setup) -> Iterator[Finding]:
             container = stack.enter_context(setup.container_in(folder, AMPLE))
             both[f"{size:,} x 768"] = searches = Searches(setup, container, queries)
             settle(container)
+            segments = MilvusClient(container.uri).list_persistent_segments(NAME)
+            yield Finding(f"{size:,} x 768: segments", str(len(segments)))
             yield searches.recall(f"{size:,} x 768", truth)
         ratio = in_turns(*both.values())
         for what, searches in both.items():
