@@ -76,7 +76,9 @@ impl WorkerService {
             ));
         }
         let needed = memory::of_merge(&meta.schema, &sources);
-        let mut memory = self.reserve_for_merge(needed).await?;
+        // Narrow rows take more memory than disk. A merge that drops most of them must not wait for that.
+        let stored: u64 = sources.iter().map(|s| s.bytes).sum();
+        let mut memory = self.reserve_for_merge(needed.min(stored)).await?;
         let mut segments = Vec::with_capacity(sources.len());
         for entry in &sources {
             segments.push((entry.deletes_lsn, self.open_source(entry, &meta).await?));
@@ -96,7 +98,7 @@ impl WorkerService {
             Ok::<_, Failure>(Arc::new(Merging {
                 rows: rows.divided(count as usize)?,
                 sources: segments,
-                _memory: memory,
+                memory,
             }))
         });
         let merging = choosing.await??;

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{Store, map::MappedFile};
+use crate::{StorageError, Store, map::MappedFile, store::blocking};
 
 /// Bytes are collected in memory up to this number. Fewer never reach the disk.
 const BUFFER_BYTES: usize = 4 << 20;
@@ -38,6 +38,19 @@ impl Store {
         // Zeros in place of lost pages would be stored with a valid hash.
         mapped.mark_trusted();
         Ok(Bytes::from_owner(mapped))
+    }
+
+    /// Free bytes on the disk of [`Self::scratch`].
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub async fn scratch_bytes_free(&self) -> Result<u64, StorageError> {
+        let folder = self.scratch_folder.clone();
+        let measure = move || {
+            let disk = rustix::fs::statvfs(&folder)?;
+            Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+        };
+        blocking("measure", &"the local disk", measure).await
     }
 }
 

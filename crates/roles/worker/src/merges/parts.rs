@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_meta::CollectionMeta;
-use holdfast_runtime::Reservation;
+use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
 use holdfast_segment::{IndexBuild, Merge, MergeSource, SealedSegment, SegmentError, SegmentFiles};
 use holdfast_storage::SegmentEntry;
@@ -15,11 +15,14 @@ use holdfast_types::{Code, Failure, FieldId, IndexId, SegmentId};
 
 use crate::{memory, progress, service::WorkerService};
 
+/// A merge of more bytes than this does not begin unless the local disk has room for it.
+const UNCHECKED_BYTES_MAX: u64 = 64 << 20;
+
 /// A merge whose rows are chosen.
 pub(super) struct Merging {
     pub(super) rows: Merge,
     pub(super) sources: Vec<Arc<SealedSegment>>,
-    pub(super) _memory: Reservation,
+    pub(super) memory: Reservation,
 }
 
 /// A new segment that is not stored yet.
@@ -61,17 +64,21 @@ impl WorkerService {
         let lacks_output = |entry| memory::of_missing_outputs(&meta.schema, entry) > 0;
         let must_finish = rows.iter().sum::<u64>() < entries.iter().map(|e| e.rows).sum()
             || entries.iter().any(lacks_output);
+        if !must_finish {
+            self.check_disk(entries).await?;
+        }
         let mut wanted = self.wanted_indexes(meta, entries, &rows)?;
-        let memory = loop {
-            let bytes = wanted.last().map_or(0, |largest| largest.bytes);
-            match self.reserve_for_merge(bytes).await {
-                Err(failure) if must_finish && failure.code == Code::QuotaExceeded => {
-                    let index = wanted.pop().ok_or_else(|| failure.clone())?.index;
-                    tracing::warn!(%index, error = %failure, "a segment is rewritten without an index");
-                }
-                reserved => break Arc::new(reserved?),
-            }
-        };
+        let budget = &self.parts.budget;
+        let room = budget
+            .limit(MemoryKind::Build)
+            .saturating_sub(merging.memory.bytes());
+        while let Some(largest) = wanted.pop_if(|index| must_finish && index.bytes > room) {
+            tracing::warn!(index = %largest.index, bytes = largest.bytes, "a segment is rewritten without an index, because the memory budget is too small for it");
+        }
+        let memory = Arc::new(match wanted.last() {
+            Some(largest) => self.reserve_for_merge(largest.bytes).await?,
+            None => budget.charge(MemoryKind::Build, 0),
+        });
         let first = self.parts.catalog.allocate_ids(rows.len() as u32).await?;
         let mut parts = Vec::with_capacity(rows.len());
         for (number, id) in (0..rows.len()).zip(first..) {
@@ -100,6 +107,28 @@ impl WorkerService {
             parts.push(part);
         }
         Ok(parts)
+    }
+
+    /// Refuses a merge that would fill the local disk, which writes and reads may need too.
+    async fn check_disk(&self, entries: &[SegmentEntry]) -> Result<(), Failure> {
+        let objects = entries.iter().flat_map(SegmentEntry::objects);
+        let bytes: u64 = objects.map(|object| object.size).sum();
+        if bytes <= UNCHECKED_BYTES_MAX {
+            return Ok(());
+        }
+        let (needed, free) = (2 * bytes, self.parts.store.scratch_bytes_free().await?);
+        if needed <= free {
+            return Ok(());
+        }
+        Err(Failure::new(
+            Code::Unavailable,
+            format!(
+                "the merge needs {} MiB of the worker's local disk, which has {} MiB free: enlarge the disk, or \
+                 lower coordinator.large_segment_bytes",
+                needed >> 20,
+                free >> 20
+            ),
+        ))
     }
 
     /// The indexes that a source has, in ascending order of their memory. `rows` are those of the new
