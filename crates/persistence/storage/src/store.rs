@@ -175,10 +175,11 @@ impl Store {
     /// # Errors
     /// The cache's folder can't be created or read.
     pub fn new(objects: Arc<dyn ObjectStore>, cache: &CacheOptions) -> Result<Self, StorageError> {
+        let scratch_folder = cache.folder.clone();
         let cache = Cache::open(cache, Arc::clone(&objects))?;
         Ok(Self {
             objects,
-            scratch_folder: cache.folder.clone(),
+            scratch_folder,
             backing: Backing::Remote {
                 cache: Some(cache),
                 conditional: AtomicBool::new(true),
