@@ -46,9 +46,12 @@ impl Beam {
             (mean + DEVIATIONS * (mean * (1.0 - share)).sqrt()).ceil() as usize
         };
         let whole = SearchParams::EF_DEFAULT.max(spec.top_k);
-        let hits_max = part(spec.top_k) + 1;
-        let hits = hits_max.min(spec.top_k);
-        let ef = part(whole).max(2 * hits).max(ef_min(hits)).max(EF_MIN);
+        let hits = part(spec.top_k);
+        let ef = part(whole)
+            .max(2 * hits)
+            .max(ef_min(hits.min(spec.top_k)))
+            .max(EF_MIN);
+        let hits_max = hits + 1;
         (ef < whole).then_some(Self { ef, hits_max })
     }
 }
