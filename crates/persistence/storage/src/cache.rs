@@ -254,6 +254,7 @@ impl Cache {
         })
         .await?;
         partial.completed = true;
+        metrics::count_fetched_bytes("file", size);
         Ok(self.publish(info, mapped))
     }
 

@@ -96,7 +96,7 @@ pub(crate) fn count_damaged_block(from: &'static str) {
     counter!("holdfast_storage_damaged_blocks_total", "from" => from).increment(1);
 }
 
-/// Counts the bytes that a request for a range has returned.
-pub(crate) fn count_range_bytes(bytes: usize) {
-    counter!("holdfast_storage_range_bytes_total").increment(bytes as u64);
+/// Counts bytes that were fetched into the cache, as a `file` or as `blocks`.
+pub(crate) fn count_fetched_bytes(form: &'static str, bytes: u64) {
+    counter!("holdfast_storage_fetched_bytes_total", "as" => form).increment(bytes);
 }

@@ -40,7 +40,7 @@ pub use open::{
     open_segment,
 };
 pub use query::Query;
-pub use ranges::{open_by_ranges, whole_file_bytes};
+pub use ranges::{open_by_ranges, prewarm, whole_file_bytes};
 pub use readable::Readable;
 pub use search::search;
 pub use segment_size::{large_size_max, segment_size_max};

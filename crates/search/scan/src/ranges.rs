@@ -125,6 +125,34 @@ pub(crate) async fn read_each<T: Send + 'static>(
     together(reads).await
 }
 
+/// Fetches the values of `columns` and the clustered indexes over `indexes` into the cache, which
+/// evicts them like other blocks. Does nothing for a segment that was opened as a whole.
+///
+/// # Errors
+/// A file is missing, damaged or unreachable.
+pub async fn prewarm(
+    pool: &CpuPool,
+    segment: &Arc<SealedSegment>,
+    columns: &[FieldId],
+    indexes: &[FieldId],
+) -> Result<(), Failure> {
+    let (segment, columns, indexes) = (Arc::clone(segment), columns.to_vec(), indexes.to_vec());
+    let listed = pool.run(move || blocks_of(segment.blocks_of_fields(&columns, &indexes)));
+    let (mut part, mut bytes) = (Vec::new(), 0);
+    let mut blocks = listed.await??.into_iter().peekable();
+    // One part at a time, so that reads get their turn.
+    while let Some((object, block)) = blocks.next() {
+        bytes += block.len;
+        part.push((object, block));
+        if bytes >= PART_BYTES || blocks.peek().is_none() {
+            let mut pinned = PinnedBlocks::default();
+            pinned.fetch(std::mem::take(&mut part)).await?;
+            bytes = 0;
+        }
+    }
+    Ok(())
+}
+
 /// Fields of rows of a segment, in the order of `rows`. If that takes a round, blocks of the rows
 /// `next` may be fetched with it.
 pub(crate) async fn fetch(

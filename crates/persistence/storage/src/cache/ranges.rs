@@ -292,7 +292,7 @@ impl Span {
         let found = found.map_err(getting)?;
         check_size(info, found.meta.size)?;
         let bytes = found.bytes().await.map_err(getting)?;
-        metrics::count_range_bytes(bytes.len());
+        metrics::count_fetched_bytes("blocks", bytes.len() as u64);
         if bytes.len() != range.len() {
             let problem = format!("{} bytes were returned for bytes {range:?}", bytes.len());
             return Err(StorageError::damaged(&info.path, problem));

@@ -15,7 +15,7 @@ use crate::{
     error::DamagedIndex,
     file::{Kind, Reader, Section, as_bytes, metric_of},
     kernel::lookup::{BITS_MAX, BITS_STEP, ROWS, TAIL},
-    ranges::{RangedFile, ReadError, read_unverified},
+    ranges::{MissingBlocks, RangedFile, ReadError, read_unverified},
     rotation::PASSES,
     vectors::VectorData,
 };
@@ -160,6 +160,15 @@ impl IvfIndex {
     #[must_use]
     pub fn is_read_by_ranges(&self) -> bool {
         self.ranged.is_some()
+    }
+
+    /// The blocks of all lists, without their 8-bit codes. None unless it is read by ranges.
+    #[must_use]
+    pub fn blocks_of_lists(&self) -> MissingBlocks {
+        let ranged = self.ranged.as_ref();
+        ranged.map_or_else(MissingBlocks::default, |r| {
+            r.codes_of(self.lists.get().iter())
+        })
     }
 
     /// The memory of the head of an index that is read by ranges, in bytes. Otherwise 0.

@@ -286,7 +286,9 @@ impl Probe<'_> {
                         let by_lists = lists * (1 + doublings.min(1));
                         let end = by_lists.max(by_rows).max(rank + rank / 2 + 1);
                         let next = &ranked[rank..end.min(ranked.len())];
-                        return Err(ranged.want_codes(next.iter().map(list_of)));
+                        return Err(ReadError::Missing(
+                            ranged.codes_of(next.iter().map(list_of)),
+                        ));
                     }
                     &read[..]
                 }
@@ -450,7 +452,7 @@ impl Probe<'_> {
                         let next = found[i..].iter().take(i + self.search.k + REFINED_AHEAD);
                         let next = next.take_while(|c| start(&c.estimate) <= self.bound);
                         let next = std::iter::once(candidate).chain(next);
-                        return Err(ranged.want_refined(next.map(list_of)));
+                        return Err(ReadError::Missing(ranged.refined_of(next.map(list_of))));
                     }
                     &read[..]
                 }

@@ -53,15 +53,14 @@ impl RangedLists {
         self.file.read(self.refined(list), at, record)
     }
 
-    /// The error that asks for the 1-bit codes of these lists.
-    pub(super) fn want_codes<'a>(&self, lists: impl Iterator<Item = &'a List>) -> ReadError {
-        ReadError::Missing(MissingBlocks::of(&self.file, lists.map(|l| self.codes(l))))
+    /// The blocks with the 1-bit codes of these lists.
+    pub(super) fn codes_of<'a>(&self, lists: impl Iterator<Item = &'a List>) -> MissingBlocks {
+        MissingBlocks::of(&self.file, lists.map(|list| self.codes(list)))
     }
 
-    /// The error that asks for the 8-bit codes of these lists.
-    pub(super) fn want_refined<'a>(&self, lists: impl Iterator<Item = &'a List>) -> ReadError {
-        let blocks = lists.map(|list| self.refined(list));
-        ReadError::Missing(MissingBlocks::of(&self.file, blocks))
+    /// The blocks with the 8-bit codes of these lists.
+    pub(super) fn refined_of<'a>(&self, lists: impl Iterator<Item = &'a List>) -> MissingBlocks {
+        MissingBlocks::of(&self.file, lists.map(|list| self.refined(list)))
     }
 
     fn codes(&self, list: &List) -> FileBlock {

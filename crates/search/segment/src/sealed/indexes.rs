@@ -127,11 +127,11 @@ impl OpenIndex {
         })
     }
 
-    /// Memory that it takes besides its mapped file, if it is read by ranges.
-    pub(super) fn memory_bytes(&self) -> usize {
+    /// The field and the index, if it is a clustered one.
+    pub(super) fn clustered(&self) -> Option<(FieldId, &IvfIndex)> {
         match &self.kind {
-            Kind::Vectors(VectorIndex::Ivf(lists)) => lists.memory_bytes(),
-            _ => 0,
+            Kind::Vectors(VectorIndex::Ivf(lists)) => Some((self.field, lists)),
+            _ => None,
         }
     }
 

@@ -119,6 +119,28 @@ impl SealedSegment {
         blocks
     }
 
+    /// All blocks of the values of `columns`, and of the lists of the clustered indexes over
+    /// `indexes`. None of files that are mapped.
+    #[must_use]
+    pub fn blocks_of_fields(&self, columns: &[FieldId], indexes: &[FieldId]) -> MissingBlocks {
+        let mut blocks = MissingBlocks::default();
+        for &field in columns {
+            blocks.add(match self.core.vectors(field) {
+                Ok(vectors) => vectors.blocks(),
+                Err(_) => self.core.scalars.blocks_of(field),
+            });
+        }
+        // Every hit and every row of a query has a timestamp.
+        if !columns.is_empty() {
+            blocks.add(self.core.scalars.blocks_of(TIMESTAMP_FIELD));
+        }
+        let clustered = self.indexes.iter().filter_map(|index| index.clustered());
+        for (_, lists) in clustered.filter(|(field, _)| indexes.contains(field)) {
+            blocks.add(lists.blocks_of_lists());
+        }
+        blocks
+    }
+
     /// Memory of the headers and footers, in bytes.
     pub(super) fn head_bytes(&self) -> usize {
         let Scalars::Ranged(columns) = &self.core.scalars else {
@@ -126,7 +148,8 @@ impl SealedSegment {
         };
         let vectors = self.core.vectors.iter();
         let vectors = vectors.map(|(_, column)| column.ranged_memory_bytes());
-        let indexes = self.indexes.iter().map(|index| index.memory_bytes());
+        let indexes = self.indexes.iter().filter_map(|index| index.clustered());
+        let indexes = indexes.map(|(_, lists)| lists.memory_bytes());
         columns.memory_bytes() + vectors.chain(indexes).sum::<usize>()
     }
 }

@@ -182,6 +182,15 @@ impl Scalars {
         Timestamp(chunk.timestamps.value(row - chunk.base))
     }
 
+    /// All blocks of a field. None unless the file is read by ranges.
+    pub(super) fn blocks_of(&self, field: FieldId) -> MissingBlocks {
+        let Self::Ranged(file) = self else {
+            return MissingBlocks::default();
+        };
+        let arrays = self.layouts(field);
+        MissingBlocks(arrays.flat_map(|array| file.blocks_of(array).0).collect())
+    }
+
     /// The blocks that are read first for a field of a row. None unless the file is read by ranges.
     pub(super) fn blocks_of_row(&self, field: FieldId, row: u32) -> MissingBlocks {
         let Self::Ranged(file) = self else {

@@ -184,6 +184,12 @@ impl VectorColumn {
         Ok(distances?.concat())
     }
 
+    /// The blocks of all vectors. None unless the column is read by ranges.
+    pub(crate) fn blocks(&self) -> MissingBlocks {
+        let ranged = self.ranged.as_ref();
+        ranged.map_or_else(MissingBlocks::default, |r| r.file.blocks_of(r.layout()))
+    }
+
     /// The blocks with the dense vector of a row. None unless the column is read by ranges.
     pub(crate) fn blocks_of_row(&self, row: u32) -> MissingBlocks {
         match (&self.ranged, self.position(row).map(|at| at as usize)) {
