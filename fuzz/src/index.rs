@@ -5,13 +5,13 @@ use std::{ops::Bound, sync::LazyLock};
 use arrow_array::{ArrayRef, Float64Array, StringArray};
 use holdfast_index::{
     AllowedRows, BitSet, BuildProgress, Cancel, DistanceRange, HnswIndex, HnswParams, IvfIndex,
-    IvfParams, IvfSearch, QueryVector, ScalarIndex, ScalarIndexKind, SparseIndex, SparseRows,
-    SparseScoring, SparseValues, VectorData, build_hnsw, build_ivf, build_scalar, build_sparse,
-    lay_out_fast,
+    IvfParams, IvfSearch, QueryVector, ReadError, ScalarIndex, ScalarIndexKind, SparseIndex,
+    SparseRows, SparseScoring, SparseValues, VectorData, build_hnsw, build_ivf, build_scalar,
+    build_sparse, exact_distances, lay_out_fast,
 };
 use holdfast_types::{Metric, Value};
 
-use crate::{checksums, edits};
+use crate::{checksums, edits, ranged};
 
 const DIM: usize = 16;
 /// More than a search compares without a walk.
@@ -113,16 +113,21 @@ static IVF: LazyLock<(Vec<f32>, [Vec<u8>; 2])> = LazyLock::new(|| {
 });
 const IVF_DIM: usize = 5 * DIM;
 
-/// Opens and searches a clustered index.
+/// Opens and searches a clustered index, whole and by ranges.
 pub fn ivf(input: &[u8]) {
     let Some((&which, input)) = input.split_first() else {
         return;
     };
     let (values, files) = &*IVF;
     let bytes = edits::file(&files[usize::from(which & 1)], input, checksums::ivf);
-    let Ok(index) = IvfIndex::open(bytes.into()) else {
-        return;
-    };
+    let bytes = bytes::Bytes::from(bytes);
+    let by_ranges = IvfIndex::open_by_ranges(&ranged::file(&bytes)).ok();
+    for index in IvfIndex::open(bytes).into_iter().chain(by_ranges) {
+        search_lists(&index, values);
+    }
+}
+
+fn search_lists(index: &IvfIndex, values: &[f32]) {
     let data = VectorData::F32 {
         dim: IVF_DIM,
         data: values,
@@ -149,6 +154,13 @@ pub fn ivf(input: &[u8]) {
                 rows: None,
                 within,
             };
+            if index.is_read_by_ranges() {
+                let distances = |rows: &[u32]| {
+                    Ok::<_, ReadError>(exact_distances(&data, &query, index.metric(), rows))
+                };
+                drop(index.search_by_ranges(distances, &query, &search, &Cancel::new()));
+                continue;
+            }
             let found = index.search(&data, &query, &search, &Cancel::new());
             assert!(found.expect("it is never cancelled").0.len() <= 5);
         }

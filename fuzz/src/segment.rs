@@ -5,21 +5,22 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use holdfast_index::{Cancel, DistanceRange, HnswLayout, HnswParams, QueryVector, ScalarIndexKind};
 use holdfast_segment::{
-    GrowingSegment, IndexBuild, IndexFile, KeySet, QuerySpec, SealedSegment, SearchParams,
-    SearchSpec, SegmentFile, build_index,
+    GrowingSegment, IndexBuild, IndexFile, KeySet, QuerySpec, RangedFiles, SealedSegment,
+    SearchParams, SearchSpec, SegmentFile, SegmentStats, build_index,
 };
 use holdfast_types::{
     CollectionSchema, DataType, FieldId, FileRole, IndexId, Lsn, Metric, PartitionId, Pk, PkList,
     RowIdx, SegmentId, Timestamp,
 };
 
-use crate::{checksums, edits, sample};
+use crate::{checksums, edits, ranged, sample};
 
 /// A valid segment.
 struct Valid {
     schema: Arc<CollectionSchema>,
     files: Vec<SegmentFile>,
     indexes: Vec<IndexFile>,
+    stats: SegmentStats,
 }
 
 const ROWS: i64 = 70;
@@ -88,6 +89,7 @@ fn valid(key: DataType) -> Valid {
         schema,
         files,
         indexes,
+        stats: sealed.stats().clone(),
     }
 }
 
@@ -101,6 +103,27 @@ fn open(
 ) -> Option<SealedSegment> {
     let schema = Arc::clone(schema);
     SealedSegment::open(SegmentId(1), PartitionId(1), schema, files, indexes).ok()
+}
+
+/// Opens these files in place of those of `valid`, by ranges and without indexes.
+fn open_by_ranges(valid: &Valid, files: &[SegmentFile]) -> Option<SealedSegment> {
+    let (mut columns, mut vectors, mut whole) = (None, Vec::new(), Vec::new());
+    for file in files {
+        match file.role {
+            FileRole::Columns => columns = Some(ranged::file(&file.bytes)),
+            FileRole::Vector(field) => vectors.push((field, ranged::file(&file.bytes))),
+            FileRole::Keys | FileRole::Deletes => whole.push(file.clone()),
+        }
+    }
+    let ranged = RangedFiles {
+        columns: columns?,
+        vectors,
+        indexes: Vec::new(),
+    };
+    let (id, partition, schema) = (SegmentId(1), PartitionId(1), Arc::clone(&valid.schema));
+    let heads = ranged.heads(&schema, valid.stats.rows as usize).ok()?;
+    let heads = (heads, valid.stats.clone());
+    SealedSegment::open_by_ranges(id, partition, schema, whole, Vec::new(), heads).ok()
 }
 
 /// Reads an accepted segment in every way.
@@ -179,6 +202,11 @@ fn open_with(input: &[u8], part: impl Fn(&Valid, u8) -> usize) {
             FileRole::Keys | FileRole::Deletes => checksums::frame,
         };
         file.bytes = edits::file(&file.bytes, input, repair).into();
+        if !matches!(file.role, FileRole::Keys | FileRole::Deletes)
+            && let Some(segment) = open_by_ranges(valid, &files)
+        {
+            read_everything(&segment);
+        }
     } else {
         let file = &mut indexes[part - valid.files.len()];
         file.bytes = edits::file(&file.bytes, input, checksums::index).into();
