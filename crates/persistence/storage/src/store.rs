@@ -176,12 +176,12 @@ impl Store {
     /// The cache's folder can't be created or read.
     pub fn new(objects: Arc<dyn ObjectStore>, cache: &CacheOptions) -> Result<Self, StorageError> {
         let scratch_folder = cache.folder.clone();
-        let cache = Cache::open(cache, Arc::clone(&objects))?;
+        let opened = Cache::open(cache, Arc::clone(&objects))?;
         Ok(Self {
             objects,
             scratch_folder,
             backing: Backing::Remote {
-                cache: Some(cache),
+                cache: Some(opened),
                 conditional: AtomicBool::new(true),
             },
         })
