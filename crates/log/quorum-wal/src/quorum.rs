@@ -11,13 +11,16 @@ use std::{
 
 use async_trait::async_trait;
 use holdfast_log_store::{LogStore, LogStoreError};
-use holdfast_meta::MetaStore;
+use holdfast_meta::{MetaStore, Txn};
 use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn};
 use holdfast_wal::{TailStream, Wal, WalError, WalWriter};
 use holdfast_wal_protocol::{
     maintenance::trim_through,
     messages::{Answer, Ask, ClusterId, Detail, Inspect, ProcessId, Read, Request, Visibility},
-    meta::{LogView, MetaTxn, SegmentDescriptor, SegmentState, TXN_SEGMENTS_MAX, TxnOutcome, trim},
+    meta::{
+        LogView, MetaTxn, SegmentDescriptor, SegmentState, TXN_SEGMENTS_MAX, TxnOutcome, head_key,
+        log_prefix, trim,
+    },
     segment_list::{replace, shorten},
 };
 use parking_lot::Mutex;
@@ -157,6 +160,46 @@ impl QuorumWal {
     /// Sets [`Options::window_bytes`] for the writers that are opened from now on.
     pub fn size_new_windows(&self, bytes: usize) {
         self.window_bytes.store(bytes.max(1), Ordering::Relaxed);
+    }
+
+    /// Makes `epoch` the writer. A log that has no segment yet begins after `before_first`.
+    async fn recover(
+        &self,
+        channel: ChannelId,
+        epoch: Epoch,
+        before_first: Lsn,
+    ) -> Result<(Box<dyn WalWriter>, Lsn), WalError> {
+        let recovery = Recovery {
+            log: channel,
+            epoch,
+            before_first,
+            owner: self.owner.clone(),
+            cluster: self.cluster,
+            options: &self.options,
+            registry: &self.registry,
+            network: &self.network,
+            began: self.began,
+        };
+        let opened = recovery.run().await?;
+        if let Some(older) = self.local_writer(channel) {
+            older.overtaken(opened.head.epoch);
+        }
+        let last = opened.descriptor.before();
+        let parts = WriterParts {
+            log: channel,
+            cluster: self.cluster,
+            owner: self.owner.clone(),
+            options: Options {
+                window_bytes: self.window_bytes.load(Ordering::Relaxed),
+                ..self.options.clone()
+            },
+            registry: self.registry.clone(),
+            network: self.network.clone(),
+            began: self.began,
+        };
+        let writer = parts.start(opened);
+        self.writers.lock().insert(channel, writer.shared());
+        Ok((Box::new(writer), last))
     }
 
     fn local_writer(&self, channel: ChannelId) -> Option<Arc<Shared>> {
@@ -372,36 +415,27 @@ impl Wal for QuorumWal {
         channel: ChannelId,
         epoch: Epoch,
     ) -> Result<(Box<dyn WalWriter>, Lsn), WalError> {
-        let recovery = Recovery {
-            log: channel,
-            epoch,
-            owner: self.owner.clone(),
-            cluster: self.cluster,
-            options: &self.options,
-            registry: &self.registry,
-            network: &self.network,
-            began: self.began,
-        };
-        let opened = recovery.run().await?;
-        if let Some(older) = self.local_writer(channel) {
-            older.overtaken(opened.head.epoch);
+        self.recover(channel, epoch, Lsn(0)).await
+    }
+
+    async fn reset(
+        &self,
+        channel: ChannelId,
+        epoch: Epoch,
+        after: Lsn,
+    ) -> Result<Box<dyn WalWriter>, WalError> {
+        let store = self.registry.store();
+        let failed = |error| broken(RegistryError::Store(error));
+        let found = store.range(&log_prefix(channel)).await.map_err(failed)?;
+        // The head goes first: it must not name a segment that is gone.
+        let head = Txn::new().delete(head_key(channel));
+        let rest = found.items.into_iter();
+        let rest = rest.fold(Txn::new(), |txn, item| txn.delete(item.key));
+        for txn in std::iter::once(head).chain(rest.into_batches()) {
+            store.txn(txn).await.map(drop).map_err(failed)?;
         }
-        let last = opened.descriptor.before();
-        let parts = WriterParts {
-            log: channel,
-            cluster: self.cluster,
-            owner: self.owner.clone(),
-            options: Options {
-                window_bytes: self.window_bytes.load(Ordering::Relaxed),
-                ..self.options.clone()
-            },
-            registry: self.registry.clone(),
-            network: self.network.clone(),
-            began: self.began,
-        };
-        let writer = parts.start(opened);
-        self.writers.lock().insert(channel, writer.shared());
-        Ok((Box::new(writer), last))
+        // Log-nodes drop the old segments, because they are before the first one.
+        Ok(self.recover(channel, epoch, after).await?.0)
     }
 
     async fn tail(&self, channel: ChannelId, from: Lsn) -> Result<TailStream, WalError> {

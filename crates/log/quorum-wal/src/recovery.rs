@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_types::{ChannelId, Epoch};
+use holdfast_types::{ChannelId, Epoch, Lsn};
 use holdfast_wal::WalError;
 use holdfast_wal_protocol::{
     messages::{Answer, Ask, ProcessId},
@@ -29,6 +29,8 @@ const FINISH_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Recovery<'a> {
     pub(crate) log: ChannelId,
     pub(crate) epoch: Epoch,
+    /// The position before the first entry, if the log is new.
+    pub(crate) before_first: Lsn,
     pub(crate) owner: ProcessId,
     pub(crate) cluster: holdfast_wal_protocol::messages::ClusterId,
     pub(crate) options: &'a Options,
@@ -47,7 +49,8 @@ impl Recovery<'_> {
         let (events, mut incoming) = mpsc::channel(QUEUE);
         let mut sessions = Sessions::new(self.network.clone(), events);
         let mut nodes = self.network.nodes.clone();
-        let mut recoverer = Recoverer::new(self.recover_options());
+        let mut recoverer =
+            Recoverer::new(self.recover_options()).beginning_after(self.before_first);
         let (now, started) = (|| self.began.elapsed(), Instant::now());
         let seen = nodes.borrow_and_update().clone();
         let mut actions = recoverer.step(RecoverEvent::Nodes(seen.nodes, seen.lost_disks), now());

@@ -225,6 +225,32 @@ impl Wal for LocalWal {
         self.blocking(move || channel.trim(upto)).await
     }
 
+    async fn reset(
+        &self,
+        channel: ChannelId,
+        epoch: Epoch,
+        after: Lsn,
+    ) -> Result<Box<dyn WalWriter>, WalError> {
+        let open = lock(&self.channels).remove(&channel);
+        let (disk, dir) = (
+            Arc::clone(&self.disk),
+            files::channel_dir(&self.root, channel),
+        );
+        let removing = self.blocking(move || {
+            // Waits for its threads.
+            drop(open);
+            disk.create_dir(&dir).map_err(failed("create", &dir))?;
+            for name in disk.list(&dir).map_err(failed("list", &dir))? {
+                let path = dir.join(name);
+                disk.remove(&path).map_err(failed("remove", &path))?;
+            }
+            disk.sync_dir(&dir).map_err(failed("sync", &dir))
+        });
+        removing.await?;
+        self.remains(channel, after).await?;
+        Ok(self.open_writer(channel, epoch).await?.0)
+    }
+
     fn check_reserve(&self) -> Result<(), AppendError> {
         let reserve = self.options.reserve_bytes;
         // The kernel answers from memory. A disk that fails is noticed by the append.

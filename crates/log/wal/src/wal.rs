@@ -57,6 +57,22 @@ pub trait Wal: Send + Sync {
     /// If the log cannot be read or changed.
     async fn trim(&self, channel: ChannelId, upto: Lsn) -> Result<(), WalError>;
 
+    /// Discards the whole log, and makes `epoch` the writer of an empty one that continues after
+    /// `after`. Positions may be used again, so nothing else may have the log open. After a failure
+    /// the log must be reset again before it is used.
+    ///
+    /// # Errors
+    /// As [`Self::open_writer`].
+    async fn reset(
+        &self,
+        channel: ChannelId,
+        _epoch: Epoch,
+        _after: Lsn,
+    ) -> Result<Box<dyn WalWriter>, WalError> {
+        let problem = format!("the log of channel {channel} can't be reset");
+        Err(WalError::Unavailable { problem })
+    }
+
     /// Checks that the log's disk has the free space that it is to leave. Clients' writes are to be
     /// refused otherwise: the log may have room for them, but what is made of them has none.
     ///

@@ -31,6 +31,8 @@ pub struct Recoverer {
     lost_disks: Vec<LostDisk>,
     transactions: u64,
     reported: Option<Progress>,
+    /// The position before the first entry, if the log has no segment yet.
+    before_first: Lsn,
 }
 
 #[derive(Clone, Debug)]
@@ -82,7 +84,15 @@ impl Recoverer {
             lost_disks: Vec::new(),
             transactions: 0,
             reported: None,
+            before_first: Lsn(0),
         }
+    }
+
+    /// Lets a log that has no segment yet begin after this position.
+    #[must_use]
+    pub fn beginning_after(mut self, position: Lsn) -> Self {
+        self.before_first = position;
+        self
     }
 
     /// Handles an event and returns what to do.
@@ -463,7 +473,7 @@ impl Recoverer {
             return self.report(Progress::LackingNodes, actions);
         };
         let end = work.last.as_ref().and_then(|last| last.end);
-        let end = end.unwrap_or(Lsn(0));
+        let end = end.unwrap_or(self.before_first);
         let is_truncated = work.last.as_ref().is_some_and(|last| last.is_truncated);
         let gap = if is_truncated { LOST_POSITIONS } else { 0 };
         let new = NewSegment {
