@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use holdfast_proto::internal::node::{FollowedEnd, FollowedRecords};
 use holdfast_types::{CollectionId, Lsn, PartitionId, SegmentId, Timestamp};
 
 /// The result of a flush.

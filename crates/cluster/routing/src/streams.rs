@@ -25,9 +25,11 @@ use holdfast_node_api::{
     calls::{Call, Idempotency, stream_node as calls},
     read::{
         Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, ReadView,
-        RowSet, TermStatistics,
+        RowSet, TermStatistics, common_followed_timestamp,
     },
-    stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
+    stream_node::{
+        ChannelPoint, ExportedShard, Flushed, FollowedEnd, FollowedRecords, FreshSegment, Shards,
+    },
     write::{WriteAck, WriteRequest},
 };
 use holdfast_segment::{Hit, Holder, RowRef, merge_fetched, merge_hit_lists, merge_rows};
@@ -204,6 +206,43 @@ impl StreamRouter {
         }
     }
 
+    /// Calls the owner of a channel, until one answers or a failure is final.
+    async fn call_owner<'c, T: Send>(
+        &self,
+        channel: ChannelId,
+        idempotency: Idempotency,
+        call: impl Fn(Arc<dyn StreamNode>) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync,
+    ) -> Result<T, Failure> {
+        let mut retries = Retries::new(self.retry_timeout);
+        let (mut members, mut owners) = (self.members.clone(), self.owners.clone());
+        loop {
+            members.mark_seen();
+            owners.mark_seen();
+            let answer = match self.owner_address(channel) {
+                Ok(address) => {
+                    let answer = call(self.clients.stream_node(&address));
+                    let asked = [channel];
+                    let asked = (asked.as_slice(), &*address);
+                    self.unless_taken_over(asked, idempotency, answer).await
+                }
+                Err(no_owner) => Err(no_owner),
+            };
+            let failure = match answer {
+                Err(failure) if idempotency.allows_retry(&failure) => failure,
+                answer => return answer.map_err(|failure| retries.final_failure(failure)),
+            };
+            let change = owner_change(&mut members, &mut owners);
+            retries.wait(failure, change).await?;
+        }
+    }
+
+    /// Whether another site is the primary of a collection.
+    fn is_followed(&self, collection: CollectionId) -> bool {
+        let snapshot = self.catalog.snapshot();
+        let meta = snapshot.collection(collection);
+        meta.is_some_and(|meta| !snapshot.is_home_of(meta))
+    }
+
     async fn call_owners_of<'c, T: Send>(
         &self,
         shards: &Shards,
@@ -320,6 +359,11 @@ impl StreamNode for StreamRouter {
         let mut ts = latest.unwrap_or(Timestamp::ZERO);
         if let Guarantee::Exactly(exactly) = guarantee {
             ts = exactly;
+        } else if points.len() > 1
+            && matches!(guarantee, Guarantee::AtLeast(_))
+            && self.is_followed(wanted.collection)
+        {
+            ts = common_followed_timestamp(points.iter().map(|point| point.ts));
         } else if points.len() > 1 {
             // Brings all owners to one timestamp, so that nothing at or before it can still appear
             // anywhere.
@@ -393,31 +437,18 @@ impl StreamNode for StreamRouter {
         channel: ChannelId,
         ts: Timestamp,
     ) -> Result<ChannelPoint, Failure> {
-        let mut retries = Retries::new(self.retry_timeout);
-        let (mut members, mut owners) = (self.members.clone(), self.owners.clone());
-        loop {
-            members.mark_seen();
-            owners.mark_seen();
-            let answer = match self.owner_address(channel) {
-                Ok(address) => {
-                    let node = self.clients.stream_node(&address);
-                    let point = node.point_of_channel(channel, ts);
-                    let asked = [channel];
-                    let asked = (asked.as_slice(), &*address);
-                    self.unless_taken_over(asked, calls::PointOfChannel::IDEMPOTENCY, point)
-                        .await
-                }
-                Err(no_owner) => Err(no_owner),
-            };
-            let failure = match answer {
-                Err(failure) if calls::PointOfChannel::IDEMPOTENCY.allows_retry(&failure) => {
-                    failure
-                }
-                answer => return answer.map_err(|failure| retries.final_failure(failure)),
-            };
-            let change = owner_change(&mut members, &mut owners);
-            retries.wait(failure, change).await?;
-        }
+        let point = self.call_owner(channel, calls::PointOfChannel::IDEMPOTENCY, |node| {
+            async move { node.point_of_channel(channel, ts).await }.boxed()
+        });
+        point.await
+    }
+
+    async fn append_followed(&self, records: &FollowedRecords) -> Result<FollowedEnd, Failure> {
+        let channel = ChannelId(records.channel);
+        let end = self.call_owner(channel, calls::AppendFollowed::IDEMPOTENCY, |node| {
+            async move { node.append_followed(records).await }.boxed()
+        });
+        end.await
     }
 
     async fn export(&self, shards: Shards, at: Timestamp) -> Result<Vec<ExportedShard>, Failure> {

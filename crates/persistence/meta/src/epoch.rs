@@ -42,6 +42,19 @@ pub async fn claim(
     key: &str,
     owner: &str,
 ) -> Result<ClaimedEpoch, MetaError> {
+    claim_from(store, key, owner, Epoch(0)).await
+}
+
+/// Like [`claim`], with no epoch below `lowest`.
+///
+/// # Errors
+/// As [`claim`].
+pub async fn claim_from(
+    store: &dyn MetaStore,
+    key: &str,
+    owner: &str,
+    lowest: Epoch,
+) -> Result<ClaimedEpoch, MetaError> {
     loop {
         let read = store.get(key).await?;
         let before = match &read {
@@ -53,7 +66,7 @@ pub async fn claim(
             return Err(MetaError::damaged(key, "the last epoch is taken"));
         };
         let claim = EpochClaim {
-            epoch: Epoch(next),
+            epoch: Epoch(next).max(lowest),
             owner: owner.to_owned(),
         };
         let txn = Txn::new()

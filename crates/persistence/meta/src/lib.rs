@@ -57,7 +57,7 @@ pub use codec::{
     field_from_bytes, field_to_bytes, function_from_bytes, function_to_bytes, schema_from_bytes,
     schema_to_bytes,
 };
-pub use epoch::{ClaimedEpoch, claim, claim_epoch, claim_value, current_epoch};
+pub use epoch::{ClaimedEpoch, claim, claim_epoch, claim_from, claim_value, current_epoch};
 pub use format_level::FormatLevel;
 pub use groups::{
     DEFAULT_RESOURCE_GROUP, GroupAssignment, GroupNodes, ResourceGroups, not_enough_nodes,

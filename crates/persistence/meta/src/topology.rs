@@ -3,12 +3,12 @@
 //! Each site stores its own copy. Its roles follow that copy, so storing another one is all that it
 //! takes to change between primary and standby. A server without a standby has none.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_types::{ChannelId, Code, CollectionId, Epoch, Failure, Lsn, Timestamp};
 
-use crate::{CatalogSnapshot, MetaError, codec, keys};
+use crate::{CatalogSnapshot, CollectionMeta, DatabaseMeta, MetaError, codec, keys};
 
 /// Maximum number of sites. Each has its own ids.
 pub const SITES_MAX: u32 = 8;
@@ -16,8 +16,8 @@ pub const SITES_MAX: u32 = 8;
 /// Name of the first group.
 pub const DEFAULT_GROUP: &str = "default";
 
-/// Each term has `2^this` epochs.
-const EPOCH_BITS: u32 = 20;
+/// Each term has this many epochs: the first half for its primary, the rest for standby sites.
+const TERM_EPOCHS: u64 = 1 << 20;
 
 /// Prefixes of the keys that a standby site copies from its primary.
 const FOLLOWED: [&str; 13] = [
@@ -156,15 +156,6 @@ pub struct Group {
     pub failover: Failover,
 }
 
-impl Group {
-    /// The lowest epoch of this term. An isolated primary of an earlier term does not reach it, so
-    /// the two never give the same name to different objects.
-    #[must_use]
-    pub fn first_epoch(&self) -> Epoch {
-        Epoch(self.term.saturating_sub(1) << EPOCH_BITS)
-    }
-}
-
 /// All sites and groups, as one site knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
@@ -241,6 +232,30 @@ impl Topology {
         self.is_home(group) && group.phase == Phase::Active
     }
 
+    /// The lowest epoch of this site for a group's channels. Epochs are part of object names, and
+    /// sites that can't reach each other must not give the same name to different objects.
+    #[must_use]
+    pub fn first_epoch(&self, group: &Group) -> Epoch {
+        let half = TERM_EPOCHS / 2;
+        let offset = match self.is_home(group) {
+            true => 0,
+            false => half + half / u64::from(SITES_MAX) * u64::from(self.me.0),
+        };
+        Epoch(group.term.saturating_sub(1) * TERM_EPOCHS + offset)
+    }
+
+    /// The lowest epoch of this site's workers, for the same reason.
+    #[must_use]
+    pub fn first_worker_epoch(&self) -> Epoch {
+        Epoch(u64::from(self.me.0) << 48)
+    }
+
+    /// Whether this site follows the primary of a group at present.
+    #[must_use]
+    pub fn follows(&self, group: &Group) -> bool {
+        group.primary != self.me && group.phase == Phase::Active
+    }
+
     /// Checks that this site may change the rows and definitions of a group.
     ///
     /// # Errors
@@ -300,6 +315,34 @@ impl Topology {
 #[must_use]
 pub fn is_followed(key: &str) -> bool {
     FOLLOWED.iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// The value that this site stores for a key of its primary. Which query-nodes serve a collection
+/// stays as it is in `ours`, the present value.
+///
+/// # Errors
+/// [`MetaError::Damaged`] for a definition that the catalog could not read.
+pub fn for_this_site(key: &str, theirs: Bytes, ours: Option<&Bytes>) -> Result<Bytes, MetaError> {
+    if key.starts_with(keys::DATABASES) {
+        codec::decode::<DatabaseMeta>(key, &theirs)?;
+    }
+    if !key.starts_with(keys::COLLECTIONS) {
+        return Ok(theirs);
+    }
+    let mut meta: CollectionMeta = codec::decode(key, &theirs)?;
+    if keys::collection(meta.id) != key {
+        return Err(MetaError::damaged(key, format!("holds id {}", meta.id)));
+    }
+    let Some(load) = &mut meta.load else {
+        return Ok(theirs);
+    };
+    let ours = ours.map(|value| codec::decode::<CollectionMeta>(key, value));
+    let ours = ours.transpose()?.and_then(|meta| meta.load);
+    (load.groups, load.placed) = match ours {
+        Some(ours) if ours.replicas == load.replicas => (ours.groups, ours.placed),
+        Some(_) | None => (Vec::new(), Arc::default()),
+    };
+    codec::encode(key, &meta)
 }
 
 /// The group whose primary decides about a key; `None` if each site has its own value.

@@ -253,6 +253,14 @@ impl Archive {
         self.store.put_named(&name.to_string(), note).await
     }
 
+    /// Deletes the archive of a channel, in all eras.
+    ///
+    /// # Errors
+    /// The object store is unreachable.
+    pub async fn delete_all(store: &Store, channel: ChannelId) -> Result<(), StorageError> {
+        store.delete_folder(&names::top(channel)).await
+    }
+
     fn name(&self, kind: Kind) -> Name {
         Name {
             channel: self.channel,

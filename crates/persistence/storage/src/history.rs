@@ -271,6 +271,14 @@ impl History {
         Ok(listing)
     }
 
+    /// Deletes the whole history.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn delete_all(&self) -> Result<(), StorageError> {
+        self.manifests.store().delete_folder(FOLDER).await
+    }
+
     pub(crate) async fn write(&self, entry: Entry, keys: &[StoredKey]) -> Result<(), LoadError> {
         let era = self.era().await?;
         let (name, store) = (entry.name(era), self.manifests.store());

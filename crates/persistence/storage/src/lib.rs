@@ -17,6 +17,7 @@
 //! | [`archive`]    | the records of the logs as objects                                          |
 //! | [`history`]    | what definitions and shards were at earlier moments                         |
 //! | [`second_bucket`] | another store that gets the history continuously                         |
+//! | [`replica`]    | objects between the stores of a primary and a standby site                  |
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
 //! | [`imported`]   | segments that a record of the log names, and how long they are kept         |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
@@ -25,7 +26,8 @@
 //! | `testing`      | an object store that fails on demand (feature `testing`)                    |
 //!
 //! **Invariant:** an object is written once and never changed; only pointers move.
-//! **Invariant:** only [`gc`] deletes objects of shards, except in a second bucket.
+//! **Invariant:** only [`gc`] deletes objects of shards, except in a second bucket, and
+//! manifests that a standby site has and its primary lacks.
 
 pub mod archive;
 mod cache;
@@ -44,6 +46,7 @@ mod map;
 mod metrics;
 pub mod mirror;
 pub mod paths;
+pub mod replica;
 pub mod second_bucket;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]

@@ -79,7 +79,7 @@ impl CoordinatorService {
     async fn find_missing_indexes(&self, missing: &mut MissingIndexes) {
         let snapshot = self.parts.catalog.snapshot();
         let mut complete = true;
-        for meta in self.index_work.take(&snapshot) {
+        for meta in self.index_work.take_maintained(&snapshot) {
             missing.remove(&meta.id);
             if meta.segment_indexes().next().is_none() {
                 continue;

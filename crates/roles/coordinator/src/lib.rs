@@ -9,6 +9,7 @@
 //! |----------------|-------------------------------------------------------------------|
 //! | [`options`]    | settings                                                          |
 //! | [`service`]    | the coordinator's components and its loops                        |
+//! | `sites`        | what it does only while its site is the primary                   |
 //! | `collections`  | DDL of databases, collections and aliases; the phases of a drop   |
 //! | `properties`   | which properties are accepted, and what they mean                 |
 //! | `fields`       | DDL of fields                                                     |
@@ -66,6 +67,7 @@ mod properties;
 mod reconcile;
 mod relocate;
 pub mod service;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod window;

@@ -115,7 +115,7 @@ impl CoordinatorService {
         let snapshot = self.parts.catalog.snapshot();
         let mut seen = HashSet::new();
         let mut looked_at = HashSet::new();
-        let mut metas = self.merge_work.take(&snapshot).into_iter();
+        let mut metas = self.merge_work.take_maintained(&snapshot).into_iter();
         while let Some(meta) = metas.next() {
             let manifests = match self.manifests_of(&meta).await {
                 Ok(manifests) => manifests,

@@ -67,7 +67,9 @@ impl CoordinatorService {
     /// Like [`Self::reconcile`], in the collections where something may have been left undone.
     async fn reconcile_changed(&self) {
         let snapshot = self.parts.catalog.snapshot();
-        for meta in snapshot.list_dropping() {
+        let mut dropping = snapshot.list_dropping();
+        dropping.retain(|meta| snapshot.maintains(meta));
+        for meta in dropping {
             if let Err(failure) = self.clean_up(&meta).await {
                 tracing::warn!(
                     collection = %meta.id,
@@ -88,7 +90,8 @@ impl CoordinatorService {
                 );
             }
         }
-        for id in metas.iter().map(|meta| meta.id) {
+        let maintained = metas.iter().filter(|meta| snapshot.maintains(meta));
+        for id in maintained.map(|meta| meta.id).collect::<Vec<_>>() {
             if let Err(failure) = self.remove_dropped_data(id).await {
                 self.reconcile_work.postpone([id]);
                 tracing::warn!(

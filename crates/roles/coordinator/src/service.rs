@@ -174,10 +174,6 @@ impl CoordinatorService {
         shutdown: Shutdown,
     ) {
         executors.push(Arc::clone(&self) as Arc<dyn Executor>);
-        let (catalog, clock) = (
-            Arc::clone(&self.parts.catalog),
-            Arc::clone(&self.parts.clock),
-        );
         let stop = shutdown.token();
         tokio::join!(
             self.build_indexes(&shutdown),
@@ -187,9 +183,8 @@ impl CoordinatorService {
             self.write_bases(&shutdown),
             stop.run_until_cancelled(self.serve_moments()),
             self.follow_manifests(&shutdown),
-            stop.run_until_cancelled(self.remove_remains()),
-            self.run_schedules(&shutdown),
-            holdfast_jobs::run(catalog, clock, executors, &shutdown),
+            stop.run_until_cancelled(self.follow_terms()),
+            self.run_jobs_while_primary(&executors, &shutdown),
         );
     }
 

@@ -83,6 +83,13 @@ impl Worklist {
         waiting.changed.extend(next);
     }
 
+    /// Like [`Self::take`], without the collections that another site maintains.
+    pub(crate) fn take_maintained(&self, catalog: &CatalogSnapshot) -> Vec<Arc<CollectionMeta>> {
+        let mut metas = self.take(catalog);
+        metas.retain(|meta| catalog.maintains(meta));
+        metas
+    }
+
     /// Takes the collections to look at, sorted by id. Leaves out those that do not exist any more,
     /// and hidden branches, which last too briefly for any work to pay off.
     pub(crate) fn take(&self, catalog: &CatalogSnapshot) -> Vec<Arc<CollectionMeta>> {

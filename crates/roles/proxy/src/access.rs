@@ -154,6 +154,24 @@ pub(crate) async fn admit_admin<T: Send + Sync>(
 }
 
 impl Proxy {
+    /// Admits a call of another site, which needs the role `admin`, and returns its request. Sites
+    /// call all the time, so the audit log records only refusals.
+    ///
+    /// # Errors
+    /// The caller is refused.
+    pub async fn admit_site<T: Send + Sync>(
+        &self,
+        call: &'static str,
+        request: Request<T>,
+    ) -> Result<T, Status> {
+        let principal = sign_in(self, call, request.metadata(), request.extensions()).await?;
+        if Caller::of(Request::new(()), principal).0.is_admin() {
+            return Ok(request.into_inner());
+        }
+        let admitted = admit_admin(self, call, Class::Access, request, |_| Names::default());
+        Ok(admitted.await?.0)
+    }
+
     /// Answers a call of a service outside this crate, if its caller has the role `admin`. The
     /// audit log records it under the name `call`.
     ///

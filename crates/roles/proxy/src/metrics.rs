@@ -58,3 +58,8 @@ impl Drop for Call {
             .increment(1);
     }
 }
+
+/// A bounded read was answered by a standby site that has lost its primary.
+pub(crate) fn stale_read() {
+    counter!("holdfast_region_stale_reads_total").increment(1);
+}

@@ -32,6 +32,7 @@ impl Node {
     }
 
     /// One of several nodes serves exactly the collections that are loaded according to the catalog.
+    /// So does the node of a standby site, whose coordinator gets no calls.
     async fn follow_catalog(self: &Arc<Self>, mut seen: Arc<CatalogSnapshot>) {
         // An error means that the catalog has stopped, which it reports itself.
         while let Ok(newer) = self
@@ -41,7 +42,7 @@ impl Node {
             .await
         {
             for collection in newer.changed_since(&seen) {
-                if self.membership.is_some() {
+                if self.membership.is_some() || newer.topology().is_some() {
                     self.serve_if_loaded(collection);
                 }
                 for shard in self.shards(collection).into_iter().flatten() {

@@ -13,9 +13,11 @@
 //! | `applying`    | durable records to the shards, in log order               |
 //! | `read_points` | the points at which reads see everything they must        |
 //! | `covering`    | keeps later owners above the timestamp of an exact read   |
+//! | `following`   | a channel whose primary is at another site                |
 
 mod applying;
 mod covering;
+mod following;
 mod preparing;
 mod read_points;
 mod sequencing;
@@ -34,7 +36,9 @@ use holdfast_types::{ChannelId, Code, Epoch, Failure, Lsn, Timestamp};
 use holdfast_wal::WalWriter;
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use self::sequencing::Sequencer;
+pub use self::following::PrimarySite;
+pub(crate) use self::following::SiteRole;
+use self::{following::Following, sequencing::Sequencer};
 use crate::{
     archiver::Backlog,
     channel_state::{ChannelState, StateAt},
@@ -66,6 +70,8 @@ pub(crate) enum StopReason {
     Fenced,
     /// The log failed. Records that were in flight may or may not be in it.
     LogFailed(Failure),
+    /// This site has another role for the channel.
+    Outdated,
     /// A record in the log could not be applied, so the state in memory can't be used.
     Broken(Failure),
 }
@@ -74,6 +80,9 @@ pub(crate) enum StopReason {
 pub(crate) struct Channel {
     pub(crate) id: ChannelId,
     pub(crate) epoch: Epoch,
+    role: SiteRole,
+    /// `None` if this site is the primary.
+    following: Option<Following>,
     pub(crate) node: Arc<Node>,
     pub(crate) state: Arc<ChannelState>,
     pub(crate) claim: Claim,
@@ -102,6 +111,7 @@ pub(crate) struct Channel {
 pub(crate) struct ChannelParts {
     /// The state after the last record of the log.
     pub(crate) state_at: StateAt,
+    pub(crate) role: SiteRole,
     pub(crate) claim: Claim,
     pub(crate) watermark: Watermark,
     pub(crate) checkpoint: Checkpoint,
@@ -115,6 +125,7 @@ impl Channel {
             state_at: StateAt {
                 state, position, ..
             },
+            role,
             claim,
             watermark,
             checkpoint,
@@ -136,6 +147,8 @@ impl Channel {
         let channel = Arc::new(Self {
             id: state.id,
             epoch: claim.epoch(),
+            role,
+            following: (!role.is_home).then(|| Following::new(position)),
             backlog: node.options.archive.then(|| Backlog::new(&node, position)),
             node,
             state,
@@ -162,7 +175,10 @@ impl Channel {
             }),
             attempts: AtomicU32::new(0),
         });
-        let applier = tokio::spawn(Arc::clone(&channel).apply_all(pending));
+        let applier = match role.is_home {
+            true => tokio::spawn(Arc::clone(&channel).apply_all(pending)),
+            false => tokio::spawn(Arc::clone(&channel).apply_followed()),
+        };
         (channel, applier)
     }
 
@@ -208,6 +224,10 @@ impl Channel {
                     "channel {}: writes are closed until its log is open again ({failure})",
                     self.id
                 ),
+            ),
+            StopReason::Outdated => Failure::new(
+                Code::NotPrimary,
+                format!("channel {} has another primary site: try again", self.id),
             ),
             StopReason::Broken(failure) => failure.clone(),
         };
@@ -255,7 +275,12 @@ impl Channel {
 
     /// The state in memory once every pending write has an outcome, if it can still be used.
     pub(crate) async fn retire(&self, deadline: Duration) -> Option<StateAt> {
-        let decided = self.close(deadline).await;
+        let mut decided = self.close(deadline).await;
+        if let Some(following) = &self.following {
+            decided &= tokio::time::timeout(deadline, following.ended())
+                .await
+                .is_ok();
+        }
         (decided && self.broken.get().is_none())
             .then(|| StateAt::upto(Arc::clone(&self.state), self.applied().lsn))
     }

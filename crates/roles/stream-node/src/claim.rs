@@ -29,8 +29,18 @@ impl Claim {
         channel: ChannelId,
         owner: &str,
     ) -> Result<(Self, Option<EpochClaim>), Failure> {
+        Self::take_from(meta, channel, owner, Epoch(0)).await
+    }
+
+    /// Like [`Self::take`], with no epoch below `lowest`.
+    pub(crate) async fn take_from(
+        meta: &Arc<dyn MetaStore>,
+        channel: ChannelId,
+        owner: &str,
+        lowest: Epoch,
+    ) -> Result<(Self, Option<EpochClaim>), Failure> {
         let key = keys::channel_epoch(channel);
-        let taken = holdfast_meta::claim(&**meta, &key, owner).await?;
+        let taken = holdfast_meta::claim_from(&**meta, &key, owner, lowest).await?;
         let claim = Self {
             meta: Arc::clone(meta),
             channel,

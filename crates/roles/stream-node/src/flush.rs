@@ -83,6 +83,7 @@ impl Flusher {
     /// Flushes one shard, and returns the segments that became durable.
     pub(crate) async fn flush(&self, shard: &Shard) -> Result<Flushed, Failure> {
         let _one_at_a_time = shard.flushing.lock().await;
+        self.channel.check_writable()?;
         let before = self.manifests().current(shard.id).await?;
         if let Some(manifest) = &before {
             // A commit whose outcome was never reported may have succeeded. Its rows are then in
@@ -97,7 +98,7 @@ impl Flusher {
             return Ok(nothing);
         }
         if let Err(failure) = self.channel.end_segments(shard.id).await {
-            if failure.code == Code::NotOwner {
+            if matches!(failure.code, Code::NotOwner | Code::NotPrimary) {
                 return Err(failure);
             }
             // Flush anyway: that frees space in the log, and saves what is in memory if the log has
@@ -195,7 +196,10 @@ impl Flusher {
                 () = wake.notified() => {}
                 _ = tick.tick() => {}
             }
-            if self.clock().monotonic() < not_before {
+            let catalog = &self.channel.node.components.catalog;
+            let is_maintained = catalog.snapshot().is_maintained(self.channel.id);
+            if !is_maintained || self.channel.is_followed() || self.clock().monotonic() < not_before
+            {
                 continue;
             }
             if self.clock().monotonic().saturating_sub(noted_at) >= half_age {
@@ -317,6 +321,10 @@ impl Flusher {
         let channel = &self.channel;
         let exists = |id| channel.state.shard(id).is_some();
         self.recent.expire(self.clock().monotonic(), exists);
+        if channel.is_followed() {
+            // No flush does it here.
+            self.checkpoint().await;
+        }
         let mut upto = channel.state.run_maintenance(channel.applied().lsn);
         if let Some(backlog) = &channel.backlog {
             upto = upto.min(backlog.archived());

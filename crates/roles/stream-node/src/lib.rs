@@ -61,6 +61,7 @@ mod watermark;
 
 pub use archiver::{LogContents, Replay, append_records};
 pub use bootstrap::LostChannel;
+pub use channel::PrimarySite;
 pub use flush::FreshRows;
 pub use options::Options;
 pub use plan::{PlannedOwner, balance_channels};

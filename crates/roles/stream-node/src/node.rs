@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -11,10 +11,14 @@ use std::{
 use holdfast_meta::{Catalog, MetaStore, keys};
 use holdfast_runtime::{Clock, Hlc};
 use holdfast_storage::Store;
-use holdfast_types::{Code, Failure, SegmentId};
+use holdfast_types::{ChannelId, Code, Failure, SegmentId};
 use parking_lot::Mutex;
 
-use crate::{options::Options, service::Components};
+use crate::{
+    channel::{PrimarySite, SiteRole},
+    options::Options,
+    service::Components,
+};
 
 /// What the channels of a node share.
 pub(crate) struct Node {
@@ -27,6 +31,8 @@ pub(crate) struct Node {
     pub(crate) hlc: Hlc,
     pub(crate) segment_ids: Arc<SegmentIds>,
     pub(crate) store_probe: Arc<StoreProbe>,
+    /// Answers for the channels that this site follows.
+    pub(crate) primary: OnceLock<Arc<dyn PrimarySite>>,
 }
 
 impl Node {
@@ -48,8 +54,15 @@ impl Node {
                 answered: Mutex::default(),
                 is_probing: AtomicBool::new(false),
             }),
+            primary: OnceLock::new(),
             components: components.clone(),
         })
+    }
+
+    /// What this site is for a channel at present.
+    pub(crate) fn site_role(&self, channel: ChannelId) -> SiteRole {
+        let catalog = self.components.catalog.snapshot();
+        SiteRole::of(catalog.topology().map(|topology| &**topology), channel)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The node as a whole: its channels, and which of them a call is about.
 
 mod calls;
+mod points;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,12 +16,16 @@ use parking_lot::RwLock;
 
 use crate::{
     archiver::restore_log,
+    channel::PrimarySite,
     node::Node,
     options::Options,
     shard::{MemorySegment, TooOld},
     supervisor::{ChannelStatus, ChannelSupervisor, OwnedChannel, Status, Target},
     take_over::take_over,
 };
+
+/// How long a call waits while channels are opened for another role of this site.
+const ROLE_CHANGE_MAX: Duration = Duration::from_secs(10);
 
 /// What a stream-node is built from.
 #[derive(Clone)]
@@ -95,6 +100,25 @@ impl StreamNodeService {
             service.supervisor(id, Some(OwnedChannel::start(opened, shutdown)));
         }
         Ok(service)
+    }
+
+    /// Sets who is asked for the channels that this site follows. Only the first call counts.
+    pub fn set_primary_site(&self, primary: Arc<dyn PrimarySite>) {
+        self.node.primary.get_or_init(|| primary);
+    }
+
+    /// Waits until the channels are open for the roles that this site has now.
+    async fn site_roles_settled(&self) {
+        if self.node.components.catalog.snapshot().topology().is_none() {
+            return;
+        }
+        let settled = async {
+            for supervisor in self.supervisors() {
+                supervisor.site_role_settled().await;
+            }
+        };
+        // A channel that is still outdated then refuses what it must.
+        drop(tokio::time::timeout(ROLE_CHANGE_MAX, settled).await);
     }
 
     /// The name of this node in the channels' epochs.
@@ -226,6 +250,7 @@ impl StreamNodeService {
         collection: CollectionId,
         is_usable: impl Fn(&CollectionMeta) -> bool,
     ) -> Result<Arc<CollectionMeta>, Failure> {
+        self.site_roles_settled().await;
         let owned = self.owned();
         let mut damage = owned.iter().map(|owned| &owned.channel.state.damage);
         if let Some(damaged) = damage.find_map(|damage| damage.of(collection)) {

@@ -576,6 +576,12 @@ impl Shard {
         state.growing.keys().copied().chain(frozen).collect()
     }
 
+    /// Refuses reads at earlier versions, which lack rows that no log has.
+    pub(crate) fn forget_versions_before(&self, version: ManifestVersion) {
+        let mut state = self.state.write();
+        state.oldest = state.oldest.max(version);
+    }
+
     /// The position up to which the newest known manifest covers the log.
     pub(crate) fn covers(&self) -> Lsn {
         self.state.read().covers

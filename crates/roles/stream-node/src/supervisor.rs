@@ -189,6 +189,18 @@ impl ChannelSupervisor {
         self.owned.read().clone()
     }
 
+    /// Waits until the channel is not open for an earlier role of this site.
+    pub(crate) async fn site_role_settled(&self) {
+        let mut status = self.status();
+        while self
+            .owned()
+            .is_some_and(|owned| owned.channel.is_outdated())
+        {
+            // This can't fail: `self` holds the sender.
+            drop(status.changed().await);
+        }
+    }
+
     /// Sets the role that this node should have from now on.
     pub(crate) fn set_target(&self, target: Target) {
         if target == Target::Owner && self.target() != Target::Owner {
@@ -375,6 +387,7 @@ impl ChannelSupervisor {
         let reason = tokio::select! {
             () = self.until(shutdown, |target| target != Target::Owner) => StopReason::Fenced,
             reason = owned.channel.stopped() => reason,
+            () = owned.channel.outdated() => StopReason::Outdated,
         };
         if shutdown.is_triggered() {
             return Ok(());
@@ -400,20 +413,25 @@ impl ChannelSupervisor {
                 self.step_down_if_replaced(&owned).await?;
                 Err(failure)
             }
-            StopReason::LogFailed(failure) => self.reopen(&owned, held, failure, shutdown).await,
+            StopReason::LogFailed(failure) => {
+                self.status.send_replace(Status::Failed(failure));
+                self.reopen(&owned, held, shutdown).await
+            }
+            StopReason::Outdated => {
+                owned.channel.stop_writes(StopReason::Outdated);
+                self.reopen(&owned, held, shutdown).await
+            }
         }
     }
 
-    /// Opens the channel with a new epoch after its log failed. Until then reads are answered from
-    /// memory.
+    /// Opens the channel with a new epoch after its log failed, or for another role of this site.
+    /// Until then reads are answered from memory.
     async fn reopen(
         &self,
         owned: &Arc<OwnedChannel>,
         held: &mut Option<StateAt>,
-        failure: Failure,
         shutdown: &Shutdown,
     ) -> Result<(), Failure> {
-        self.status.send_replace(Status::Failed(failure));
         self.step_down_if_replaced(owned).await?;
         *held = owned.channel.retire(DECIDE_MAX).await;
         if self.target() != Target::Owner {

@@ -12,7 +12,7 @@ use holdfast_wal::{WalEntry, WalError};
 use tokio::task::JoinHandle;
 
 use crate::{
-    channel::{Channel, ChannelParts},
+    channel::{Channel, ChannelParts, SiteRole},
     channel_state::{ChannelState, Loaded, StateAt},
     checkpoint::Checkpoint,
     claim::Claim,
@@ -68,9 +68,10 @@ pub(crate) async fn take_over(
     held: &mut Option<StateAt>,
 ) -> Result<Opened, TakeOverFailure> {
     let mut watch = Stopwatch::start(node);
-    let (claim, before) = Claim::take(&node.components.meta, id, &node.owner).await?;
+    let (meta, role) = (&node.components.meta, node.site_role(id));
+    let (claim, before) = Claim::take_from(meta, id, &node.owner, role.first_epoch).await?;
     watch.lap("claim");
-    let opened = open(id, node, held, &claim, before, watch).await;
+    let opened = open(id, node, held, (&claim, role), before, watch).await;
     // If this node was the owner before, it has to know that the newer claim is its own.
     opened.map_err(|refused| TakeOverFailure {
         claim: Some(claim),
@@ -83,7 +84,7 @@ async fn open(
     id: ChannelId,
     node: &Arc<Node>,
     held: &mut Option<StateAt>,
-    claim: &Claim,
+    (claim, role): (&Claim, SiteRole),
     before: Option<EpochClaim>,
     mut watch: Stopwatch<'_>,
 ) -> Result<Opened, TakeOverFailure> {
@@ -123,9 +124,15 @@ async fn open(
     let StateAt { state, .. } = state_at;
     state.forget_dropped_partitions()?;
     state.observe(replay_after.ts);
-    state.observe(watermark.ceiling());
+    let floor = watermark.ceiling().max(role.since);
+    match role.is_home {
+        true => state.observe(floor),
+        // Records of the primary may still come below it.
+        false => node.hlc.observe(floor),
+    }
     let (channel, applier) = Channel::start(ChannelParts {
         state_at: StateAt::upto(state, last),
+        role,
         claim: claim.clone(),
         watermark,
         checkpoint,
@@ -135,6 +142,7 @@ async fn open(
     let [claimed, recovered, replayed, opened] = watch.laps;
     tracing::info!(
         channel = %id, epoch = %channel.epoch, before = before.as_ref().map_or("none", |b| &b.owner), was_hot,
+        is_followed = !role.is_home,
         checkpoint = %replay_after.lsn, last = %last, records, claim = ?claimed, recover = ?recovered, replay = ?replayed,
         open = ?opened, "took over"
     );

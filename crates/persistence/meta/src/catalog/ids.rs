@@ -162,6 +162,11 @@ impl Catalog {
         self.allocate_ids_from(floor, 1).await.map(drop)
     }
 
+    /// Forgets the ids that this process has taken and not handed out.
+    pub fn discard_ids(&self) {
+        self.ids.blocks.send_modify(VecDeque::clear);
+    }
+
     /// Like [`Self::allocate_ids`], with no id below `floor`.
     pub(super) async fn allocate_ids_from(&self, floor: i64, count: u32) -> Result<i64, Failure> {
         if count > IDS_PER_CALL_MAX {

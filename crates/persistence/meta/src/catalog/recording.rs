@@ -132,7 +132,10 @@ fn with_timestamp(txn: Txn, ts: Timestamp) -> Txn {
 }
 
 /// Decodes the value of [`keys::LAST_CHANGE`].
-pub(super) fn decode_timestamp(value: Option<&Bytes>) -> Result<Timestamp, MetaError> {
+///
+/// # Errors
+/// [`MetaError::Damaged`].
+pub fn decode_timestamp(value: Option<&Bytes>) -> Result<Timestamp, MetaError> {
     let Some(value) = value else {
         return Ok(Timestamp::ZERO);
     };

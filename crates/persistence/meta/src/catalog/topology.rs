@@ -5,7 +5,10 @@ use std::sync::Arc;
 use holdfast_types::{ChannelId, Failure};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
-use crate::{CatalogSnapshot, FormatLevel, Txn, TxnOutcome, keys, topology::Topology};
+use crate::{
+    CatalogSnapshot, CollectionMeta, FormatLevel, Txn, TxnOutcome, keys,
+    topology::{Freshness, Phase, Topology},
+};
 
 impl CatalogSnapshot {
     /// Whether this site is the primary of a channel.
@@ -20,6 +23,28 @@ impl CatalogSnapshot {
     pub fn is_maintained(&self, channel: ChannelId) -> bool {
         self.topology()
             .is_none_or(|topology| topology.is_maintained(topology.group_of(channel)))
+    }
+
+    /// [`Self::is_home`] for the channels of a collection, which are all in one group.
+    #[must_use]
+    pub fn is_home_of(&self, meta: &CollectionMeta) -> bool {
+        meta.shards.first().is_none_or(|id| self.is_home(*id))
+    }
+
+    /// [`Self::is_maintained`] for the channels of a collection.
+    #[must_use]
+    pub fn maintains(&self, meta: &CollectionMeta) -> bool {
+        meta.shards.first().is_none_or(|id| self.is_maintained(*id))
+    }
+
+    /// Whether this site follows a channel, and has lost its primary.
+    #[must_use]
+    pub fn is_stale(&self, channel: ChannelId) -> bool {
+        self.topology().is_some_and(|topology| {
+            let group = topology.group_of(channel);
+            let is_cut_off = group.freshness == Freshness::Stale || group.phase == Phase::Fenced;
+            is_cut_off && !topology.is_home(group)
+        })
     }
 
     /// Checks that this site may write to a channel.

@@ -88,6 +88,16 @@ impl Store {
         Ok((objects.collect(), folders.collect()))
     }
 
+    /// Deletes all objects in a folder.
+    pub(crate) async fn delete_folder(&self, folder: &str) -> Result<(), StorageError> {
+        let mut deletes = Vec::new();
+        for (name, _) in self.list_sizes(folder).await? {
+            deletes.push(async move { self.delete_named(&name).await });
+        }
+        let deletes = futures::stream::iter(deletes).buffer_unordered(32);
+        deletes.try_collect().await
+    }
+
     /// Deletes an object. Succeeds if there is none.
     pub(crate) async fn delete_named(&self, name: &str) -> Result<(), StorageError> {
         match self.objects.delete(&Location::from(name)).await {

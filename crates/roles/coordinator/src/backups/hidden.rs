@@ -150,7 +150,7 @@ impl CoordinatorService {
         let (catalog, state) = (&self.parts.catalog, &self.moments.state);
         state.lock().open.retain(|open| self.may_stay(open));
         let mut unused: Vec<_> = catalog.snapshot().hidden().cloned().collect();
-        unused.retain(|meta| !state.lock().open.has(meta.id));
+        unused.retain(|meta| catalog.snapshot().maintains(meta) && !state.lock().open.has(meta.id));
         for meta in unused {
             catalog.begin_drop_hidden(meta.id).await?;
             // If this fails, reconciliation finishes the drop.

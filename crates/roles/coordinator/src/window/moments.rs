@@ -209,7 +209,11 @@ impl CoordinatorService {
         changes: &[Before],
         at: Timestamp,
     ) -> Result<(), Failure> {
-        let begin = self.begin_of(past, meta, changes)?;
+        let mut begin = self.begin_of(past, meta, changes)?;
+        // While it was a standby, this site may have missed definitions that lasted briefly.
+        if let Some((topology, channel)) = past.snapshot.topology().zip(meta.shards.first()) {
+            begin = begin.max(topology.group_of(*channel).since);
+        }
         if at >= begin {
             return Ok(());
         }

@@ -2,9 +2,9 @@
 
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::read::Guarantee;
-use holdfast_types::{Failure, Timestamp};
+use holdfast_types::{ChannelId, Failure, Timestamp};
 
-use crate::Proxy;
+use crate::{Proxy, metrics};
 
 /// Bounded staleness: how far reads may lag behind writes.
 const BOUNDED_LAG_MS: u64 = 5_000;
@@ -39,7 +39,21 @@ pub(crate) fn guarantee(
     meta: &CollectionMeta,
     requested: ConsistencyRequest,
 ) -> Result<Guarantee, Failure> {
-    guarantee_at(proxy.clock.unix_ms(), meta.consistency, requested)
+    let guarantee = guarantee_at(proxy.clock.unix_ms(), meta.consistency, requested)?;
+    let level = match requested.use_default_consistency {
+        true => meta.consistency,
+        false => requested.consistency_level,
+    };
+    let is_bounded = level == level::BOUNDED && matches!(guarantee, Guarantee::AtLeast(_));
+    let is_stale = |channel: &ChannelId| proxy.snapshot().is_stale(*channel);
+    if is_bounded && meta.shards.first().is_some_and(is_stale) {
+        // A standby site goes on answering without its primary. What the client itself has named
+        // still counts.
+        metrics::stale_read();
+        let named = requested.guarantee_timestamp.max(1);
+        return Ok(Guarantee::AtLeast(Timestamp(named)));
+    }
+    Ok(guarantee)
 }
 
 fn guarantee_at(

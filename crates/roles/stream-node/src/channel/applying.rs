@@ -61,7 +61,7 @@ impl Channel {
     }
 
     /// Hands a record that was just logged to the archiver.
-    fn archive(&self, lsn: Lsn, payload: Bytes) {
+    pub(super) fn archive(&self, lsn: Lsn, payload: Bytes) {
         if let Some(backlog) = &self.backlog {
             backlog.add(ArchivedRecord {
                 lsn,

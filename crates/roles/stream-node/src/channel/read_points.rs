@@ -25,6 +25,9 @@ impl Channel {
         self: &Arc<Self>,
         guarantee: Guarantee,
     ) -> Result<Applied, Failure> {
+        if self.is_followed() {
+            return Box::pin(self.followed_point(guarantee)).await;
+        }
         let wanted = match guarantee {
             Guarantee::Strong => {
                 self.confirm_ownership().await?;
@@ -85,7 +88,7 @@ impl Channel {
         Err(Failure::new(Code::NotOwner, problem))
     }
 
-    fn accept_issued(&self, ts: Timestamp) -> Result<(), Failure> {
+    pub(super) fn accept_issued(&self, ts: Timestamp) -> Result<(), Failure> {
         if ts > ISSUED_MAX {
             return Err(Failure::invalid(format!(
                 "timestamp {ts} is {}, which is no plausible time",
@@ -98,7 +101,7 @@ impl Channel {
 
     /// A read moves all later timestamps above its own. So a client may name only one that this
     /// node has reached, or that its clock is about to reach.
-    fn check_not_in_future(&self, ts: Timestamp) -> Result<(), Failure> {
+    pub(super) fn check_not_in_future(&self, ts: Timestamp) -> Result<(), Failure> {
         match self.lead_ms(ts) {
             Some(lead) if ts > self.node.hlc.last() => Err(Failure::invalid(format!(
                 "guarantee_timestamp: {ts} is {lead} ms ahead of the server's clock"
@@ -132,6 +135,9 @@ impl Channel {
     /// Makes sure that every new timestamp is above `ts`, and waits until the records before that
     /// are applied. Then no record at or below `ts` is missing.
     pub(crate) async fn close_timestamp(&self, ts: Timestamp) -> Result<(), Failure> {
+        if self.is_followed() {
+            return Box::pin(self.reach(ts)).await;
+        }
         let barrier = {
             let sequencer = self.lock_sequencer();
             self.node.hlc.observe(ts);

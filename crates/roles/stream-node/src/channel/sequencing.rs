@@ -137,6 +137,8 @@ impl Channel {
         if let Some(ts) = request.and_then(|request| self.state.answer(request)) {
             return Ok(Sequenced::Answered(ts));
         }
+        // Under the lock, so that no record follows a timestamp that is closed after a handover.
+        self.check_writable()?;
         if let Some(since) = write.unchanged_since {
             self.check_unchanged(sequencer, &write.prepared, since)?;
         }

@@ -37,6 +37,7 @@ impl Flusher {
         let catalog = channel.node.components.catalog.snapshot();
         catalog.require_level(FormatLevel::V2, "an import that writes segments")?;
         let meta = catalog.require_collection(request.collection)?;
+        channel.check_writable()?;
         channel.check_partitions(&request)?;
         let mut partitions: BTreeMap<PartitionId, Vec<RecordBatch>> = BTreeMap::new();
         let (mut count, mut bytes) = (0, 0);

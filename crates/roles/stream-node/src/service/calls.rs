@@ -7,15 +7,16 @@ use std::{
 
 use arrow_array::RecordBatch;
 use async_trait::async_trait;
-use futures::future::try_join_all;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
     Reader, StreamNode, Topology,
     read::{
         Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
-        ShardPoint, TermStatistics,
+        TermStatistics,
     },
-    stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
+    stream_node::{
+        ChannelPoint, ExportedShard, Flushed, FollowedEnd, FollowedRecords, FreshSegment, Shards,
+    },
     write::{WriteAck, WriteRequest},
 };
 use holdfast_storage::encode_manifest;
@@ -93,43 +94,16 @@ impl StreamNode for StreamNodeService {
     }
 
     async fn read_point(&self, shards: Shards, guarantee: Guarantee) -> Result<ReadPoint, Failure> {
-        let collection = shards.collection;
-        let meta = self.meta(collection, |_| true).await?;
-        let channels = self.channels_of(&meta, &shards)?;
-        let points = channels
-            .iter()
-            .map(|owned| owned.channel.read_point(guarantee));
-        let points = try_join_all(points).await?;
-        let mut ts = points.iter().map(|p| p.ts).max().unwrap_or_default();
-        if let Guarantee::Exactly(exactly) = guarantee {
-            ts = exactly;
-        } else if channels.len() > 1 {
-            for owned in &channels {
-                owned.channel.close_timestamp(ts).await?;
+        loop {
+            let meta = self.meta(shards.collection, |_| true).await?;
+            let channels = self.channels_of(&meta, &shards)?;
+            let were_current = channels.iter().all(|owned| !owned.channel.is_outdated());
+            match self.point_in(&meta, &shards, &channels, guarantee).await {
+                // The primary site has changed meanwhile.
+                Err(_) if were_current && channels.iter().any(|it| it.channel.is_outdated()) => {}
+                point => return point,
             }
         }
-        let mut shard_points = Vec::with_capacity(meta.shards.len());
-        for (shard, id) in Self::requested(&meta, &shards) {
-            let channel = &self.owned_channel(id)?.channel;
-            let (oldest, newest) = channel
-                .state
-                .shard(ShardId {
-                    collection,
-                    index: shard,
-                })
-                .map(|s| s.versions())
-                .unwrap_or_default();
-            shard_points.push(ShardPoint {
-                shard,
-                lsn: channel.applied().lsn,
-                oldest,
-                newest,
-            });
-        }
-        Ok(ReadPoint {
-            ts,
-            shards: shard_points,
-        })
     }
 
     async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
@@ -256,8 +230,12 @@ impl StreamNode for StreamNodeService {
         id: ChannelId,
         ts: Timestamp,
     ) -> Result<ChannelPoint, Failure> {
+        self.site_roles_settled().await;
         let owned = self.owned_channel(id)?;
-        let mut point = owned.channel.read_point(Guarantee::Strong).await?;
+        let mut point = match owned.channel.is_followed() {
+            true => owned.channel.applied(),
+            false => owned.channel.read_point(Guarantee::Strong).await?,
+        };
         if point.ts < ts {
             point = owned.channel.issued_point(ts).await?;
         }
@@ -267,8 +245,20 @@ impl StreamNode for StreamNodeService {
         })
     }
 
+    async fn append_followed(&self, records: &FollowedRecords) -> Result<FollowedEnd, Failure> {
+        self.site_roles_settled().await;
+        let owned = self.owned_channel(ChannelId(records.channel))?;
+        let records = records.clone();
+        // In a task of its own, so that it goes on if the caller leaves.
+        let appending = tokio::spawn(async move { owned.channel.append_followed(records).await });
+        let stopped = |_| Failure::new(Code::OutcomeUnknown, "the server is shutting down");
+        let lsn = appending.await.map_err(stopped)??.0;
+        Ok(FollowedEnd { lsn })
+    }
+
     async fn export(&self, shards: Shards, at: Timestamp) -> Result<Vec<ExportedShard>, Failure> {
         let meta = self.meta(shards.collection, |_| true).await?;
+        self.check_complete(&meta)?;
         for owned in self.channels_of(&meta, &shards)? {
             owned.channel.issued_point(at).await?;
         }

@@ -1,0 +1,83 @@
+//! One point to read at, over the channels of a collection that this node owns.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use holdfast_meta::CollectionMeta;
+use holdfast_node_api::{
+    read::{Guarantee, ReadPoint, ShardPoint, common_followed_timestamp},
+    stream_node::Shards,
+};
+use holdfast_types::{Code, Failure, ShardId};
+
+use super::StreamNodeService;
+use crate::supervisor::OwnedChannel;
+
+impl StreamNodeService {
+    /// A point that satisfies `guarantee` in these shards, which are on `channels`.
+    pub(super) async fn point_in(
+        &self,
+        meta: &CollectionMeta,
+        shards: &Shards,
+        channels: &[Arc<OwnedChannel>],
+        guarantee: Guarantee,
+    ) -> Result<ReadPoint, Failure> {
+        let collection = meta.id;
+        let is_followed = channels.iter().any(|owned| owned.channel.is_followed());
+        self.check_complete(meta)?;
+        let points = channels
+            .iter()
+            .map(|owned| owned.channel.read_point(guarantee));
+        let points = try_join_all(points).await?;
+        let mut ts = points.iter().map(|p| p.ts).max().unwrap_or_default();
+        if let Guarantee::Exactly(exactly) = guarantee {
+            ts = exactly;
+        } else if is_followed && matches!(guarantee, Guarantee::AtLeast(_)) {
+            ts = common_followed_timestamp(points.iter().map(|point| point.ts));
+        } else if channels.len() > 1 {
+            for owned in channels {
+                owned.channel.close_timestamp(ts).await?;
+            }
+        }
+        let mut shard_points = Vec::with_capacity(meta.shards.len());
+        for (shard, id) in Self::requested(meta, shards) {
+            let channel = &self.owned_channel(id)?.channel;
+            let (oldest, newest) = channel
+                .state
+                .shard(ShardId {
+                    collection,
+                    index: shard,
+                })
+                .map(|s| s.versions())
+                .unwrap_or_default();
+            shard_points.push(ShardPoint {
+                shard,
+                lsn: channel.applied().lsn,
+                oldest,
+                newest,
+            });
+        }
+        Ok(ReadPoint {
+            ts,
+            shards: shard_points,
+        })
+    }
+
+    /// Refuses a collection whose files have not all arrived from the primary site.
+    pub(super) fn check_complete(&self, meta: &CollectionMeta) -> Result<(), Failure> {
+        let catalog = self.node.components.catalog.snapshot();
+        let topology = catalog.topology();
+        if !topology.is_some_and(|topology| topology.incomplete.contains(&meta.id)) {
+            return Ok(());
+        }
+        let remedy = match catalog.is_home_of(meta) {
+            true => "they were lost with it: drop the collection, and restore it again",
+            false => "try again, or read at the primary",
+        };
+        let name = &meta.name;
+        let problem = format!(
+            "the files of collection {name} have not arrived from the primary site; {remedy}"
+        );
+        Err(Failure::new(Code::Unavailable, problem))
+    }
+}
