@@ -247,6 +247,9 @@ struct ProcessFlags {
     /// Address for health, readiness, metrics, status and version.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
     http_address: Option<SocketAddr>,
+    /// Make an empty server a standby of the one at this URL, such as `http://primary:19530`.
+    #[arg(long, value_name = "URL")]
+    standby_of: Option<String>,
     /// A common first guess. It does not say which port is meant, nor on which address, so it is
     /// refused with a hint.
     #[arg(long, hide = true, value_parser = refuse_port())]
@@ -265,6 +268,7 @@ impl ProcessFlags {
             .flag("data_dir", self.data_dir.as_ref())
             .flag("grpc_address", self.grpc_address)
             .flag("http_address", self.http_address)
+            .flag("region.standby_of", self.standby_of.as_ref())
             .flag("log.format", self.log_format.as_ref())
             .flag("log.filter", self.log_filter.as_ref())
     }

@@ -6,37 +6,45 @@ use anyhow::Context;
 use holdfast_access::{Gate, Options};
 use holdfast_meta::MetaStore;
 use holdfast_runtime::Clock;
+use holdfast_settings::Config;
 
-/// Reads users and roles. If clients must log in and this process serves them, it gives
-/// `root` its first password. A generated one is printed to standard output, and never again.
+/// Reads users and roles. A process that serves clients also [prepares](prepare_root) `root`, unless
+/// its site has yet to get it from a primary.
 pub(crate) async fn open(
     store: Arc<dyn MetaStore>,
-    options: &Options,
+    config: &Config,
     serves_clients: bool,
     clock: Arc<dyn Clock>,
 ) -> anyhow::Result<Arc<Gate>> {
-    let gate = Gate::open(store, options, clock).await?;
-    if serves_clients {
-        if !options.enabled && gate.access().had_logins() {
-            tracing::warn!(
-                "clients had to log in for these data, here or at the server whose backup they are from, but this server asks for no \
-                 login: it is open to everybody who reaches it, until you set auth.enabled = true"
-            );
-        }
-        let generated = gate.prepare_root(options).await.context("auth")?;
-        if let Some(password) = generated {
-            let line = format!(
-                "holdfast made the user root with the password {}. It is shown only now: change it with \
-                 update_password.\n",
-                password.reveal()
-            );
-            // Without a reader, nobody would know the password.
-            io::Write::write_all(&mut io::stdout(), line.as_bytes()).context(
-                "the generated password of root can't be shown: set auth.root_password and auth.reset_root_password",
-            )?;
-        }
+    let gate = Gate::open(store, &config.auth, clock).await?;
+    if serves_clients && config.region.standby_of.is_empty() {
+        prepare_root(&gate, &config.auth).await?;
     }
     Ok(gate)
+}
+
+/// Gives `root` its first password if clients must log in. A generated one is printed to standard
+/// output, and never again.
+pub(crate) async fn prepare_root(gate: &Gate, options: &Options) -> anyhow::Result<()> {
+    if !options.enabled && gate.access().had_logins() {
+        tracing::warn!(
+            "clients had to log in for these data, here or at the server whose backup they are from, but this server asks for no \
+                 login: it is open to everybody who reaches it, until you set auth.enabled = true"
+        );
+    }
+    let generated = gate.prepare_root(options).await.context("auth")?;
+    if let Some(password) = generated {
+        let line = format!(
+            "holdfast made the user root with the password {}. It is shown only now: change it with \
+                 update_password.\n",
+            password.reveal()
+        );
+        // Without a reader, nobody would know the password.
+        io::Write::write_all(&mut io::stdout(), line.as_bytes()).context(
+                "the generated password of root can't be shown: set auth.root_password and auth.reset_root_password",
+            )?;
+    }
+    Ok(())
 }
 
 /// The address of the public API if other machines reach it and nobody has to log in. Logs a

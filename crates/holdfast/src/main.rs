@@ -16,6 +16,7 @@
 //! | [`standalone`]      | a process with all roles, over embedded stores                    |
 //! | [`server`]          | a process with one or more roles of a cluster, over etcd          |
 //! | [`roles`]           | starts the roles of either                                        |
+//! | [`site`]            | other regions, and seeding before the roles start                 |
 //! | [`login`]           | whether clients must log in                                       |
 //! | [`allocator`]       | returns freed memory to the system                                |
 //! | [`supervision`]     | the program that started this process: ready, stop                |
@@ -32,6 +33,7 @@ mod jobs;
 mod login;
 mod roles;
 mod server;
+mod site;
 mod standalone;
 mod store_check;
 mod supervision;
@@ -56,7 +58,9 @@ fn main() -> ExitCode {
     match run(cli::Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let error = match error.is::<holdfast_recovery::cluster::EtcdWentBack>() {
+            let starts_again = error.is::<holdfast_recovery::cluster::EtcdWentBack>()
+                || error.is::<holdfast_region::MustSeed>();
+            let error = match starts_again {
                 true => restart(error),
                 false => error,
             };

@@ -10,7 +10,7 @@ use holdfast_access::Gate;
 use holdfast_admin::{AdminService, report::Reporter};
 use holdfast_coordinator::CoordinatorService;
 use holdfast_members::{Member, MemberRole, Members};
-use holdfast_meta::{Catalog, Channels, MetaStore, claim_epoch};
+use holdfast_meta::{Catalog, Channels, MetaStore, claim_from};
 use holdfast_models::ModelServers;
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
 use holdfast_node_rpc::Services;
@@ -18,17 +18,18 @@ use holdfast_process::http::Endpoints;
 use holdfast_proxy::{Proxy, audit::AuditLog};
 use holdfast_query_node::{Membership, QueryNodeService};
 use holdfast_recovery::second_bucket::Copier;
+use holdfast_region::{Primaries, Region};
 use holdfast_routing::LocalCoordinator;
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, MemoryKind, Shutdown, SteadyClock};
 use holdfast_settings::{Config, ConfiguredRole, machine};
 use holdfast_storage::{Manifests, Store};
 use holdfast_stream_node::StreamNodeService;
-use holdfast_types::Timestamp;
+use holdfast_types::{Epoch, Timestamp};
 use holdfast_wal::Wal;
 use holdfast_worker::WorkerService;
 use tokio::sync::watch;
 
-use crate::{VERSION, allocator, server::membership::Cluster};
+use crate::{VERSION, allocator, server::membership::Cluster, site::Site};
 
 /// Time for pending writes to finish at shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,6 +47,7 @@ pub(crate) struct Process<'p> {
     pub(crate) endpoints: &'p Endpoints,
     /// The address of the public API if it requires no authentication.
     pub(crate) open_to_all: Option<SocketAddr>,
+    pub(crate) site: Site,
     pub(crate) shutdown: &'p Shutdown,
 }
 
@@ -169,6 +171,10 @@ impl Process<'_> {
                 }
                 Some(_) => StreamNodeService::new(name, options, &components, shutdown),
             });
+            service.set_primary_site(Arc::new(Primaries {
+                link: Arc::clone(&self.site.link),
+                catalog: Arc::clone(&catalog),
+            }));
             if let Some(cluster) = cluster {
                 drop(shutdown.spawn(Arc::clone(&service).run(
                     cluster.members.clone(),
@@ -193,7 +199,7 @@ impl Process<'_> {
         if config.has(ConfiguredRole::QueryNode) {
             let components = holdfast_query_node::Components {
                 catalog: Arc::clone(&catalog),
-                wal,
+                wal: Arc::clone(&wal),
                 store: Arc::clone(&store),
                 manifests: Arc::clone(&manifests),
                 clock: Arc::clone(&clock),
@@ -217,6 +223,9 @@ impl Process<'_> {
             queries = Some(service);
         }
         if config.has(ConfiguredRole::Worker) {
+            let topology = catalog.snapshot().topology().cloned();
+            let lowest = topology.map_or(Epoch(0), |it| it.first_worker_epoch());
+            let claim = claim_from(&**meta, WORKER_EPOCH, config.name(), lowest).await?;
             let components = holdfast_worker::Components {
                 catalog: Arc::clone(&catalog),
                 store: Arc::clone(&store),
@@ -224,7 +233,7 @@ impl Process<'_> {
                 clock: Arc::clone(&clock),
                 pool: Arc::clone(&pool),
                 budget: Arc::clone(&budget),
-                epoch: claim_epoch(&**meta, WORKER_EPOCH, config.name()).await?,
+                epoch: claim.epoch,
             };
             let service = WorkerService::new(config.worker.clone(), components);
             services.worker = Some(Arc::new(service));
@@ -286,9 +295,9 @@ impl Process<'_> {
             config.proxy.clone(),
             holdfast_proxy::Components {
                 node: config.node.as_str().into(),
-                catalog,
-                coordinator,
-                streams: nodes.streams,
+                catalog: Arc::clone(&catalog),
+                coordinator: Arc::clone(&coordinator),
+                streams: Arc::clone(&nodes.streams),
                 queries: nodes.queries,
                 clock,
                 pool,
@@ -299,14 +308,33 @@ impl Process<'_> {
                 files: config.locations().import_files(&config.import),
             },
         );
+        let region = Region {
+            options: config.region.clone(),
+            link: Arc::clone(&self.site.link),
+            cluster: self.site.cluster.clone(),
+            address: self.site.address.clone(),
+            meta: Arc::clone(meta),
+            catalog,
+            channels: channels.clone(),
+            store: Arc::clone(&components.store),
+            manifests: Arc::clone(&components.manifests),
+            wal,
+            clock: Arc::clone(&components.clock),
+            streams: nodes.streams,
+            coordinator,
+            proxy: proxy.clone(),
+            shutdown: shutdown.clone(),
+        };
         // The process with the active coordinator runs imports.
         if let Some(service) = only_coordinator {
             second_bucket.start(shutdown);
+            region.start(shutdown);
             drop(shutdown.spawn(service.run_with(vec![Arc::new(proxy.clone())], shutdown.clone())));
         }
         match cluster {
             Some(cluster) if coordinates => {
                 let (metadata, proxy) = (cluster.metadata.clone(), proxy.clone());
+                let region = region.clone();
                 cluster.campaign(
                     &services,
                     elected,
@@ -314,6 +342,7 @@ impl Process<'_> {
                         let importer = Arc::new(proxy.clone());
                         metadata.maintain(&components.store, components.clock.clone(), &term);
                         second_bucket.start(&term);
+                        region.start(&term);
                         let opening = CoordinatorService::open(options.clone(), components.clone());
                         Box::pin(async move {
                             let service = opening.await?;
@@ -335,6 +364,7 @@ impl Process<'_> {
             gate: Arc::clone(&self.gate),
             reporter,
             channels,
+            region,
             metrics: self.endpoints.renderer(),
         };
         self.endpoints.set_reporter(&admin.reporter);

@@ -26,6 +26,7 @@ use holdfast_recovery::{
     cluster::{EtcdWentBack, Metadata, connect, until_unknown_level, watch_etcd},
     last_change,
 };
+use holdfast_region::{MustSeed, until_seeding};
 use holdfast_runtime::Shutdown;
 use holdfast_settings::{Config, ConfiguredRole};
 use holdfast_stores::DataDir;
@@ -37,6 +38,7 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use crate::{
     VERSION, login,
     roles::{Process, Roles},
+    site::Site,
     standalone::{DRAIN_MAX, bind},
     supervision::{TERMINATE, report_ready, stop_signal},
 };
@@ -133,7 +135,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
         let cluster = metadata.cluster;
         let serves = public.as_ref().map(TcpListener::local_addr).transpose()?;
         let clock = timekeeping::open(&data.clock());
-        let gate = login::open(Arc::clone(&meta), &config.auth, has_clients, clock.clone()).await?;
+        let gate = login::open(Arc::clone(&meta), &config, has_clients, clock.clone()).await?;
         endpoints.set_gate(&gate, &audit.log());
         // Before this process does anything that other processes notice.
         let replaces = match &rpc {
@@ -175,6 +177,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
             version: VERSION.into(),
         };
         let process = Process {
+            site: Site::new(&config, cluster, serves)?,
             config: &config,
             meta,
             clock: Arc::clone(&clock),
@@ -231,7 +234,14 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
                     _ => pending().await,
                 }
             };
+            let seeding = async {
+                match &serving.node {
+                    Some(node) => until_seeding(&node.roles.admin.region.catalog).await,
+                    None => pending().await,
+                }
+            };
             tokio::select! {
+                seed = seeding => Err(seed.into()),
                 signal = &mut stop => {
                     tracing::info!(signal, "stopping");
                     // Only SIGTERM waits: whoever presses Ctrl-C wants the process to end, and has
@@ -266,7 +276,9 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
     }
     let mut decided = true;
     if let Some(node) = &serving.node {
-        let registration = serving.registration.take();
+        // Seeding begins when no member is left, so this one stays until its roles stop.
+        let must_seed = ended.as_ref().is_err_and(|error| error.is::<MustSeed>());
+        let registration = serving.registration.take_if(|_| !must_seed);
         // An etcd that went back in time must not be written to.
         let registration = registration.filter(|_| !went_back);
         let leaving = async {

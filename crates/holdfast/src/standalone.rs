@@ -15,11 +15,13 @@ use holdfast_process::{
     transport::Transport,
 };
 use holdfast_proxy::audit::AuditLog;
+use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_recovery::{
     bootstrap::warn_of_unknown_logins,
     channel_count::{add_wanted_channels, check_enough_channels},
     standalone as metadata,
 };
+use holdfast_region::until_seeding;
 use holdfast_runtime::Shutdown;
 use holdfast_settings::Config;
 use holdfast_stores::DataDir;
@@ -31,6 +33,7 @@ use self::public_address::PublicAddress;
 use crate::{
     VERSION, login,
     roles::{Backends, Process, Roles},
+    site::Site,
     supervision::{end_of_input, report_ready, stop_signal},
 };
 
@@ -57,11 +60,17 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     let endpoints = Endpoints::install("standalone", VERSION, &config.auth).context("metrics")?;
     process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
-    let stop = stop_signal()?;
+    let signal = stop_signal()?;
     let input = match stop_at_eof {
         true => Some(end_of_input()?),
         false => None,
     };
+    let mut stop = std::pin::pin!(async {
+        tokio::select! {
+            signal = signal => tracing::info!(signal, "stopping"),
+            Some(()) = OptionFuture::from(input) => tracing::info!("standard input has ended: stopping"),
+        }
+    });
     transport.keep_current(&shutdown);
     let http = Listener::new(http, transport.http.clone());
     let serving_http = shutdown.spawn(endpoints.clone().serve(http, shutdown.clone()));
@@ -73,9 +82,17 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
         audit.log(),
         &shutdown,
     );
-    let roles = opening
-        .await
-        .with_context(|| format!("data directory {}", config.data_dir.display()))?;
+    let mut seeding = endpoints.seeding.subscribe();
+    // Seeding may take hours, and goes on at the next start.
+    let stopped_seeding = async {
+        drop(seeding.wait_for(Option::is_some).await);
+        (&mut stop).await;
+    };
+    let roles = tokio::select! {
+        roles = opening => roles,
+        () = stopped_seeding => return Ok(()),
+    };
+    let roles = roles.with_context(|| format!("data directory {}", config.data_dir.display()))?;
     let (_health, serving) = public_routes::serve(&roles.admin, grpc, &shutdown).await?;
 
     endpoints.set(Readiness::Ready);
@@ -86,8 +103,8 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     tracing::info!(grpc = %grpc_address, http = %http_address, data = %config.data_dir.display(), took = ?started.elapsed(), "ready");
 
     let ended = tokio::select! {
-        signal = stop => { tracing::info!(signal, "stopping"); None }
-        Some(()) = OptionFuture::from(input) => { tracing::info!("standard input has ended: stopping"); None }
+        () = stop => None,
+        seed = until_seeding(&roles.admin.region.catalog) => Some(Err(seed.into())),
         ended = serving => Some(ended.context("grpc").and_then(|r| r.context("grpc"))),
         ended = serving_http => Some(ended.context("http").and_then(|r| r.context("http"))),
     };
@@ -126,10 +143,12 @@ async fn open(
     let watched = Arc::clone(&clock);
     endpoints.set_warnings(move || timekeeping::skew_warning(&*watched).into_iter().collect());
     let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
-    let gate = login::open(Arc::clone(&meta), &config.auth, true, clock.clone()).await?;
+    let gate = login::open(Arc::clone(&meta), config, true, clock.clone()).await?;
     warn_of_unknown_logins(config);
     endpoints.set_gate(&gate, &audit);
+    let site = Site::new(config, cluster_id(&*meta).await?, port)?;
     let process = Process {
+        site,
         config,
         meta,
         clock,
@@ -143,6 +162,7 @@ async fn open(
     let (dir, options) = (data.wal(), config.wal.clone());
     let wal = Arc::new(tokio::task::spawn_blocking(move || LocalWal::open(dir, options)).await??);
     let catalog = process.open_catalog().await?;
+    process.seed(&catalog, &store, &*wal, None).await?;
     add_wanted_channels(&*process.meta, config.channels).await?;
     let (log, options, total) = (Arc::clone(&wal), config.wal.clone(), budget.total());
     let size = move |count: u32| size_log_buffers(&log, &options, total / u64::from(count));

@@ -185,8 +185,6 @@ impl Node {
         timekeeping::keep(process.clock.clone(), data.clock(), Some(peers), shutdown).await;
         let problem = &process.endpoints.metadata_problem;
         let store = metadata.open_store(config, data, problem).await?;
-        let refilling = Arc::clone(&catalog).keep_ids_in_reserve().await?;
-        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(refilling)));
         let components = holdfast_quorum_wal::Components {
             meta: Arc::clone(meta),
             connect: Arc::new(TcpConnect::new(connector.clone())),
@@ -198,6 +196,12 @@ impl Node {
             objects: config.log_store(metadata.cluster)?,
         };
         let wal = Arc::new(QuorumWal::open(config.quorum_wal.clone(), components).await?);
+        let sessions = Arc::clone(&metadata.etcd);
+        process
+            .seed(&catalog, &store, &*wal, Some(sessions))
+            .await?;
+        let refilling = Arc::clone(&catalog).keep_ids_in_reserve().await?;
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(refilling)));
         let (log, most) = (Arc::clone(&wal), config.quorum_wal.window_bytes as u64);
         let share = budget.total() / WINDOW_SHARE;
         let size = move |count: u32| {

@@ -9,6 +9,7 @@ use holdfast_proto::admin::{
     cluster_server::{Cluster, ClusterServer},
 };
 use holdfast_proxy::Proxy;
+use holdfast_region::Region;
 use holdfast_settings::Config;
 use holdfast_types::{Code, Failure};
 use tonic::{Request, Response};
@@ -33,6 +34,8 @@ pub struct AdminService {
     pub reporter: Reporter,
     /// The channels that it knows.
     pub channels: Channels,
+    /// Its site, among those of several regions.
+    pub region: Region,
     /// Renders its metrics.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
 }

@@ -81,6 +81,8 @@ pub struct Endpoints {
     readiness: watch::Sender<Readiness>,
     /// Why the metadata cannot be used, if that is so.
     pub metadata_problem: MetadataProblem,
+    /// What this process waits for, while its site is seeded from a primary.
+    pub seeding: watch::Sender<Option<String>>,
     missing: Arc<OnceLock<ListProblems>>,
     warnings: Arc<OnceLock<ListProblems>>,
     reporter: Arc<OnceLock<Reporter>>,
@@ -108,6 +110,7 @@ impl Endpoints {
             metrics,
             readiness: watch::Sender::default(),
             metadata_problem: MetadataProblem::new(None),
+            seeding: watch::Sender::default(),
             missing: Arc::default(),
             warnings: Arc::default(),
             reporter: Arc::default(),
@@ -155,7 +158,9 @@ impl Endpoints {
     }
 
     fn missing(&self) -> Vec<String> {
-        self.missing.get().map_or_else(Vec::new, |lines| lines())
+        let mut missing = self.missing.get().map_or_else(Vec::new, |lines| lines());
+        missing.extend(self.admin.get().iter().flat_map(|it| it.region.missing()));
+        missing
     }
 
     fn damaged(&self) -> Vec<String> {
@@ -236,6 +241,9 @@ fn readiness(endpoints: &Endpoints) -> (StatusCode, String) {
     if let Some(metadata_problem) = &*endpoints.metadata_problem.borrow() {
         answer += &format!("metadata: {metadata_problem}\n");
     }
+    if let Some(seeding) = &*endpoints.seeding.borrow() {
+        answer += &format!("seeding: {seeding}\n");
+    }
     if readiness != Readiness::Ready {
         return (StatusCode::SERVICE_UNAVAILABLE, answer);
     }
@@ -246,6 +254,8 @@ fn readiness(endpoints: &Endpoints) -> (StatusCode, String) {
     }
     let warnings = endpoints.warnings.get();
     let warnings = warnings.map_or_else(Vec::new, |lines| lines()).into_iter();
+    let admin = endpoints.admin.get().into_iter();
+    let warnings = warnings.chain(admin.flat_map(|it| it.region.warnings()));
     let warnings = warnings.map(|line| format!("warning: {line}\n"));
     let damaged = endpoints.damaged().into_iter();
     let lines = warnings.chain(damaged.map(|line| format!("damaged: {line}\n")));

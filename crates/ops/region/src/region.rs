@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::{Catalog, MetaStore};
-use holdfast_node_api::{Coordinator, StreamNode};
+use holdfast_meta::{
+    Catalog, Channels, MetaStore,
+    topology::{Freshness, Group, Topology},
+};
+use holdfast_node_api::{Coordinator, StreamNode, stream_node::FollowedRecords};
 use holdfast_proxy::Proxy;
-use holdfast_runtime::Clock;
+use holdfast_runtime::{Clock, Shutdown};
 use holdfast_sites::{Link, Options};
-use holdfast_storage::{Manifests, Store};
+use holdfast_storage::{Manifests, Store, history::History};
+use holdfast_types::{ChannelId, Failure, Lsn};
 use holdfast_wal::Wal;
 
 /// This site, as one of its processes sees it.
@@ -25,6 +29,8 @@ pub struct Region {
     pub meta: Arc<dyn MetaStore>,
     /// The definitions, and the topology.
     pub catalog: Arc<Catalog>,
+    /// All channels.
+    pub channels: Channels,
     /// The objects.
     pub store: Arc<Store>,
     /// The manifests of all shards.
@@ -39,4 +45,74 @@ pub struct Region {
     pub coordinator: Arc<dyn Coordinator>,
     /// Admits callers, and records their calls.
     pub proxy: Proxy,
+    /// Ends the streams that this process serves.
+    pub shutdown: Shutdown,
+}
+
+impl Region {
+    /// Starts what the process with the active coordinator does, until `term` ends.
+    pub fn start(&self, term: &Shutdown) {
+        let region = self.clone();
+        let following = async move { region.follow_primaries().await };
+        drop(term.spawn(term.token().run_until_cancelled_owned(following)));
+    }
+
+    /// The topology of this site.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if this server has no other site.
+    pub fn topology(&self) -> Result<Arc<Topology>, Failure> {
+        crate::copy::topology(&self.catalog)
+    }
+
+    /// The channels of a group.
+    #[must_use]
+    pub fn channels_of(&self, group: &Group) -> Vec<ChannelId> {
+        let topology = self.catalog.snapshot().topology().cloned();
+        let channels = topology.map(|it| it.channels_of(group, self.channels.count()));
+        channels.unwrap_or_default()
+    }
+
+    /// The last durable record of a channel that this site follows.
+    ///
+    /// # Errors
+    /// `Conflict` if this site is its primary, or its owner does not answer.
+    pub async fn log_end(&self, channel: ChannelId) -> Result<Lsn, Failure> {
+        let nothing = FollowedRecords {
+            channel: channel.0,
+            ..FollowedRecords::default()
+        };
+        Ok(Lsn(self.streams.append_followed(&nothing).await?.lsn))
+    }
+
+    /// Why this site is not ready to answer.
+    #[must_use]
+    pub fn missing(&self) -> Vec<String> {
+        self.groups_with(Freshness::Starting, "has not caught up with")
+    }
+
+    /// What does not work although this site answers.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.groups_with(
+            Freshness::Stale,
+            "answers with old rows, because it does not follow",
+        )
+    }
+
+    fn groups_with(&self, freshness: Freshness, what: &str) -> Vec<String> {
+        let Ok(topology) = self.topology() else {
+            return Vec::new();
+        };
+        let groups = topology.groups.iter();
+        let groups = groups.filter(|group| group.freshness == freshness && topology.follows(group));
+        let primaries = groups.filter_map(|group| topology.site(group.primary));
+        primaries
+            .map(|it| format!("this site {what} its primary, {}", it.name))
+            .collect()
+    }
+
+    pub(crate) fn history(&self) -> History {
+        History::new(Arc::clone(&self.manifests))
+    }
 }

@@ -1,0 +1,77 @@
+//! A process as part of a site: how it reaches other regions, and how it waits for its site to be
+//! seeded.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use holdfast_meta::{Catalog, Sessions};
+use holdfast_region::Seeder;
+use holdfast_settings::{Config, ConfiguredRole};
+use holdfast_sites::Link;
+use holdfast_storage::Store;
+use holdfast_wal::Wal;
+use holdfast_wal_protocol::messages::ClusterId;
+
+use crate::{login, roles::Process};
+
+/// What a process knows of its own site.
+pub(crate) struct Site {
+    pub(crate) link: Arc<Link>,
+    pub(crate) cluster: String,
+    /// The URL of the public port; empty if it is not known here.
+    pub(crate) address: String,
+}
+
+impl Site {
+    /// The site of a process that serves clients at `public`, if at any port.
+    pub(crate) fn new(
+        config: &Config,
+        cluster: ClusterId,
+        public: Option<SocketAddr>,
+    ) -> anyhow::Result<Self> {
+        let scheme = if config.tls.is_on() { "https" } else { "http" };
+        let address = match (&*config.region.address, &*config.grpc_advertised, public) {
+            ("", _, None) => String::new(),
+            ("", "", Some(listening)) => format!("{scheme}://{listening}"),
+            ("", advertised, Some(_)) => format!("{scheme}://{advertised}"),
+            (set, ..) => set.to_owned(),
+        };
+        Ok(Self {
+            link: Link::new(&config.region)?,
+            cluster: cluster.to_string(),
+            address,
+        })
+    }
+}
+
+impl Process<'_> {
+    /// Seeds this site from its primary if that is due, or waits until another process has.
+    pub(crate) async fn seed(
+        &self,
+        catalog: &Arc<Catalog>,
+        store: &Arc<Store>,
+        wal: &dyn Wal,
+        sessions: Option<Arc<dyn Sessions>>,
+    ) -> anyhow::Result<()> {
+        let (config, seeding) = (self.config, &self.endpoints.seeding);
+        let seeder = Seeder {
+            options: &config.region,
+            link: &self.site.link,
+            cluster: &self.site.cluster,
+            address: &self.site.address,
+            node: config.name(),
+            meta: &self.meta,
+            sessions,
+            catalog,
+            store,
+            wal,
+            report: &|what| drop(seeding.send_replace(Some(what))),
+        };
+        seeder.run().await?;
+        seeding.send_replace(None);
+        // Only now, because a standby site has the primary's root.
+        if !config.region.standby_of.is_empty() && config.has(ConfiguredRole::Proxy) {
+            login::prepare_root(&self.gate, &config.auth).await?;
+        }
+        Ok(())
+    }
+}

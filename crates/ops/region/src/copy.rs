@@ -1,0 +1,144 @@
+//! Copies what a primary has into the stores of this site, for seeding and for following.
+//!
+//! | module    | responsibility                                   |
+//! |-----------|--------------------------------------------------|
+//! | `keys`    | keys into the metadata store                     |
+//! | `objects` | objects into the object store                    |
+//! | `limit`   | keeps the link below `region.bandwidth_max`      |
+
+mod keys;
+mod limit;
+mod objects;
+
+use std::sync::Arc;
+
+use futures::{StreamExt, stream::BoxStream};
+use holdfast_meta::{Catalog, MetaStore, topology::Topology};
+use holdfast_proto::admin::{
+    self as pb, follow_message::Body, replication_client::ReplicationClient,
+};
+use holdfast_sites::{Connection, Link, Options, failure_of};
+use holdfast_storage::{Manifests, Store};
+use holdfast_types::{Code, Failure};
+use prost::Message;
+use tokio::sync::Semaphore;
+
+use self::limit::Limit;
+pub(crate) use self::{keys::Keys, objects::Fetched};
+
+/// Objects that are copied concurrently. Each takes up to 16 MiB of memory.
+const OBJECTS: usize = 8;
+
+/// The messages of a primary. The stream ends when the primary has ended it.
+pub(crate) type Messages = BoxStream<'static, Result<Body, Failure>>;
+
+/// Copies one group from its primary.
+pub(crate) struct Copier {
+    pub(crate) group: String,
+    /// The URL of the primary.
+    pub(crate) address: String,
+    link: Arc<Link>,
+    pub(crate) meta: Arc<dyn MetaStore>,
+    pub(crate) catalog: Arc<Catalog>,
+    /// Over `meta`, which takes the keys of other primaries.
+    pub(crate) manifests: Arc<Manifests>,
+    limit: Arc<Limit>,
+    /// The connection for objects, which records never wait for.
+    for_objects: parking_lot::Mutex<Option<Connection>>,
+    transfers: Semaphore,
+}
+
+impl Copier {
+    /// A copier from the site that is the group's primary at present.
+    pub(crate) fn new(
+        group: &str,
+        (options, link): (&Options, &Arc<Link>),
+        meta: &Arc<dyn MetaStore>,
+        catalog: &Arc<Catalog>,
+        store: &Arc<Store>,
+    ) -> Result<Self, Failure> {
+        let topology = topology(catalog)?;
+        let primary = topology
+            .group(group)
+            .and_then(|it| topology.site(it.primary));
+        let primary = primary
+            .filter(|site| site.id != topology.me)
+            .ok_or_else(|| {
+                Failure::new(
+                    Code::Unavailable,
+                    format!("no other site is known as the primary of group {group}"),
+                )
+            })?;
+        Ok(Self {
+            group: group.to_owned(),
+            address: primary.address.clone(),
+            link: Arc::clone(link),
+            meta: Arc::clone(meta),
+            catalog: Arc::clone(catalog),
+            manifests: Arc::new(Manifests::new(Arc::clone(meta), Arc::clone(store))),
+            limit: Arc::new(Limit::new(options.bandwidth_max)),
+            for_objects: parking_lot::Mutex::default(),
+            transfers: Semaphore::new(OBJECTS),
+        })
+    }
+
+    pub(crate) fn store(&self) -> &Arc<Store> {
+        self.manifests.store()
+    }
+
+    /// Asks the primary for the group's keys and records.
+    pub(crate) async fn messages(
+        &self,
+        after: Vec<pb::ReplicatedEnd>,
+        is_seeding: bool,
+    ) -> Result<Messages, Failure> {
+        let request = pb::FollowRequest {
+            topology: topology(&self.catalog)?.to_bytes(),
+            group: self.group.clone(),
+            after,
+            is_seeding,
+        };
+        let address = self.address.clone();
+        let mut client = client(self.link.connect_separately(&address)?);
+        let answer = client.follow(request).await;
+        let messages = answer.map_err(|status| failure_of(&address, &status))?;
+        let limit = Arc::clone(&self.limit);
+        let bodies = messages.into_inner().then(move |message| {
+            let limit = Arc::clone(&limit);
+            let message = message.map_err(|status| failure_of(&address, &status));
+            async move {
+                let message = message?;
+                let bytes = message.encoded_len() as u64;
+                let kind = match message.body {
+                    Some(Body::Records(_) | Body::Progress(_)) => "records",
+                    Some(
+                        Body::Topology(_) | Body::Base(_) | Body::BaseEnd(_) | Body::Change(_),
+                    )
+                    | None => "keys",
+                };
+                received(kind, bytes);
+                limit.take_first(bytes).await;
+                message.body.ok_or_else(|| {
+                    let problem = "the primary is of a later release: upgrade standby sites first";
+                    Failure::new(Code::Unsupported, problem)
+                })
+            }
+        });
+        Ok(bodies.boxed())
+    }
+}
+
+/// A client that accepts records of any size.
+pub(crate) fn client(connection: Connection) -> ReplicationClient<Connection> {
+    ReplicationClient::new(connection).max_decoding_message_size(usize::MAX)
+}
+
+/// The topology of this site.
+pub(crate) fn topology(catalog: &Catalog) -> Result<Arc<Topology>, Failure> {
+    let none = || Failure::invalid("this server has no other site");
+    catalog.snapshot().topology().cloned().ok_or_else(none)
+}
+
+fn received(kind: &'static str, bytes: u64) {
+    metrics::counter!("holdfast_region_received_bytes_total", "kind" => kind).increment(bytes);
+}

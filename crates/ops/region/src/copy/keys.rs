@@ -1,0 +1,192 @@
+//! Stores the keys of the primary in the metadata store of this site.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use holdfast_meta::{
+    Definition, Txn, TxnOutcome,
+    catalog::recording::decode_timestamp,
+    channels, keys,
+    topology::{Group, Topology, for_this_site, group_of_key},
+};
+use holdfast_proto::admin as pb;
+use holdfast_storage::{
+    history::{History, Subject},
+    replica,
+};
+use holdfast_types::{Code, CollectionId, Failure};
+
+use super::{Copier, topology};
+
+/// Keys with their new values; `None` for one that is deleted.
+pub(crate) type Keys = BTreeMap<String, Option<Bytes>>;
+
+impl Copier {
+    /// Adds those of the primary's keys that belong to the group.
+    pub(crate) fn select(
+        &self,
+        theirs: Vec<pb::ReplicatedKey>,
+        to: &mut Keys,
+    ) -> Result<(), Failure> {
+        let (topology, snapshot) = (topology(&self.catalog)?, self.catalog.snapshot());
+        for pb::ReplicatedKey { key, value } in theirs {
+            let group = group_of_key(&topology, &snapshot, &key, value.as_ref());
+            if key == keys::LAST_CHANGE || group.is_some_and(|group| group.name == self.group) {
+                to.insert(key, value);
+            }
+        }
+        Ok(())
+    }
+
+    /// What has to change here so that the group's keys are those of this base.
+    pub(crate) async fn difference(&self, mut base: Keys) -> Result<Keys, Failure> {
+        let ours = self.meta.range("").await?.items;
+        let (topology, snapshot) = (topology(&self.catalog)?, self.catalog.snapshot());
+        for item in ours {
+            let group = group_of_key(&topology, &snapshot, &item.key, Some(&item.value));
+            match base.get(&item.key) {
+                Some(theirs) if theirs.as_ref() == Some(&item.value) => {
+                    drop(base.remove(&item.key))
+                }
+                None if group.is_some_and(|group| group.name == self.group) => {
+                    base.insert(item.key, None);
+                }
+                Some(_) | None => {}
+            }
+        }
+        Ok(base)
+    }
+
+    /// Stores keys while `allows` holds for the group, and returns once the catalog of this process
+    /// has them. The manifests of new pointers must be here.
+    pub(crate) async fn store_keys(
+        &self,
+        changes: Keys,
+        allows: &(dyn Fn(&Topology, &Group) -> bool + Sync),
+    ) -> Result<(), Failure> {
+        let changed_at = changes
+            .get(keys::LAST_CHANGE)
+            .map(|ts| decode_timestamp(ts.as_ref()));
+        let changed_at = changed_at.transpose()?;
+        let history = History::new(self.manifests.clone());
+        let (mut txn, mut dropped) = (Txn::new(), BTreeSet::new());
+        for (key, theirs) in changes {
+            let is_read = key.starts_with(keys::CATALOG) || key == keys::CHANNEL_COUNT;
+            let ours = match is_read || theirs.is_none() {
+                true => self.meta.get(&key).await?.map(|found| found.value),
+                false => None,
+            };
+            let new = theirs.map(|value| for_this_site(&key, value, ours.as_ref()));
+            let new = new.transpose()?;
+            if new == ours || !may_replace(&key, ours.as_ref(), new.as_ref())? {
+                continue;
+            }
+            if let Some(ts) = changed_at
+                && let Some(subject) = subject(&key, ours.as_ref(), new.as_ref())?
+            {
+                history
+                    .write_change(ts, subject, &(key.clone(), ours.clone()))
+                    .await?;
+            }
+            txn = match new {
+                Some(value) => txn.put(key, value),
+                None => {
+                    dropped.extend(collection_of(&key, ours.as_ref()));
+                    txn.delete(key)
+                }
+            };
+        }
+        for batch in in_batches(txn) {
+            self.commit(batch, allows).await?;
+        }
+        // Garbage collection needs the proof.
+        for collection in dropped {
+            self.manifests.delete_all(collection).await?;
+        }
+        Ok(())
+    }
+
+    /// Commits a transaction, unless the topology no longer allows it by then.
+    async fn commit(
+        &self,
+        txn: Txn,
+        allows: &(dyn Fn(&Topology, &Group) -> bool + Sync),
+    ) -> Result<(), Failure> {
+        let is_in_catalog = txn
+            .puts
+            .iter()
+            .any(|(key, _)| key.starts_with(keys::CATALOG))
+            || txn.deletes.iter().any(|key| key.starts_with(keys::CATALOG));
+        loop {
+            let stored = self.meta.get(keys::TOPOLOGY).await?;
+            let topology = stored
+                .as_ref()
+                .map(|found| Topology::from_bytes(&found.value));
+            let is_allowed = topology.transpose()?.is_some_and(|topology| {
+                let group = topology.group(&self.group);
+                group.is_some_and(|group| allows(&topology, group))
+            });
+            if !is_allowed {
+                let problem = format!("this site no longer follows {}", self.address);
+                return Err(Failure::new(Code::Conflict, problem));
+            }
+            let guarded = txn
+                .clone()
+                .expect_unchanged(keys::TOPOLOGY, stored.as_ref());
+            match self.meta.txn(guarded).await? {
+                TxnOutcome::Done { revision } if is_in_catalog => {
+                    return self.catalog.wait_for_revision(revision).await;
+                }
+                TxnOutcome::Done { .. } => return Ok(()),
+                TxnOutcome::Failed => {}
+            }
+        }
+    }
+}
+
+/// Splits a transaction so that each part has room for one condition.
+fn in_batches(txn: Txn) -> Vec<Txn> {
+    let mut batches = txn.expect_unchanged(keys::TOPOLOGY, None).into_batches();
+    for batch in &mut batches {
+        batch.compares.clear();
+    }
+    batches
+}
+
+/// False if a value that only rises would not.
+fn may_replace(key: &str, ours: Option<&Bytes>, new: Option<&Bytes>) -> Result<bool, Failure> {
+    let count = |value: Option<&Bytes>| value.map(|it| channels::decode(it)).transpose();
+    Ok(match key {
+        keys::CHANNEL_COUNT => count(new)? > count(ours)?,
+        keys::LAST_CHANGE => decode_timestamp(new)? > decode_timestamp(ours)?,
+        _ => true,
+    })
+}
+
+/// The definition that clients see change, if any.
+fn subject(
+    key: &str,
+    ours: Option<&Bytes>,
+    new: Option<&Bytes>,
+) -> Result<Option<Subject>, Failure> {
+    if !key.starts_with(keys::DATABASES) && !key.starts_with(keys::COLLECTIONS) {
+        return Ok(None);
+    }
+    let (before, after) = (
+        Definition::decode(key, ours)?,
+        Definition::decode(key, new)?,
+    );
+    if before == after {
+        return Ok(None);
+    }
+    Ok(before.or(after).map(|definition| match definition {
+        Definition::Database(database) => Subject::Database(database.id),
+        Definition::Collection(meta) => Subject::Collection(meta.id),
+    }))
+}
+
+/// The collection whose data go with this key: its definition, or one of its pointers.
+fn collection_of(key: &str, value: Option<&Bytes>) -> Option<CollectionId> {
+    let pointer = || Some(replica::pointer(key, value?).ok()?.0.collection);
+    keys::collection_id(key).or_else(pointer)
+}

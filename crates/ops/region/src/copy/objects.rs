@@ -1,0 +1,197 @@
+//! Copies objects of the primary, and verifies them on the way. Those that are here are not sent.
+
+use std::{
+    collections::HashSet,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
+use holdfast_proto::admin as pb;
+use holdfast_sites::failure_of;
+use holdfast_storage::{Manifest, ObjectInfo, StorageError, decode_manifest, imported};
+use holdfast_types::{Code, Failure};
+use tonic::Streaming;
+
+use super::{Copier, OBJECTS, client, received};
+
+/// A transfer that breaks continues where it was, this many times in a row and after this pause.
+const ATTEMPTS_MAX: u32 = 30;
+const PAUSE: Duration = Duration::from_secs(1);
+/// Objects of which the store is asked concurrently whether it has them.
+const CHECKS: usize = 32;
+
+/// A manifest of the primary that is not stored here yet.
+pub(crate) struct Fetched {
+    pub(crate) object: ObjectInfo,
+    pub(crate) manifest: Manifest,
+    pub(crate) bytes: Bytes,
+}
+
+/// Counts bytes as missing until they have arrived, or the transfer is given up.
+struct Missing<'c> {
+    all: &'c AtomicU64,
+    bytes: u64,
+}
+
+impl<'c> Missing<'c> {
+    fn new(all: &'c AtomicU64, bytes: u64) -> Self {
+        all.fetch_add(bytes, Ordering::Relaxed);
+        Self { all, bytes }
+    }
+
+    fn arrived(&mut self, bytes: u64) {
+        let bytes = bytes.min(self.bytes);
+        self.bytes -= bytes;
+        self.all.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Missing<'_> {
+    fn drop(&mut self) {
+        self.arrived(self.bytes);
+    }
+}
+
+impl Copier {
+    /// Reads a manifest of the primary.
+    pub(crate) async fn fetch_manifest(&self, object: &ObjectInfo) -> Result<Fetched, Failure> {
+        let parts: Vec<Bytes> = self.download(object).try_collect().await?;
+        let bytes = Bytes::from(parts.concat());
+        object.check(&bytes)?;
+        let manifest = decode_manifest(&bytes);
+        Ok(Fetched {
+            manifest: manifest.map_err(|problem| StorageError::damaged(&object.path, problem))?,
+            object: object.clone(),
+            bytes,
+        })
+    }
+
+    /// Copies the objects that a manifest names and this site lacks. `missing` counts their bytes
+    /// meanwhile.
+    pub(crate) async fn copy_objects(
+        &self,
+        manifest: &Manifest,
+        missing: &AtomicU64,
+    ) -> Result<(), Failure> {
+        // A damaged one is replaced.
+        let installed = self.manifests.current(manifest.shard).await.ok().flatten();
+        let present: HashSet<_> = installed
+            .iter()
+            .flat_map(|it| it.paths())
+            .cloned()
+            .collect();
+        let mut wanted: Vec<ObjectInfo> = manifest.objects().cloned().collect();
+        wanted.retain(|object| !present.contains(&object.path));
+        // Again after a copy: during a long one, garbage collection may take the first objects.
+        while self.copy_lacking(&wanted, missing).await? {}
+        Ok(())
+    }
+
+    /// Copies the files that a record names. Only that of an import has any.
+    pub(crate) async fn copy_imported(&self, payload: &Bytes) -> Result<(), Failure> {
+        if imported::is_import(payload) {
+            let objects = imported::objects(payload)?;
+            self.copy_lacking(&objects, &AtomicU64::new(0)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether any was lacking.
+    async fn copy_lacking(&self, objects: &[ObjectInfo], all: &AtomicU64) -> Result<bool, Failure> {
+        let mut checks = Vec::new();
+        for object in objects {
+            checks.push(async move {
+                let size = self.store().size(&object.path).await?;
+                Ok::<_, Failure>((size != Some(object.size)).then_some(object))
+            });
+        }
+        let checked: Vec<_> = stream::iter(checks).buffered(CHECKS).try_collect().await?;
+        let mut copies = Vec::new();
+        for object in checked.into_iter().flatten() {
+            let mut missing = Missing::new(all, object.size);
+            copies.push(async move {
+                let _turn = self.transfers.acquire().await;
+                let parts = self.download(object);
+                let parts = parts.inspect_ok(|part| missing.arrived(part.len() as u64));
+                self.store().receive(object, parts.boxed()).await
+            });
+        }
+        let was_lacking = !copies.is_empty();
+        stream::iter(copies)
+            .buffer_unordered(OBJECTS)
+            .try_collect::<()>()
+            .await?;
+        Ok(was_lacking)
+    }
+
+    /// The bytes of an object of the primary.
+    fn download<'c>(
+        &'c self,
+        object: &'c ObjectInfo,
+    ) -> impl Stream<Item = Result<Bytes, Failure>> + Send + 'c {
+        stream::try_unfold((None, 0_u64), move |(mut open, offset)| async move {
+            if offset >= object.size {
+                return Ok(None);
+            }
+            let mut attempts = 0;
+            let part = loop {
+                attempts += 1;
+                match self.next_part(object, offset, &mut open).await {
+                    Err(failure)
+                        if failure.code == Code::Unavailable && attempts < ATTEMPTS_MAX =>
+                    {
+                        tracing::debug!(object = %object.path, offset, error = %failure, "a transfer is resumed");
+                        open = None;
+                        // The login may have changed.
+                        *self.for_objects.lock() = None;
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                    part => break part?,
+                }
+            };
+            let bytes = part.len() as u64;
+            received("objects", bytes);
+            self.limit.take_rest(bytes).await;
+            Ok::<_, Failure>(Some((part, (open, offset + bytes))))
+        })
+    }
+
+    async fn next_part(
+        &self,
+        object: &ObjectInfo,
+        offset: u64,
+        open: &mut Option<Streaming<pb::ObjectPart>>,
+    ) -> Result<Bytes, Failure> {
+        let failed = |status: tonic::Status| failure_of(&self.address, &status);
+        let parts = match open {
+            Some(parts) => parts,
+            None => {
+                let request = pb::ReadObjectRequest {
+                    path: object.path.to_string(),
+                    offset,
+                    size: object.size,
+                };
+                let mut client = client(self.connection_for_objects()?);
+                let answer = client.read_object(request).await;
+                open.insert(answer.map_err(failed)?.into_inner())
+            }
+        };
+        let part = parts.message().await.map_err(failed)?;
+        let part = part
+            .map(|part| part.bytes)
+            .filter(|bytes| !bytes.is_empty());
+        part.ok_or_else(|| Failure::new(Code::Unavailable, "the primary has ended a transfer"))
+    }
+
+    fn connection_for_objects(&self) -> Result<holdfast_sites::Connection, Failure> {
+        let mut shared = self.for_objects.lock();
+        Ok(match &*shared {
+            Some(connection) => connection.clone(),
+            None => shared
+                .insert(self.link.connect_separately(&self.address)?)
+                .clone(),
+        })
+    }
+}

@@ -1,0 +1,245 @@
+//! Follows the primary of a group, in the process with the active coordinator.
+//!
+//! Records and definitions come in one stream, and never wait for a manifest's objects. So what a
+//! failover loses does not depend on large copies.
+//!
+//! | module      | responsibility                                             |
+//! |-------------|------------------------------------------------------------|
+//! | `receive`   | hands keys to the metadata store, and records to the logs  |
+//! | `manifests` | installs a pointer once its objects and records are here   |
+//! | `progress`  | how far it is, and whether reads are stale                 |
+
+mod manifests;
+mod progress;
+mod receive;
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use holdfast_meta::{
+    Catalog,
+    topology::{Group, Phase, Topology},
+};
+use holdfast_node_api::stream_node::ChannelPoint;
+use holdfast_proto::admin as pb;
+use holdfast_sites::{Link, failure_of};
+use holdfast_stream_node::PrimarySite;
+use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
+use tokio::{sync::watch, task::JoinSet, time::sleep};
+
+use self::{manifests::Pending, progress::Progress};
+use crate::{
+    Region,
+    copy::{Copier, client, topology},
+};
+
+/// Pause after the link broke; it doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Time between two reports of the iterators here. The primary keeps their rows for minutes.
+const PROTECT_PERIOD: Duration = Duration::from_secs(15);
+/// An iterator whose note is older has ended.
+const NOTE_MS_MAX: u64 = 120_000;
+
+/// The term of each group that this site follows, and the address of its primary.
+type Sources = BTreeMap<String, (u64, String)>;
+
+/// Follows one group for one term.
+struct Follower {
+    region: Region,
+    copier: Copier,
+    term: u64,
+    progress: watch::Sender<Progress>,
+    pending: Pending,
+}
+
+fn sources(topology: Option<&Topology>) -> Sources {
+    let mut sources = Sources::new();
+    for (topology, group) in topology
+        .iter()
+        .flat_map(|it| it.groups.iter().map(move |group| (it, group)))
+    {
+        if let Some(primary) = topology
+            .site(group.primary)
+            .filter(|_| topology.follows(group))
+        {
+            sources.insert(group.name.clone(), (group.term, primary.address.clone()));
+        }
+    }
+    sources
+}
+
+impl Region {
+    /// Follows the groups whose primary is elsewhere, whichever they are, until the catalog stops.
+    pub(crate) async fn follow_primaries(&self) {
+        loop {
+            let now = sources(self.catalog.snapshot().topology().map(|it| &**it));
+            let mut followers = JoinSet::new();
+            for (group, (term, _)) in &now {
+                let link = (&self.options, &self.link);
+                // It fails only if the topology has changed again.
+                if let Ok(copier) = Copier::new(group, link, &self.meta, &self.catalog, &self.store)
+                {
+                    let follower = Arc::new(Follower {
+                        region: self.clone(),
+                        copier,
+                        term: *term,
+                        progress: watch::Sender::new(Progress::new()),
+                        pending: Pending::default(),
+                    });
+                    followers.spawn(follower.run());
+                }
+            }
+            let changed = self
+                .catalog
+                .wait_for_topology(|topology| sources(topology) != now);
+            if changed.await.is_err() {
+                return;
+            }
+            followers.shutdown().await;
+        }
+    }
+}
+
+impl Follower {
+    async fn run(self: Arc<Self>) -> Infallible {
+        let (group, primary) = (&self.copier.group, &self.copier.address);
+        tracing::info!(group, primary, term = self.term, "following the primary");
+        tokio::select! {
+            never = Box::pin(self.keep_receiving()) => never,
+            never = Box::pin(self.install_manifests()) => never,
+            never = Box::pin(self.report_progress()) => never,
+            never = Box::pin(self.protect_reads()) => never,
+        }
+    }
+
+    /// Whether what the primary sends may still be stored.
+    fn is_allowed(&self, topology: &Topology, group: &Group) -> bool {
+        topology.follows(group) && group.term == self.term
+    }
+
+    /// Changes the entry of the group, and the rest of the topology, while this follows it.
+    async fn update(&self, change: impl Fn(&mut Topology) + Send + Sync) -> Result<(), Failure> {
+        let known = self.region.topology()?;
+        let updating = self.region.catalog.update_topology(|now| {
+            let mut now = now.unwrap_or(&known).clone();
+            if now
+                .group(&self.copier.group)
+                .is_some_and(|group| self.is_allowed(&now, group))
+            {
+                change(&mut now);
+            }
+            Ok(now)
+        });
+        updating.await.map(drop)
+    }
+
+    async fn keep_receiving(&self) -> Infallible {
+        let (group, mut pause) = (&self.copier.group, PAUSE_MIN);
+        loop {
+            let Err(mut failure) = self.receive().await;
+            if failure.code == Code::SnapshotTooOld {
+                tracing::warn!(group, error = %failure, "this site can't continue where it is, and is seeded again");
+                let seeding = self.update(|topology| {
+                    if let Some(group) = topology.group_mut(group) {
+                        group.phase = Phase::Seeding;
+                    }
+                });
+                failure = seeding.await.err().unwrap_or(failure);
+            }
+            let mut before = String::new();
+            self.progress
+                .send_modify(|progress| before = progress.broke(&failure));
+            if before != failure.message {
+                tracing::warn!(group, error = %failure, "this site does not follow its primary; trying again");
+            }
+            pause = match before.is_empty() {
+                true => PAUSE_MIN,
+                false => PAUSE_MAX.min(pause * 2),
+            };
+            sleep(pause).await;
+        }
+    }
+
+    /// Tells the primary at which timestamps iterators read here, because its merges drop rows for
+    /// all sites.
+    async fn protect_reads(&self) -> Infallible {
+        loop {
+            sleep(PROTECT_PERIOD).await;
+            if let Err(error) = self.send_protected().await {
+                tracing::debug!(%error, "the primary was not told of the iterators here");
+            }
+        }
+    }
+
+    async fn send_protected(&self) -> Result<(), Failure> {
+        let Region {
+            catalog,
+            clock,
+            link,
+            ..
+        } = &self.region;
+        let mut reads = Vec::new();
+        for note in catalog.protected().await? {
+            let snapshot = catalog.snapshot();
+            let meta = snapshot.collection(note.collection);
+            if meta.is_some_and(|meta| snapshot.is_home_of(meta)) {
+                continue;
+            }
+            match clock.unix_ms().saturating_sub(note.renewed_ms) > NOTE_MS_MAX {
+                true => catalog.unprotect(&note).await?,
+                false => reads.push(pb::ProtectedRead {
+                    collection: note.collection.0,
+                    ts: note.ts.0,
+                }),
+            }
+        }
+        if !reads.is_empty() {
+            let address = &self.copier.address;
+            let mut client = client(link.connect(address)?);
+            let sent = client.protect(pb::ProtectRequest { reads }).await;
+            sent.map_err(|status| failure_of(address, &status))?;
+        }
+        Ok(())
+    }
+}
+
+/// Asks primaries for the stream-node of this process.
+pub struct Primaries {
+    /// Connections to other sites.
+    pub link: Arc<Link>,
+    /// Knows the topology.
+    pub catalog: Arc<Catalog>,
+}
+
+#[async_trait]
+impl PrimarySite for Primaries {
+    async fn point(&self, channel: ChannelId, ts: Timestamp) -> Result<ChannelPoint, Failure> {
+        let topology = topology(&self.catalog)?;
+        let group = topology.group_of(channel);
+        let is_in_line = matches!(group.phase, Phase::Active | Phase::Held);
+        let primary = topology
+            .site(group.primary)
+            .filter(|it| is_in_line && it.id != topology.me);
+        let primary = primary.ok_or_else(|| {
+            Failure::new(
+                Code::Unavailable,
+                "this site has lost a failover, and is not seeded again yet",
+            )
+        })?;
+        let request = pb::PrimaryPointRequest {
+            topology: topology.to_bytes(),
+            channel: channel.0,
+            ts: ts.0,
+        };
+        let mut client = client(self.link.connect(&primary.address)?);
+        let point = client.point(request).await;
+        let point = point
+            .map_err(|status| failure_of(&primary.address, &status))?
+            .into_inner();
+        Ok(ChannelPoint {
+            lsn: Lsn(point.lsn),
+            ts: Timestamp(point.ts),
+        })
+    }
+}

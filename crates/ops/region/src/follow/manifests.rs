@@ -1,0 +1,265 @@
+//! Installs the primary's pointers. One waits until its objects are here, and the log reaches what it
+//! covers. Versions that are replaced before their turn are left out.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{StreamExt, stream::FuturesUnordered};
+use holdfast_meta::keys;
+use holdfast_node_api::stream_node::FollowedRecords;
+use holdfast_storage::{Manifest, ObjectInfo};
+use holdfast_types::{Code, CollectionId, Failure, ManifestVersion, ShardId};
+use parking_lot::Mutex;
+use tokio::{sync::Notify, time::sleep};
+
+use super::{Follower, progress::Progress};
+use crate::copy::{Fetched, Keys};
+
+/// Shards that are copied concurrently.
+const SHARDS: usize = 16;
+/// Pause after a failure.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The newest pointer of a shard at the primary.
+#[derive(Clone)]
+struct Pointer {
+    manifest: ObjectInfo,
+    value: Bytes,
+    /// Pointers take their turns in this order.
+    number: u64,
+}
+
+/// The pointers that are not installed yet.
+#[derive(Default)]
+pub(super) struct Pending {
+    /// With the number of the next one.
+    pointers: Mutex<(BTreeMap<ShardId, Pointer>, u64)>,
+    pub(super) changed: Notify,
+    /// Held while keys are stored, so that no pointer is installed after its deletion.
+    pub(super) storing: tokio::sync::Mutex<()>,
+    /// Bytes of their objects that are known to be missing.
+    pub(super) missing: AtomicU64,
+}
+
+impl Pending {
+    pub(super) fn add(&self, shard: ShardId, manifest: ObjectInfo, value: Bytes) {
+        let (pointers, next) = &mut *self.pointers.lock();
+        *next += 1;
+        let number = pointers.get(&shard).map_or(*next, |earlier| earlier.number);
+        pointers.insert(
+            shard,
+            Pointer {
+                manifest,
+                value,
+                number,
+            },
+        );
+    }
+
+    /// Keeps those whose keys satisfy `keep`.
+    pub(super) fn retain(&self, keep: impl Fn(&str) -> bool) {
+        let (pointers, _) = &mut *self.pointers.lock();
+        pointers.retain(|shard, _| keep(&keys::manifest(*shard)));
+    }
+
+    pub(super) fn has(&self, collection: CollectionId) -> bool {
+        !self.shards_of(collection).is_empty()
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.pointers.lock().0.len() as u64
+    }
+
+    fn shards_of(&self, collection: CollectionId) -> Vec<ShardId> {
+        let [first, last] = [0, u32::MAX].map(|index| ShardId { collection, index });
+        let (pointers, _) = &*self.pointers.lock();
+        pointers
+            .range(first..=last)
+            .map(|(shard, _)| *shard)
+            .collect()
+    }
+
+    /// The one that has waited longest, of other shards than these.
+    fn next(&self, running: &BTreeSet<ShardId>) -> Option<(ShardId, Pointer)> {
+        let (pointers, _) = &*self.pointers.lock();
+        let waiting = pointers
+            .iter()
+            .filter(|(shard, _)| !running.contains(shard));
+        let (shard, pointer) = waiting.min_by_key(|(_, pointer)| pointer.number)?;
+        Some((*shard, pointer.clone()))
+    }
+
+    /// Ends the turn of a shard. It waits for another unless this value was installed.
+    fn end_turn(&self, shard: ShardId, installed: Option<&Bytes>) {
+        let (pointers, next) = &mut *self.pointers.lock();
+        if let Some(mut pointer) = pointers
+            .remove(&shard)
+            .filter(|it| Some(&it.value) != installed)
+        {
+            *next += 1;
+            pointer.number = *next;
+            pointers.insert(shard, pointer);
+        }
+    }
+}
+
+impl Follower {
+    pub(super) async fn install_manifests(self: &Arc<Self>) -> Infallible {
+        let installing = async {
+            let (mut running, mut shards) = (FuturesUnordered::new(), BTreeSet::new());
+            loop {
+                while shards.len() < SHARDS
+                    && let Some((shard, pointer)) = self.pending.next(&shards)
+                {
+                    shards.insert(shard);
+                    running.push(self.take_turn(shard, pointer));
+                }
+                tokio::select! {
+                    Some(shard) = running.next() => drop(shards.remove(&shard)),
+                    () = self.pending.changed.notified() => {}
+                }
+            }
+        };
+        tokio::select! {
+            never = installing => never,
+            never = self.complete_collections() => never,
+        }
+    }
+
+    async fn take_turn(self: &Arc<Self>, shard: ShardId, pointer: Pointer) -> ShardId {
+        if let Err(failure) = self.install(shard, pointer).await {
+            // The primary has replaced the manifest long ago, or dropped its collection.
+            if failure.code != Code::SnapshotTooOld {
+                tracing::warn!(%shard, error = %failure, "a manifest of the primary can't be copied; trying again");
+            }
+            sleep(PAUSE).await;
+            self.pending.end_turn(shard, None);
+        }
+        shard
+    }
+
+    async fn install(self: &Arc<Self>, shard: ShardId, pointer: Pointer) -> Result<(), Failure> {
+        let fetched = self.copier.fetch_manifest(&pointer.manifest).await?;
+        self.copier
+            .copy_objects(&fetched.manifest, &self.pending.missing)
+            .await?;
+        let mut progress = self.progress.subscribe();
+        // This can't fail: `self` holds the sender.
+        drop(
+            progress
+                .wait_for(|it| self.has_records(&fetched.manifest, it))
+                .await,
+        );
+        // In a task of its own: a manifest that stayed without its pointer would pass for a commit
+        // that the metadata store has lost.
+        let follower = Arc::clone(self);
+        let storing =
+            tokio::spawn(async move { follower.point_to(shard, fetched, pointer.value).await });
+        storing
+            .await
+            .map_err(|stopped| Failure::internal(stopped.to_string()))?
+    }
+
+    /// Whether the log here has all that a manifest covers. Otherwise a failover would use its
+    /// positions again.
+    fn has_records(&self, manifest: &Manifest, progress: &Progress) -> bool {
+        let (shard, snapshot) = (manifest.shard, self.region.catalog.snapshot());
+        let meta = snapshot.collection_in_any_state(shard.collection);
+        match meta.and_then(|meta| meta.shards.get(shard.index as usize)) {
+            Some(channel) => progress.end(*channel) >= manifest.covers_lsn,
+            // A restore stores the definition last.
+            None => progress.closed() > manifest.created.max(manifest.covers_ts),
+        }
+    }
+
+    async fn point_to(
+        &self,
+        shard: ShardId,
+        fetched: Fetched,
+        value: Bytes,
+    ) -> Result<(), Failure> {
+        let _in_turn = self.pending.storing.lock().await;
+        if !self.pending.shards_of(shard.collection).contains(&shard) {
+            return Ok(());
+        }
+        let (
+            store,
+            Fetched {
+                object,
+                manifest,
+                bytes,
+            },
+        ) = (self.copier.store(), fetched);
+        store.receive_manifest(&object, &manifest, bytes).await?;
+        let pointer = Keys::from([(keys::manifest(shard), Some(value.clone()))]);
+        let allows = |topology: &_, group: &_| self.is_allowed(topology, group);
+        let stored = self.copier.store_keys(pointer, &allows).await;
+        if stored
+            .as_ref()
+            .is_err_and(|failure| failure.code == Code::Conflict)
+        {
+            store.discard_manifest(&object).await?;
+        }
+        stored?;
+        tracing::debug!(%shard, version = %manifest.version, "a manifest of the primary is installed");
+        self.pending.end_turn(shard, Some(&value));
+        self.progress.send_modify(Progress::installed);
+        Ok(())
+    }
+
+    /// Opens the collections for reads whose first manifests have all arrived.
+    async fn complete_collections(&self) -> Infallible {
+        let mut progress = self.progress.subscribe();
+        loop {
+            // Before the base it is unknown which manifests there are.
+            drop(progress.changed().await);
+            let has_base = progress.borrow_and_update().has_base();
+            if has_base && let Err(error) = self.complete_some().await {
+                tracing::warn!(%error, "a restored collection can't be opened here yet; trying again");
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    async fn complete_some(&self) -> Result<(), Failure> {
+        let region = &self.region;
+        if region.topology()?.incomplete.is_empty() {
+            return Ok(());
+        }
+        // A collection is marked before it is defined.
+        let _in_turn = self.pending.storing.lock().await;
+        let topology = region.topology()?;
+        'collections: for id in &topology.incomplete {
+            let meta = region.catalog.snapshot().collection(*id).cloned();
+            let channels: BTreeSet<_> = meta.iter().flat_map(|it| &it.shards).copied().collect();
+            if channels
+                .iter()
+                .any(|it| topology.group_of(*it).name != self.copier.group)
+            {
+                continue;
+            }
+            for shard in self.pending.shards_of(*id) {
+                if self.copier.manifests.version(shard).await? == ManifestVersion(0) {
+                    continue 'collections;
+                }
+            }
+            for channel in channels {
+                let completed = FollowedRecords {
+                    channel: channel.0,
+                    term: self.term,
+                    completed: vec![id.0],
+                    ..FollowedRecords::default()
+                };
+                region.streams.append_followed(&completed).await?;
+            }
+            self.update(|topology| topology.incomplete.retain(|other| other != id))
+                .await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,311 @@
+//! How far a follower is, and whether reads at this site are stale.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    convert::Infallible,
+    sync::atomic::Ordering,
+    time::Duration,
+};
+
+use holdfast_meta::{Txn, topology::Freshness};
+use holdfast_proto::admin as pb;
+use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Follower;
+use crate::Followed;
+
+/// Time between two stored reports while nothing but records arrives.
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
+/// Without progress for this long, the primary counts as lost. Bounded reads allow five seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A site that is at most this far behind the last report has caught up.
+const BEHIND_MS_MAX: u64 = 1_000;
+/// Points of a channel that wait for their records. Later ones are forgotten.
+const POINTS_MAX: usize = 1_024;
+
+/// How far one channel is.
+#[derive(Debug, Default)]
+struct Log {
+    /// The last durable record here.
+    end: Lsn,
+    /// The last point of the primary; `None` if it does not have the channel.
+    newest: Option<(Lsn, Timestamp)>,
+    /// Points whose records have not all arrived.
+    waiting: VecDeque<(Lsn, Timestamp)>,
+    /// All records up to here have arrived.
+    closed: Timestamp,
+    /// Records that have arrived, and their bytes.
+    received: (u64, u64),
+}
+
+/// How far a follower is.
+#[derive(Debug)]
+pub(super) struct Progress {
+    logs: BTreeMap<ChannelId, Log>,
+    /// `None` before the first base.
+    revision: Option<u64>,
+    /// Rises with everything that others may be waiting for.
+    events: u64,
+    /// When the closed timestamp last rose.
+    advanced: Instant,
+    problem: String,
+}
+
+impl Progress {
+    pub(super) fn new() -> Self {
+        Self {
+            logs: BTreeMap::new(),
+            revision: None,
+            events: 0,
+            advanced: Instant::now(),
+            problem: String::new(),
+        }
+    }
+
+    pub(super) fn has_base(&self) -> bool {
+        self.revision.is_some()
+    }
+
+    pub(super) fn end(&self, channel: ChannelId) -> Lsn {
+        self.logs.get(&channel).map_or(Lsn(0), |log| log.end)
+    }
+
+    /// All writes up to here are in the logs.
+    pub(super) fn closed(&self) -> Timestamp {
+        let reported = self.logs.values().filter(|log| log.newest.is_some());
+        reported.map(|log| log.closed).min().unwrap_or_default()
+    }
+
+    /// The keys up to this revision are stored.
+    pub(super) fn stored(&mut self, revision: u64) {
+        self.revision = Some(revision);
+        self.events += 1;
+    }
+
+    pub(super) fn installed(&mut self) {
+        self.events += 1;
+    }
+
+    /// The link broke. Returns the problem before.
+    pub(super) fn broke(&mut self, failure: &Failure) -> String {
+        self.events += u64::from(self.problem.is_empty());
+        std::mem::replace(&mut self.problem, failure.message.clone())
+    }
+
+    pub(super) fn reported(&mut self, report: &pb::ReplicationProgress) {
+        self.revision = Some(report.revision);
+        self.problem.clear();
+        for point in &report.points {
+            let log = self.logs.entry(ChannelId(point.channel)).or_default();
+            let point = (Lsn(point.lsn), Timestamp(point.ts));
+            log.newest = Some(point);
+            if log.waiting.len() < POINTS_MAX {
+                log.waiting.push_back(point);
+            }
+        }
+    }
+
+    /// The log of a channel ends here, after this many more bytes.
+    pub(super) fn appended(&mut self, channel: ChannelId, end: Lsn, bytes: u64) {
+        let before = self.closed();
+        let log = self.logs.entry(channel).or_default();
+        if bytes > 0 {
+            log.received.0 += end.0.saturating_sub(log.end.0);
+            log.received.1 += bytes;
+        }
+        log.end = end;
+        while let Some(&(lsn, ts)) = log.waiting.front()
+            && lsn <= end
+        {
+            log.closed = log.closed.max(ts);
+            log.waiting.pop_front();
+        }
+        if self.closed() > before {
+            self.advanced = Instant::now();
+        }
+    }
+
+    /// Whether it has everything that the primary had a moment ago.
+    fn is_current(&self) -> bool {
+        let is_near = |log: &Log| {
+            let newest = log.newest.map_or(0, |(_, ts)| ts.unix_ms());
+            newest <= log.closed.unix_ms() + BEHIND_MS_MAX
+        };
+        !self.is_cut_off() && self.closed() > Timestamp::ZERO && self.logs.values().all(is_near)
+    }
+
+    fn is_cut_off(&self) -> bool {
+        !self.problem.is_empty() || self.advanced.elapsed() > SILENCE_MAX
+    }
+
+    /// Bytes of the records that have not arrived, if they are like those that have.
+    fn missing_bytes(&self) -> u64 {
+        let missing = |log: &Log| {
+            let records = log
+                .newest
+                .map_or(0, |(lsn, _)| lsn.0.saturating_sub(log.end.0));
+            records.saturating_mul(log.received.1 / log.received.0.max(1))
+        };
+        self.logs.values().map(missing).fold(0, u64::saturating_add)
+    }
+
+    /// What the freshness becomes. A site that starts is not ready before it has the manifests too,
+    /// unless it can't reach the primary.
+    fn freshness(&self, before: Freshness, pending_manifests: u64) -> Freshness {
+        match before {
+            Freshness::Starting if !self.problem.is_empty() => Freshness::Stale,
+            Freshness::Starting if pending_manifests > 0 => before,
+            Freshness::Current if self.is_cut_off() => Freshness::Stale,
+            _ if self.is_current() => Freshness::Current,
+            _ => before,
+        }
+    }
+}
+
+impl Follower {
+    /// Stores how far this site is: at once after a change of keys, otherwise periodically.
+    pub(super) async fn report_progress(&self) -> Infallible {
+        let mut progress = self.progress.subscribe();
+        let mut last = None;
+        loop {
+            let events = progress.borrow_and_update().events;
+            if let Err(error) = self.report(&mut last).await {
+                tracing::warn!(%error, "how far this site has followed can't be stored; trying again");
+                sleep(REPORT_PERIOD).await;
+            }
+            let is_current = self.freshness() == Some(Freshness::Current);
+            let was_current = progress.borrow().is_current();
+            let has_news = |now: &Progress| {
+                now.events != events || (!is_current && !was_current && now.is_current())
+            };
+            drop(timeout(REPORT_PERIOD, progress.wait_for(has_news)).await);
+        }
+    }
+
+    fn freshness(&self) -> Option<Freshness> {
+        let topology = self.region.topology().ok()?;
+        Some(topology.group(&self.copier.group)?.freshness)
+    }
+
+    async fn report(&self, last: &mut Option<Followed>) -> Result<(), Failure> {
+        let (name, region) = (&self.copier.group, &self.region);
+        let before = match last.take() {
+            Some(before) => before,
+            None => region.followed(name).await?.unwrap_or_default(),
+        };
+        let known = self.freshness().unwrap_or_default();
+        let (now, freshness) = {
+            let progress = self.progress.borrow();
+            // After the revision: a pointer is pending before its revision counts.
+            let pending_manifests = self.pending.count();
+            let problem = match &*progress.problem {
+                "" if progress.is_cut_off() => format!("{} is silent", self.copier.address),
+                problem => problem.to_owned(),
+            };
+            let mut now = Followed {
+                closed: progress.closed().max(before.closed),
+                has_caught_up: before.has_caught_up || progress.is_current(),
+                problem,
+                ..before.clone()
+            };
+            if let Some(revision) = progress.revision {
+                let objects = self.pending.missing.load(Ordering::Relaxed);
+                (now.term, now.revision, now.pending_manifests) =
+                    (self.term, revision, pending_manifests);
+                now.pending_bytes = progress.missing_bytes().saturating_add(objects);
+            }
+            (now, progress.freshness(known, pending_manifests))
+        };
+        if now != before {
+            let key = Followed::key(name);
+            let value = now.encode(&key);
+            region
+                .meta
+                .txn(Txn::new().put(key, value))
+                .await
+                .map(drop)?;
+        }
+        *last = Some(now);
+        if freshness != known {
+            let changing = self.update(|topology| {
+                if let Some(group) = topology.group_mut(name) {
+                    group.freshness = freshness;
+                }
+            });
+            changing.await?;
+            tracing::info!(
+                group = name,
+                ?freshness,
+                "how this site keeps up with its primary has changed"
+            );
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::Code;
+
+    use super::*;
+
+    fn report(progress: &mut Progress, points: &[(u32, u64, u64)]) {
+        let point = |&(channel, lsn, ms): &(u32, u64, u64)| pb::ReplicatedPoint {
+            channel,
+            lsn,
+            ts: Timestamp::from_unix_ms(ms).0,
+        };
+        let points = points.iter().map(point).collect();
+        progress.reported(&pb::ReplicationProgress {
+            points,
+            revision: 1,
+        });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timestamp_is_closed_once_all_channels_have_its_records() {
+        let mut progress = Progress::new();
+        report(&mut progress, &[(0, 5, 1_000), (1, 0, 1_000)]);
+        report(&mut progress, &[(0, 9, 3_000), (1, 0, 3_000)]);
+        progress.appended(ChannelId(1), Lsn(0), 0);
+        progress.appended(ChannelId(0), Lsn(4), 400);
+        assert_eq!(progress.closed(), Timestamp::ZERO);
+        assert_eq!(progress.missing_bytes(), 500);
+        progress.appended(ChannelId(0), Lsn(8), 400);
+        assert_eq!(progress.closed().unix_ms(), 1_000);
+        assert_eq!(
+            progress.freshness(Freshness::Starting, 0),
+            Freshness::Starting
+        );
+        progress.appended(ChannelId(0), Lsn(9), 100);
+        assert_eq!(progress.closed().unix_ms(), 3_000);
+        assert_eq!(
+            progress.freshness(Freshness::Starting, 1),
+            Freshness::Starting
+        );
+        assert_eq!(
+            progress.freshness(Freshness::Starting, 0),
+            Freshness::Current
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_are_stale_from_silence_or_a_break_until_the_site_has_caught_up() {
+        let mut progress = Progress::new();
+        report(&mut progress, &[(0, 0, 1_000)]);
+        progress.appended(ChannelId(0), Lsn(0), 0);
+        assert_eq!(
+            progress.freshness(Freshness::Current, 0),
+            Freshness::Current
+        );
+        tokio::time::advance(SILENCE_MAX * 2).await;
+        assert_eq!(progress.freshness(Freshness::Current, 0), Freshness::Stale);
+        progress.broke(&Failure::new(Code::Unavailable, "refused"));
+        assert_eq!(progress.freshness(Freshness::Starting, 0), Freshness::Stale);
+        report(&mut progress, &[(0, 7, 9_000)]);
+        assert_eq!(progress.freshness(Freshness::Stale, 0), Freshness::Stale);
+        progress.appended(ChannelId(0), Lsn(7), 70);
+        assert_eq!(progress.freshness(Freshness::Stale, 1), Freshness::Current);
+    }
+}

@@ -1,0 +1,205 @@
+//! Hands the primary's keys to the metadata store, and its records to the owners of the channels.
+
+use std::{collections::BTreeMap, convert::Infallible};
+
+use futures::{FutureExt, TryStreamExt, future::try_join_all};
+use holdfast_meta::{keys, topology::Topology};
+use holdfast_node_api::stream_node::FollowedRecords;
+use holdfast_proto::{
+    admin::{self as pb, follow_message::Body},
+    internal::node::ChannelPoint,
+};
+use holdfast_storage::replica;
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn};
+
+use super::Follower;
+use crate::copy::Keys;
+
+/// Records that have arrived are appended together, up to about this many bytes.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// What has arrived for the channels, and is not appended yet.
+#[derive(Default)]
+struct Batch {
+    channels: BTreeMap<u32, FollowedRecords>,
+    bytes: usize,
+}
+
+impl Follower {
+    /// Connects to the primary, and follows it until that fails.
+    pub(super) async fn receive(&self) -> Result<Infallible, Failure> {
+        let after = self.log_ends().await?;
+        let mut messages = self.copier.messages(after, false).await?;
+        let (mut base, mut batch) = (Keys::new(), Batch::default());
+        loop {
+            let next = match messages.try_next().now_or_never() {
+                Some(Ok(next)) if next.is_some() => Ok(next),
+                arrived => {
+                    self.append(&mut batch).await?;
+                    match arrived {
+                        Some(arrived) => arrived,
+                        None => messages.try_next().await,
+                    }
+                }
+            };
+            let stopping = || Failure::new(Code::Unavailable, "the primary is stopping");
+            match next?.ok_or_else(stopping)? {
+                Body::Topology(theirs) => {
+                    self.append(&mut batch).await?;
+                    self.region.heard(&Topology::from_bytes(&theirs)?).await?;
+                }
+                Body::Base(part) => self.copier.select(part.keys, &mut base)?,
+                Body::BaseEnd(end) => {
+                    self.store_base(std::mem::take(&mut base)).await?;
+                    self.progress
+                        .send_modify(|progress| progress.stored(end.revision));
+                }
+                Body::Change(change) => {
+                    // Records that came first may be of a collection that this drops.
+                    self.append(&mut batch).await?;
+                    let mut changes = Keys::new();
+                    self.copier.select(change.keys, &mut changes)?;
+                    let _in_turn = self.pending.storing.lock().await;
+                    self.store_changes(changes).await?;
+                    self.progress
+                        .send_modify(|progress| progress.stored(change.revision));
+                }
+                Body::Records(records) => self.add_records(&mut batch, records).await?,
+                Body::Progress(report) => {
+                    for point in &report.points {
+                        let (lsn, ts) = (point.lsn, point.ts);
+                        self.entry(&mut batch, point.channel).closed =
+                            Some(ChannelPoint { lsn, ts });
+                    }
+                    self.progress
+                        .send_modify(|progress| progress.reported(&report));
+                }
+            }
+        }
+    }
+
+    /// The last record of each channel here.
+    async fn log_ends(&self) -> Result<Vec<pb::ReplicatedEnd>, Failure> {
+        let topology = self.region.topology()?;
+        let group = topology.group(&self.copier.group);
+        let mut ends = Vec::new();
+        for channel in group
+            .map(|it| self.region.channels_of(it))
+            .unwrap_or_default()
+        {
+            let end = self.region.log_end(channel).await?;
+            let digest = self.region.digest_of_record(channel, end).await?;
+            self.progress
+                .send_modify(|progress| progress.appended(channel, end, 0));
+            ends.push(pb::ReplicatedEnd {
+                channel: channel.0,
+                lsn: end.0,
+                blake3: digest.map(|it| it.0.to_vec()).unwrap_or_default().into(),
+            });
+        }
+        Ok(ends)
+    }
+
+    fn entry<'b>(&self, batch: &'b mut Batch, channel: u32) -> &'b mut FollowedRecords {
+        batch
+            .channels
+            .entry(channel)
+            .or_insert_with(|| FollowedRecords {
+                channel,
+                term: self.term,
+                ..FollowedRecords::default()
+            })
+    }
+
+    async fn add_records(
+        &self,
+        batch: &mut Batch,
+        records: pb::ReplicatedRecords,
+    ) -> Result<(), Failure> {
+        let bytes: usize = records.payloads.iter().map(bytes::Bytes::len).sum();
+        if batch.bytes + bytes > BATCH_BYTES {
+            self.append(batch).await?;
+        }
+        for payload in &records.payloads {
+            self.copier.copy_imported(payload).await?;
+        }
+        batch.bytes += bytes;
+        let entry = self.entry(batch, records.channel);
+        if entry.payloads.is_empty() {
+            entry.first = records.first;
+        }
+        let is_next = entry.first.checked_add(entry.payloads.len() as u64) == Some(records.first);
+        if !is_next || records.payloads.iter().any(bytes::Bytes::is_empty) {
+            let problem = format!(
+                "the primary has sent invalid records for channel {}",
+                records.channel
+            );
+            return Err(Failure::new(Code::Corrupt, problem));
+        }
+        entry.payloads.extend(records.payloads);
+        Ok(())
+    }
+
+    /// Makes the records of a batch durable, in all channels at once.
+    async fn append(&self, batch: &mut Batch) -> Result<(), Failure> {
+        let mut appends = Vec::new();
+        for records in std::mem::take(batch).channels.into_values() {
+            appends.push(async move {
+                let end = self.region.streams.append_followed(&records).await?;
+                let bytes = records.payloads.iter().map(|it| it.len() as u64).sum();
+                let channel = ChannelId(records.channel);
+                self.progress
+                    .send_modify(|it| it.appended(channel, Lsn(end.lsn), bytes));
+                Ok::<_, Failure>(())
+            });
+        }
+        try_join_all(appends).await.map(drop)
+    }
+
+    async fn store_base(&self, base: Keys) -> Result<(), Failure> {
+        let _in_turn = self.pending.storing.lock().await;
+        let changes = self.copier.difference(base).await?;
+        self.pending
+            .retain(|key| changes.get(key).is_some_and(Option::is_some));
+        self.store_changes(changes).await
+    }
+
+    /// Stores all keys but new pointers, which wait for their objects.
+    async fn store_changes(&self, mut changes: Keys) -> Result<(), Failure> {
+        let mut now = Keys::new();
+        while let Some((key, value)) = changes.pop_first() {
+            match value {
+                Some(value) if key.starts_with(keys::MANIFESTS) => {
+                    let (shard, object) = replica::pointer(&key, &value)?;
+                    self.pending.add(shard, object, value);
+                }
+                value => {
+                    if key.starts_with(keys::MANIFESTS) {
+                        self.pending.retain(|waiting| waiting != key);
+                    }
+                    now.insert(key, value);
+                }
+            }
+        }
+        // A collection that comes with manifests may have been restored: no log has its rows.
+        let snapshot = self.region.catalog.snapshot();
+        let defined = now.iter().filter(|(_, value)| value.is_some());
+        let mut new: Vec<CollectionId> = defined
+            .filter_map(|(key, _)| keys::collection_id(key))
+            .collect();
+        new.retain(|id| snapshot.collection_in_any_state(*id).is_none() && self.pending.has(*id));
+        if !new.is_empty() {
+            let marking = self.update(|topology| {
+                topology.incomplete.retain(|id| !new.contains(id));
+                topology.incomplete.extend(&new);
+            });
+            marking.await?;
+        }
+        self.copier
+            .store_keys(now, &|topology, group| self.is_allowed(topology, group))
+            .await?;
+        // Collections may have become complete, or got their definitions.
+        self.pending.changed.notify_one();
+        Ok(())
+    }
+}

@@ -1,0 +1,217 @@
+//! What a primary answers its standby sites. It keeps nothing for them, so one that is slow or lost
+//! costs it nothing.
+//!
+//! | module | responsibility                                  |
+//! |--------|-------------------------------------------------|
+//! | `join` | adds a site to the topology                     |
+//! | `feed` | the keys and records of a group, as one stream  |
+
+mod feed;
+mod join;
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use holdfast_meta::topology::{Group, Topology};
+use holdfast_proto::admin::{
+    self as pb,
+    replication_server::{Replication, ReplicationServer},
+};
+use holdfast_sites::status_of;
+use holdfast_storage::{ObjectPath, StorageError};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
+use tonic::{Request, Response, Status};
+
+use crate::Region;
+
+/// Maximum size of a request. It is decoded before its sender is known.
+const REQUEST_BYTES_MAX: usize = 256 << 10;
+/// Bytes of an object in one message, and how many messages are read ahead.
+const PART_BYTES: u64 = 1 << 20;
+const PARTS_AHEAD: usize = 4;
+/// How long a call waits for this site to become the primary that its caller expects.
+const PROMOTION_MAX: Duration = Duration::from_secs(2);
+
+type Answers<T> = BoxStream<'static, Result<T, Status>>;
+
+impl Region {
+    /// The gRPC service `holdfast.admin.Replication`.
+    #[must_use]
+    pub fn into_replication_server(self) -> ReplicationServer<Self> {
+        ReplicationServer::new(self).max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+
+    /// Decodes the topology of a caller, checks that it is a site of this server, and takes into
+    /// account what it knows.
+    async fn greet(&self, theirs: &Bytes) -> Result<Topology, Failure> {
+        let theirs = Topology::from_bytes(theirs);
+        let theirs = theirs.map_err(|error| Failure::invalid(format!("topology: {error}")))?;
+        let ours = self.topology()?;
+        let is_same = |id| {
+            let both = ours.site(id).zip(theirs.site(id));
+            both.is_some_and(|(ours, theirs)| ours.cluster == theirs.cluster)
+        };
+        if ours.me == theirs.me || !is_same(ours.me) || !is_same(theirs.me) {
+            return Err(Failure::invalid(
+                "the caller is not one of this server's sites, or was removed: start it with empty data to make it a standby again",
+            ));
+        }
+        let differs = |their: &Group| {
+            ours.group(&their.name)
+                .is_none_or(|our| our.term != their.term)
+        };
+        if theirs.groups.iter().any(differs) {
+            self.heard(&theirs).await?;
+        }
+        let moved = theirs.site(theirs.me);
+        if let Some(site) = moved.filter(|site| ours.site(site.id) != Some(*site)) {
+            self.catalog
+                .update_topology(|now| {
+                    let mut now = now.unwrap_or(&ours).clone();
+                    let known = now.sites.iter_mut().filter(|known| known.id == site.id);
+                    known.for_each(|known| known.clone_from(site));
+                    Ok(now)
+                })
+                .await?;
+        }
+        Ok(theirs)
+    }
+
+    /// The topology, if this site is the primary of a group in this term or a later one. In a
+    /// switchover, the last primary turns to the next one a moment before that has taken over.
+    async fn as_primary(&self, group: &str, term: u64) -> Result<Arc<Topology>, Failure> {
+        let is_primary = |topology: &Topology| {
+            let group = topology.group(group);
+            group.is_some_and(|group| topology.is_home(group) && group.term >= term)
+        };
+        let promoted = self
+            .catalog
+            .wait_for_topology(|now| now.is_some_and(is_primary));
+        drop(tokio::time::timeout(PROMOTION_MAX, promoted).await);
+        let topology = self.topology()?;
+        match is_primary(&topology) {
+            true => Ok(topology),
+            false => Err(not_primary(group, term)),
+        }
+    }
+
+    async fn answer_point(
+        &self,
+        request: pb::PrimaryPointRequest,
+    ) -> Result<pb::ReplicatedPoint, Failure> {
+        let channel = ChannelId(request.channel);
+        let theirs = self.greet(&request.topology).await?;
+        let group = theirs.group_of(channel);
+        self.as_primary(&group.name, group.term).await?;
+        let point = self
+            .streams
+            .point_of_channel(channel, Timestamp(request.ts));
+        let point = point.await?;
+        // After the point: a channel that is followed by now has answered without asking anybody.
+        // Only the next primary can have acknowledged writes that it lacks.
+        let ours = self.topology()?;
+        let our = ours.group_of(channel);
+        if !ours.is_home(our) || our.term != group.term {
+            return Err(not_primary(&group.name, group.term));
+        }
+        Ok(pb::ReplicatedPoint {
+            channel: channel.0,
+            lsn: point.lsn.0,
+            ts: point.ts.0,
+        })
+    }
+
+    /// Ends a stream at shutdown, which would otherwise wait for its reader.
+    fn until_shutdown<T: Send + 'static>(&self, answers: Answers<T>) -> Response<Answers<T>> {
+        let stopping = self.shutdown.token().cancelled_owned();
+        Response::new(answers.take_until(stopping).boxed())
+    }
+}
+
+fn not_primary(group: &str, term: u64) -> Failure {
+    let problem = format!("it is not the primary of group {group} in term {term}");
+    Failure::new(Code::NotPrimary, problem)
+}
+
+#[tonic::async_trait]
+impl Replication for Region {
+    type FollowStream = Answers<pb::FollowMessage>;
+    type ReadObjectStream = Answers<pb::ObjectPart>;
+
+    async fn join(
+        &self,
+        request: Request<pb::JoinRequest>,
+    ) -> Result<Response<pb::JoinReply>, Status> {
+        let peer = request.remote_addr();
+        let answer = |request| self.add_site(request, peer);
+        self.proxy.answer_admin("JoinRegion", request, answer).await
+    }
+
+    async fn follow(
+        &self,
+        request: Request<pb::FollowRequest>,
+    ) -> Result<Response<Self::FollowStream>, Status> {
+        let request = self.proxy.admit_site("FollowRegion", request).await?;
+        Ok(self.until_shutdown(feed::start(self.clone(), request)))
+    }
+
+    async fn point(
+        &self,
+        request: Request<pb::PrimaryPointRequest>,
+    ) -> Result<Response<pb::ReplicatedPoint>, Status> {
+        let request = self.proxy.admit_site("GetPrimaryPoint", request).await?;
+        let point = self.answer_point(request).await;
+        point
+            .map(Response::new)
+            .map_err(|failure| status_of(&failure))
+    }
+
+    async fn read_object(
+        &self,
+        request: Request<pb::ReadObjectRequest>,
+    ) -> Result<Response<Self::ReadObjectStream>, Status> {
+        let request = self.proxy.admit_site("ReadObject", request).await?;
+        let pb::ReadObjectRequest { path, offset, size } = request;
+        self.topology().map_err(|failure| status_of(&failure))?;
+        let path = ObjectPath::parse(&path);
+        let path = path.map_err(|error| status_of(&Failure::invalid(format!("path: {error}"))))?;
+        let store = Arc::clone(&self.store);
+        let read = move |start: u64| {
+            let (store, path) = (Arc::clone(&store), path.clone());
+            async move {
+                let end = start.saturating_add(PART_BYTES).min(size);
+                let failure = match store.read_part(&path, start..end).await {
+                    Ok(bytes) => return Ok(pb::ObjectPart { bytes }),
+                    Err(gone @ StorageError::NotFound { .. }) => {
+                        Failure::new(Code::SnapshotTooOld, gone.to_string())
+                    }
+                    Err(error) => error.into(),
+                };
+                Err(status_of(&failure))
+            }
+        };
+        let starts = stream::iter((offset..size).step_by(PART_BYTES as usize));
+        Ok(self.until_shutdown(starts.map(read).buffered(PARTS_AHEAD).boxed()))
+    }
+
+    async fn protect(
+        &self,
+        request: Request<pb::ProtectRequest>,
+    ) -> Result<Response<pb::ProtectReply>, Status> {
+        let request = self.proxy.admit_site("ProtectReads", request).await?;
+        for pb::ProtectedRead { collection, ts } in request.reads {
+            let collection = CollectionId(collection);
+            if self.catalog.snapshot().collection(collection).is_some() {
+                let protected =
+                    self.catalog
+                        .protect(collection, Timestamp(ts), self.clock.unix_ms());
+                protected.await.map_err(|failure| status_of(&failure))?;
+            }
+        }
+        Ok(Response::new(pb::ProtectReply {}))
+    }
+}

@@ -1,0 +1,379 @@
+//! The keys and records of a group as one stream, in which a definition comes before the records
+//! that need it. A standby site would otherwise take them for those of a dropped collection.
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt, StreamExt,
+    future::join_all,
+    stream::{self, BoxStream, SelectAll},
+};
+use holdfast_meta::{
+    Changes, Expect, MetaError, Txn, TxnOutcome, WatchStream, keys,
+    topology::{Group, is_followed},
+};
+use holdfast_proto::admin::{self as pb, follow_message::Body};
+use holdfast_sites::status_of;
+use holdfast_storage::Digest;
+use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
+use holdfast_wal::{WalEntry, WalError};
+use tokio::sync::{mpsc, watch};
+use tonic::Status;
+
+use super::{Answers, not_primary};
+use crate::Region;
+
+/// Time between two reports of progress.
+const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
+/// A message ends once it has this many bytes.
+const MESSAGE_BYTES: usize = 1 << 20;
+/// Messages that wait for a slow reader.
+const MESSAGES_AHEAD: usize = 2;
+
+/// Consecutive records of a channel.
+type Batches = BoxStream<'static, Result<pb::ReplicatedRecords, Failure>>;
+
+struct Feed {
+    region: Region,
+    out: mpsc::Sender<Result<pb::FollowMessage, Status>>,
+}
+
+/// The changes of the metadata after the base.
+struct Watch {
+    changes: WatchStream,
+    /// All up to here were sent.
+    revision: u64,
+}
+
+/// The answer to a request. Its task ends when the stream is dropped.
+pub(super) fn start(region: Region, request: pb::FollowRequest) -> Answers<pb::FollowMessage> {
+    let (out, mut messages) = mpsc::channel(MESSAGES_AHEAD);
+    drop(tokio::spawn(async move {
+        let feed = Feed { region, out };
+        let sent = tokio::select! {
+            () = feed.out.closed() => return,
+            sent = Box::pin(feed.run(request)) => sent,
+        };
+        if let Err(failure) = sent {
+            drop(feed.out.send(Err(status_of(&failure))).await);
+        }
+    }));
+    stream::poll_fn(move |context| messages.poll_recv(context)).boxed()
+}
+
+impl Feed {
+    async fn run(&self, request: pb::FollowRequest) -> Result<(), Failure> {
+        let region = &self.region;
+        let theirs = region.greet(&request.topology).await?;
+        let term = theirs.group(&request.group).map_or(0, |group| group.term);
+        let primary = region.as_primary(&request.group, term).await;
+        // Also before a refusal, so that the caller learns where the primary is.
+        self.send(Body::Topology(region.topology()?.to_bytes()))
+            .await?;
+        let topology = primary?;
+        let group = topology.group(&request.group);
+        let group = group.filter(|group| request.is_seeding || group.term == term);
+        let group = group.ok_or_else(|| not_primary(&request.group, term))?;
+        if request.is_seeding {
+            return self.send_seed(group).await;
+        }
+        let revision = self.send_base().await?;
+        let logs = Vec::new();
+        self.send(Body::BaseEnd(pb::ReplicatedBaseEnd { revision, logs }))
+            .await?;
+        let watch = Watch {
+            changes: region.meta.watch("", revision).await?,
+            revision,
+        };
+        // Beside the rest: closing a timestamp takes locks that must not wait for the reader.
+        let (closing, closed) = watch::channel(Vec::new());
+        tokio::select! {
+            never = self.close_timestamps(group, &closing) => match never {},
+            sent = self.send_changes(group, &request.after, watch, closed) => sent,
+        }
+    }
+
+    async fn send(&self, body: Body) -> Result<(), Failure> {
+        let sent = self.out.send(Ok(pb::FollowMessage { body: Some(body) }));
+        let left = |_| Failure::new(Code::Unavailable, "the standby site has left");
+        sent.await.map_err(left)
+    }
+
+    /// Sends all keys at one revision, and returns that.
+    async fn send_base(&self) -> Result<u64, Failure> {
+        let listed = self.region.meta.range("").await?;
+        let revision = listed.revision;
+        let items = listed.items.into_iter().filter(|item| is_sent(&item.key));
+        let mut all: BTreeMap<String, Bytes> = items.map(|item| (item.key, item.value)).collect();
+        // A standalone server may have it only in its settings.
+        let count = self.region.channels.count().to_string();
+        all.entry(keys::CHANNEL_COUNT.to_owned())
+            .or_insert(count.into());
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        for (key, value) in all {
+            bytes += key.len() + value.len();
+            let value = Some(value);
+            keys.push(pb::ReplicatedKey { key, value });
+            if bytes >= MESSAGE_BYTES {
+                let keys = std::mem::take(&mut keys);
+                self.send(Body::Base(pb::ReplicatedKeys { revision, keys }))
+                    .await?;
+                bytes = 0;
+            }
+        }
+        self.send(Body::Base(pb::ReplicatedKeys { revision, keys }))
+            .await?;
+        Ok(revision)
+    }
+
+    /// Sends a base, and the records that a restart from it would read.
+    async fn send_seed(&self, group: &Group) -> Result<(), Failure> {
+        let region = &self.region;
+        // In this order: the base's manifests cover what was not needed before, and nothing beyond
+        // where the logs end afterwards.
+        let checkpoints = region.history().present_base(None).await?;
+        let mut logs = Vec::new();
+        for channel in region.channels_of(group) {
+            let checkpoint = checkpoints.checkpoint(channel);
+            let before = match region.wal.tail(channel, checkpoint.next()).await {
+                Err(WalError::Trimmed { first }) => first.0 - 1,
+                tail => tail.map(|_| checkpoint.0)?,
+            };
+            logs.push(pb::ReplicatedLog {
+                channel: channel.0,
+                before,
+                last: before,
+            });
+        }
+        let revision = self.send_base().await?;
+        for log in &mut logs {
+            let point = region
+                .streams
+                .point_of_channel(ChannelId(log.channel), Timestamp::ZERO);
+            log.last = log.last.max(point.await?.lsn.0);
+        }
+        let end = pb::ReplicatedBaseEnd {
+            revision,
+            logs: logs.clone(),
+        };
+        self.send(Body::BaseEnd(end)).await?;
+        for log in logs.into_iter().filter(|log| log.before < log.last) {
+            let channel = ChannelId(log.channel);
+            let records = region.records(channel, Lsn(log.before).next()).await?;
+            let count = usize::try_from(log.last - log.before).unwrap_or(usize::MAX);
+            let mut batches = batches(channel, records.take(count).boxed());
+            while let Some(batch) = batches.next().await {
+                self.send(Body::Records(batch?)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends records, changes of keys and progress as they come, while this site is the primary.
+    async fn send_changes(
+        &self,
+        group: &Group,
+        after: &[pb::ReplicatedEnd],
+        mut watch: Watch,
+        mut closed: watch::Receiver<Vec<pb::ReplicatedPoint>>,
+    ) -> Result<(), Failure> {
+        let region = &self.region;
+        let (mut logs, mut open) = (SelectAll::new(), Vec::new());
+        loop {
+            let topology = region.topology()?;
+            let now = topology.group(&group.name);
+            if !now.is_some_and(|now| topology.is_home(now) && now.term == group.term) {
+                self.send(Body::Topology(topology.to_bytes())).await?;
+                return Err(not_primary(&group.name, group.term));
+            }
+            for channel in topology.channels_of(group, region.channels.count()) {
+                if !open.contains(&channel) {
+                    let end = after.iter().find(|end| end.channel == channel.0);
+                    logs.push(self.open_log(channel, end).await?);
+                    open.push(channel);
+                }
+            }
+            tokio::select! {
+                change = watch.changes.next() => self.send_change(&mut watch, change).await?,
+                Some(batch) = logs.next() => {
+                    let batch = batch?;
+                    self.send_definitions(&mut watch).await?;
+                    self.check_term(group)?;
+                    self.send(Body::Records(batch)).await?;
+                }
+                Ok(()) = closed.changed() => {
+                    let points = closed.borrow_and_update().clone();
+                    let revision = watch.revision;
+                    self.send(Body::Progress(pb::ReplicationProgress { points, revision })).await?;
+                }
+            }
+        }
+    }
+
+    /// Refuses to pass on what a later primary has written as if it were of this term.
+    fn check_term(&self, group: &Group) -> Result<(), Failure> {
+        let topology = self.region.topology()?;
+        match topology
+            .group(&group.name)
+            .is_some_and(|now| now.term == group.term)
+        {
+            true => Ok(()),
+            false => Err(not_primary(&group.name, group.term)),
+        }
+    }
+
+    /// The records after the last one of the standby site, if that is a record of this log.
+    async fn open_log(
+        &self,
+        channel: ChannelId,
+        end: Option<&pb::ReplicatedEnd>,
+    ) -> Result<Batches, Failure> {
+        let last = Lsn(end.map_or(0, |end| end.lsn).min(u64::MAX - 1));
+        let differs = |why: &dyn std::fmt::Display| {
+            let problem = format!(
+                "the standby has records of channel {channel} that the primary lacks ({why}): fail over to it, or start it with empty data"
+            );
+            Failure::new(Code::Corrupt, problem)
+        };
+        let records = match self.region.records(channel, last.next()).await {
+            Err(failure) if failure.code == Code::Corrupt => return Err(differs(&failure)),
+            records => records?,
+        };
+        if let Some(end) = end.filter(|end| !end.blake3.is_empty())
+            && let Some(ours) = self.region.digest_of_record(channel, last).await?
+            && end.blake3[..] != ours.0[..]
+        {
+            return Err(differs(&format!("record {last} is another one")));
+        }
+        Ok(batches(channel, records))
+    }
+
+    async fn send_change(
+        &self,
+        watch: &mut Watch,
+        change: Option<Result<Changes, MetaError>>,
+    ) -> Result<(), Failure> {
+        let ended = || MetaError::Closed("its watch has ended".to_owned());
+        let Changes { revision, events } = change.ok_or_else(ended)??;
+        let (mut keys, mut has_topology) = (Vec::new(), false);
+        for event in events {
+            if is_sent(&event.key) {
+                let (key, value) = (event.key, event.value);
+                keys.push(pb::ReplicatedKey { key, value });
+            } else if let Some(value) = event.value.filter(|_| event.key == keys::TOPOLOGY) {
+                has_topology = true;
+                self.send(Body::Topology(value)).await?;
+            }
+        }
+        if has_topology || !keys.is_empty() {
+            self.send(Body::Change(pb::ReplicatedKeys { revision, keys }))
+                .await?;
+        }
+        watch.revision = revision;
+        Ok(())
+    }
+
+    /// Sends every definition that was stored before the call. It asks no channel's owner, which
+    /// may be waiting for the standby site.
+    async fn send_definitions(&self, watch: &mut Watch) -> Result<(), Failure> {
+        let meta = &self.region.meta;
+        let present = meta.range(keys::CLUSTER_ID).await?.revision;
+        while watch.revision < present {
+            let change = match watch.changes.next().now_or_never() {
+                Some(change) => change,
+                None => {
+                    // Revisions that others use in a shared store never arrive.
+                    let unchanged =
+                        Txn::new().expect(keys::CATALOG, Expect::NoPutAfter(watch.revision));
+                    if meta.txn(unchanged).await? != TxnOutcome::Failed {
+                        return Ok(());
+                    }
+                    watch.changes.next().await
+                }
+            };
+            self.send_change(watch, change).await?;
+        }
+        Ok(())
+    }
+
+    /// Closes the present timestamp in all channels, again and again. One without an owner is left
+    /// out.
+    async fn close_timestamps(
+        &self,
+        group: &Group,
+        closed: &watch::Sender<Vec<pb::ReplicatedPoint>>,
+    ) -> Infallible {
+        let region = &self.region;
+        loop {
+            let now = Timestamp::from_unix_ms(region.clock.unix_ms());
+            let mut asked = Vec::new();
+            for channel in region.channels_of(group) {
+                let streams = Arc::clone(&region.streams);
+                asked.push(async move {
+                    let point = streams.point_of_channel(channel, now).await.ok()?;
+                    Some(pb::ReplicatedPoint {
+                        channel: channel.0,
+                        lsn: point.lsn.0,
+                        ts: point.ts.0,
+                    })
+                });
+            }
+            let points = join_all(asked).await;
+            closed.send_replace(points.into_iter().flatten().collect());
+            tokio::time::sleep(PROGRESS_PERIOD).await;
+        }
+    }
+}
+
+impl Region {
+    /// The hash of a record; `None` if neither the log nor the archive has it any more.
+    pub(crate) async fn digest_of_record(
+        &self,
+        channel: ChannelId,
+        lsn: Lsn,
+    ) -> Result<Option<Digest>, Failure> {
+        if lsn == Lsn(0) {
+            return Ok(None);
+        }
+        let reading = async { self.records(channel, lsn).await?.next().await.transpose() };
+        match reading.await {
+            Ok(entry) => Ok(entry.map(|entry| Digest::of(&entry.payload))),
+            Err(failure) if failure.code == Code::SnapshotTooOld => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+/// Whether a standby site gets this key. It decides itself which group a key belongs to.
+fn is_sent(key: &str) -> bool {
+    is_followed(key) || key == keys::LAST_CHANGE
+}
+
+/// Puts the records that are there already into one message, as far as they fit.
+fn batches(channel: ChannelId, records: BoxStream<'static, Result<WalEntry, Failure>>) -> Batches {
+    let batches = stream::unfold(records.fuse(), move |mut records| async move {
+        let mut batch = pb::ReplicatedRecords {
+            channel: channel.0,
+            ..pb::ReplicatedRecords::default()
+        };
+        let (mut next, mut bytes) = (Some(records.next().await?), 0);
+        while let Some(entry) = next {
+            let entry = match entry {
+                Ok(entry) => entry,
+                Err(failure) => return Some((Err(failure), records)),
+            };
+            if batch.payloads.is_empty() {
+                batch.first = entry.lsn.0;
+            }
+            bytes += entry.payload.len();
+            batch.payloads.push(entry.payload);
+            next = match bytes < MESSAGE_BYTES {
+                true => records.next().now_or_never().flatten(),
+                false => None,
+            };
+        }
+        Some((Ok(batch), records))
+    });
+    batches.boxed()
+}
