@@ -244,7 +244,7 @@ impl Process<'_> {
         }
 
         let nodes = match cluster {
-            Some(cluster) => cluster.route(&services, &catalog, shutdown),
+            Some(cluster) => cluster.route(&services, &catalog, Arc::clone(&clock), shutdown),
             None => Nodes::local(&services).context("a standalone server needs all roles")?,
         };
         let members = cluster.map(|cluster| cluster.members.clone());
@@ -276,7 +276,7 @@ impl Process<'_> {
             None => {
                 let service = CoordinatorService::open(options.clone(), components.clone()).await?;
                 // Starts loading the loaded collections before the first request arrives.
-                service.reconcile().await;
+                service.load_collections().await;
                 only_coordinator = Some(Arc::clone(&service));
                 service
             }

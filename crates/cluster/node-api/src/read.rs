@@ -71,6 +71,9 @@ pub struct ReadView {
     pub shards: Arc<[ShardView]>,
     /// Only these partitions, if given.
     pub partitions: Option<Arc<[PartitionId]>>,
+    /// Whether a stream-node answers for channels of which it is the standby. Only the router sets
+    /// this, because it must fetch the fields of hits from the node that found them.
+    pub allows_standby: bool,
 }
 
 /// A search of one node's part of a view. The timestamp is in `spec`.

@@ -30,7 +30,7 @@ use holdfast_node_api::{
 };
 use holdfast_runtime::Shutdown;
 use holdfast_segment::{RowRef, merge_fetched, merge_hit_lists, merge_rows};
-use holdfast_types::{Code, CollectionId, Failure, ManifestVersion, SegmentId};
+use holdfast_types::{Code, CollectionId, Failure, FieldId, ManifestVersion, SegmentId, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -396,6 +396,28 @@ impl QueryNode for QueryRouter {
             Some(failure) if answered == 0 => Err(failure),
             _ => Ok(all),
         }
+    }
+
+    /// Fails if a node does not answer, because its segments may stay cold.
+    async fn prewarm(
+        &self,
+        collection: CollectionId,
+        fields: &[FieldId],
+        until: Timestamp,
+    ) -> Result<LoadProgress, Failure> {
+        let nodes = self.0.nodes()?;
+        let answers = nodes.iter().map(|node| async {
+            let service = self.0.clients.query_node(&node.address);
+            let answer = timeout(NODE_TIMEOUT, service.prewarm(collection, fields, until)).await;
+            answer.unwrap_or_else(|_| Err(node_timed_out(node)))
+        });
+        let (mut loaded, mut total) = (0, 0);
+        for answer in join_all(answers).await {
+            let progress = answer?;
+            loaded += progress.loaded;
+            total += progress.total;
+        }
+        Ok(LoadProgress { loaded, total })
     }
 
     async fn versions(

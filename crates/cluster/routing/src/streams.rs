@@ -1,4 +1,4 @@
-//! Routes reads and writes to the owners of channels.
+//! Routes reads and writes to the owners of channels, and some [`reads`] to their standbys.
 //!
 //! Which node owns a channel is known from the claims in the metadata store. They are only hints: a
 //! node that is no longer the owner says so, and one that has failed does not answer. Then the
@@ -16,7 +16,7 @@ use arrow_array::RecordBatch;
 use async_trait::async_trait;
 use futures::{
     FutureExt,
-    future::{BoxFuture, join_all},
+    future::{BoxFuture, join_all, try_join_all},
 };
 use holdfast_members::{MemberRole, Members, Owners};
 use holdfast_meta::{Catalog, CollectionMeta};
@@ -32,14 +32,23 @@ use holdfast_node_api::{
     },
     write::{WriteAck, WriteRequest},
 };
+use holdfast_runtime::Clock;
 use holdfast_segment::{Hit, Holder, RowRef, merge_fetched, merge_hit_lists, merge_rows};
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, PartitionId, Timestamp};
+use tokio::time::{Instant, timeout};
 
+use self::standbys::Standbys;
 use crate::retry::{Retries, RetryTimeout};
+
+mod reads;
+mod standbys;
 
 /// How long a former owner may still take to answer earlier calls: it decides the writes that are
 /// in flight.
 const FORMER_OWNER_MAX: Duration = Duration::from_millis(100);
+
+/// If a standby takes longer to return the fields of its hits, the read starts over.
+const FETCH_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A write on its way to one node.
 type Writing = BoxFuture<'static, Result<WriteAck, Failure>>;
@@ -51,6 +60,8 @@ pub struct StreamRouter {
     owners: Owners,
     clients: Arc<dyn NodeClients>,
     retry_timeout: RetryTimeout,
+    clock: Arc<dyn Clock>,
+    standbys: Arc<Standbys>,
 }
 
 impl StreamRouter {
@@ -62,6 +73,7 @@ impl StreamRouter {
         owners: Owners,
         clients: Arc<dyn NodeClients>,
         retry_timeout: RetryTimeout,
+        clock: Arc<dyn Clock>,
     ) -> Self {
         Self {
             catalog,
@@ -69,6 +81,8 @@ impl StreamRouter {
             owners,
             clients,
             retry_timeout,
+            clock,
+            standbys: Arc::default(),
         }
     }
 
@@ -199,6 +213,10 @@ impl StreamRouter {
             let Some(failure) = last else {
                 return Ok(answers);
             };
+            for shard in &again {
+                let channel = meta.shards[*shard as usize];
+                self.standbys.owner_failed(channel, Instant::now());
+            }
             let change = owner_change(&mut members, &mut owners);
             retries.wait(failure, change).await?;
             again.sort_unstable();
@@ -255,16 +273,6 @@ impl StreamRouter {
             .await
     }
 
-    async fn read_in_view<'c, T: Send>(
-        &self,
-        view: &ReadView,
-        call: impl Fn(Arc<dyn StreamNode>, Shards) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync,
-    ) -> Result<Vec<T>, Failure> {
-        let shards = view.shards.iter().map(|shard| shard.shard).collect();
-        self.call_owners(view.collection, shards, Idempotency::NoSideEffects, call)
-            .await
-    }
-
     /// Sends a write to the owner of its channel.
     async fn send(
         &self,
@@ -286,7 +294,38 @@ impl StreamRouter {
             |node, _| write(node, request.clone()),
         );
         let ack = acks.await?.pop();
-        ack.ok_or_else(|| Failure::internal("no owner was asked to write"))
+        let ack = ack.ok_or_else(|| Failure::internal("no owner was asked to write"))?;
+        let snapshot = self.catalog.snapshot();
+        let meta = snapshot.collection(request.collection);
+        if let Some(channel) = meta.and_then(|meta| meta.shards.get(first.shard as usize)) {
+            self.standbys.written(*channel, ack.ts);
+        }
+        Ok(ack)
+    }
+
+    async fn point_of_owners(
+        &self,
+        wanted: &Shards,
+        guarantee: Guarantee,
+    ) -> Result<ReadPoint, Failure> {
+        let mut points = self.points(wanted, guarantee).await?;
+        let latest = points.iter().map(|point| point.ts).max();
+        let mut ts = latest.unwrap_or(Timestamp::ZERO);
+        if let Guarantee::Exactly(exactly) = guarantee {
+            ts = exactly;
+        } else if points.len() > 1
+            && matches!(guarantee, Guarantee::AtLeast(_))
+            && self.is_followed(wanted.collection)
+        {
+            ts = common_followed_timestamp(points.iter().map(|point| point.ts));
+        } else if points.len() > 1 {
+            // Brings all owners to one timestamp, so that nothing at or before it can still appear
+            // anywhere.
+            points = self.points(wanted, Guarantee::Issued(ts)).await?;
+        }
+        let mut shards: Vec<_> = points.into_iter().flat_map(|point| point.shards).collect();
+        shards.sort_unstable_by_key(|point| point.shard);
+        Ok(ReadPoint { ts, shards })
     }
 
     async fn points(
@@ -307,6 +346,10 @@ async fn owner_change(members: &mut Members, owners: &mut Owners) {
         () = members.changed() => {}
         () = owners.changed() => {}
     }
+}
+
+fn answers<T>(answered: Vec<reads::Answered<T>>) -> Vec<T> {
+    answered.into_iter().map(|(answer, _)| answer).collect()
 }
 
 /// Adds the shard to a hit of a stream-node whose version does not send it.
@@ -354,24 +397,17 @@ impl StreamNode for StreamRouter {
     }
 
     async fn read_point(&self, wanted: Shards, guarantee: Guarantee) -> Result<ReadPoint, Failure> {
-        let mut points = self.points(&wanted, guarantee).await?;
-        let latest = points.iter().map(|point| point.ts).max();
-        let mut ts = latest.unwrap_or(Timestamp::ZERO);
-        if let Guarantee::Exactly(exactly) = guarantee {
-            ts = exactly;
-        } else if points.len() > 1
-            && matches!(guarantee, Guarantee::AtLeast(_))
-            && self.is_followed(wanted.collection)
-        {
-            ts = common_followed_timestamp(points.iter().map(|point| point.ts));
-        } else if points.len() > 1 {
-            // Brings all owners to one timestamp, so that nothing at or before it can still appear
-            // anywhere.
-            points = self.points(&wanted, Guarantee::Issued(ts)).await?;
+        match guarantee {
+            // At a standby site, only the owner knows how far the primary has closed timestamps.
+            Guarantee::AtLeast(ts) if !self.is_followed(wanted.collection) => {
+                self.point_at_least(&wanted, guarantee, ts).await
+            }
+            _ => self.point_of_owners(&wanted, guarantee).await,
         }
-        let mut shards: Vec<_> = points.into_iter().flat_map(|point| point.shards).collect();
-        shards.sort_unstable_by_key(|point| point.shard);
-        Ok(ReadPoint { ts, shards })
+    }
+
+    async fn applied_point(&self, _: Shards) -> Result<ReadPoint, Failure> {
+        Err(Failure::internal("only a single node has an applied point"))
     }
 
     async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
@@ -464,14 +500,21 @@ impl StreamNode for StreamRouter {
 #[async_trait]
 impl Reader for StreamRouter {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
-        let found = self.read_in_view(&search.view, |node, shards| {
+        let found = self.read_in_view(&search.view, |node, view| {
             let search = NodeSearch {
-                view: restrict(&search.view, &shards),
+                view,
                 ..search.clone()
             };
             async move { node.search(search).await }.boxed()
         });
-        let mut found = found.await?;
+        let found = found.await?;
+        for (lists, standby) in &found {
+            if let Some(address) = standby {
+                let segments = lists.iter().flatten().map(|hit| hit.row.segment);
+                self.standbys.found_in(segments, address, Instant::now());
+            }
+        }
+        let mut found = answers(found);
         let meta = self.meta(search.view.collection)?;
         for hit in found.iter_mut().flatten().flatten() {
             name_shard(hit, &meta);
@@ -480,36 +523,36 @@ impl Reader for StreamRouter {
     }
 
     async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
-        let found = self.read_in_view(&query.view, |node, shards| {
+        let found = self.read_in_view(&query.view, |node, view| {
             let query = NodeQuery {
-                view: restrict(&query.view, &shards),
+                view,
                 ..query.clone()
             };
             async move { node.query(query).await }.boxed()
         });
-        merge_rows(found.await?, query.spec.limit).map_err(Failure::from)
+        merge_rows(answers(found.await?), query.spec.limit).map_err(Failure::from)
     }
 
     async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
-        let counts = self.read_in_view(&query.view, |node, shards| {
+        let counts = self.read_in_view(&query.view, |node, view| {
             let query = NodeQuery {
-                view: restrict(&query.view, &shards),
+                view,
                 ..query.clone()
             };
             async move { node.count(query).await }.boxed()
         });
-        Ok(counts.await?.into_iter().sum())
+        Ok(answers(counts.await?).into_iter().sum())
     }
 
     async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {
-        let counted = self.read_in_view(&terms.view, |node, shards| {
+        let counted = self.read_in_view(&terms.view, |node, view| {
             let terms = NodeTerms {
-                view: restrict(&terms.view, &shards),
+                view,
                 ..terms.clone()
             };
             async move { node.term_statistics(terms).await }.boxed()
         });
-        terms.add_up(counted.await?)
+        terms.add_up(answers(counted.await?))
     }
 
     async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
@@ -520,23 +563,56 @@ impl Reader for StreamRouter {
             )),
         };
         let shards: Vec<u32> = fetch.rows.iter().map(shard).collect::<Result<_, _>>()?;
-        let wanted: BTreeSet<u32> = shards.iter().copied().collect();
-        let parts = self.call_owners(
-            fetch.view.collection,
-            wanted.into_iter().collect(),
+        let mut at: BTreeMap<Option<Arc<str>>, Vec<usize>> = BTreeMap::new();
+        for (place, row) in fetch.rows.iter().enumerate() {
+            let standby = self.standbys.holder(row.segment);
+            at.entry(standby).or_default().push(place);
+        }
+        let part = |places: &[usize], only: &Shards| NodeFetch {
+            view: restrict(&fetch.view, only),
+            rows: places.iter().map(|place| fetch.rows[*place]).collect(),
+            fields: fetch.fields.clone(),
+        };
+        let shards_of = |places: &[usize]| -> Vec<u32> {
+            let wanted: BTreeSet<u32> = places.iter().map(|place| shards[*place]).collect();
+            wanted.into_iter().collect()
+        };
+        let collection = fetch.view.collection;
+        let at_owners = at.remove(&None).unwrap_or_default();
+        let from_owners = self.call_owners(
+            collection,
+            shards_of(&at_owners),
             Idempotency::NoSideEffects,
             |node, owned| {
-                let places = (0..shards.len()).filter(|place| owned.contains(shards[*place]));
-                let places: Vec<usize> = places.collect();
-                let part = NodeFetch {
-                    view: restrict(&fetch.view, &owned),
-                    rows: places.iter().map(|place| fetch.rows[*place]).collect(),
-                    fields: fetch.fields.clone(),
-                };
+                let mut places = at_owners.clone();
+                places.retain(|place| owned.contains(shards[*place]));
+                let part = part(&places, &owned);
                 async move { Ok((places, node.fetch(part).await?)) }.boxed()
             },
         );
-        let mut parts = parts.await?;
+        let mut from_standbys = Vec::new();
+        for (address, places) in at {
+            let Some(address) = address else { continue };
+            let only = Some(shards_of(&places).into());
+            let mut part = part(&places, &Shards { collection, only });
+            part.view.allows_standby = true;
+            let node = self.clients.stream_node(&address);
+            from_standbys.push(async move {
+                let why = match timeout(FETCH_WAIT_MAX, node.fetch(part)).await {
+                    Ok(Ok(rows)) => return Ok((places, rows)),
+                    Ok(Err(failure)) if Idempotency::NoSideEffects.allows_retry(&failure) => {
+                        failure.message
+                    }
+                    Ok(Err(failure)) => return Err(failure),
+                    Err(_) => "no answer".to_owned(),
+                };
+                // No other node knows its segments, so the read must start over.
+                let problem = format!("stream-node {address} did not return its hits: {why}");
+                Err(Failure::new(Code::Conflict, problem))
+            });
+        }
+        let (mut parts, more) = tokio::try_join!(from_owners, try_join_all(from_standbys))?;
+        parts.extend(more);
         match parts.len() {
             1 => Ok(parts.remove(0).1),
             _ => merge_fetched(&parts).map_err(Failure::from),

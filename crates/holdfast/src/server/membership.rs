@@ -21,7 +21,7 @@ use holdfast_routing::{
     CoordinatorRouter, LocalCoordinator, QueryRouter, RetryTimeout, StreamRouter, WorkerRouter,
     election::{ElectionParticipant, OpenCoordinator},
 };
-use holdfast_runtime::Shutdown;
+use holdfast_runtime::{Clock, Shutdown};
 use holdfast_settings::ConfiguredRole;
 use holdfast_stores::DataDir;
 use holdfast_tls::Connector;
@@ -60,11 +60,12 @@ impl Cluster {
         &self,
         local: &Services,
         catalog: &Arc<Catalog>,
+        clock: Arc<dyn Clock>,
         shutdown: &Shutdown,
     ) -> Nodes {
         let (members, owners) = (|| self.members.clone(), self.owners.clone());
         let (reach, retry) = (|| self.clients(local), RetryTimeout::default());
-        let streams = StreamRouter::new(catalog.clone(), members(), owners, reach(), retry);
+        let streams = StreamRouter::new(catalog.clone(), members(), owners, reach(), retry, clock);
         let queries = QueryRouter::new(catalog.clone(), members(), reach(), retry, shutdown);
         Nodes {
             streams: Arc::new(streams),

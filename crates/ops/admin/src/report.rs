@@ -269,7 +269,7 @@ impl Reporter {
         let mut problems = BTreeMap::new();
         let mut collections = Vec::new();
         if let Some(queries) = &queries {
-            collections = served(&catalog, &**queries, &members, &me, &mut problems).await;
+            collections = served(&catalog, queries, &members, &me, &mut problems).await;
         }
         // As in `damaged`, the stream-node's message wins.
         let owned = streams.iter().flat_map(|streams| streams.damaged());
@@ -340,7 +340,7 @@ fn database(catalog: &CatalogSnapshot, collection: &CollectionMeta) -> String {
 /// Segments that it still has open although another node serves them now are left out.
 async fn served(
     catalog: &Catalog,
-    queries: &dyn QueryNode,
+    queries: &QueryNodeService,
     members: &[Member],
     me: &str,
     problems: &mut BTreeMap<CollectionId, Failure>,
@@ -349,6 +349,10 @@ async fn served(
     let catalog = catalog.snapshot();
     for meta in catalog.collections() {
         let Some(load) = &meta.load else { continue };
+        // Asking for its segments would wake it.
+        if queries.is_idle(meta.id) {
+            continue;
+        }
         let asked = async {
             let progress = queries.progress(meta.id).await?;
             Ok((progress, queries.segments(meta.id).await?))

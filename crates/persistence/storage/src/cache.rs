@@ -155,6 +155,10 @@ impl Cache {
         lock
     }
 
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.state.lock().bytes_max
+    }
+
     /// A copy that is mapped at the moment.
     fn in_use(&self, info: &ObjectInfo) -> Option<Arc<MappedFile>> {
         let mut state = self.state.lock();

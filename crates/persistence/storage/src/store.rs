@@ -335,6 +335,15 @@ impl Store {
         }
     }
 
+    /// Size of the local cache in bytes. `None` if objects are local files, which need none.
+    #[must_use]
+    pub fn cache_bytes_max(&self) -> Option<u64> {
+        match &self.backing {
+            Backing::Local { .. } => None,
+            Backing::Remote { cache, .. } => cache.as_ref().map(Cache::bytes_max),
+        }
+    }
+
     async fn map_for(&self, info: &ObjectInfo, readers: Readers) -> Result<Bytes, StorageError> {
         match &self.backing {
             Backing::Local { files, .. } => {

@@ -27,7 +27,7 @@ pub(crate) const AUTO_MERGE: &str = "collection.autocompaction.enabled";
 /// Whether columns are memory-mapped. Holdfast always maps them; the setting is only stored and
 /// shown.
 pub(crate) const MMAP: &str = "mmap.enabled";
-/// What to read ahead. Only stored and shown.
+/// When query-nodes load a field or an index.
 pub(crate) const WARMUP: &str = "warmup";
 /// Of a database: number of replicas of a collection, if a load does not say.
 pub(crate) const DATABASE_REPLICAS: &str = "database.replica.number";

@@ -64,6 +64,23 @@ impl CoordinatorService {
         self.reconcile_changed().await;
     }
 
+    /// Tells the query-nodes which collections are loaded, and leaves the rest of
+    /// [`Self::reconcile`], which reads every manifest, to the background.
+    pub async fn load_collections(&self) {
+        let snapshot = self.parts.catalog.snapshot();
+        for meta in snapshot.collections().filter(|meta| meta.load.is_some()) {
+            if let Err(failure) = self.reload(meta.id).await {
+                tracing::warn!(
+                    collection = %meta.id,
+                    error = %failure,
+                    "a collection could not be loaded on the query-nodes yet; it is tried again"
+                );
+            }
+        }
+        self.reconcile_work.add_all();
+        self.reconcile_work.wake();
+    }
+
     /// Like [`Self::reconcile`], in the collections where something may have been left undone.
     async fn reconcile_changed(&self) {
         let snapshot = self.parts.catalog.snapshot();

@@ -212,6 +212,12 @@ pub(crate) fn require_query(
     }
 }
 
+/// Whether the caller may load this collection.
+pub(crate) fn may_load(proxy: &Proxy, caller: &Caller, database: &str, name: &str) -> bool {
+    let target = target::Target::collection(database, name);
+    target.allows(proxy, caller, Privilege::Load)
+}
+
 /// Whether the caller may restore a snapshot under this name.
 pub(crate) fn may_restore(proxy: &Proxy, caller: &Caller, database: &str, name: &str) -> bool {
     let target = Target::collection(database, name);

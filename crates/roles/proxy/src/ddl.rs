@@ -13,6 +13,7 @@
 //! | `database`   | create, describe, list, alter, drop                   |
 //! | `index`      | create, describe and its progress, alter, drop        |
 //! | `load`       | load and its progress, release                        |
+//! | `prewarm`    | loading in advance for a limited time, and its progress |
 //! | `groups`     | resource groups                                       |
 
 pub(crate) mod alias;
@@ -27,3 +28,4 @@ pub(crate) mod groups;
 pub(crate) mod index;
 pub(crate) mod load;
 pub(crate) mod partition;
+pub(crate) mod prewarm;

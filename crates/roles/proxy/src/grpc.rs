@@ -251,6 +251,10 @@ service! {
             -> common::Status = ddl::index::drop;
         LoadCollection load_collection(milvus::LoadCollectionRequest)
             -> common::Status = ddl::load::collection;
+        Prewarm prewarm(milvus::PrewarmRequest)
+            -> milvus::PrewarmResponse = ddl::prewarm::start;
+        DescribePrewarmTask describe_prewarm_task(milvus::DescribePrewarmTaskRequest)
+            -> milvus::DescribePrewarmTaskResponse = ddl::prewarm::describe;
         ReleaseCollection release_collection(milvus::ReleaseCollectionRequest)
             -> common::Status = ddl::load::release_collection;
         LoadPartitions load_partitions(milvus::LoadPartitionsRequest)
@@ -389,9 +393,6 @@ service! {
         DropNamespace drop_namespace(milvus::DropNamespaceRequest) -> milvus::DropNamespaceResponse;
         HasNamespace has_namespace(milvus::HasNamespaceRequest) -> milvus::HasNamespaceResponse;
         GetNamespaceStats get_namespace_stats(milvus::GetNamespaceStatsRequest) -> milvus::GetNamespaceStatsResponse;
-        Prewarm prewarm(milvus::PrewarmRequest) -> milvus::PrewarmResponse;
-        DescribePrewarmTask describe_prewarm_task(milvus::DescribePrewarmTaskRequest)
-            -> milvus::DescribePrewarmTaskResponse;
         CalcDistance calc_distance(milvus::CalcDistanceRequest) -> milvus::CalcDistanceResults;
         ListIndexedSegment list_indexed_segment(feder::ListIndexedSegmentRequest) -> feder::ListIndexedSegmentResponse;
         DescribeSegmentIndexData describe_segment_index_data(feder::DescribeSegmentIndexDataRequest)

@@ -45,6 +45,7 @@ impl Node {
                 if self.membership.is_some() || newer.topology().is_some() {
                     self.serve_if_loaded(collection);
                 }
+                self.wake_if_kept_warm(collection);
                 for shard in self.shards(collection).into_iter().flatten() {
                     shard.changed.notify_one();
                     self.check_assignment(&shard);
@@ -112,6 +113,7 @@ impl Node {
         let mut spares_at = now();
         loop {
             tick.tick().await;
+            self.retire_idle();
             let closes_spares = self.membership.is_some() && spares_at <= now();
             if closes_spares {
                 spares_at = now() + self.options.spare_linger / 8;
@@ -149,8 +151,8 @@ impl Node {
         closes_spares: bool,
     ) -> Result<(), Failure> {
         let now = self.components.clock.monotonic();
-        if shard.take_check(now) && self.open_missing(shard)? {
-            shard.check_at(now + self.options.retry_max);
+        if shard.take_check(now) {
+            self.start_warm_up(shard);
         }
         if closes_spares {
             self.close_spares(shard)?;

@@ -8,12 +8,17 @@
 //! | [`options`]    | settings                                                             |
 //! | [`service`]    | the calls of other roles                                             |
 //! | [`node`]       | which collections are served                                         |
+//! | [`idle`]       | collections that are loaded, and cost nothing until they are read    |
 //! | [`changes`]    | which shards a changed definition, manifest or member concerns       |
 //! | [`unsettled`]  | which shards maintenance has to look at                              |
 //! | [`versions`]   | how a shard follows the newest manifest version                      |
 //! | [`assignment`] | which segments this node keeps open when there are several nodes     |
 //! | [`shard`]      | the served versions of one shard, its open segments, deletes on them |
 //! | [`view`]       | one manifest version                                                 |
+//! | [`policy`]     | what a collection's properties and `load_fields` load in advance     |
+//! | [`warm_up`]    | loading that in the background, if it fits                           |
+//! | [`room`]       | room in the local cache, and closing segments to make some           |
+//! | [`reading`]    | the segments of one read, batch by batch                             |
 //! | [`opening`]    | segments that are opened, in advance or when a read needs them       |
 //! | [`loader`]     | from entries of a manifest to open segments                          |
 //! | [`startup`]    | what a starting node has yet to load                                 |
@@ -32,18 +37,24 @@ mod backlog;
 mod changes;
 mod deletes;
 mod follower;
+mod idle;
 mod loader;
 mod node;
 mod opening;
 mod options;
+mod policy;
+mod reading;
 mod records;
+mod room;
 mod service;
 mod shard;
 mod startup;
 mod unsettled;
 mod versions;
 mod view;
+mod warm_up;
 
 pub use assignment::Membership;
 pub use options::Options;
+pub use policy::Warmup;
 pub use service::{Components, QueryNodeService};

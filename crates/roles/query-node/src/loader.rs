@@ -1,19 +1,28 @@
 //! From the entries of a manifest to open segments.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::CpuPool;
-use holdfast_segment::{DamagedSegment, SealedSegment};
+use holdfast_segment::{DamagedSegment, Holder, RowRef, SealedSegment};
 use holdfast_storage::{Manifest, SegmentEntry, Store};
-use holdfast_types::{Failure, IndexId};
+use holdfast_types::{Failure, FieldId, FileRole, IndexId, ManifestVersion, RowIdx};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::view::OpenSegment;
+use crate::{
+    opening::Purpose,
+    room::Share,
+    view::{Extent, OpenSegment},
+};
 
 /// Number of segments whose files are fetched concurrently.
-const AT_ONCE: usize = 16;
+pub(crate) const AT_ONCE: usize = 16;
+/// The same for a read that opens them by ranges, which mostly waits for small requests.
+const AT_ONCE_BY_RANGES: usize = 128;
 
 /// Opens segments.
 #[derive(Clone)]
@@ -39,16 +48,40 @@ impl Loader {
         }
     }
 
-    /// Opens segments of a manifest, and applies the deletes that it covers.
+    /// Whether segments can be opened without fetching all their files. Local ones need no fetching.
+    pub(crate) fn reads_by_ranges(&self) -> bool {
+        self.store.cache_bytes_max().is_some()
+    }
+
+    /// Opens segments of a manifest, and applies the deletes that it covers. `pin` has the room for
+    /// all of them.
     pub(crate) async fn open(
         &self,
         manifest: &Manifest,
-        entries: Vec<SegmentEntry>,
+        entries: Vec<(SegmentEntry, Extent)>,
         meta: &Arc<CollectionMeta>,
+        mut pin: Share,
+        purpose: Purpose,
     ) -> Result<Vec<OpenSegment>, Failure> {
-        let opened: Vec<OpenSegment> = stream::iter(entries)
-            .map(|entry| self.clone().open_one(entry, Arc::clone(meta)))
-            .buffer_unordered(AT_ONCE)
+        let at_once = match purpose == Purpose::Read && self.reads_by_ranges() {
+            true => AT_ONCE_BY_RANGES,
+            false => AT_ONCE,
+        };
+        let mut opening = Vec::with_capacity(entries.len());
+        for (entry, extent) in entries {
+            let (loader, meta) = (self.clone(), Arc::clone(meta));
+            let pin = pin.split(pinned_bytes(&entry, &meta, &extent));
+            opening.push(Box::pin(loader.open_one(
+                entry,
+                manifest.version,
+                extent,
+                meta,
+                pin,
+                purpose,
+            )));
+        }
+        let opened: Vec<OpenSegment> = stream::iter(opening)
+            .buffer_unordered(at_once)
             .try_collect()
             .await?;
         let targets: Vec<_> = opened
@@ -60,19 +93,18 @@ impl Loader {
         Ok(opened)
     }
 
-    /// The segment with the indexes that `entry` lists. It shares rows and deletes with the one it
-    /// replaces.
+    /// A whole segment with the indexes that `entry` lists. It shares rows and deletes with the one it
+    /// replaces. `pin` has the room for the [new ones](with_new_indexes).
     pub(crate) async fn reopen(
         &self,
         open: &Arc<OpenSegment>,
         entry: &SegmentEntry,
+        version: ManifestVersion,
         meta: &CollectionMeta,
+        pin: Share,
     ) -> Result<OpenSegment, Failure> {
         let has = &open.entry.indexes;
-        let mut wanted = entry.clone();
-        wanted
-            .indexes
-            .retain(|i| !has.iter().any(|h| (h.index, h.build) == (i.index, i.build)));
+        let wanted = with_new_indexes(open, entry);
         let _room = self.room_for(index_bytes(&wanted)).await;
         let (fresh, mapped) = holdfast_scan::index_files(&self.store, &wanted, meta)
             .await?
@@ -99,25 +131,71 @@ impl Loader {
         self.pool.run(move || mapped.check()).await??;
         Ok(OpenSegment {
             entry: entry.clone(),
+            version,
             schema_version: open.schema_version,
             segment,
+            extent: Extent::Whole,
+            pins: open.pins.iter().cloned().chain([Arc::new(pin)]).collect(),
         })
     }
 
     async fn open_one(
         self,
         entry: SegmentEntry,
+        version: ManifestVersion,
+        extent: Extent,
         meta: Arc<CollectionMeta>,
+        pin: Share,
+        purpose: Purpose,
     ) -> Result<OpenSegment, Failure> {
-        let _room = self.room_for(entry.bytes + index_bytes(&entry)).await;
-        let indexes = holdfast_scan::index_files(&self.store, &entry, &meta).await?;
-        let segment =
-            holdfast_scan::open_segment(&self.store, &self.pool, &entry, &meta, indexes).await?;
+        let (store, pool) = (&*self.store, &*self.pool);
+        let segment = match &extent {
+            Extent::Whole => {
+                let _room = self.room_for(pin.bytes()).await;
+                let indexes = holdfast_scan::index_files(store, &entry, &meta).await?;
+                holdfast_scan::open_segment(store, pool, &entry, &meta, indexes).await?
+            }
+            Extent::Ranges { columns, indexes } => {
+                let fields = indexed_fields(&meta, indexes);
+                let opened =
+                    holdfast_scan::open_by_ranges(store, pool, &entry, &meta, Some(&fields));
+                let segment = opened.await?;
+                if purpose == Purpose::WarmUp && !columns.is_empty() {
+                    self.fetch_columns(&segment, columns, &meta).await?;
+                }
+                segment
+            }
+        };
         Ok(OpenSegment {
             entry,
+            version,
             schema_version: meta.schema.version,
             segment,
+            extent,
+            pins: vec![Arc::new(pin)],
         })
+    }
+
+    /// Brings the blocks of these fields into the cache, by reading them.
+    async fn fetch_columns(
+        &self,
+        segment: &Arc<SealedSegment>,
+        columns: &BTreeSet<FieldId>,
+        meta: &CollectionMeta,
+    ) -> Result<(), Failure> {
+        const STEP_ROWS: usize = 1_024;
+        let row = |row: usize| RowRef {
+            segment: segment.id(),
+            row: RowIdx(row as u32),
+            holder: Holder::QueryNode,
+        };
+        for first in (0..segment.len()).step_by(STEP_ROWS) {
+            let rows = (first..segment.len()).take(STEP_ROWS).map(row).collect();
+            let segments = HashMap::from([(segment.id(), Arc::clone(segment))]);
+            let (fields, schema) = (columns.iter().copied().collect(), Arc::clone(&meta.schema));
+            holdfast_scan::fetch(&self.pool, segments, rows, fields, schema).await?;
+        }
+        Ok(())
     }
 
     /// Waits until files of this size may be opened. Less than a MiB never waits, and more than
@@ -132,6 +210,53 @@ impl Loader {
     }
 }
 
-fn index_bytes(entry: &SegmentEntry) -> u64 {
+/// Bytes that the cache can't evict while a segment is open.
+pub(crate) fn pinned_bytes(entry: &SegmentEntry, meta: &CollectionMeta, extent: &Extent) -> u64 {
+    match extent {
+        Extent::Whole => entry.bytes + index_bytes(entry),
+        Extent::Ranges { indexes, .. } => {
+            holdfast_scan::whole_file_bytes(entry, meta, Some(&indexed_fields(meta, indexes)))
+        }
+    }
+}
+
+/// About how much of the cache a segment takes when it is loaded in advance.
+pub(crate) fn cached_bytes(entry: &SegmentEntry, meta: &CollectionMeta, extent: &Extent) -> u64 {
+    let pinned = pinned_bytes(entry, meta, extent);
+    let Extent::Ranges { columns, indexes } = extent else {
+        return pinned;
+    };
+    let scalars = meta
+        .schema
+        .fields
+        .iter()
+        .filter(|f| !f.data_type.is_vector());
+    let files = entry.files.iter().filter(|file| match file.role {
+        FileRole::Vector(field) => columns.contains(&field),
+        FileRole::Columns => scalars.clone().any(|field| columns.contains(&field.id)),
+        FileRole::Keys | FileRole::Deletes => true,
+    });
+    let built = entry.indexes.iter().filter(|i| indexes.contains(&i.field));
+    let objects = files.map(|f| &f.object).chain(built.map(|i| &i.object));
+    pinned.max(objects.map(|object| object.size).sum())
+}
+
+/// These fields, and all scalar ones: a filter may need any of their indexes.
+fn indexed_fields(meta: &CollectionMeta, vectors: &BTreeSet<FieldId>) -> Vec<FieldId> {
+    let fields = meta.schema.fields.iter();
+    let fields = fields.filter(|f| !f.data_type.is_vector() || vectors.contains(&f.id));
+    fields.map(|field| field.id).collect()
+}
+
+/// The entry with only those indexes that the open segment lacks.
+pub(crate) fn with_new_indexes(open: &OpenSegment, entry: &SegmentEntry) -> SegmentEntry {
+    let has = &open.entry.indexes;
+    let mut new = entry.clone();
+    new.indexes
+        .retain(|i| !has.iter().any(|h| (h.index, h.build) == (i.index, i.build)));
+    new
+}
+
+pub(crate) fn index_bytes(entry: &SegmentEntry) -> u64 {
     entry.indexes.iter().map(|index| index.object.size).sum()
 }

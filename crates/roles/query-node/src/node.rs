@@ -1,6 +1,10 @@
 //! Which collections are served.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_meta::{CatalogSnapshot, CollectionMeta, collection_not_loaded};
 use holdfast_runtime::Shutdown;
@@ -13,8 +17,9 @@ use crate::{
     follower::Follower,
     loader::Loader,
     options::Options,
+    room::Room,
     service::Components,
-    shard::{Phase, ServedShard},
+    shard::ServedShard,
     startup::Startup,
     unsettled::Unsettled,
 };
@@ -25,6 +30,13 @@ const LOG_EVERY: Duration = Duration::from_secs(1);
 /// Maximum number of shards whose newest version is opened concurrently after a start.
 const OPENING_MAX: usize = 64;
 
+/// The collections that are loaded.
+#[derive(Default)]
+pub(crate) struct Collections {
+    pub(crate) active: HashMap<CollectionId, Vec<Arc<ServedShard>>>,
+    pub(crate) idle: HashSet<CollectionId>,
+}
+
 pub(crate) struct Node {
     pub(crate) components: Components,
     pub(crate) options: Options,
@@ -32,12 +44,15 @@ pub(crate) struct Node {
     pub(crate) membership: Option<Membership>,
     pub(crate) loader: Loader,
     pub(crate) shutdown: Shutdown,
-    collections: RwLock<HashMap<CollectionId, Vec<Arc<ServedShard>>>>,
+    pub(crate) room: Room,
+    pub(crate) collections: RwLock<Collections>,
     followers: Mutex<HashMap<ChannelId, Arc<Follower>>>,
     pub(crate) startup: Startup,
     pub(crate) unsettled: Unsettled,
     /// Held by a shard while its first version is opened.
     pub(crate) opening: Semaphore,
+    /// Held by a shard while it loads segments in advance.
+    pub(crate) warming: Semaphore,
     /// Held while the catalog is compared with what is served, so that an older catalog is never
     /// applied after a newer one.
     comparing: parking_lot::Mutex<()>,
@@ -57,7 +72,8 @@ impl Node {
             Arc::clone(&components.pool),
             components.budget.total(),
         );
-        Self {
+        let node = Self {
+            room: Room::new(components.store.cache_bytes_max()),
             components,
             options,
             membership,
@@ -68,9 +84,12 @@ impl Node {
             startup: Startup::default(),
             unsettled: Unsettled::default(),
             opening: Semaphore::new(OPENING_MAX),
+            warming: Semaphore::new(OPENING_MAX),
             comparing: parking_lot::Mutex::default(),
             last_logged: parking_lot::Mutex::default(),
-        }
+        };
+        node.begin_idle(&node.components.catalog.snapshot());
+        node
     }
 
     /// Whether enough time has passed to log another waiting read.
@@ -91,12 +110,14 @@ impl Node {
             .cloned()
     }
 
+    /// The shards of a collection that is active.
     pub(crate) fn shards(
         &self,
         collection: CollectionId,
     ) -> Result<Vec<Arc<ServedShard>>, Failure> {
         self.collections
             .read()
+            .active
             .get(&collection)
             .cloned()
             .ok_or_else(|| collection_not_loaded(&collection))
@@ -105,40 +126,38 @@ impl Node {
     /// The shards that can't be served, and why.
     pub(crate) fn failed(&self) -> Vec<(ShardId, Failure)> {
         let collections = self.collections.read();
-        let shards = collections.values().flatten();
+        let shards = collections.active.values().flatten();
         shards
-            .filter_map(|shard| match &*shard.phase.borrow() {
-                Phase::Failed(failure) => Some((shard.id, failure.clone())),
-                Phase::Loading | Phase::Serving => None,
-            })
+            .filter_map(|shard| Some((shard.id, shard.failure()?)))
             .collect()
     }
 
-    /// Starts to serve a collection, unless it is served already.
+    /// Starts to serve a collection, unless it is served already, or idle.
     pub(crate) fn start_serving(self: &Arc<Self>, meta: &CollectionMeta) {
-        let shards: Vec<Arc<ServedShard>> = {
-            let mut collections = self.collections.write();
-            if collections.contains_key(&meta.id) {
-                return;
-            }
-            let shards = meta.shard_ids().zip(&meta.shards);
-            let shards: Vec<_> = shards
-                .map(|(id, &channel)| {
-                    let budget = &self.components.budget;
-                    Arc::new(ServedShard::new(id, channel, budget, &self.unsettled))
-                })
-                .collect();
-            collections.insert(meta.id, shards.clone());
-            shards
-        };
-        for shard in shards {
+        let mut collections = self.collections.write();
+        if !collections.active.contains_key(&meta.id) && !collections.idle.contains(&meta.id) {
+            self.activate(&mut collections, meta);
+        }
+    }
+
+    pub(crate) fn activate(self: &Arc<Self>, collections: &mut Collections, meta: &CollectionMeta) {
+        let (budget, now) = (&self.components.budget, self.components.clock.monotonic());
+        let mut shards = Vec::with_capacity(meta.shards.len());
+        for (id, &channel) in meta.shard_ids().zip(&meta.shards) {
+            let shard = Arc::new(ServedShard::new(id, channel, budget, &self.unsettled));
+            shard.touch(now);
+            shards.push(Arc::clone(&shard));
             self.shutdown.spawn(Arc::clone(self).serve(shard));
         }
+        collections.active.insert(meta.id, shards);
     }
 
     /// Stops serving a collection, if it is served.
     pub(crate) fn stop_serving(&self, collection: CollectionId) {
-        let shards = self.collections.write().remove(&collection);
+        let mut collections = self.collections.write();
+        collections.idle.remove(&collection);
+        let shards = collections.active.remove(&collection);
+        drop(collections);
         for shard in shards.into_iter().flatten() {
             shard.released.cancel();
         }
@@ -152,7 +171,10 @@ impl Node {
         for meta in all.filter(|meta| meta.load.is_some()) {
             self.start_serving(meta);
         }
-        let served: Vec<CollectionId> = self.collections.read().keys().copied().collect();
+        let served: Vec<CollectionId> = {
+            let Collections { active, idle } = &*self.collections.read();
+            active.keys().chain(idle).copied().collect()
+        };
         for id in served {
             if snapshot.collection(id).is_none_or(|m| m.load.is_none()) {
                 self.stop_serving(id);
@@ -181,7 +203,7 @@ impl Node {
     /// A shard that is served or is being loaded.
     pub(crate) fn shard(&self, id: ShardId) -> Option<Arc<ServedShard>> {
         let collections = self.collections.read();
-        let shards = collections.get(&id.collection)?;
+        let shards = collections.active.get(&id.collection)?;
         shards.get(id.index as usize).cloned()
     }
 
@@ -189,6 +211,7 @@ impl Node {
     pub(crate) fn all_shards(&self) -> Vec<Arc<ServedShard>> {
         self.collections
             .read()
+            .active
             .values()
             .flatten()
             .cloned()

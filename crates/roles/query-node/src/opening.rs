@@ -10,61 +10,69 @@ use futures::{
     future::{BoxFuture, Shared},
 };
 use holdfast_meta::CollectionMeta;
-use holdfast_segment::SealedSegment;
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{Code, Failure, SegmentId};
 use metrics::counter;
 use tokio::sync::oneshot;
 
 use crate::{
+    loader::{AT_ONCE, index_bytes, pinned_bytes, with_new_indexes},
     node::Node,
-    shard::{Lookup, ServedShard},
-    view::{OpenSegment, View},
+    shard::ServedShard,
+    view::{Extent, OpenSegment, View},
 };
 
 /// Maximum attempts to open segments for one read or one version. Another attempt may have failed,
-/// or may have opened them with the indexes of an older version.
+/// or may have opened them with other indexes.
 const ATTEMPTS_MAX: u32 = 3;
 
-/// An attempt to open segments; everyone who waits for one of them has a clone.
-pub(crate) type Opening = Shared<BoxFuture<'static, Result<(), Failure>>>;
+/// Why segments are opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Read,
+    WarmUp,
+}
+
+type Opened = Result<Vec<Arc<OpenSegment>>, Failure>;
+
+/// An attempt to open segments; everyone who waits for one of them has a clone. It holds the
+/// segments, so they can be read even if they are closed again at once.
+type Opening = Shared<BoxFuture<'static, Opened>>;
+
+/// A segment, and whether it is opened for a read by ranges. Such a read does not wait for a
+/// download.
+pub(crate) type OpeningKey = (SegmentId, bool);
 
 /// The segments of a shard that are being opened.
 #[derive(Default)]
-pub(crate) struct Openings(HashMap<SegmentId, Opening>);
+pub(crate) struct Openings(HashMap<OpeningKey, Opening>);
 
-/// Segments that are not open, and what to wait for.
-pub(crate) struct NotOpen {
-    openings: Vec<Opening>,
-    /// Segments that no task opens yet. The receiver of this must do it.
+/// What to wait for.
+pub(crate) struct Requested {
+    opening: Opening,
+    /// Set if no task opens the segments yet. The receiver of this must do it.
     to_open: Option<ToOpen>,
 }
 
 /// Segments that must be opened now, because reads may wait for them already.
 struct ToOpen {
-    entries: Vec<SegmentEntry>,
+    keys: Vec<OpeningKey>,
     /// Reports the outcome to all waiters.
-    done: oneshot::Sender<Result<(), Failure>>,
+    done: oneshot::Sender<Opened>,
 }
 
 impl Openings {
-    /// Starts opening the segments that no task is opening yet, and returns what to wait for.
-    pub(crate) fn request(&mut self, entries: Vec<&SegmentEntry>) -> NotOpen {
-        let mut openings: Vec<Opening> = Vec::new();
-        let mut fresh = Vec::new();
-        for entry in entries {
-            match self.0.get(&entry.id) {
-                Some(opening) if openings.iter().any(|o| o.ptr_eq(opening)) => {}
-                Some(opening) => openings.push(opening.clone()),
-                None => fresh.push(entry.clone()),
-            }
-        }
-        if fresh.is_empty() {
-            return NotOpen {
-                openings,
+    /// An opening of the segments that no task is opening yet; if there are none, that of the first.
+    pub(crate) fn request(&mut self, mut keys: Vec<OpeningKey>) -> Requested {
+        if keys.iter().all(|key| self.0.contains_key(key))
+            && let Some(opening) = keys.first().and_then(|key| self.0.get(key))
+        {
+            return Requested {
+                opening: opening.clone(),
                 to_open: None,
             };
         }
+        keys.retain(|key| !self.0.contains_key(key));
         let (done, outcome) = oneshot::channel();
         let opening = async {
             outcome.await.unwrap_or_else(|_| {
@@ -74,24 +82,20 @@ impl Openings {
                 ))
             })
         };
-        let opening = opening.boxed().shared();
-        for entry in &fresh {
-            self.0.insert(entry.id, opening.clone());
+        let opening: Opening = opening.boxed().shared();
+        for key in &keys {
+            self.0.insert(*key, opening.clone());
         }
-        openings.push(opening);
-        NotOpen {
-            openings,
-            to_open: Some(ToOpen {
-                entries: fresh,
-                done,
-            }),
+        Requested {
+            opening,
+            to_open: Some(ToOpen { keys, done }),
         }
     }
 
     /// Marks segments as no longer being opened.
-    pub(crate) fn end(&mut self, ids: &[SegmentId]) {
-        for id in ids {
-            self.0.remove(id);
+    pub(crate) fn end(&mut self, keys: &[OpeningKey]) {
+        for key in keys {
+            self.0.remove(key);
         }
     }
 }
@@ -100,82 +104,75 @@ impl Openings {
 struct OpeningGuard {
     shard: Arc<ServedShard>,
     generation: u64,
-    ids: Vec<SegmentId>,
+    keys: Vec<OpeningKey>,
 }
 
 impl Drop for OpeningGuard {
     fn drop(&mut self) {
-        self.shard.end_opening(self.generation, &self.ids);
+        self.shard.end_opening(self.generation, &self.keys);
     }
 }
 
-/// What must be done before a view can be served.
-struct Plan<'a> {
-    open: Vec<&'a SegmentEntry>,
-    /// Open, but with other indexes than the view lists.
-    reindex: Vec<(Arc<OpenSegment>, &'a SegmentEntry)>,
-}
-
 impl Node {
-    /// Opens what must be open before a view is served.
+    /// Opens what must be open before a view replaces `before`: whole segments get its indexes and
+    /// fields, and new segments are opened if loads wait for them.
     pub(crate) async fn prepare(
         self: &Arc<Self>,
         shard: &Arc<ServedShard>,
         view: &Arc<View>,
-        before: Option<&View>,
+        before: &View,
         meta: &Arc<CollectionMeta>,
     ) -> Result<(), Failure> {
-        let assignment = self.assignment(meta);
-        let is_assigned = assignment.predicate();
+        let wanted = self.claim_room(shard, view, meta);
+        self.update_whole(shard, view, meta).await?;
+        let Some(wanted) = wanted.filter(|wanted| wanted.policy.is_sync) else {
+            return Ok(());
+        };
         // Segments of earlier versions may be missing because other nodes joined or left. They are
         // opened in the background.
-        let before = before.into_iter().flat_map(|view| view.entries());
-        let known: HashSet<SegmentId> = before.map(|entry| entry.id).collect();
-        let mut outcome = Ok(());
-        for _ in 0..ATTEMPTS_MAX {
-            let Plan { open, reindex } =
-                plan(shard, view, |id| !known.contains(&id) && is_assigned(id));
-            if open.is_empty() && reindex.is_empty() {
-                return Ok(());
-            }
-            outcome = Ok(());
-            for (existing, entry) in reindex {
-                let reopened = self.loader.reopen(&existing, entry, meta).await?;
-                shard.replace(&existing, reopened);
-            }
-            for opening in self.begin_opening(shard, view, meta, shard.request_opening(open)) {
-                outcome = outcome.and(opening.await);
-            }
+        let known: HashSet<SegmentId> = before.entries().iter().map(|entry| entry.id).collect();
+        let mut new = wanted.missing(shard, view);
+        new.retain(|entry| !known.contains(&entry.id));
+        let extent = &wanted.policy.extent;
+        for entries in new.chunks(AT_ONCE) {
+            self.open_all(shard, view, meta, entries, extent, Purpose::WarmUp)
+                .await?;
         }
-        outcome
+        Ok(())
     }
 
-    /// Starts to open the assigned segments of the newest version that are not open. Returns
-    /// whether there are any.
-    pub(crate) fn open_missing(
+    /// Gives whole segments the indexes and the fields of a view. Those for which that takes
+    /// more room than is free are closed instead.
+    pub(crate) async fn update_whole(
         self: &Arc<Self>,
         shard: &Arc<ServedShard>,
-    ) -> Result<bool, Failure> {
-        let Some(view) = shard.newest() else {
-            return Ok(false);
-        };
-        let meta = self.meta(shard.id.collection)?;
-        let assignment = self.assignment(&meta);
-        let is_assigned = assignment.predicate();
-        let open = shard.open();
-        let missing = view.entries().iter();
-        let missing: Vec<_> = missing
-            .filter(|entry| !open.contains_key(&entry.id) && is_assigned(entry.id))
-            .collect();
-        if missing.is_empty() {
-            return Ok(false);
+        view: &Arc<View>,
+        meta: &Arc<CollectionMeta>,
+    ) -> Result<(), Failure> {
+        for entry in view.entries() {
+            let Some(open) = shard.outdated(entry, view) else {
+                continue;
+            };
+            let is_same_schema = open.schema_version >= view.schema_version;
+            let new = with_new_indexes(&open, entry);
+            let bytes = match is_same_schema {
+                true => index_bytes(&new),
+                false => pinned_bytes(entry, meta, &Extent::Whole),
+            };
+            if bytes > self.room.free() {
+                shard.close(entry.id);
+            } else if is_same_schema {
+                let pin = self.pin(bytes, Purpose::WarmUp).await?;
+                let reopened = self.loader.reopen(&open, entry, view.version, meta, pin);
+                let reopened = reopened.await?;
+                shard.replace(&open, reopened);
+            } else {
+                let entries = vec![(entry.clone(), Extent::Whole)];
+                self.open(shard, view, meta, entries, Purpose::WarmUp)
+                    .await?;
+            }
         }
-        tracing::info!(
-            shard = %shard.id, segments = missing.len(),
-            "opening segments that are now assigned to this node"
-        );
-        drop(self.begin_opening(shard, &view, &meta, shard.request_opening(missing)));
-        Ok(true)
+        Ok(())
     }
 
     pub(crate) fn close_spares(&self, shard: &ServedShard) -> Result<(), Failure> {
@@ -191,6 +188,101 @@ impl Node {
         Ok(())
     }
 
+    /// These segments of a view, opened if necessary, with every delete that was applied when this
+    /// was called.
+    pub(crate) async fn open_all(
+        self: &Arc<Self>,
+        shard: &Arc<ServedShard>,
+        view: &Arc<View>,
+        meta: &Arc<CollectionMeta>,
+        wanted: &[&SegmentEntry],
+        extent: &Extent,
+        purpose: Purpose,
+    ) -> Opened {
+        let (mut left, mut all) = (wanted.to_vec(), Vec::with_capacity(wanted.len()));
+        while !left.is_empty() {
+            let some = self.open_some(shard, view, meta, &left, extent, purpose);
+            let some = some.await?;
+            let ids: HashSet<SegmentId> = some.iter().map(|open| open.entry.id).collect();
+            left.retain(|entry| !ids.contains(&entry.id));
+            all.extend(some);
+        }
+        Ok(all)
+    }
+
+    /// Like [`Self::open_all`], but only one or more of the segments: those that are open, or else as
+    /// many as there is room for.
+    pub(crate) async fn open_some(
+        self: &Arc<Self>,
+        shard: &Arc<ServedShard>,
+        view: &Arc<View>,
+        meta: &Arc<CollectionMeta>,
+        wanted: &[&SegmentEntry],
+        extent: &Extent,
+        purpose: Purpose,
+    ) -> Opened {
+        let is_ranged_read = purpose == Purpose::Read && *extent != Extent::Whole;
+        let (mut attempts, mut failed) = (0, None);
+        while attempts < ATTEMPTS_MAX {
+            let open = shard.lookup(view, wanted, extent, self.components.clock.monotonic())?;
+            if !open.is_empty() {
+                return Ok(open);
+            }
+            let batch = match purpose {
+                Purpose::Read => {
+                    counter!("holdfast_query_node_cold_reads_total").increment(1);
+                    self.first_batch(wanted, meta, extent)
+                }
+                Purpose::WarmUp => wanted,
+            };
+            let keys = batch.iter().map(|entry| (entry.id, is_ranged_read));
+            let Requested { opening, to_open } = shard.request_opening(view, keys.collect())?;
+            let batch: HashMap<SegmentId, &SegmentEntry> =
+                batch.iter().map(|entry| (entry.id, *entry)).collect();
+            let is_own = to_open.is_some();
+            if let Some(to_open) = to_open {
+                let with_extent =
+                    |(id, _): &OpeningKey| (batch[id].clone(), shard.extent_with(*id, extent));
+                let entries = to_open.keys.iter().map(with_extent).collect();
+                self.begin_opening(shard, view, meta, entries, to_open, purpose);
+            }
+            match opening.await {
+                Ok(mut opened) => {
+                    opened.retain(|open| {
+                        let entry = batch.get(&open.entry.id);
+                        entry.is_some_and(|entry| open.serves(entry, view, extent))
+                    });
+                    if !opened.is_empty() {
+                        return Ok(opened);
+                    }
+                    // Another read opened them for another field.
+                    attempts += u32::from(is_own);
+                }
+                Err(failure) if is_own && failure.code == Code::Corrupt => return Err(failure),
+                Err(failure) => {
+                    attempts += 1;
+                    failed = Some(failure);
+                }
+            }
+        }
+        Err(failed.unwrap_or_else(|| shard.not_served(view.version)))
+    }
+
+    /// The first segments that a read may open together; at least one.
+    fn first_batch<'w, 'e>(
+        &self,
+        wanted: &'w [&'e SegmentEntry],
+        meta: &CollectionMeta,
+        extent: &Extent,
+    ) -> &'w [&'e SegmentEntry] {
+        let (bytes_max, mut bytes) = (self.room.batch_bytes_max(), 0);
+        let beyond = wanted.iter().position(|entry| {
+            bytes += pinned_bytes(entry, meta, extent);
+            bytes > bytes_max
+        });
+        beyond.map_or(wanted, |beyond| &wanted[..beyond.max(1)])
+    }
+
     /// Opens segments of a view in a separate task. A read that waits for them may give up, and the
     /// next one needs them as well.
     fn begin_opening(
@@ -198,16 +290,15 @@ impl Node {
         shard: &Arc<ServedShard>,
         view: &Arc<View>,
         meta: &Arc<CollectionMeta>,
-        closed: NotOpen,
-    ) -> Vec<Opening> {
-        let NotOpen { openings, to_open } = closed;
-        let Some(ToOpen { entries, done }) = to_open else {
-            return openings;
-        };
+        entries: Vec<(SegmentEntry, Extent)>,
+        to_open: ToOpen,
+        purpose: Purpose,
+    ) {
+        let ToOpen { keys, done } = to_open;
         let guard = OpeningGuard {
             shard: Arc::clone(shard),
             generation: view.generation,
-            ids: entries.iter().map(|entry| entry.id).collect(),
+            keys,
         };
         let (node, view, meta) = (Arc::clone(self), Arc::clone(view), Arc::clone(meta));
         self.shutdown.spawn(async move {
@@ -218,7 +309,7 @@ impl Node {
                     "collection not loaded: it was released",
                 )),
                 () = node.shutdown.triggered() => return,
-                opened = node.open(shard, &view, &meta, entries) => opened,
+                opened = node.open(shard, &view, &meta, entries, purpose) => opened,
             };
             if let Err(failure) = &opened {
                 tracing::warn!(
@@ -226,12 +317,15 @@ impl Node {
                     error = %failure,
                     "segments could not be opened; reads that need them try again"
                 );
+                if failure.code == Code::QuotaExceeded {
+                    // Other roles of this process may use more of the cache than is left for them.
+                    node.close_least_recently_read(u64::MAX, false);
+                }
             }
             drop(guard);
             // No read may be waiting any more.
             drop(done.send(opened));
         });
-        openings
     }
 
     async fn open(
@@ -239,12 +333,19 @@ impl Node {
         shard: &ServedShard,
         view: &View,
         meta: &Arc<CollectionMeta>,
-        entries: Vec<SegmentEntry>,
-    ) -> Result<(), Failure> {
+        entries: Vec<(SegmentEntry, Extent)>,
+        purpose: Purpose,
+    ) -> Opened {
         let Some(manifest) = &view.manifest else {
-            return Ok(());
+            return Ok(Vec::new());
         };
-        let opened = self.loader.open(manifest, entries, meta).await?;
+        let sizes = entries.iter();
+        let bytes = sizes
+            .map(|(entry, extent)| pinned_bytes(entry, meta, extent))
+            .sum();
+        let pin = self.pin(bytes, purpose).await?;
+        let opened = self.loader.open(manifest, entries, meta, pin, purpose);
+        let opened = opened.await?;
         // Apply most deletes here, so that the shard is locked only for those that come meanwhile.
         let (applied, since) = shard.deletes_since(view);
         let deleted = move || {
@@ -256,50 +357,4 @@ impl Node {
         let opened = self.components.pool.run(deleted).await?;
         shard.add_opened(view, opened, applied, self.components.clock.monotonic())
     }
-
-    /// The segments of a view, opened if necessary, with every delete that was applied when this
-    /// was called.
-    pub(crate) async fn open_segments(
-        self: &Arc<Self>,
-        shard: &Arc<ServedShard>,
-        view: &Arc<View>,
-        meta: &Arc<CollectionMeta>,
-        wanted: &[&SegmentEntry],
-    ) -> Result<Vec<Arc<SealedSegment>>, Failure> {
-        let mut failed = None;
-        for _ in 0..ATTEMPTS_MAX {
-            let now = self.components.clock.monotonic();
-            match shard.lookup(view, wanted, now)? {
-                Lookup::Open(segments) => return Ok(segments),
-                Lookup::NotOpen(closed) => {
-                    counter!("holdfast_query_node_cold_reads_total").increment(1);
-                    for opening in self.begin_opening(shard, view, meta, closed) {
-                        failed = opening.await.err().or(failed);
-                    }
-                }
-            }
-        }
-        Err(failed.unwrap_or_else(|| shard.not_served(view.version)))
-    }
-}
-
-fn plan<'a>(
-    shard: &ServedShard,
-    view: &'a View,
-    is_new_assigned: impl Fn(SegmentId) -> bool,
-) -> Plan<'a> {
-    let held = shard.open();
-    let (mut open, mut reindex) = (Vec::new(), Vec::new());
-    for entry in view.entries() {
-        match held.get(&entry.id) {
-            Some(existing) if existing.schema_version != view.schema_version => open.push(entry),
-            Some(existing) if !existing.has_indexes_of(entry) => {
-                reindex.push((Arc::clone(existing), entry));
-            }
-            Some(_) => {}
-            None if is_new_assigned(entry.id) => open.push(entry),
-            None => {}
-        }
-    }
-    Plan { open, reindex }
 }

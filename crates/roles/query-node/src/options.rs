@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::policy::Warmup;
+
 /// Settings of the query-node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -27,6 +29,15 @@ pub struct Options {
     /// Maximum bytes of such segments per shard. Beyond that, the least recently read are closed
     /// earlier.
     pub spare_bytes_max: u64,
+    /// When fields and indexes without a `warmup` property are loaded: `sync` before a load is
+    /// complete, `async` in the background, `disable` when a read needs them.
+    pub warmup: Warmup,
+    /// With more loaded collections than this, the least recently read become idle: they are
+    /// closed until the next read.
+    pub active_collections_max: usize,
+    /// Minimum time since its last read before a collection becomes idle.
+    #[serde(with = "humantime_serde")]
+    pub idle_after: Duration,
 }
 
 impl Default for Options {
@@ -38,6 +49,9 @@ impl Default for Options {
             retry_max: Duration::from_secs(10),
             spare_linger: Duration::from_secs(120),
             spare_bytes_max: 8 << 30,
+            warmup: Warmup::Sync,
+            active_collections_max: 4_096,
+            idle_after: Duration::from_secs(60),
         }
     }
 }
@@ -50,6 +64,9 @@ impl Options {
     pub fn validate(&self) -> Result<(), String> {
         if self.maintenance_period.is_zero() {
             return Err("maintenance_period: it must not be zero".to_owned());
+        }
+        if self.idle_after < Duration::from_secs(1) {
+            return Err("idle_after: it must be at least 1s".to_owned());
         }
         Ok(())
     }

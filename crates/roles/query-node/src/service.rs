@@ -1,7 +1,7 @@
 //! The calls of other roles.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -20,11 +20,11 @@ use holdfast_node_api::{
     },
 };
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Shutdown};
-use holdfast_segment::{QuerySpec, RowRef, SealedSegment, SearchSpec, TermSpec};
-use holdfast_storage::{Manifests, SegmentEntry, Store};
+use holdfast_segment::{QuerySpec, RowRef, SearchSpec, TermSpec};
+use holdfast_storage::{Manifests, Store};
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, Lsn, ManifestVersion, PartitionId, SegmentId, ShardId,
-    Timestamp,
+    ChannelId, Code, CollectionId, Failure, FieldId, Lsn, ManifestVersion, PartitionId, SegmentId,
+    ShardId, Timestamp,
 };
 use holdfast_wal::Wal;
 use metrics::counter;
@@ -33,9 +33,11 @@ use tokio::time::timeout;
 use crate::{
     assignment::Membership,
     node::Node,
+    opening::Purpose,
     options::Options,
+    reading::{Part, Reading},
     shard::{Phase, ServedShard},
-    view::View,
+    view::{Extent, OpenSegment, View},
 };
 
 /// A read that waits longer than this is reported in the log.
@@ -108,6 +110,12 @@ impl QueryNodeService {
     #[must_use]
     pub fn startup_work_left(&self) -> Option<String> {
         self.0.startup_work_left()
+    }
+
+    /// Whether a collection is loaded, but closed until its next read.
+    #[must_use]
+    pub fn is_idle(&self, collection: CollectionId) -> bool {
+        self.0.is_idle(collection)
     }
 
     /// The logs that could not be read when this node started, so that it continued without them.
@@ -204,16 +212,27 @@ impl Node {
         })
     }
 
-    /// The segments of a view that are in the requested share, grouped by the truncation that
-    /// applies to them.
+    /// What a read needs of a segment that is not open. `searched` is its vector field.
+    fn extent_of_read(&self, searched: Option<FieldId>) -> Extent {
+        match self.loader.reads_by_ranges() {
+            true => Extent::Ranges {
+                columns: BTreeSet::new(),
+                indexes: searched.into_iter().collect(),
+            },
+            false => Extent::Whole,
+        }
+    }
+
+    /// The segments of a view that are in the requested share.
     async fn read(
         self: &Arc<Self>,
         view: &ReadView,
         share: &SegmentFilter,
         at: Timestamp,
-    ) -> Result<Vec<SegmentGroup>, Failure> {
+        searched: Option<FieldId>,
+    ) -> Result<Reading, Failure> {
         counter!("holdfast_query_node_reads_total").increment(1);
-        let shards = self.shards(view.collection)?;
+        let shards = self.shards_to_read(view.collection)?;
         let meta = self.meta(view.collection)?;
         let existing: Vec<PartitionId>;
         let partitions = match view.partitions.as_deref() {
@@ -225,42 +244,30 @@ impl Node {
             }
         };
         let wanted = (share, partitions);
-        // In parallel, because segments may have to be opened.
-        let mut groups: Vec<SegmentGroup> = try_join_all(
-            view.shards
-                .iter()
-                .map(|requested| self.read_shard(&shards, &meta, requested, at, wanted)),
-        )
-        .await?;
-        // Usually the same truncation, or none, applies to all shards: read them together.
-        if groups
-            .iter()
-            .all(|(truncated, _)| *truncated == groups[0].0)
-        {
-            let truncated = groups.first().and_then(|(truncated, _)| *truncated);
-            let segments = groups.drain(..).flat_map(|(_, segments)| segments);
-            return Ok(vec![(truncated, segments.collect())]);
-        }
-        Ok(groups)
+        let parts = view.shards.iter();
+        let parts = parts.map(|requested| self.read_shard(&shards, &meta, requested, at, wanted));
+        let parts = try_join_all(parts).await?;
+        let extent = self.extent_of_read(searched);
+        Ok(Reading::new(Arc::clone(self), meta, extent, parts))
     }
 
     async fn read_shard(
-        self: &Arc<Self>,
+        &self,
         shards: &[Arc<ServedShard>],
-        meta: &Arc<CollectionMeta>,
+        meta: &CollectionMeta,
         requested: &ShardView,
         at: Timestamp,
         (share, partitions): (&SegmentFilter, &[PartitionId]),
-    ) -> Result<SegmentGroup, Failure> {
+    ) -> Result<Part, Failure> {
         let (shard, view) = self.shard_view(shards, meta, requested).await?;
         view.check_read(at)?;
-        let wanted: Vec<&SegmentEntry> = view.share(share, partitions);
-        let segments = self.open_segments(shard, &view, meta, &wanted).await?;
-        // The schema may be newer than the served version, which follows it with a delay.
-        for segment in &segments {
-            segment.update_schema(&meta.schema);
-        }
-        Ok((shard.truncated_upto(at), segments))
+        let left = view.share(share, partitions);
+        Ok(Part {
+            shard: Arc::clone(shard),
+            view,
+            left,
+            truncated: shard.truncated_upto(at),
+        })
     }
 
     /// A shard at the requested version, with the log applied as far as requested.
@@ -306,10 +313,10 @@ impl Node {
         view: &ReadView,
         rows: &[RowRef],
         meta: &Arc<CollectionMeta>,
-    ) -> Result<HashMap<SegmentId, Arc<SealedSegment>>, Failure> {
-        let shards = self.shards(view.collection)?;
+    ) -> Result<Vec<Arc<OpenSegment>>, Failure> {
+        let shards = self.shards_to_read(view.collection)?;
         let wanted: HashSet<SegmentId> = rows.iter().map(|row| row.segment).collect();
-        let mut found = HashMap::new();
+        let (mut found, extent) = (Vec::new(), self.extent_of_read(None));
         for requested in view.shards.iter() {
             if found.len() == wanted.len() {
                 break;
@@ -317,15 +324,12 @@ impl Node {
             let (shard, view) = self.shard_view(&shards, meta, requested).await?;
             let entries = view.entries().iter();
             let entries: Vec<_> = entries.filter(|e| wanted.contains(&e.id)).collect();
-            let segments = self.open_segments(shard, &view, meta, &entries).await?;
-            found.extend(segments.into_iter().map(|segment| (segment.id(), segment)));
+            let opened = self.open_all(shard, &view, meta, &entries, &extent, Purpose::Read);
+            found.extend(opened.await?);
         }
         Ok(found)
     }
 }
-
-/// Segments, and the timestamp up to which a truncation removed their rows.
-type SegmentGroup = (Option<Timestamp>, Vec<Arc<SealedSegment>>);
 
 fn later(ttl_before: Option<Timestamp>, truncated: Option<Timestamp>) -> Option<Timestamp> {
     ttl_before.max(truncated)
@@ -354,36 +358,53 @@ impl QueryNode for QueryNodeService {
     }
 
     async fn progress(&self, collection: CollectionId) -> Result<LoadProgress, Failure> {
-        let assignment = self.0.assignment(&*self.0.meta(collection)?);
-        let is_assigned = assignment.predicate();
+        let meta = self.0.meta(collection)?;
+        if self.0.is_idle(collection) {
+            return Ok(LoadProgress {
+                loaded: 1,
+                total: 1,
+            });
+        }
         let mut progress = LoadProgress {
             loaded: 0,
             total: 0,
         };
         for shard in &self.0.shards(collection)? {
-            let phase = shard.phase.borrow().clone();
+            if let Some(failure) = shard.failure() {
+                return Err(failure);
+            }
             // Each shard counts as one more item, so that a collection without segments shows
             // progress too.
             progress.total += 1;
-            match phase {
-                Phase::Failed(failure) => return Err(failure),
-                Phase::Loading => {
-                    let manifest = self.0.components.manifests.current(shard.id).await?;
-                    let entries = manifest.iter().flat_map(|m| &m.segments);
-                    progress.total += entries.filter(|e| is_assigned(e.id)).count();
-                }
-                Phase::Serving => {
-                    progress.loaded += usize::from(shard.applied.has_caught_up());
-                    let Some(view) = shard.newest() else { continue };
-                    let open = shard.open();
-                    for entry in view.entries().iter().filter(|e| is_assigned(e.id)) {
-                        progress.total += 1;
-                        progress.loaded += usize::from(open.contains_key(&entry.id));
-                    }
-                }
+            let Some(view) = shard.newest() else { continue };
+            progress.loaded += usize::from(shard.applied.has_caught_up());
+            let wanted = self.0.wanted(shard, &view, &meta);
+            if let Some(wanted) = wanted.filter(|wanted| wanted.policy.is_sync) {
+                let LoadProgress { loaded, total } = wanted.progress(shard, &view);
+                progress.loaded += loaded;
+                progress.total += total;
             }
         }
         Ok(progress)
+    }
+
+    async fn prewarm(
+        &self,
+        collection: CollectionId,
+        fields: &[FieldId],
+        until: Timestamp,
+    ) -> Result<LoadProgress, Failure> {
+        let meta = self.0.meta(collection)?;
+        let (mut loaded, mut total) = (0, 0);
+        for shard in &self.0.shards_to_read(collection)? {
+            if let Phase::Failed(failure) = &*shard.phase.borrow() {
+                return Err(failure.clone());
+            }
+            let progress = self.0.prewarm(shard, &meta, fields, until.unix_ms())?;
+            loaded += progress.loaded;
+            total += progress.total;
+        }
+        Ok(LoadProgress { loaded, total })
     }
 
     async fn versions(
@@ -391,7 +412,7 @@ impl QueryNode for QueryNodeService {
         collection: CollectionId,
         at_least: &[ManifestVersion],
     ) -> Result<Vec<ManifestVersion>, Failure> {
-        let shards = self.0.shards(collection)?;
+        let shards = self.0.shards_to_read(collection)?;
         if shards.len() != at_least.len() {
             return Err(Failure::invalid(format!(
                 "{} versions for {} shards",
@@ -414,18 +435,39 @@ impl QueryNode for QueryNodeService {
             .iter()
             .map(|p| p.me.node.to_string())
             .collect();
+        let assignment = self.0.assignment(&meta);
+        let was_idle = self.0.is_idle(collection);
+        let shards = match was_idle {
+            true => self.0.shards_to_read(collection)?,
+            false => self.0.shards(collection)?,
+        };
+        for shard in shards.iter().filter(|_| was_idle) {
+            self.0.wait_for_version(shard, ManifestVersion(0)).await?;
+        }
+        let is_assigned = assignment.predicate();
         let mut loaded = Vec::new();
-        for shard in self.0.shards(collection)? {
+        for shard in shards {
             let Some(view) = shard.newest() else { continue };
             let open = shard.open();
-            let entries = view.entries().iter().filter(|e| open.contains_key(&e.id));
+            // Segments that are loaded on demand answer as well. Others are listed once a load
+            // would not wait for them any more.
+            let wanted = self.0.wanted(&shard, &view, &meta);
+            let wanted = wanted.filter(|wanted| wanted.policy.is_sync && !was_idle);
+            let awaited = wanted.iter().flat_map(|wanted| &wanted.entries);
+            let awaited: HashSet<SegmentId> = awaited.map(|entry| entry.id).collect();
+            let entries = view.entries().iter().filter(|e| {
+                open.contains_key(&e.id) || (is_assigned(e.id) && !awaited.contains(&e.id))
+            });
             loaded.extend(entries.map(|entry| {
                 LoadedSegment {
                     id: entry.id,
                     partition: entry.partition,
                     shard: shard.id.index,
                     rows: entry.rows,
-                    bytes: entry.bytes,
+                    bytes: open.get(&entry.id).map_or(0, |open| match open.extent {
+                        Extent::Whole => entry.bytes,
+                        Extent::Ranges { .. } => open.pinned_bytes(),
+                    }),
                     indexes: entry
                         .indexes
                         .iter()
@@ -449,7 +491,11 @@ impl Reader for QueryNodeService {
             spec,
         } = search;
         let mut found = Vec::new();
-        for (truncated, segments) in self.0.read(&view, &share, spec.at).await? {
+        let mut reading = self
+            .0
+            .read(&view, &share, spec.at, Some(spec.field))
+            .await?;
+        while let Some((truncated, segments)) = reading.next().await? {
             let spec = match truncated {
                 None => Arc::clone(&spec),
                 Some(_) => Arc::new(SearchSpec {
@@ -471,7 +517,8 @@ impl Reader for QueryNodeService {
         } = query;
         let meta = self.0.meta(view.collection)?;
         let mut parts = Vec::new();
-        for (truncated, segments) in self.0.read(&view, &share, spec.at).await? {
+        let mut reading = self.0.read(&view, &share, spec.at, None).await?;
+        while let Some((truncated, segments)) = reading.next().await? {
             let scan = holdfast_scan::Query {
                 spec: Arc::new(QuerySpec {
                     ttl_before: later(spec.ttl_before, truncated),
@@ -494,7 +541,8 @@ impl Reader for QueryNodeService {
             bytes_max: _,
         } = query;
         let mut rows = 0;
-        for (truncated, segments) in self.0.read(&view, &share, spec.at).await? {
+        let mut reading = self.0.read(&view, &share, spec.at, None).await?;
+        while let Some((truncated, segments)) = reading.next().await? {
             let spec = Arc::new(QuerySpec {
                 ttl_before: later(spec.ttl_before, truncated),
                 ..QuerySpec::clone(&spec)
@@ -507,7 +555,9 @@ impl Reader for QueryNodeService {
     async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {
         let mut parts = Vec::new();
         let (view, share) = (&terms.view, &terms.segment_filter);
-        for (truncated, segments) in self.0.read(view, share, terms.spec.at).await? {
+        let (at, field) = (terms.spec.at, terms.spec.field);
+        let mut reading = self.0.read(view, share, at, Some(field)).await?;
+        while let Some((truncated, segments)) = reading.next().await? {
             let spec = Arc::new(TermSpec {
                 ttl_before: later(terms.spec.ttl_before, truncated),
                 ..TermSpec::clone(&terms.spec)
@@ -521,7 +571,11 @@ impl Reader for QueryNodeService {
     async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
         let NodeFetch { view, rows, fields } = fetch;
         let meta = self.0.meta(view.collection)?;
-        let segments = self.0.segments_of(&view, &rows, &meta).await?;
+        let open = self.0.segments_of(&view, &rows, &meta).await?;
+        let segments: HashMap<_, _> = open
+            .iter()
+            .map(|open| (open.entry.id, Arc::clone(&open.segment)))
+            .collect();
         holdfast_scan::fetch(
             &self.0.components.pool,
             segments,

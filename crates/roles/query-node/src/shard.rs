@@ -6,12 +6,14 @@
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
-use holdfast_segment::SealedSegment;
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{
     ChannelId, Code, Failure, Lsn, ManifestVersion, PkList, SegmentId, ShardId, Timestamp,
@@ -23,9 +25,10 @@ use tokio::sync::{Notify, watch};
 use crate::{
     applied::AppliedLog,
     deletes::Deletes,
-    opening::{NotOpen, Openings},
+    opening::{OpeningKey, Openings, Requested},
     unsettled::Unsettled,
-    view::{OpenSegment, View},
+    view::{Extent, OpenSegment, View},
+    warm_up::WarmUp,
 };
 
 struct Slot {
@@ -47,6 +50,8 @@ struct State {
     live: Vec<Weak<View>>,
     open: HashMap<SegmentId, Slot>,
     opening: Openings,
+    /// The segments that are loaded in advance, and how much of each.
+    warm: Option<(HashSet<SegmentId>, Extent)>,
     /// Deletes that the manifest of at least one view does not cover.
     recent: VecDeque<Arc<Deletes>>,
     /// Number of records applied so far.
@@ -113,14 +118,6 @@ pub(crate) enum Phase {
     Failed(Failure),
 }
 
-/// The result of looking for the segments that a read needs.
-pub(crate) enum Lookup {
-    /// All are open, with every delete that was applied.
-    Open(Vec<Arc<SealedSegment>>),
-    /// Some are not open.
-    NotOpen(NotOpen),
-}
-
 /// One shard that is served.
 pub(crate) struct ServedShard {
     pub(crate) id: ShardId,
@@ -128,6 +125,9 @@ pub(crate) struct ServedShard {
     state: Mutex<State>,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) applied: AppliedLog,
+    pub(crate) warm_up: Mutex<WarmUp>,
+    /// When it was last read, in milliseconds of the monotonic clock.
+    last_read: AtomicU64,
     /// Raised when its manifest or its collection's definition has changed.
     pub(crate) changed: Notify,
     /// When to look for assigned segments that are not open. Not needed while nothing changes.
@@ -159,6 +159,7 @@ impl ServedShard {
                 live: Vec::new(),
                 open: HashMap::new(),
                 opening: Openings::default(),
+                warm: None,
                 recent: VecDeque::new(),
                 applied: 0,
                 truncated: None,
@@ -168,6 +169,8 @@ impl ServedShard {
             }),
             phase: watch::Sender::new(Phase::Loading),
             applied: AppliedLog::default(),
+            warm_up: Mutex::default(),
+            last_read: AtomicU64::new(0),
             changed: Notify::new(),
             check_at: Mutex::new(Some(Duration::ZERO)),
             unsettled: unsettled.clone(),
@@ -424,7 +427,71 @@ impl ServedShard {
             .collect()
     }
 
-    /// Finds the segments of a view that a read needs.
+    /// Why the shard can't be loaded.
+    pub(crate) fn failure(&self) -> Option<Failure> {
+        match &*self.phase.borrow() {
+            Phase::Failed(failure) => Some(failure.clone()),
+            Phase::Loading | Phase::Serving => self.warm_up.lock().load_failure().cloned(),
+        }
+    }
+
+    /// Records that the shard is in use.
+    pub(crate) fn touch(&self, now: Duration) {
+        let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        self.last_read.store(now, Ordering::Relaxed);
+    }
+
+    pub(crate) fn last_read(&self) -> Duration {
+        Duration::from_millis(self.last_read.load(Ordering::Relaxed))
+    }
+
+    /// Sets the segments that are loaded in advance, and how much of each.
+    pub(crate) fn keep_open(&self, warm: Option<(HashSet<SegmentId>, Extent)>) {
+        self.state.lock().warm = warm;
+    }
+
+    /// The open segments that are loaded in advance if `warm`, or else the others: the time of the
+    /// last read, the id and the pinned bytes of each.
+    pub(crate) fn pins(&self, warm: bool) -> Vec<(Duration, SegmentId, u64)> {
+        let state = self.state.lock();
+        let is_warm = |open: &OpenSegment| {
+            let warm = state.warm.as_ref();
+            warm.is_some_and(|(ids, of)| ids.contains(&open.entry.id) && open.extent.covers(of))
+        };
+        let slots = state.open.values().filter(|s| is_warm(&s.open) == warm);
+        slots
+            .map(|slot| (slot.used, slot.open.entry.id, slot.open.pinned_bytes()))
+            .collect()
+    }
+
+    /// Closes a segment. Reads that have it continue.
+    pub(crate) fn close(&self, id: SegmentId) {
+        let mut state = self.state.lock();
+        let closed = state.open.remove(&id);
+        state.account();
+        // Unmapping takes a while.
+        drop((state, closed));
+    }
+
+    /// The segment, if it is open as a whole, with other indexes or fields than the view has.
+    pub(crate) fn outdated(&self, entry: &SegmentEntry, view: &View) -> Option<Arc<OpenSegment>> {
+        let state = self.state.lock();
+        let open = &state.open.get(&entry.id)?.open;
+        let has_indexes = open.version >= view.version || open.has_indexes_of(entry);
+        let is_current = has_indexes && open.schema_version >= view.schema_version;
+        (open.extent == Extent::Whole && !is_current).then(|| Arc::clone(open))
+    }
+
+    /// `extent`, and what the segment has already.
+    pub(crate) fn extent_with(&self, id: SegmentId, extent: &Extent) -> Extent {
+        let mut extent = extent.clone();
+        if let Some(slot) = self.state.lock().open.get(&id) {
+            extent.add_ranges(&slot.open.extent);
+        }
+        extent
+    }
+
+    /// Those of the wanted segments that are open to this extent, with every delete that was applied.
     ///
     /// # Errors
     /// `Conflict`: the view is from an earlier generation.
@@ -432,12 +499,14 @@ impl ServedShard {
         &self,
         view: &View,
         wanted: &[&SegmentEntry],
+        extent: &Extent,
         now: Duration,
-    ) -> Result<Lookup, Failure> {
+    ) -> Result<Vec<Arc<OpenSegment>>, Failure> {
+        self.touch(now);
         let mut state = self.state.lock();
         self.check_generation(&state, view)?;
         let mut segments = Vec::with_capacity(wanted.len());
-        let mut closed = Vec::new();
+        let mut has_lost_files = false;
         for &entry in wanted {
             if let Some(slot) = state.open.get(&entry.id)
                 && let Some(file) = holdfast_scan::damaged_file(&slot.open.segment)
@@ -449,24 +518,34 @@ impl ServedShard {
                 );
                 counter!("holdfast_query_node_files_lost_in_use_total").increment(1);
                 state.open.remove(&entry.id);
+                has_lost_files = true;
             }
-            match state.open.get_mut(&entry.id) {
-                Some(slot) => {
-                    slot.used = now;
-                    segments.push(Arc::clone(&slot.open.segment));
-                }
-                None => closed.push(entry),
+            if let Some(slot) = state.open.get_mut(&entry.id)
+                && slot.open.serves(entry, view, extent)
+            {
+                slot.used = now;
+                segments.push(Arc::clone(&slot.open));
             }
         }
-        if closed.is_empty() {
-            return Ok(Lookup::Open(segments));
+        drop(state);
+        if has_lost_files {
+            self.check_at(now);
         }
-        Ok(Lookup::NotOpen(state.opening.request(closed)))
+        Ok(segments)
     }
 
-    /// Schedules segments to be opened, or reopened.
-    pub(crate) fn request_opening(&self, entries: Vec<&SegmentEntry>) -> NotOpen {
-        self.state.lock().opening.request(entries)
+    /// Schedules segments of a view to be opened.
+    ///
+    /// # Errors
+    /// `Conflict`: the view is from an earlier generation.
+    pub(crate) fn request_opening(
+        &self,
+        view: &View,
+        keys: Vec<OpeningKey>,
+    ) -> Result<Requested, Failure> {
+        let mut state = self.state.lock();
+        self.check_generation(&state, view)?;
+        Ok(state.opening.request(keys))
     }
 
     /// The applied deletes that the manifest of a view does not cover, and the number of records
@@ -488,9 +567,12 @@ impl ServedShard {
         opened: Vec<OpenSegment>,
         applied: u64,
         now: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<Arc<OpenSegment>>, Failure> {
         let mut state = self.state.lock();
         self.check_generation(&state, view)?;
+        let is_newest = |(newest, _): &(Arc<View>, _)| newest.version <= view.version;
+        let mut needs_check = !state.views.back().is_none_or(is_newest);
+        let mut added = Vec::with_capacity(opened.len());
         let missed: Vec<Arc<Deletes>> = state
             .recent
             .iter()
@@ -503,10 +585,26 @@ impl ServedShard {
             }
             let id = open.entry.id;
             let open = Arc::new(open);
+            added.push(Arc::clone(&open));
+            // The download may have finished while a read opened it by ranges.
+            let is_whole = |slot: &Slot| slot.open.extent == Extent::Whole;
+            if open.extent != Extent::Whole {
+                if state.open.get(&id).is_some_and(is_whole) {
+                    continue;
+                }
+                needs_check |= state
+                    .warm
+                    .as_ref()
+                    .is_some_and(|(ids, _)| ids.contains(&id));
+            }
             state.open.insert(id, Slot { open, used: now });
         }
         state.account();
-        Ok(())
+        drop(state);
+        if needs_check {
+            self.check_at(now);
+        }
+        Ok(added)
     }
 
     /// Replaces a segment by the same one with other indexes. If the old one was closed meanwhile,
@@ -521,10 +619,10 @@ impl ServedShard {
     }
 
     /// Marks segments as no longer being opened.
-    pub(crate) fn end_opening(&self, generation: u64, ids: &[SegmentId]) {
+    pub(crate) fn end_opening(&self, generation: u64, keys: &[OpeningKey]) {
         let mut state = self.state.lock();
         if state.generation == generation {
-            state.opening.end(ids);
+            state.opening.end(keys);
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use holdfast_members::MemberRole;
 use holdfast_types::{ChannelId, Code};
 use parking_lot::Mutex;
 
@@ -40,6 +41,8 @@ enum WaitsFor {
     Nothing,
     Segments,
     Log,
+    /// It can answer, but from the bucket.
+    WarmUp,
 }
 
 impl StartingShard {
@@ -51,7 +54,17 @@ impl StartingShard {
             // It stays in this state until an operator repairs it, and it is reported as damage.
             Phase::Failed(failure) if failure.code == Code::Corrupt => WaitsFor::Nothing,
             Phase::Loading | Phase::Failed(_) => WaitsFor::Segments,
-            Phase::Serving if self.shard.applied.has_caught_up() => WaitsFor::Nothing,
+            Phase::Serving if self.shard.applied.has_caught_up() => {
+                let warm_up = self.shard.warm_up.lock();
+                let is_damaged = warm_up
+                    .failure
+                    .as_ref()
+                    .is_some_and(|f| f.code == Code::Corrupt);
+                match warm_up.is_pending && !is_damaged {
+                    true => WaitsFor::WarmUp,
+                    false => WaitsFor::Nothing,
+                }
+            }
             Phase::Serving => WaitsFor::Log,
         }
     }
@@ -87,11 +100,17 @@ impl Node {
         let mut left = self.startup.0.lock();
         let Remaining { shards, silent } = &mut *left;
         let mut waiting = Vec::new();
+        // Slow answers are better than none.
+        let has_peers = self.membership.as_ref().is_some_and(|membership| {
+            let nodes = membership.members.of(MemberRole::QueryNode);
+            nodes.iter().any(|other| other.node != membership.me.node)
+        });
         shards.retain_mut(|starting| {
             let channel = starting.shard.channel;
             let what = match starting.waits_for() {
                 WaitsFor::Nothing => return false,
-                WaitsFor::Segments => "is opening its segments".to_owned(),
+                WaitsFor::WarmUp if !has_peers => return false,
+                WaitsFor::Segments | WaitsFor::WarmUp => "is opening its segments".to_owned(),
                 WaitsFor::Log if starting.is_silent(self.batches_delivered(channel), now) => {
                     silent.insert(channel);
                     return false;

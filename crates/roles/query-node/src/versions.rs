@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Pause after the first failed load.
-const RETRY_MIN: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_MIN: Duration = Duration::from_millis(200);
 
 /// Maximum number of older versions that are served after a start.
 const OLDER_MAX: usize = 16;
@@ -69,6 +69,7 @@ impl Node {
             false => Box::pin(self.reload_shard(shard, &follower)).await?,
         }
         loop {
+            self.start_warm_up(shard);
             tokio::select! {
                 () = shard.changed.notified() => drop(Box::pin(self.refresh(shard)).await?),
                 () = shard.reload.notified() => {
@@ -149,8 +150,8 @@ impl Node {
         older
     }
 
-    /// Serves the newest manifest version with the present schema, once the assigned segments that
-    /// are new in it are open.
+    /// Serves the newest manifest version with the present schema: the first one at once, a later one
+    /// when it is [prepared](Self::prepare).
     async fn refresh(self: &Arc<Self>, shard: &Arc<ServedShard>) -> Result<Arc<View>, Failure> {
         let meta = self.meta(shard.id.collection)?;
         let manifest = self.components.manifests.current(shard.id).await?;
@@ -171,7 +172,13 @@ impl Node {
             shard.reload.notify_one();
             return Ok(served.unwrap_or(view));
         }
-        self.prepare(shard, &view, served.as_deref(), &meta).await?;
+        match &served {
+            Some(served) => self.prepare(shard, &view, served, &meta).await?,
+            None => {
+                let wanted = self.claim_room(shard, &view, &meta);
+                shard.warm_up.lock().is_pending = wanted.is_some_and(|w| w.policy.is_sync);
+            }
+        }
         let now = self.components.clock.monotonic();
         shard.publish(Arc::clone(&view), now);
         // Nodes may have joined or left while its segments were opened.

@@ -1,22 +1,90 @@
 //! One manifest version, and the segments that are opened for it.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use holdfast_node_api::placement::{SegmentFilter, Selections};
 use holdfast_segment::SealedSegment;
 use holdfast_storage::{Manifest, SegmentEntry};
-use holdfast_types::{Code, Failure, IndexId, Lsn, ManifestVersion, PartitionId, Timestamp};
+use holdfast_types::{
+    Code, Failure, FieldId, IndexId, Lsn, ManifestVersion, PartitionId, Timestamp,
+};
+
+use crate::room::Share;
+
+/// How much of a segment is local.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// All files. Reads do not need the bucket.
+    Whole,
+    /// Reads fetch the ranges that they lack.
+    Ranges {
+        /// The fields whose values were fetched in advance.
+        columns: BTreeSet<FieldId>,
+        /// The fields whose indexes are open. Those of scalar fields always are.
+        indexes: BTreeSet<FieldId>,
+    },
+}
+
+impl Extent {
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Whole, _) => true,
+            (Self::Ranges { .. }, Self::Whole) => false,
+            (
+                Self::Ranges { columns, indexes },
+                Self::Ranges {
+                    columns: other_columns,
+                    indexes: other_indexes,
+                },
+            ) => columns.is_superset(other_columns) && indexes.is_superset(other_indexes),
+        }
+    }
+
+    /// Adds what a segment has that is opened by ranges again.
+    pub(crate) fn add_ranges(&mut self, other: &Self) {
+        if let (
+            Self::Ranges { columns, indexes },
+            Self::Ranges {
+                columns: other_columns,
+                indexes: other_indexes,
+            },
+        ) = (self, other)
+        {
+            columns.extend(other_columns);
+            indexes.extend(other_indexes);
+        }
+    }
+}
 
 /// One open segment.
 #[derive(Debug)]
 pub(crate) struct OpenSegment {
     pub(crate) entry: SegmentEntry,
+    /// The manifest version that `entry` is from.
+    pub(crate) version: ManifestVersion,
     /// Version of the schema with which it was opened.
     pub(crate) schema_version: i32,
     pub(crate) segment: Arc<SealedSegment>,
+    pub(crate) extent: Extent,
+    /// The room of its files in the cache.
+    pub(crate) pins: Vec<Arc<Share>>,
 }
 
 impl OpenSegment {
+    /// Whether it will do for an entry of a view. A whole segment gets new indexes and fields before
+    /// a version is served; one that is read by ranges is opened again when they are needed.
+    pub(crate) fn serves(&self, entry: &SegmentEntry, view: &View, extent: &Extent) -> bool {
+        let has = |build: u64| self.entry.indexes.iter().any(|i| i.build == build);
+        self.extent == Extent::Whole
+            || (self.extent.covers(extent)
+                && self.schema_version >= view.schema_version
+                && entry.indexes.iter().all(|index| has(index.build)))
+    }
+
+    pub(crate) fn pinned_bytes(&self) -> u64 {
+        self.pins.iter().map(|pin| pin.bytes()).sum()
+    }
+
     /// Whether it has the index files that `entry` lists.
     pub(crate) fn has_indexes_of(&self, entry: &SegmentEntry) -> bool {
         let builds = |entry: &SegmentEntry| -> Vec<(IndexId, u64)> {
@@ -69,20 +137,15 @@ impl View {
         ))
     }
 
-    /// The segments of these partitions that a node answers for.
-    pub(crate) fn share(
-        &self,
-        share: &SegmentFilter,
-        partitions: &[PartitionId],
-    ) -> Vec<&SegmentEntry> {
+    /// The places of the segments of these partitions that a node answers for.
+    pub(crate) fn share(&self, share: &SegmentFilter, partitions: &[PartitionId]) -> Vec<usize> {
         let entries = self.entries();
-        let is_wanted = |entry: &&SegmentEntry| partitions.contains(&entry.partition);
+        let is_wanted = |place: &usize| partitions.contains(&entries[*place].partition);
         if share.choices.is_empty() {
-            return entries.iter().filter(is_wanted).collect();
+            return (0..entries.len()).filter(is_wanted).collect();
         }
         let places = self.selections.of(share, entries.iter().map(|e| e.id));
-        let selected = places.iter().map(|place| &entries[*place]);
-        selected.filter(is_wanted).collect()
+        places.iter().copied().filter(is_wanted).collect()
     }
 
     pub(crate) fn entries(&self) -> &[SegmentEntry] {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream::ReadyChunks};
 use holdfast_runtime::MemoryKind;
 use holdfast_storage::ManifestEvent;
-use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, ManifestVersion, ShardId};
+use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, ManifestVersion, ShardId, Timestamp};
 use holdfast_wal::{TailStream, WalEntry, WalError};
 use tokio::time::MissedTickBehavior;
 
@@ -17,13 +17,14 @@ use crate::{
     checkpoint::Checkpoint,
     flush,
     node::Node,
+    standby_reads::Followed,
     take_over::CHUNK_RECORDS,
 };
 
 /// Follows a channel until `stop` completes. It starts from the state in `held`, and leaves its
 /// state there.
 ///
-/// `reached` gets the last applied position periodically. `caught_up` is called once everything is
+/// `reached` gets the state and its position whenever they change. `caught_up` is called once everything is
 /// applied that was in the log at the start.
 ///
 /// # Errors
@@ -32,7 +33,7 @@ pub(crate) async fn follow(
     id: ChannelId,
     node: &Arc<Node>,
     held: &mut Option<StateAt>,
-    reached: impl Fn(Lsn),
+    reached: impl Fn(Followed),
     caught_up: impl Fn(),
     stop: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
@@ -54,6 +55,8 @@ pub(crate) async fn follow(
     } = state_at;
     let put_back = |position| Some(StateAt::upto(Arc::clone(&state), position));
     let mut is_behind = true;
+    // Up to this one, the state's highest timestamp may be that of a manifest or of a read.
+    let (known_ts, mut applied_ts) = (state.last_ts(), Timestamp::ZERO);
     let mut manifests = match node.components.manifests.watch(None).await {
         Ok(manifests) => manifests,
         Err(error) => {
@@ -64,7 +67,11 @@ pub(crate) async fn follow(
     let mut tick = tokio::time::interval(node.options.maintenance_period);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        reached(position);
+        reached(Followed {
+            state: Arc::clone(&state),
+            lsn: position,
+            ts: applied_ts,
+        });
         if is_behind && position >= end {
             is_behind = false;
             caught_up();
@@ -106,7 +113,12 @@ pub(crate) async fn follow(
             chunk = entries.next(), if has_free_memory(node) => {
                 let chunk = chunk.ok_or_else(|| closed("log"))?;
                 match apply(&state, chunk).await {
-                    Ok(applied) => position = applied,
+                    Ok(applied) => {
+                        position = applied;
+                        if state.last_ts() > known_ts {
+                            applied_ts = state.last_ts();
+                        }
+                    }
                     Err(failure) => {
                         if is_temporary(&failure) {
                             *held = put_back(position);

@@ -16,6 +16,7 @@
 //! | [`plan`]          | which node should own each channel and which is standby: a pure function |
 //! | [`reconcile`]     | carrying the plan out as members and owners change                       |
 //! | [`follow`]        | what a standby does                                                      |
+//! | [`standby_reads`] | reads that a standby answers                                             |
 //! | [`take_over`]     | claim the channel, recover its log, apply the rest, open it              |
 //! | [`channel`]       | an owned log: timestamps, appending, applying in order, read points      |
 //! | [`recent_keys`]   | when a key was last written: the conflict check of read-modify-write     |
@@ -53,6 +54,7 @@ mod recent_keys;
 mod reconcile;
 mod service;
 mod shard;
+mod standby_reads;
 mod supervisor;
 mod take_over;
 #[cfg(test)]

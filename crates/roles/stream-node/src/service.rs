@@ -282,6 +282,20 @@ impl StreamNodeService {
         self.owned_channel(*id)
     }
 
+    /// The supervisor of a shard's channel, if this node has one.
+    fn supervisor_of(
+        &self,
+        meta: &CollectionMeta,
+        shard: u32,
+    ) -> Result<Arc<ChannelSupervisor>, Failure> {
+        let id = meta.shards.get(shard as usize);
+        let supervisor = id.and_then(|id| self.supervisors.read().get(id).cloned());
+        supervisor.ok_or_else(|| {
+            let problem = format!("this node neither owns nor follows shard {shard}");
+            Failure::new(Code::NotOwner, problem)
+        })
+    }
+
     /// The requested shards of the collection, with their channels.
     fn requested<'m>(
         meta: &'m CollectionMeta,
@@ -313,16 +327,25 @@ impl StreamNodeService {
         let now = self.node.components.clock.monotonic();
         let mut segments = Vec::new();
         for part in view.shards.iter() {
-            let owned = self.channel_of(&meta, part.shard)?;
-            owned.channel.check_applied(part.lsn)?;
+            let (state, owned) = match self.channel_of(&meta, part.shard) {
+                Err(failure) if view.allows_standby && failure.code == Code::NotOwner => {
+                    let supervisor = self.supervisor_of(&meta, part.shard)?;
+                    (supervisor.state_for(view.collection, part).await?, None)
+                }
+                owned => {
+                    let owned = owned?;
+                    owned.channel.check_applied(part.lsn)?;
+                    (Arc::clone(&owned.channel.state), Some(owned))
+                }
+            };
             let id = ShardId {
                 collection: view.collection,
                 index: part.shard,
             };
-            let Some(shard) = owned.channel.state.shard(id) else {
+            let Some(shard) = state.shard(id) else {
                 continue;
             };
-            if part.version > shard.versions().1 {
+            if let Some(owned) = owned.filter(|_| part.version > shard.versions().1) {
                 // Another process committed this version, or this node did and has not recorded it
                 // yet. Find out which segments in memory it contains.
                 owned.flusher.learn(&shard, part.version).await?;

@@ -34,6 +34,7 @@ use crate::{
     flush::Flusher,
     follow::follow,
     node::Node,
+    standby_reads::Followed,
     take_over::{Opened, TakeOverFailure, take_over},
 };
 
@@ -154,6 +155,8 @@ pub(crate) struct ChannelSupervisor {
     may_take_over: AtomicBool,
     /// Position up to which the log was last followed.
     followed: AtomicU64,
+    /// What reads get while this node is the standby, and while it takes over.
+    pub(crate) readable: watch::Sender<Option<Followed>>,
     /// This is the only stream-node: no other could own the channel, or tell this one to.
     is_only_node: bool,
 }
@@ -180,6 +183,7 @@ impl ChannelSupervisor {
             lost_epoch: AtomicU64::new(0),
             may_take_over: AtomicBool::new(false),
             followed: AtomicU64::new(0),
+            readable: watch::Sender::new(None),
             is_only_node,
         })
     }
@@ -276,6 +280,7 @@ impl ChannelSupervisor {
             let done = match self.target() {
                 Target::Nothing => {
                     held = None;
+                    self.readable.send_replace(None);
                     self.status.send_replace(Status::Cold);
                     self.until(&shutdown, |target| target != Target::Nothing)
                         .await;
@@ -284,6 +289,9 @@ impl ChannelSupervisor {
                 Target::Standby => self.follow(&mut held, &shutdown).await,
                 Target::Owner => self.own(&mut held, &shutdown).await,
             };
+            if done.is_err() {
+                self.readable.send_replace(None);
+            }
             match done {
                 Ok(()) => pause = PAUSE_MIN,
                 // Another node was quicker.
@@ -331,7 +339,10 @@ impl ChannelSupervisor {
                 }
             }
         };
-        let reached = |position: Lsn| self.followed.store(position.0, Ordering::Relaxed);
+        let reached = |followed: Followed| {
+            self.followed.store(followed.lsn.0, Ordering::Relaxed);
+            self.readable.send_replace(Some(followed));
+        };
         let caught_up = || drop(self.status.send_replace(Status::Hot));
         let followed = follow(self.id, &self.node, held, reached, caught_up, stop).await;
         if followed.is_err() {
@@ -481,6 +492,7 @@ impl ChannelSupervisor {
     fn publish(&self, opened: Opened, shutdown: &Shutdown) -> Arc<OwnedChannel> {
         let owned = OwnedChannel::start(opened, shutdown);
         *self.owned.write() = Some(Arc::clone(&owned));
+        self.readable.send_replace(None);
         self.status.send_replace(Status::Owner);
         owned
     }

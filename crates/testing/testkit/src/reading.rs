@@ -125,6 +125,7 @@ impl Nodes {
                 collection: self.collection,
                 shards,
                 partitions: None,
+                allows_standby: false,
             },
         ))
     }

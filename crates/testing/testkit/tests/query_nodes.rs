@@ -2,6 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+#[path = "query_nodes/on_demand.rs"]
+mod on_demand;
+
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;

@@ -1,5 +1,8 @@
 //! Channels that move between nodes while they are written and read.
 
+#[path = "take_over/standby_reads.rs"]
+mod standby_reads;
+
 use std::{
     collections::BTreeMap,
     sync::{
@@ -77,6 +80,7 @@ async fn rows_are_fetched_from_every_owner_of_a_part_of_the_view() {
             collection: rig.collection,
             shards: shards.into(),
             partitions: None,
+            allows_standby: false,
         },
         rows: vec![RowRef {
             segment: fresh[0].id,
@@ -181,6 +185,7 @@ async fn a_replaced_owner_answers_no_read_of_records_that_it_lacks() {
             collection: rig.collection,
             shards: [shard].into(),
             partitions: None,
+            allows_standby: false,
         },
         segment_filter: SegmentFilter::default(),
         spec: Arc::new(QuerySpec {

@@ -2,7 +2,9 @@
 
 use holdfast_node_api::query_node::{LoadProgress, LoadedSegment};
 use holdfast_proto::internal::node as pb;
-use holdfast_types::{CollectionId, Failure, ManifestVersion, PartitionId, SegmentId};
+use holdfast_types::{
+    CollectionId, Failure, FieldId, ManifestVersion, PartitionId, SegmentId, Timestamp,
+};
 
 use super::{Malformed, WireMessage, size};
 
@@ -44,6 +46,33 @@ impl WireMessage for (CollectionId, Vec<ManifestVersion>) {
         } = wire;
         let at_least = at_least.into_iter().map(ManifestVersion).collect();
         Ok((CollectionId(collection), at_least))
+    }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        Some(self.0)
+    }
+}
+
+impl WireMessage for (CollectionId, Vec<FieldId>, Timestamp) {
+    type Wire = pb::PrewarmRequest;
+
+    fn into_wire(self) -> Result<pb::PrewarmRequest, Failure> {
+        let (collection, fields, until) = self;
+        Ok(pb::PrewarmRequest {
+            collection: collection.0,
+            fields: fields.into_iter().map(|field| field.0).collect(),
+            until: until.0,
+        })
+    }
+
+    fn from_wire(wire: pb::PrewarmRequest) -> Result<Self, Malformed> {
+        let pb::PrewarmRequest {
+            collection,
+            fields,
+            until,
+        } = wire;
+        let fields = fields.into_iter().map(FieldId).collect();
+        Ok((CollectionId(collection), fields, Timestamp(until)))
     }
 
     fn only_collection(&self) -> Option<CollectionId> {

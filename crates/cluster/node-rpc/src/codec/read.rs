@@ -219,6 +219,7 @@ impl WireMessage for ReadView {
             collection,
             shards,
             partitions,
+            allows_standby,
         } = self;
         let shard = |view: &ShardView| {
             let ShardView {
@@ -233,6 +234,7 @@ impl WireMessage for ReadView {
             }
         };
         Ok(pb::ReadView {
+            allows_standby,
             collection: collection.0,
             shards: shards.iter().map(shard).collect(),
             partitions: partitions.map(|only| pb::Partitions {
@@ -246,6 +248,7 @@ impl WireMessage for ReadView {
             collection,
             shards,
             partitions,
+            allows_standby,
         } = wire;
         let shard = |view| {
             let pb::ShardView {
@@ -264,6 +267,7 @@ impl WireMessage for ReadView {
             shards: shards.into_iter().map(shard).collect(),
             partitions: partitions
                 .map(|pb::Partitions { ids }| ids.into_iter().map(PartitionId).collect()),
+            allows_standby,
         })
     }
 }

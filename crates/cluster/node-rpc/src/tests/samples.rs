@@ -75,6 +75,7 @@ fn view() -> ReadView {
         collection: CollectionId(1),
         shards: [shard].into(),
         partitions: None,
+        allows_standby: false,
     }
 }
 

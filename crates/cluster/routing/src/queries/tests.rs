@@ -237,6 +237,7 @@ impl World {
                 lsn: Lsn(1),
             }]),
             partitions: None,
+            allows_standby: false,
         }
     }
 

@@ -13,6 +13,7 @@ use holdfast_node_api::{
     read::{ShardPoint, ShardView},
     write::WritePart,
 };
+use holdfast_runtime::ManualClock;
 use holdfast_segment::SearchSpec;
 use holdfast_types::{Epoch, FieldId, Lsn, ManifestVersion, Metric, Pk, RowIdx, SegmentId};
 use parking_lot::Mutex;
@@ -20,6 +21,8 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::testing::schema;
+
+mod standbys;
 
 /// A stream-node that owns some shards, and records the numbers of the writes it got.
 #[derive(Default)]
@@ -39,15 +42,30 @@ struct State {
     /// Its version does not send the shards of hits.
     hides_shards: bool,
     points: Vec<Guarantee>,
+    /// The last record of channels that get no more writes.
+    last_record: Option<ChannelPoint>,
+    /// How long it takes to count.
+    counts_in: Duration,
+    /// For each count, whether it was asked as a standby.
+    counts: Vec<bool>,
+    is_dead: bool,
 }
 
 impl Node {
     fn check(&self, wanted: &Shards) -> Result<(), Failure> {
+        self.check_alive()?;
         let owned = &self.state.lock().owned;
         let only = wanted.only.as_deref().expect("shards are named");
         match only.iter().all(|shard| owned.contains(shard)) {
             true => Ok(()),
             false => Err(Failure::new(Code::NotOwner, "not mine")),
+        }
+    }
+
+    fn check_alive(&self) -> Result<(), Failure> {
+        match self.state.lock().is_dead {
+            true => Err(Failure::new(Code::Unavailable, "connection refused")),
+            false => Ok(()),
         }
     }
 
@@ -92,6 +110,9 @@ impl fake::StreamNode for Node {
         self.check(&shards)?;
         let mut state = self.state.lock();
         state.points.push(guarantee);
+        if let Some(last) = state.last_record {
+            return Ok(point_at(&shards, last));
+        }
         if let Guarantee::AtLeast(ts) | Guarantee::Issued(ts) = guarantee {
             state.applied = state.applied.max(ts.0);
         }
@@ -110,6 +131,12 @@ impl fake::StreamNode for Node {
                 .map(point)
                 .collect(),
         })
+    }
+
+    async fn applied_point(&self, shards: Shards) -> Result<ReadPoint, Failure> {
+        self.check_alive()?;
+        let last = self.state.lock().last_record;
+        Ok(point_at(&shards, last.unwrap_or_default()))
     }
 
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
@@ -132,6 +159,10 @@ impl fake::StreamNode for Node {
     }
 
     async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
+        self.check_alive()?;
+        self.state.lock().counts.push(query.view.allows_standby);
+        let takes = self.state.lock().counts_in;
+        tokio::time::sleep(takes).await;
         Ok(query.view.shards.len() as u64)
     }
 
@@ -154,6 +185,20 @@ impl fake::StreamNode for Node {
             segments: only.iter().map(|shard| Self::segment(*shard)).collect(),
             ts: Timestamp(self.state.lock().applied),
         })
+    }
+}
+
+fn point_at(shards: &Shards, at: ChannelPoint) -> ReadPoint {
+    let point = |shard: &u32| ShardPoint {
+        shard: *shard,
+        lsn: at.lsn,
+        oldest: ManifestVersion(0),
+        newest: ManifestVersion(0),
+    };
+    let only = shards.only.iter().flat_map(|only| only.iter());
+    ReadPoint {
+        ts: at.ts,
+        shards: only.map(point).collect(),
     }
 }
 
@@ -184,6 +229,7 @@ struct World {
     _members: watch::Sender<Arc<[Member]>>,
 }
 
+const NOW_MS: u64 = 1_700_000_000_000;
 const RETRY_TIMEOUT: RetryTimeout = RetryTimeout(Duration::from_secs(10));
 
 impl World {
@@ -226,6 +272,7 @@ impl World {
                 Owners::from_watch(owners),
                 Arc::new(TestClients(net.into())),
                 RETRY_TIMEOUT,
+                Arc::new(ManualClock::new(NOW_MS)),
             ),
             collection,
             a,
@@ -279,6 +326,7 @@ impl World {
                 collection: self.collection,
                 shards: (0..3).map(view).collect(),
                 partitions: None,
+                allows_standby: false,
             },
             segment_filter: SegmentFilter::default(),
             spec: Arc::new(SearchSpec {

@@ -148,6 +148,7 @@ async fn rows_seen(
         collection: id,
         shards: Arc::new([shard]),
         partitions: None,
+        allows_standby: false,
     };
     let spec = Arc::new(QuerySpec {
         filter: None,

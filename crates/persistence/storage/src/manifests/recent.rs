@@ -1,6 +1,9 @@
 //! Manifests that were read or written recently, within a byte budget.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use holdfast_types::{CollectionId, ManifestVersion, ShardId};
 
@@ -14,6 +17,8 @@ const BYTES_MAX: u64 = 32 << 20;
 pub(super) struct RecentManifests {
     entries: HashMap<ObjectPath, Entry>,
     committed: HashMap<(ShardId, ManifestVersion), ObjectPath>,
+    /// The paths of `entries` by their last use.
+    by_use: BTreeMap<u64, ObjectPath>,
     bytes: u64,
     uses: u64,
 }
@@ -29,6 +34,8 @@ impl RecentManifests {
     pub(super) fn get(&mut self, path: &ObjectPath) -> Option<Arc<Manifest>> {
         self.uses += 1;
         let entry = self.entries.get_mut(path)?;
+        let path = self.by_use.remove(&entry.last_use)?;
+        self.by_use.insert(self.uses, path);
         entry.last_use = self.uses;
         Some(Arc::clone(&entry.manifest))
     }
@@ -50,6 +57,7 @@ impl RecentManifests {
         self.bytes += bytes;
         self.committed
             .insert((manifest.shard, manifest.version), path.clone());
+        self.by_use.insert(self.uses, path.clone());
         self.entries.insert(
             path,
             Entry {
@@ -60,8 +68,7 @@ impl RecentManifests {
         );
         // The newest one stays even if it exceeds the budget on its own: it is in use.
         while self.bytes > BYTES_MAX && self.entries.len() > 1 {
-            let oldest = self.entries.iter().min_by_key(|(_, e)| e.last_use);
-            let Some(path) = oldest.map(|(path, _)| path.clone()) else {
+            let Some((_, path)) = self.by_use.pop_first() else {
                 break;
             };
             self.remove(&path);
@@ -78,10 +85,13 @@ impl RecentManifests {
 
     pub(super) fn remove(&mut self, path: &ObjectPath) {
         if let Some(Entry {
-            manifest, bytes, ..
+            manifest,
+            bytes,
+            last_use,
         }) = self.entries.remove(path)
         {
             self.bytes -= bytes;
+            self.by_use.remove(&last_use);
             self.committed.remove(&(manifest.shard, manifest.version));
         }
     }

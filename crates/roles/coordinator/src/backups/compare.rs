@@ -68,6 +68,7 @@ impl CoordinatorService {
             collection: meta.id,
             shards: Arc::new([shard]),
             partitions: None,
+            allows_standby: false,
         };
         let (mut rows, mut after) = (0, None);
         loop {

@@ -86,6 +86,7 @@ needs! {
         GetIndexBuildProgressRequest: IndexDetail collection;
         GetLoadingProgressRequest: GetLoadState collection;
         GetLoadStateRequest: GetLoadState collection;
+        DescribePrewarmTaskRequest: - nothing;
         SearchRequest: Search collection;
         HybridSearchRequest: Search collection;
         QueryRequest: Query collection;
@@ -139,6 +140,7 @@ needs! {
         DropIndexRequest: DropIndex collection;
         LoadCollectionRequest: Load collection;
         LoadPartitionsRequest: Load collection;
+        PrewarmRequest: Load collection;
         ReleaseCollectionRequest: Release collection;
         ReleasePartitionsRequest: Release collection;
         LoadBalanceRequest: LoadBalance collection;

@@ -37,8 +37,8 @@ pub(crate) async fn collection(
     request: milvus::LoadCollectionRequest,
 ) -> Result<Status, Failure> {
     // Three fields need no action. `refresh` asks for imported segments, which a loaded collection
-    // picks up automatically. `skip_load_dynamic_field` saves memory in Milvus; here files are
-    // mapped, and a column that is never read costs nothing. `load_params` are priorities among
+    // picks up automatically. `skip_load_dynamic_field` saves memory in Milvus; here all scalar
+    // fields are in one mapped file, and a column that is never read takes none. `load_params` are priorities among
     // loads.
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     let load = load(
@@ -73,7 +73,7 @@ pub(crate) async fn partitions(
     Ok(status::ok())
 }
 
-fn load(
+pub(super) fn load(
     name: CollectionName,
     partitions: Vec<String>,
     fields: Vec<String>,

@@ -10,7 +10,7 @@ use crate::{access::Target, audit::Class, past, session::Caller};
 
 /// Calls that are no reads for the audit log, and still run at any site. Every other such call
 /// needs the primary.
-const LOCAL: [&str; 13] = [
+const LOCAL: [&str; 14] = [
     // Each site has its own nodes.
     "CreateResourceGroup",
     "DropResourceGroup",
@@ -18,6 +18,7 @@ const LOCAL: [&str; 13] = [
     "TransferNode",
     "TransferReplica",
     "LoadBalance",
+    "Prewarm",
     // They change nothing.
     "ListCredUsers",
     "SelectUser",

@@ -152,6 +152,7 @@ pub(crate) async fn choose(
             collection: meta.id,
             shards,
             partitions,
+            allows_standby: false,
         },
     })
 }

@@ -109,12 +109,12 @@ fn work_from_before_a_reset_is_refused() {
     let shard = shard();
     let view = shard.new_view(manifest(&shard, 1, 10), 1);
     shard.publish(Arc::clone(&view), SECOND);
-    assert!(matches!(
-        shard.lookup(&view, &[], SECOND),
-        Ok(Lookup::Open(_))
-    ));
+    assert!(shard.lookup(&view, &[], &Extent::Whole, SECOND).is_ok());
     shard.reset();
-    let refused = shard.lookup(&view, &[], SECOND).err().map(|f| f.code);
+    let refused = shard
+        .lookup(&view, &[], &Extent::Whole, SECOND)
+        .err()
+        .map(|f| f.code);
     assert_eq!(refused, Some(Code::Conflict));
     let refused = shard.add_opened(&view, Vec::new(), 0, SECOND);
     assert_eq!(refused.unwrap_err().code, Code::Conflict);

@@ -18,7 +18,7 @@ use holdfast_types::{
 use tokio::time::{sleep, timeout};
 
 use super::{Applied, Channel, StopReason};
-use crate::{channel_state::StateAt, flush, follow::follow};
+use crate::{channel_state::StateAt, flush, follow::follow, standby_reads::Followed};
 
 /// How long a read waits for the primary, and for the records that it names.
 const REACH_MAX: Duration = Duration::from_secs(10);
@@ -243,7 +243,8 @@ impl Channel {
         let _applying = following.applying.lock().await;
         let mut held = Some(StateAt::upto(Arc::clone(&self.state), self.applied().lsn));
         loop {
-            let reached = |lsn| self.close_at(following, lsn, self.note_applied(lsn));
+            let reached =
+                |at: Followed| self.close_at(following, at.lsn, self.note_applied(at.lsn));
             let stop = async { drop(self.stopped().await) };
             let Err(failure) = follow(self.id, &self.node, &mut held, reached, || (), stop).await
             else {

@@ -106,6 +106,28 @@ impl StreamNode for StreamNodeService {
         }
     }
 
+    async fn applied_point(&self, shards: Shards) -> Result<ReadPoint, Failure> {
+        let collection = shards.collection;
+        let meta = self.meta(collection, |_| true).await?;
+        let (mut ts, mut points) = (None, Vec::new());
+        for (index, _) in Self::requested(&meta, &shards) {
+            let applied = self.supervisor_of(&meta, index)?.applied(collection)?;
+            ts = Some(applied.ts.min(ts.unwrap_or(Timestamp::MAX)));
+            let shard = applied.state.shard(ShardId { collection, index });
+            let (oldest, newest) = shard.map(|s| s.versions()).unwrap_or_default();
+            points.push(ShardPoint {
+                shard: index,
+                lsn: applied.lsn,
+                oldest,
+                newest,
+            });
+        }
+        Ok(ReadPoint {
+            ts: ts.unwrap_or_default(),
+            shards: points,
+        })
+    }
+
     async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
         let collection = shards.collection;
         let meta = self.meta(collection, |_| true).await?;
@@ -315,19 +337,28 @@ impl Reader for StreamNodeService {
         // all shards. If a segment is missing then, the caller starts the read over.
         let (mut owned_here, mut elsewhere) = (0, None);
         for at in view.shards.iter() {
-            let owned = match self.channel_of(&meta, at.shard) {
+            let state = match view.allows_standby {
+                true => self
+                    .supervisor_of(&meta, at.shard)
+                    .and_then(|supervisor| supervisor.applied(meta.id))
+                    .map(|applied| applied.state),
+                false => self
+                    .channel_of(&meta, at.shard)
+                    .map(|owned| Arc::clone(&owned.channel.state)),
+            };
+            let state = match state {
                 Err(failure) if failure.code == Code::NotOwner => {
                     elsewhere = Some(failure);
                     continue;
                 }
-                owned => owned?,
+                state => state?,
             };
             owned_here += 1;
             let id = ShardId {
                 collection: meta.id,
                 index: at.shard,
             };
-            if let Some(shard) = owned.channel.state.shard(id) {
+            if let Some(shard) = state.shard(id) {
                 let found = shard.all_segments().into_iter().map(|(s, _)| (s.id, s));
                 segments.extend(found.filter(|(id, _)| wanted.contains(id)));
             }

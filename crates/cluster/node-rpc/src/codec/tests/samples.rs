@@ -196,6 +196,7 @@ fn view() -> impl Strategy<Value = ReadView> {
             collection: CollectionId(collection),
             shards: shards.into(),
             partitions: partitions.map(Into::into),
+            allows_standby: false,
         }
     })
 }

@@ -1,0 +1,290 @@
+//! Divides reads of fresh rows between owners and standbys.
+//!
+//! The owner chooses the point of a read, which costs it next to nothing. The rows at that point are
+//! the same on its standby, which is asked for them while the owner is busier. When an owner does not
+//! answer, a standby also supplies the point, if that satisfies the read's guarantee.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::{
+    FutureExt,
+    future::{BoxFuture, select_ok, try_join_all},
+};
+use holdfast_members::MemberRole;
+use holdfast_meta::CollectionMeta;
+use holdfast_node_api::{
+    StreamNode,
+    calls::Idempotency,
+    placement::{Candidate, Placement},
+    read::{Guarantee, ReadPoint, ReadView},
+    stream_node::{ChannelPoint, Shards},
+};
+use holdfast_types::{ChannelId, Code, Failure, Timestamp};
+use metrics::counter;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{StreamRouter, restrict, standbys::Side};
+
+/// Pause between two checks whether a standby can stand in for an owner.
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+/// An owner that takes longer than this for a point is treated as failed.
+const POINT_WAIT: Duration = Duration::from_millis(300);
+/// If a standby takes longer than this, the owner is asked as well.
+const STANDBY_WAIT: Duration = Duration::from_secs(1);
+/// Timestamps are closed up to this long ago, so that the next owner's clock is beyond them.
+const CLOSE_LAG: Duration = Duration::from_secs(1);
+/// How far a standby's point may be from the clock, unless it is the last record of the only channel.
+const DISTANCE_MAX_MS: u64 = 5_000;
+
+/// An answer, and the address of the standby if it is from one.
+pub(super) type Answered<T> = (T, Option<Arc<str>>);
+
+impl StreamRouter {
+    /// Reads each shard of a view at one node that has its rows.
+    pub(super) async fn read_in_view<'c, T: Send>(
+        &self,
+        view: &ReadView,
+        call: impl Fn(Arc<dyn StreamNode>, ReadView) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync,
+    ) -> Result<Vec<Answered<T>>, Failure> {
+        let meta = self.meta(view.collection)?;
+        let (meta, call) = (&*meta, &call);
+        let mut may_start_over = true;
+        loop {
+            let mut parts: BTreeMap<Option<Arc<str>>, Vec<u32>> = BTreeMap::new();
+            for part in view.shards.iter() {
+                let standby = meta.shards.get(part.shard as usize).and_then(|id| {
+                    let candidates = || self.standbys_of(*id);
+                    self.standbys.choose(*id, Instant::now(), candidates)
+                });
+                parts.entry(standby).or_default().push(part.shard);
+            }
+            let at_owners = channels_of(meta, parts.get(&None).map_or(&[], Vec::as_slice));
+            let mut asked = Vec::with_capacity(parts.len());
+            for (standby, shards) in parts {
+                asked.push(self.read_part(meta, view, standby, shards, call));
+            }
+            tokio::select! {
+                biased;
+                answers = try_join_all(asked) => return Ok(answers?.into_iter().flatten().collect()),
+                () = self.owner_replaceable(&at_owners), if may_start_over => may_start_over = false,
+            }
+        }
+    }
+
+    /// Reads shards at a standby, or at their owners if there is none or it does not answer.
+    async fn read_part<'c, T: Send>(
+        &self,
+        meta: &CollectionMeta,
+        view: &ReadView,
+        standby: Option<Arc<str>>,
+        shards: Vec<u32>,
+        call: &(
+             impl Fn(Arc<dyn StreamNode>, ReadView) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync
+         ),
+    ) -> Result<Vec<Answered<T>>, Failure> {
+        let channels = channels_of(meta, &shards);
+        let from_owners = async {
+            let _counted = self.standbys.begin_read(channels.clone(), Side::Owner);
+            let ask = |node, owned: Shards| call(node, restrict(view, &owned));
+            let answers =
+                self.call_owners(meta.id, shards.clone(), Idempotency::NoSideEffects, ask);
+            Ok::<_, Failure>(answers.await?.into_iter().map(|a| (a, None)).collect())
+        };
+        let Some(address) = standby else {
+            return from_owners.await;
+        };
+        let _counted = self.standbys.begin_read(channels.clone(), Side::Standby);
+        let only = Shards {
+            collection: meta.id,
+            only: Some(shards.as_slice().into()),
+        };
+        let view = ReadView {
+            allows_standby: true,
+            ..restrict(view, &only)
+        };
+        let mut from_standby = call(self.clients.stream_node(&address), view);
+        let answered = |answer: T| {
+            counter!("holdfast_routing_standby_reads_total").increment(1);
+            Ok(vec![(answer, Some(Arc::clone(&address)))])
+        };
+        let is_silent = match timeout(STANDBY_WAIT, &mut from_standby).await {
+            Ok(Ok(answer)) => return answered(answer),
+            // If the request is at fault, the owner says so too.
+            Ok(Err(error)) => {
+                tracing::debug!(%address, %error, "a standby did not answer a read; asking the owner");
+                false
+            }
+            Err(_) => true,
+        };
+        for id in &channels {
+            self.standbys.avoid(*id, &address, Instant::now());
+        }
+        tokio::select! {
+            answers = from_owners => answers,
+            Ok(answer) = from_standby, if is_silent => answered(answer),
+        }
+    }
+
+    /// Returns once the owner of one of these channels has failed, and there is a standby.
+    async fn owner_replaceable(&self, channels: &[ChannelId]) {
+        let is_replaceable = |id: &ChannelId| {
+            self.standbys.has_owner_failed(*id, Instant::now()) && !self.standbys_of(*id).is_empty()
+        };
+        loop {
+            sleep(CHECK_EVERY).await;
+            if channels.iter().any(is_replaceable) {
+                return;
+            }
+        }
+    }
+
+    /// Addresses of the nodes that may be a channel's standby: the first two choices for it, except
+    /// its owner. One that is not says so.
+    fn standbys_of(&self, id: ChannelId) -> Vec<Arc<str>> {
+        let mut nodes = self.members.of(MemberRole::StreamNode);
+        nodes.retain(|node| !node.leaving);
+        let placement = Placement {
+            candidates: nodes.iter().map(Candidate::from).collect(),
+            copies: 2,
+            placed: Arc::default(),
+        };
+        let owners = self.owners.now();
+        let owner = owners.get(&id).map(|owner| &owner.node);
+        let order = placement.order(u64::from(id.0));
+        let chosen = order.into_iter().map(|at| &nodes[at]);
+        let others = chosen.filter(|node| Some(&node.node) != owner);
+        others.map(|node| Arc::clone(&node.address)).collect()
+    }
+
+    /// A point with every write up to `at_least`: that of the owners, or else that of standbys.
+    pub(super) async fn point_at_least(
+        &self,
+        wanted: &Shards,
+        guarantee: Guarantee,
+        at_least: Timestamp,
+    ) -> Result<ReadPoint, Failure> {
+        let meta = self.meta(wanted.collection)?;
+        let mut channels: BTreeMap<ChannelId, Vec<u32>> = BTreeMap::new();
+        let placed = (0..).zip(&meta.shards);
+        for (shard, id) in placed.filter(|(shard, _)| wanted.contains(*shard)) {
+            channels.entry(*id).or_default().push(shard);
+        }
+        let shards_of = |(id, only): (ChannelId, Vec<u32>)| {
+            let (collection, only) = (meta.id, Some(only.into()));
+            (id, Shards { collection, only })
+        };
+        let channels: Vec<(ChannelId, Shards)> = channels.into_iter().map(shards_of).collect();
+        let started = Instant::now();
+        let from_standbys = async {
+            let has_failed =
+                |(id, _): &(ChannelId, Shards)| self.standbys.has_owner_failed(*id, Instant::now());
+            loop {
+                sleep(CHECK_EVERY).await;
+                if started.elapsed() < POINT_WAIT && !channels.iter().any(has_failed) {
+                    continue;
+                }
+                let asked = self.point_of_standbys(&channels, at_least.max(meta.truncated));
+                if let Ok(Some(point)) = timeout(STANDBY_WAIT, asked).await {
+                    return point;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            point = self.point_of_owners(wanted, guarantee) => {
+                channels.iter().for_each(|(id, shards)| self.close_recent(*id, shards));
+                point
+            }
+            point = from_standbys => Ok(point),
+        }
+    }
+
+    /// The newest point that needs no answer from any one node. `None` if it is not new enough.
+    async fn point_of_standbys(
+        &self,
+        channels: &[(ChannelId, Shards)],
+        at_least: Timestamp,
+    ) -> Option<ReadPoint> {
+        let mut asked = Vec::with_capacity(channels.len());
+        for (id, shards) in channels {
+            asked.push(self.first_applied_point(*id, shards));
+        }
+        let points = try_join_all(asked).await.ok()?;
+        let (mut ts, mut shards, mut is_last_record) = (Timestamp::MAX, Vec::new(), false);
+        for ((id, _), (point, _)) in channels.iter().zip(&points) {
+            let applied = ChannelPoint {
+                lsn: point.shards.first()?.lsn,
+                ts: point.ts,
+            };
+            ts = ts.min(self.standbys.complete_upto(*id, applied)?);
+            is_last_record = channels.len() == 1 && point.ts > Timestamp::ZERO;
+            shards.extend_from_slice(&point.shards);
+        }
+        // An idle channel must not hide the writes of others for long. A timestamp that is ahead of
+        // the clock says nothing about its age.
+        let now_ms = self.clock.unix_ms();
+        let is_recent = is_last_record || ts.unix_ms() + DISTANCE_MAX_MS >= now_ms;
+        if ts < at_least || !is_recent || ts.unix_ms() > now_ms + DISTANCE_MAX_MS {
+            return None;
+        }
+        for ((id, _), (_, standby)) in channels.iter().zip(&points) {
+            if let Some(address) = standby {
+                self.standbys.stood_in(*id, address, Instant::now());
+            }
+        }
+        counter!("holdfast_routing_standby_points_total").increment(1);
+        shards.sort_unstable_by_key(|point| point.shard);
+        Some(ReadPoint { ts, shards })
+    }
+
+    /// The applied point of whichever node with the channel's rows answers first.
+    async fn first_applied_point(
+        &self,
+        id: ChannelId,
+        shards: &Shards,
+    ) -> Result<Answered<ReadPoint>, Failure> {
+        let owner = self.owner_address(id).ok().map(|address| (address, false));
+        let standbys = self.standbys_of(id).into_iter().map(|a| (a, true));
+        let mut asked = Vec::new();
+        for (address, is_standby) in owner.into_iter().chain(standbys) {
+            let (node, shards) = (self.clients.stream_node(&address), shards.clone());
+            let point = async move {
+                let point = node.applied_point(shards).await?;
+                Ok::<_, Failure>((point, is_standby.then_some(address)))
+            };
+            asked.push(point.boxed());
+        }
+        if asked.is_empty() {
+            return Err(Failure::new(Code::NotOwner, "there is no stream-node"));
+        }
+        Ok(select_ok(asked).await?.0)
+    }
+
+    /// Has the owner confirm, now and then, that no record is missing up to a moment ago. A standby
+    /// can't tell a channel without writes from one that it has lost touch with.
+    fn close_recent(&self, id: ChannelId, shards: &Shards) {
+        if !self.standbys.begin_closing(id, Instant::now()) || self.standbys_of(id).is_empty() {
+            return;
+        }
+        let Ok(owner) = self.owner_address(id) else {
+            return;
+        };
+        let ts = Timestamp::from_unix_ms(self.clock.unix_ms_ago(CLOSE_LAG));
+        let (node, shards) = (self.clients.stream_node(&owner), shards.clone());
+        let standbys = Arc::clone(&self.standbys);
+        drop(tokio::spawn(async move {
+            let point = node.read_point(shards, Guarantee::AtLeast(ts));
+            // Without an answer, reads wait for the next owner.
+            if let Ok(Ok(point)) = timeout(STANDBY_WAIT, point).await
+                && let Some(shard) = point.shards.first()
+            {
+                standbys.closed(id, ChannelPoint { lsn: shard.lsn, ts });
+            }
+        }));
+    }
+}
+
+fn channels_of(meta: &CollectionMeta, shards: &[u32]) -> Vec<ChannelId> {
+    let channels = shards.iter().filter_map(|s| meta.shards.get(*s as usize));
+    channels.copied().collect()
+}

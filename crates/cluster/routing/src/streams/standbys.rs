@@ -1,0 +1,183 @@
+//! What a router knows about the two nodes that have a channel's fresh rows: which is busier, which
+//! has failed, and up to which timestamp the channel is known to be complete.
+//!
+//! No clock is read here: the time is an argument.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use holdfast_node_api::stream_node::ChannelPoint;
+use holdfast_types::{ChannelId, SegmentId, Timestamp};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// For this long after an owner has failed a call, reads go to the standby.
+const FAILED_FOR: Duration = Duration::from_secs(1);
+/// For this long after a node has failed a read as standby, it is not asked while the owner works.
+const AVOIDED_FOR: Duration = Duration::from_secs(5);
+/// Minimum time between two requests to close a channel's timestamps.
+const CLOSE_EVERY: Duration = Duration::from_millis(500);
+/// How long after a search the fields of its hits may be fetched.
+const FETCH_WITHIN: Duration = Duration::from_secs(300);
+
+#[derive(Debug, Default)]
+pub(super) struct Standbys(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    channels: HashMap<ChannelId, Channel>,
+    /// Segments in which a standby found hits, its address, and when it last did. Each node numbers
+    /// its segments in memory by itself.
+    segments: HashMap<SegmentId, (Arc<str>, Instant)>,
+}
+
+#[derive(Debug, Default)]
+struct Channel {
+    /// Reads in flight to the owner, and to the standby.
+    reads: [usize; 2],
+    owner_failed: Option<Instant>,
+    avoided: HashMap<Arc<str>, Instant>,
+    closed: ChannelPoint,
+    closing: Option<Instant>,
+    /// The last write that was acknowledged through this router.
+    written: Timestamp,
+}
+
+/// The node that a read goes to.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Side {
+    Owner,
+    Standby,
+}
+
+/// Counts a read as in flight.
+pub(super) struct InFlight<'s> {
+    standbys: &'s Standbys,
+    channels: Vec<ChannelId>,
+    side: Side,
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        for id in &self.channels {
+            self.standbys
+                .with(*id, |c| c.reads[self.side as usize] -= 1);
+        }
+    }
+}
+
+impl Standbys {
+    fn with<T>(&self, id: ChannelId, with: impl FnOnce(&mut Channel) -> T) -> T {
+        with(self.0.lock().channels.entry(id).or_default())
+    }
+
+    pub(super) fn begin_read(&self, channels: Vec<ChannelId>, side: Side) -> InFlight<'_> {
+        for id in &channels {
+            self.with(*id, |channel| channel.reads[side as usize] += 1);
+        }
+        InFlight {
+            standbys: self,
+            channels,
+            side,
+        }
+    }
+
+    /// The standby that should answer a read, if the owner has failed or is busier.
+    pub(super) fn choose(
+        &self,
+        id: ChannelId,
+        now: Instant,
+        candidates: impl FnOnce() -> Vec<Arc<str>>,
+    ) -> Option<Arc<str>> {
+        let has_failed = self.has_owner_failed(id, now);
+        if !has_failed && self.with(id, |channel| channel.reads[0] <= channel.reads[1]) {
+            return None;
+        }
+        let candidates = candidates();
+        self.with(id, |channel| {
+            channel.avoided.retain(|_, at| now < *at + AVOIDED_FOR);
+            let usable = candidates
+                .iter()
+                .find(|c| !channel.avoided.contains_key(*c));
+            usable
+                .or(candidates.first().filter(|_| has_failed))
+                .cloned()
+        })
+    }
+
+    pub(super) fn owner_failed(&self, id: ChannelId, now: Instant) {
+        self.with(id, |channel| channel.owner_failed = Some(now));
+    }
+
+    pub(super) fn has_owner_failed(&self, id: ChannelId, now: Instant) -> bool {
+        self.with(id, |c| {
+            c.owner_failed.is_some_and(|at| now < at + FAILED_FOR)
+        })
+    }
+
+    pub(super) fn avoid(&self, id: ChannelId, address: &Arc<str>, now: Instant) {
+        self.with(id, |c| c.avoided.insert(Arc::clone(address), now));
+    }
+
+    /// Records that this standby has answered while the owner did not.
+    pub(super) fn stood_in(&self, id: ChannelId, address: &str, now: Instant) {
+        self.with(id, |channel| {
+            channel.avoided.remove(address);
+            channel.owner_failed = Some(now);
+        });
+    }
+
+    pub(super) fn written(&self, id: ChannelId, ts: Timestamp) {
+        self.with(id, |channel| channel.written = channel.written.max(ts));
+    }
+
+    /// Whether it is time to have the owner close a timestamp. It is true once for each time.
+    pub(super) fn begin_closing(&self, id: ChannelId, now: Instant) -> bool {
+        self.with(id, |channel| {
+            let is_due = channel.closing.is_none_or(|at| now >= at + CLOSE_EVERY);
+            if is_due {
+                channel.closing = Some(now);
+            }
+            is_due
+        })
+    }
+
+    pub(super) fn closed(&self, id: ChannelId, point: ChannelPoint) {
+        self.with(id, |channel| {
+            if point.ts > channel.closed.ts {
+                channel.closed = point;
+            }
+        });
+    }
+
+    /// The timestamp up to which a node at this point has every record. `None` if it lacks a write
+    /// that this router has seen acknowledged.
+    pub(super) fn complete_upto(&self, id: ChannelId, applied: ChannelPoint) -> Option<Timestamp> {
+        self.with(id, |channel| {
+            let closed = (applied.lsn >= channel.closed.lsn).then_some(channel.closed.ts);
+            let upto = applied.ts.max(closed.unwrap_or_default());
+            (upto >= channel.written).then_some(upto)
+        })
+    }
+
+    /// Records that the standby at this address has found hits in these segments.
+    pub(super) fn found_in(
+        &self,
+        segments: impl Iterator<Item = SegmentId>,
+        address: &Arc<str>,
+        now: Instant,
+    ) {
+        let known = &mut self.0.lock().segments;
+        for segment in segments {
+            if known.insert(segment, (Arc::clone(address), now)).is_none() {
+                known.retain(|_, (_, at)| now < *at + FETCH_WITHIN);
+            }
+        }
+    }
+
+    /// The node that has a segment, if it has found hits in it as a standby.
+    pub(super) fn holder(&self, segment: SegmentId) -> Option<Arc<str>> {
+        let state = self.0.lock();
+        let (address, _) = state.segments.get(&segment)?;
+        Some(Arc::clone(address))
+    }
+}

@@ -1,0 +1,182 @@
+//! Loading in advance for a limited time, and its progress.
+//!
+//! Nothing is stored: the id of a task says what it asks for. Describing a task repeats its request,
+//! so a query-node that has restarted meanwhile takes it up again.
+
+use std::fmt;
+
+use holdfast_meta::CollectionMeta;
+use holdfast_node_api::query_node::LoadProgress;
+use holdfast_proto::{
+    milvus::milvus::{self, PrewarmTaskState},
+    status,
+};
+use holdfast_types::{Code, CollectionId, Failure, FieldId, Timestamp};
+
+use crate::{Proxy, access, resolve, session::Caller};
+
+/// How long data is kept if the client does not say.
+const TTL_SECONDS_DEFAULT: u64 = 3_600;
+/// Thirty days. What is always needed gets a `warmup` property.
+const TTL_SECONDS_MAX: u64 = 30 * 86_400;
+
+#[derive(Debug, PartialEq, Eq)]
+struct Task {
+    collection: CollectionId,
+    /// In Unix milliseconds.
+    until_ms: u64,
+    /// Empty means all.
+    fields: Vec<FieldId>,
+}
+
+impl Task {
+    fn parse(id: &str) -> Option<Self> {
+        let mut parts = id.split('-');
+        Some(Self {
+            collection: CollectionId(parts.next()?.parse().ok()?),
+            until_ms: parts.next()?.parse().ok()?,
+            fields: parts
+                .map(|field| field.parse().ok().map(FieldId))
+                .collect::<Option<_>>()?,
+        })
+    }
+
+    async fn request(&self, proxy: &Proxy) -> Result<LoadProgress, Failure> {
+        let until = Timestamp::from_unix_ms(self.until_ms);
+        let queries = &proxy.queries;
+        queries.prewarm(self.collection, &self.fields, until).await
+    }
+}
+
+impl fmt::Display for Task {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.collection.0, self.until_ms)?;
+        let mut fields = self.fields.iter();
+        fields.try_for_each(|field| write!(f, "-{}", field.0))
+    }
+}
+
+/// Starts to bring fields and their indexes into the caches of the query-nodes. Loads the collection
+/// first if it is not loaded.
+pub(crate) async fn start(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::PrewarmRequest,
+) -> Result<milvus::PrewarmResponse, Failure> {
+    // `priority` and `load_params` order loads among each other, and all start at once.
+    if request.namespace.as_ref().is_some_and(|n| !n.is_empty()) {
+        let problem = "namespace: namespaces: not built in this version of Holdfast";
+        return Err(Failure::new(Code::Unsupported, problem));
+    }
+    let ttl_seconds = match u64::try_from(request.ttl_seconds) {
+        Ok(0) => TTL_SECONDS_DEFAULT,
+        Ok(seconds) if seconds <= TTL_SECONDS_MAX => seconds,
+        _ => {
+            return Err(Failure::invalid(format!(
+                "ttl_seconds: {} is not in 0..={TTL_SECONDS_MAX}",
+                request.ttl_seconds
+            )));
+        }
+    };
+    let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
+    let (replicas, groups) = (request.replica_number, &request.resource_groups);
+    let load = super::load::load(name, Vec::new(), request.load_fields, replicas, groups)?;
+    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
+    let mut fields = Vec::new();
+    for name in &load.fields {
+        fields.push(resolve::field(&meta, name)?.id);
+    }
+    if !fields.is_empty() && !request.skip_load_dynamic_field {
+        fields.extend(meta.schema.dynamic().map(|field| field.id));
+    }
+    fields.sort_unstable();
+    fields.dedup();
+    if meta.load.is_none() {
+        proxy.coordinator.load(&load).await?;
+    }
+    let task = Task {
+        collection: meta.id,
+        until_ms: proxy.clock.unix_ms() + ttl_seconds * 1_000,
+        fields,
+    };
+    task.request(proxy).await?;
+    Ok(milvus::PrewarmResponse {
+        status: Some(status::ok()),
+        task_id: task.to_string(),
+        namespace: None,
+    })
+}
+
+/// How much of a task's data the query-nodes have.
+pub(crate) async fn describe(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::DescribePrewarmTaskRequest,
+) -> Result<milvus::DescribePrewarmTaskResponse, Failure> {
+    let now_ms = proxy.clock.unix_ms();
+    // The proxy that started it may have another clock.
+    let latest_ms = now_ms + (TTL_SECONDS_MAX + TTL_SECONDS_DEFAULT) * 1_000;
+    let task = Task::parse(&request.task_id).filter(|task| {
+        let snapshot = proxy.snapshot();
+        let may_load = |meta: &CollectionMeta| {
+            let database = snapshot.database_by_id(meta.database);
+            database.is_some_and(|d| access::may_load(proxy, caller, &d.name, &meta.name))
+        };
+        snapshot.collection(task.collection).is_some_and(|meta| {
+            task.until_ms <= latest_ms
+                && task.fields.len() <= meta.schema.fields.len()
+                && may_load(meta)
+        })
+    });
+    let task = task.ok_or_else(|| {
+        Failure::invalid("taskID: there is no such prewarm task, or its collection was dropped")
+    })?;
+    let progress = match task.until_ms > now_ms {
+        true => task.request(proxy).await,
+        false => Err(Failure::invalid("its ttl_seconds are over: prewarm again")),
+    };
+    let (state, percent, error_message) = match progress {
+        Ok(LoadProgress { loaded, total }) if loaded >= total => {
+            (PrewarmTaskState::Completed, 100, String::new())
+        }
+        Ok(LoadProgress { loaded, total }) => {
+            let percent = i32::try_from(loaded * 100 / total).unwrap_or(99);
+            (PrewarmTaskState::Warming, percent, String::new())
+        }
+        // The task itself goes on.
+        Err(failure)
+            if matches!(
+                failure.code,
+                Code::Unavailable | Code::OutcomeUnknown | Code::Internal
+            ) =>
+        {
+            return Err(failure);
+        }
+        Err(failure) => (PrewarmTaskState::Failed, 0, failure.to_string()),
+    };
+    Ok(milvus::DescribePrewarmTaskResponse {
+        status: Some(status::ok()),
+        task_id: request.task_id,
+        state: state.into(),
+        progress: percent,
+        error_message,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_id_of_a_task_is_its_request() {
+        let task = Task {
+            collection: CollectionId(7),
+            until_ms: 1_000,
+            fields: vec![FieldId(100), FieldId(103)],
+        };
+        assert_eq!(Task::parse(&task.to_string()), Some(task));
+        for bad in ["", "7", "7-", "7-soon", "7-1-", "-7-1", "7-1--100"] {
+            assert_eq!(Task::parse(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! What is loaded in advance, by a collection's `warmup` properties and its `load_fields`.
+
+use std::collections::BTreeSet;
+
+use holdfast_meta::{CollectionMeta, IndexMeta, property::is_on};
+use holdfast_types::{FieldId, FieldSchema};
+use serde::{Deserialize, Serialize};
+
+use crate::view::Extent;
+
+const WARMUP: &str = "warmup";
+/// An older way to say `warmup=disable` of a collection.
+const LAZY_LOAD: &str = "lazyload.enabled";
+
+/// When a field or an index is loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Warmup {
+    /// When a read needs it.
+    Disable,
+    /// In the background, and when a read needs it earlier.
+    Async,
+    /// Before the load is reported as complete.
+    Sync,
+}
+
+impl Warmup {
+    /// A value that makes no sense counts as not set.
+    fn parse(value: &str) -> Option<Self> {
+        match value {
+            "disable" => Some(Self::Disable),
+            "async" => Some(Self::Async),
+            "sync" => Some(Self::Sync),
+            _ => None,
+        }
+    }
+}
+
+/// What is loaded of each segment in advance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Policy {
+    pub(crate) extent: Extent,
+    /// Whether a load, and a new manifest version, wait for it.
+    pub(crate) is_sync: bool,
+}
+
+impl Policy {
+    /// `None` if nothing is loaded in advance. `prewarmed` fields are loaded with their indexes,
+    /// whatever the properties say.
+    pub(crate) fn of(
+        meta: &CollectionMeta,
+        default: Warmup,
+        prewarmed: &BTreeSet<FieldId>,
+    ) -> Option<Self> {
+        let (mut columns, mut indexes) = (BTreeSet::new(), BTreeSet::new());
+        let (mut is_whole, mut is_sync) = (true, false);
+        for field in &meta.schema.fields {
+            let mut add = |warm: &mut BTreeSet<FieldId>, stated: Option<Warmup>| {
+                let warmup = match is_loaded(meta, field) {
+                    true => stated.unwrap_or(default),
+                    false => Warmup::Disable,
+                };
+                is_sync |= warmup == Warmup::Sync;
+                if warmup != Warmup::Disable || prewarmed.contains(&field.id) {
+                    warm.insert(field.id);
+                } else {
+                    is_whole = false;
+                }
+            };
+            let (of_fields, of_indexes) = match field.data_type.is_vector() {
+                true => ("warmup.vectorField", "warmup.vectorIndex"),
+                false => ("warmup.scalarField", "warmup.scalarIndex"),
+            };
+            let own = among(&field.type_params);
+            add(&mut columns, own.or_else(|| of_collection(meta, of_fields)));
+            for index in meta.indexes_on(field.id) {
+                let stated = of_index(index).or_else(|| of_collection(meta, of_indexes));
+                add(&mut indexes, stated);
+            }
+        }
+        let extent = match is_whole {
+            true => Extent::Whole,
+            false if columns.is_empty() && indexes.is_empty() => return None,
+            false => Extent::Ranges { columns, indexes },
+        };
+        Some(Self { extent, is_sync })
+    }
+}
+
+/// Whether a property of the collection itself asks for loading in advance.
+pub(crate) fn is_kept_warm(meta: &CollectionMeta) -> bool {
+    let mut properties = meta.properties.iter();
+    properties.any(|(key, value)| {
+        key.starts_with(WARMUP) && Warmup::parse(value).is_some_and(|w| w != Warmup::Disable)
+    })
+}
+
+/// Clients do not list the dynamic field.
+fn is_loaded(meta: &CollectionMeta, field: &FieldSchema) -> bool {
+    let listed = meta.load.as_ref().map_or(&[][..], |load| &load.fields);
+    listed.is_empty() || field.is_dynamic || listed.contains(&field.id)
+}
+
+fn of_collection(meta: &CollectionMeta, key: &str) -> Option<Warmup> {
+    let stated = |key: &str| Warmup::parse(meta.properties.get(key)?);
+    let is_lazy = meta.properties.get(LAZY_LOAD).is_some_and(|v| is_on(v));
+    let stated = stated(key).or_else(|| stated(WARMUP));
+    stated.or(is_lazy.then_some(Warmup::Disable))
+}
+
+/// A parameter outside `params` takes precedence over one inside.
+fn of_index(index: &IndexMeta) -> Option<Warmup> {
+    among(&index.asked).or_else(|| {
+        let (_, params) = index.asked.iter().find(|(key, _)| key == "params")?;
+        let params: serde_json::Value = serde_json::from_str(params).ok()?;
+        Warmup::parse(params.get(WARMUP)?.as_str()?)
+    })
+}
+
+fn among(params: &[(String, String)]) -> Option<Warmup> {
+    let (_, value) = params.iter().find(|(key, _)| key == WARMUP)?;
+    Warmup::parse(value)
+}

@@ -1,0 +1,130 @@
+//! The segments of one read. If they do not all fit into the cache, it gets them batch by batch.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use holdfast_meta::CollectionMeta;
+use holdfast_segment::SealedSegment;
+use holdfast_storage::SegmentEntry;
+use holdfast_types::{Failure, Timestamp};
+
+use crate::{
+    loader::pinned_bytes,
+    node::Node,
+    opening::Purpose,
+    shard::ServedShard,
+    view::{Extent, OpenSegment, View},
+};
+
+/// Segments, and the timestamp up to which a truncation removed their rows.
+pub(crate) type Batch = (Option<Timestamp>, Vec<Arc<SealedSegment>>);
+
+/// What a read needs of one shard.
+pub(crate) struct Part {
+    pub(crate) shard: Arc<ServedShard>,
+    pub(crate) view: Arc<View>,
+    /// Positions of the segments in the view that were not returned yet.
+    pub(crate) left: Vec<usize>,
+    pub(crate) truncated: Option<Timestamp>,
+}
+
+/// A read in progress.
+pub(crate) struct Reading {
+    node: Arc<Node>,
+    meta: Arc<CollectionMeta>,
+    extent: Extent,
+    parts: Vec<Part>,
+    /// The last batch. Its room in the cache stays taken until the next one is asked for.
+    held: Vec<Arc<OpenSegment>>,
+    has_begun: bool,
+}
+
+impl Part {
+    fn entries(&self) -> Vec<&SegmentEntry> {
+        self.left
+            .iter()
+            .map(|at| &self.view.entries()[*at])
+            .collect()
+    }
+
+    fn remove(&mut self, found: &[Arc<OpenSegment>]) {
+        if found.len() == self.left.len() {
+            return self.left.clear();
+        }
+        let mut ids: Vec<_> = found.iter().map(|open| open.entry.id).collect();
+        ids.sort_unstable();
+        let entries = self.view.entries();
+        self.left
+            .retain(|at| ids.binary_search(&entries[*at].id).is_err());
+    }
+}
+
+impl Reading {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        meta: Arc<CollectionMeta>,
+        extent: Extent,
+        parts: Vec<Part>,
+    ) -> Self {
+        Self {
+            node,
+            meta,
+            extent,
+            parts,
+            held: Vec::new(),
+            has_begun: false,
+        }
+    }
+
+    /// The next segments, with every delete that was applied when the read began. There is at least
+    /// one batch, and usually only one.
+    pub(crate) async fn next(&mut self) -> Result<Option<Batch>, Failure> {
+        self.held.clear();
+        if std::mem::replace(&mut self.has_begun, true) {
+            self.parts.retain(|part| !part.left.is_empty());
+            if self.parts.is_empty() {
+                return Ok(None);
+            }
+        }
+        let (node, meta, extent) = (&self.node, &self.meta, &self.extent);
+        let truncated = self.parts.first().and_then(|part| part.truncated);
+        let now = node.components.clock.monotonic();
+        let mut closed = Vec::new();
+        for part in self.parts.iter_mut().filter(|p| p.truncated == truncated) {
+            let open = part
+                .shard
+                .lookup(&part.view, &part.entries(), extent, now)?;
+            part.remove(&open);
+            self.held.extend(open);
+            if !part.left.is_empty() {
+                closed.push(part);
+            }
+        }
+        let entries = closed.iter().flat_map(|part| part.entries());
+        let bytes: u64 = entries.map(|e| pinned_bytes(e, meta, extent)).sum();
+        // A read that waited for room while it holds segments could wait for itself.
+        if !closed.is_empty() && bytes <= node.room.free() {
+            let opened = closed.into_iter().map(|part| async move {
+                let (shard, view, entries) = (&part.shard, &part.view, part.entries());
+                let opened = node.open_all(shard, view, meta, &entries, extent, Purpose::Read);
+                let opened = opened.await?;
+                part.left.clear();
+                Ok::<_, Failure>(opened)
+            });
+            let opened: Vec<_> = opened.collect();
+            let opened = try_join_all(opened).await?;
+            self.held.extend(opened.into_iter().flatten());
+        } else if let Some(part) = closed.pop().filter(|_| self.held.is_empty()) {
+            let (shard, view, entries) = (&part.shard, &part.view, part.entries());
+            let opened = node.open_some(shard, view, meta, &entries, extent, Purpose::Read);
+            self.held = opened.await?;
+            part.remove(&self.held);
+        }
+        let segments = self.held.iter().map(|open| {
+            // The schema may be newer than the served version, which follows it with a delay.
+            open.segment.update_schema(&meta.schema);
+            Arc::clone(&open.segment)
+        });
+        Ok(Some((truncated, segments.collect())))
+    }
+}
