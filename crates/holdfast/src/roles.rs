@@ -18,7 +18,7 @@ use holdfast_process::http::Endpoints;
 use holdfast_proxy::{Proxy, audit::AuditLog};
 use holdfast_query_node::{Membership, QueryNodeService};
 use holdfast_recovery::second_bucket::Copier;
-use holdfast_region::{Primaries, Region};
+use holdfast_region::{Fence, Primaries, Region};
 use holdfast_routing::LocalCoordinator;
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, MemoryKind, Shutdown, SteadyClock};
 use holdfast_settings::{Config, ConfiguredRole, machine};
@@ -48,6 +48,8 @@ pub(crate) struct Process<'p> {
     /// The address of the public API if it requires no authentication.
     pub(crate) open_to_all: Option<SocketAddr>,
     pub(crate) site: Site,
+    /// Guards `meta` and the writes, once the roles start.
+    pub(crate) fence: Arc<Fence>,
     pub(crate) shutdown: &'p Shutdown,
 }
 
@@ -138,6 +140,7 @@ impl Process<'_> {
             budget,
             mut channels,
         } = backends;
+        self.fence.start(&catalog, shutdown).await?;
         let clock: Arc<dyn Clock> = self.clock.clone();
         let pool = CpuPool::new(match config.cpu_threads {
             0 => machine::cores(),
@@ -171,6 +174,7 @@ impl Process<'_> {
                 }
                 Some(_) => StreamNodeService::new(name, options, &components, shutdown),
             });
+            service.set_guard(self.fence.clone());
             service.set_primary_site(Arc::new(Primaries {
                 link: Arc::clone(&self.site.link),
                 catalog: Arc::clone(&catalog),
@@ -313,7 +317,8 @@ impl Process<'_> {
             link: Arc::clone(&self.site.link),
             cluster: self.site.cluster.clone(),
             address: self.site.address.clone(),
-            meta: Arc::clone(meta),
+            fence: Arc::clone(&self.fence),
+            meta: self.fence.unfenced(),
             catalog,
             channels: channels.clone(),
             store: Arc::clone(&components.store),

@@ -13,7 +13,6 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 use anyhow::Context;
 use holdfast_admin::requirements::log_node_problems;
 use holdfast_members::{Member, Registration, occupant::take_name};
-use holdfast_meta::MetaStore;
 use holdfast_node_rpc as rpc;
 use holdfast_process::{
     audit::Audit,
@@ -38,7 +37,7 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use crate::{
     VERSION, login,
     roles::{Process, Roles},
-    site::Site,
+    site::{self, Site},
     standalone::{DRAIN_MAX, bind},
     supervision::{TERMINATE, report_ready, stop_signal},
 };
@@ -131,10 +130,11 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
     let opening = async {
         let etcd = Arc::clone(&etcd);
         let metadata = Metadata::open(Arc::clone(&etcd), &config, &data, problem).await?;
-        let meta: Arc<dyn MetaStore> = Arc::new(metadata.mirrored.clone());
         let cluster = metadata.cluster;
         let serves = public.as_ref().map(TcpListener::local_addr).transpose()?;
         let clock = timekeeping::open(&data.clock());
+        let fence = site::fence(&config, metadata.mirrored.clone(), Arc::clone(&clock))?;
+        let meta = fence.store();
         let gate = login::open(Arc::clone(&meta), &config, has_clients, clock.clone()).await?;
         endpoints.set_gate(&gate, &audit.log());
         // Before this process does anything that other processes notice.
@@ -178,6 +178,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
         };
         let process = Process {
             site: Site::new(&config, cluster, serves)?,
+            fence,
             config: &config,
             meta,
             clock: Arc::clone(&clock),

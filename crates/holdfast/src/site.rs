@@ -4,10 +4,11 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use holdfast_meta::{Catalog, Sessions};
-use holdfast_region::Seeder;
+use holdfast_region::{Fence, Seeder};
+use holdfast_runtime::SteadyClock;
 use holdfast_settings::{Config, ConfiguredRole};
 use holdfast_sites::Link;
-use holdfast_storage::Store;
+use holdfast_storage::{MirroredStore, Store};
 use holdfast_wal::Wal;
 use holdfast_wal_protocol::messages::ClusterId;
 
@@ -43,6 +44,21 @@ impl Site {
     }
 }
 
+/// The fence of a process over its metadata store.
+pub(crate) fn fence(
+    config: &Config,
+    meta: MirroredStore,
+    clock: Arc<SteadyClock>,
+) -> anyhow::Result<Arc<Fence>> {
+    let locations = Arc::new(config.locations());
+    Ok(Fence::new(
+        &config.region,
+        Arc::new(meta),
+        clock,
+        locations,
+    )?)
+}
+
 impl Process<'_> {
     /// Seeds this site from its primary if that is due, or waits until another process has.
     pub(crate) async fn seed(
@@ -59,7 +75,7 @@ impl Process<'_> {
             cluster: &self.site.cluster,
             address: &self.site.address,
             node: config.name(),
-            meta: &self.meta,
+            meta: &self.fence.unfenced(),
             sessions,
             catalog,
             store,

@@ -7,7 +7,6 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use futures::future::OptionFuture;
-use holdfast_meta::MetaStore;
 use holdfast_process::{
     audit::Audit,
     http::{Endpoints, Readiness},
@@ -33,7 +32,7 @@ use self::public_address::PublicAddress;
 use crate::{
     VERSION, login,
     roles::{Backends, Process, Roles},
-    site::Site,
+    site::{self, Site},
     supervision::{end_of_input, report_ready, stop_signal},
 };
 
@@ -142,13 +141,15 @@ async fn open(
     timekeeping::keep(Arc::clone(&clock), data.clock(), None, shutdown).await;
     let watched = Arc::clone(&clock);
     endpoints.set_warnings(move || timekeeping::skew_warning(&*watched).into_iter().collect());
-    let meta: Arc<dyn MetaStore> = Arc::new(mirrored.clone());
+    let fence = site::fence(config, mirrored.clone(), Arc::clone(&clock))?;
+    let meta = fence.store();
     let gate = login::open(Arc::clone(&meta), config, true, clock.clone()).await?;
     warn_of_unknown_logins(config);
     endpoints.set_gate(&gate, &audit);
     let site = Site::new(config, cluster_id(&*meta).await?, port)?;
     let process = Process {
         site,
+        fence,
         config,
         meta,
         clock,

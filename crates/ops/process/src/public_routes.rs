@@ -76,6 +76,7 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes
         .add_service(admin.clone().into_cluster_server())
         .add_service(admin.clone().into_upgrade_server())
         .add_service(admin.region.clone().into_replication_server())
+        .add_service(admin.region.clone().into_terms_server())
         .add_service(health_service)
         .add_service(reflection().build_v1().context("reflection")?)
         .add_service(reflection().build_v1alpha().context("reflection")?);

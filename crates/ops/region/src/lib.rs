@@ -13,22 +13,38 @@
 //! | `follow`   | keeps it one                                            |
 //! | `followed` | how far a standby site is                               |
 //! | `holding`  | a switchover waits for the calls that have begun        |
-//! | `terms`    | what a site does with the topology of another           |
+//! | `terms`    | which site is the primary: terms, leases, pairing       |
+//! | `fence`    | what a process may change and acknowledge               |
+//! | `witness`  | the value at a third site that breaks a tie             |
+//! | `switchover` | a planned change of the primary                       |
+//! | `failover` | one without the old primary                             |
+//! | `salvage`  | what only the old primary had                           |
+//! | `protection` | what the loss of the primary would mean               |
 //! | `verify`   | compares the sites                                      |
 
 mod copy;
+mod failover;
+mod fence;
 mod follow;
 mod followed;
 mod holding;
+mod protection;
 mod records;
 mod region;
+mod salvage;
 mod seed;
 mod serve;
+mod switchover;
 mod terms;
 mod verify;
+mod witness;
 
+pub use fence::Fence;
 pub use follow::Primaries;
 pub use followed::Followed;
+pub use protection::Protection;
 pub use region::Region;
+pub use salvage::{Applied, Salvage, SalvageList, SalvagedCollection};
 pub use seed::{MustSeed, Seeder, until_seeding};
+pub use switchover::RoleChange;
 pub use verify::{Difference, Verified};

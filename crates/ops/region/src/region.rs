@@ -14,6 +14,8 @@ use holdfast_storage::{Manifests, Store, history::History};
 use holdfast_types::{ChannelId, Failure, Lsn};
 use holdfast_wal::Wal;
 
+use crate::Fence;
+
 /// This site, as one of its processes sees it.
 #[derive(Clone)]
 pub struct Region {
@@ -21,6 +23,8 @@ pub struct Region {
     pub options: Options,
     /// Connections to other sites.
     pub link: Arc<Link>,
+    /// Decides what this process may change and acknowledge.
+    pub fence: Arc<Fence>,
     /// The identity of this cluster.
     pub cluster: String,
     /// The URL of this site, as far as this process knows it.
@@ -55,6 +59,9 @@ impl Region {
         let region = self.clone();
         let following = async move { region.follow_primaries().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(following)));
+        let region = self.clone();
+        let driving = async move { region.drive_terms().await };
+        drop(term.spawn(term.token().run_until_cancelled_owned(driving)));
     }
 
     /// The topology of this site.

@@ -1,22 +1,148 @@
-//! What a site does with the topology of another.
+//! Which site is the primary of a group: terms, leases and the witness. `docs/design/failover.md` has
+//! the reasons.
+//!
+//! | module        | responsibility                                               |
+//! |---------------|--------------------------------------------------------------|
+//! | `transitions` | changes of term, primary and phase; no I/O                   |
+//! | `lease`       | when a process may acknowledge; no I/O                       |
+//! | `machine`     | pairing, falling back and taking over; no I/O                |
+//! | `rules`       | what these three must keep to                                |
+//! | `simulation`  | runs them under faults                                       |
+//! | `driver`      | runs the machine, in the process with the active coordinator |
+//! | `peer`        | calls to another site                                        |
+//! | `service`     | answers them                                                 |
 
-use holdfast_meta::topology::Topology;
-use holdfast_types::Failure;
+mod driver;
+pub(crate) mod lease;
+pub(crate) mod machine;
+pub(crate) mod peer;
+mod rules;
+mod service;
+#[cfg(test)]
+mod simulation;
+pub(crate) mod transitions;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use holdfast_meta::{
+    Catalog,
+    topology::{Group, Topology},
+};
+use holdfast_types::{Code, Failure};
 
 use crate::Region;
 
 impl Region {
-    /// Takes the topology of another site into account.
+    /// Takes the topology of another site into account. If that has a later term, this site follows
+    /// its primary, or is fenced.
     ///
     /// # Errors
-    /// The metadata store fails.
+    /// The other site belongs to another server, or the metadata store fails.
     pub async fn heard(&self, theirs: &Topology) -> Result<(), Failure> {
-        let learning = self.catalog.update_topology(|ours| {
-            let ours = ours.ok_or_else(|| Failure::invalid("this server has no other site"));
-            let mut ours = ours?.clone();
-            ours.learn(theirs);
-            Ok(ours)
-        });
-        learning.await.map(drop)
+        self.fence.heard(theirs).await
     }
+}
+
+/// The topology that this process knows, and a group of it.
+pub(crate) fn known_group(
+    catalog: &Catalog,
+    name: &str,
+) -> Result<(Arc<Topology>, Group), Failure> {
+    let topology = catalog.snapshot().topology().cloned();
+    let topology = topology.ok_or_else(no_other_site)?;
+    let group = require_group(&topology, name)?.clone();
+    Ok((topology, group))
+}
+
+pub(crate) fn require_group<'t>(topology: &'t Topology, name: &str) -> Result<&'t Group, Failure> {
+    let found = topology.group(name);
+    found.ok_or_else(|| Failure::invalid(format!("there is no group {name:?}")))
+}
+
+pub(crate) fn no_other_site() -> Failure {
+    Failure::invalid("this server has no other site: start one with --standby-of")
+}
+
+/// Replaces a group by what `transitions` has made of it, and returns that.
+///
+/// # Errors
+/// `Conflict` if it has changed meanwhile.
+pub(crate) async fn store(
+    catalog: &Catalog,
+    before: &Group,
+    next: Group,
+) -> Result<Group, Failure> {
+    let stored = catalog.update_topology(|topology| {
+        let mut topology = topology.ok_or_else(no_other_site)?.clone();
+        let is_before = |now: &&mut Group| {
+            (now.term, now.phase, &now.failover) == (before.term, before.phase, &before.failover)
+        };
+        let Some(group) = topology.group_mut(&next.name).filter(is_before) else {
+            let problem = "the role of this site has changed meanwhile: see holdfast region status";
+            return Err(Failure::new(Code::Conflict, problem));
+        };
+        // The rest is changed by others, without a new generation.
+        if group.term != next.term {
+            group.freshness = next.freshness;
+        }
+        (group.term, group.primary, group.since) = (next.term, next.primary, next.since);
+        group.forks.clone_from(&next.forks);
+        group.phase = next.phase;
+        group.failover.clone_from(&next.failover);
+        Ok(topology)
+    });
+    stored.await?;
+    log_change(&next);
+    Ok(next)
+}
+
+pub(crate) fn log_change(group: &Group) {
+    tracing::info!(
+        group = group.name, term = group.term, primary = group.primary.0, phase = ?group.phase,
+        pairing = ?group.failover.pairing, is_suspecting = group.failover.is_suspecting,
+        "the state of this site has changed"
+    );
+}
+
+/// Fails with `Unavailable` if `what` does not answer in time.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    what: &str,
+    call: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let answer = tokio::time::timeout(limit, call).await;
+    answer.unwrap_or_else(|_| {
+        let problem = format!("{what} has not answered for {limit:?}");
+        Err(Failure::new(Code::Unavailable, problem))
+    })
+}
+
+/// Runs one task for each key that the topology has or gets, until the catalog ends.
+pub(crate) async fn for_each<'r, K: Clone + Ord + Send + Sync>(
+    catalog: &Catalog,
+    keys: fn(&Topology) -> Vec<K>,
+    run: impl Fn(K) -> BoxFuture<'r, ()> + Send,
+) {
+    let (mut started, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        let known = catalog.snapshot().topology().map(|it| keys(it));
+        for key in known.unwrap_or_default() {
+            if started.insert(key.clone()) {
+                running.push(run(key));
+            }
+        }
+        let grown = catalog.wait_for_topology(|topology| {
+            topology.is_some_and(|it| keys(it).iter().any(|key| !started.contains(key)))
+        });
+        tokio::select! {
+            grown = grown => if grown.is_err() { return },
+            Some(()) = running.next() => {}
+        }
+    }
+}
+
+/// The names of all groups.
+pub(crate) fn group_names(topology: &Topology) -> Vec<String> {
+    topology.groups.iter().map(|it| it.name.clone()).collect()
 }

@@ -18,6 +18,7 @@
 //! | [`history`]    | what definitions and shards were at earlier moments                         |
 //! | [`second_bucket`] | another store that gets the history continuously                         |
 //! | [`replica`]    | objects between the stores of a primary and a standby site                  |
+//! | [`salvage`]    | records that only a former primary site had                                 |
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
 //! | [`imported`]   | segments that a record of the log names, and how long they are kept         |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
@@ -47,6 +48,7 @@ mod metrics;
 pub mod mirror;
 pub mod paths;
 pub mod replica;
+pub mod salvage;
 pub mod second_bucket;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]

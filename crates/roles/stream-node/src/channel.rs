@@ -187,6 +187,14 @@ impl Channel {
         *self.applied.borrow()
     }
 
+    /// Waits until the record with this timestamp counts as applied.
+    pub(crate) async fn applied_from(&self, ts: Timestamp) -> Applied {
+        let mut applied = self.applied.subscribe();
+        // This can't fail: `self` holds the sender.
+        drop(applied.wait_for(|applied| applied.ts >= ts).await);
+        self.applied()
+    }
+
     /// The position up to which a restart needs nothing of the log.
     pub(crate) fn checkpoint_position(&self) -> CheckpointPosition {
         if self.state.damage.is_any() {

@@ -19,6 +19,7 @@
 //! | [`standby_reads`] | reads that a standby answers                                             |
 //! | [`take_over`]     | claim the channel, recover its log, apply the rest, open it              |
 //! | [`channel`]       | an owned log: timestamps, appending, applying in order, read points      |
+//! | [`guard`]         | what else a write waits for at a server with several regions             |
 //! | [`recent_keys`]   | when a key was last written: the conflict check of read-modify-write     |
 //! | [`channel_state`] | a channel's log applied in memory, for owner and standby alike           |
 //! | [`shard`]         | the segments in memory of one shard, and which reads see which           |
@@ -46,6 +47,7 @@ mod damage;
 mod export;
 mod flush;
 mod follow;
+mod guard;
 mod metrics;
 mod node;
 mod options;
@@ -65,6 +67,7 @@ pub use archiver::{LogContents, Replay, append_records};
 pub use bootstrap::LostChannel;
 pub use channel::PrimarySite;
 pub use flush::FreshRows;
+pub use guard::WriteGuard;
 pub use options::Options;
 pub use plan::{PlannedOwner, balance_channels};
 pub use service::{Components, StreamNodeService};

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use crate::{
     channel::{PrimarySite, SiteRole},
+    guard::WriteGuard,
     options::Options,
     service::Components,
 };
@@ -33,6 +34,7 @@ pub(crate) struct Node {
     pub(crate) store_probe: Arc<StoreProbe>,
     /// Answers for the channels that this site follows.
     pub(crate) primary: OnceLock<Arc<dyn PrimarySite>>,
+    pub(crate) guard: OnceLock<Arc<dyn WriteGuard>>,
 }
 
 impl Node {
@@ -55,6 +57,7 @@ impl Node {
                 is_probing: AtomicBool::new(false),
             }),
             primary: OnceLock::new(),
+            guard: OnceLock::new(),
             components: components.clone(),
         })
     }

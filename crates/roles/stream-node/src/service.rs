@@ -17,6 +17,7 @@ use parking_lot::RwLock;
 use crate::{
     archiver::restore_log,
     channel::PrimarySite,
+    guard::WriteGuard,
     node::Node,
     options::Options,
     shard::{MemorySegment, TooOld},
@@ -105,6 +106,11 @@ impl StreamNodeService {
     /// Sets who is asked for the channels that this site follows. Only the first call counts.
     pub fn set_primary_site(&self, primary: Arc<dyn PrimarySite>) {
         self.node.primary.get_or_init(|| primary);
+    }
+
+    /// Makes acknowledgements wait for this guard. Call it before the first write.
+    pub fn set_guard(&self, guard: Arc<dyn WriteGuard>) {
+        self.node.guard.get_or_init(|| guard);
     }
 
     /// Waits until the channels are open for the roles that this site has now.

@@ -97,6 +97,9 @@ pub enum MetaError {
     /// Another site decides about one of the keys. Nothing was written.
     #[error("{0}")]
     NotPrimary(String),
+    /// This site may not acknowledge at the moment, because it misses its standby site.
+    #[error("{0}")]
+    NoLease(String),
     /// The store is closed, or refuses writes after an unknown outcome.
     #[error("metadata store is closed: {0}")]
     Closed(String),
@@ -126,6 +129,7 @@ impl Coded for MetaError {
             | Self::Unreachable { .. }
             | Self::NotMirrored { .. }
             | Self::Denied { .. }
+            | Self::NoLease(_)
             | Self::Closed(_) => Code::Unavailable,
             Self::OutcomeUnknown { .. } => Code::OutcomeUnknown,
         }

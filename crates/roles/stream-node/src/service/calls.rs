@@ -52,6 +52,7 @@ impl StreamNode for StreamNodeService {
                 "all parts of a write must be on one channel",
             ));
         }
+        let term = owned.channel.admit().await?;
         let ack = owned.channel.write(request).await?;
         let is_full = |index: &u32| {
             let id = ShardId {
@@ -67,7 +68,7 @@ impl StreamNode for StreamNodeService {
         if owned.channel.memory_is_short() || shards.iter().any(is_full) {
             owned.full.notify_one();
         }
-        Ok(ack)
+        owned.channel.acknowledge(term, ack).await
     }
 
     async fn write_segments(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
@@ -82,7 +83,11 @@ impl StreamNode for StreamNodeService {
         let owned = self.channel_of(&meta, index)?;
         let shard = owned.channel.state.shard_of(&meta, index)?;
         // In a task of its own, so that it goes on if the caller leaves.
-        let writing = async move { owned.flusher.write_segments(&shard, request).await };
+        let writing = async move {
+            let term = owned.channel.admit().await?;
+            let ack = owned.flusher.write_segments(&shard, request).await?;
+            owned.channel.acknowledge(term, ack).await
+        };
         let stopping = self.shutdown.token();
         let written = self
             .shutdown
@@ -163,7 +168,9 @@ impl StreamNode for StreamNodeService {
                 .shard_of(&meta, index)?;
         }
         for owned in self.channels_of(&meta, &shards)? {
-            ts = ts.max(owned.channel.truncate(collection).await?.ts);
+            let term = owned.channel.admit().await?;
+            let ack = owned.channel.truncate(collection).await?;
+            ts = ts.max(owned.channel.acknowledge(term, ack).await?.ts);
         }
         let flushed = self.flush(shards).await;
         flushed.map_err(|failure| match failure.code {

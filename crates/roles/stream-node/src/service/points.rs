@@ -29,6 +29,13 @@ impl StreamNodeService {
             .iter()
             .map(|owned| owned.channel.read_point(guarantee));
         let points = try_join_all(points).await?;
+        if matches!(guarantee, Guarantee::Strong) {
+            for owned in channels {
+                if let Some(guard) = owned.channel.guard() {
+                    guard.check_current(owned.channel.id).await?;
+                }
+            }
+        }
         let mut ts = points.iter().map(|p| p.ts).max().unwrap_or_default();
         if let Guarantee::Exactly(exactly) = guarantee {
             ts = exactly;

@@ -1,0 +1,143 @@
+//! A standby site takes the next term without its primary, and a primary gives up a standby site.
+
+use std::sync::Arc;
+
+use holdfast_meta::topology::{Failover, Fork, Group, Pairing, Phase};
+use holdfast_types::{Failure, Timestamp};
+
+use crate::{
+    Region, RoleChange,
+    switchover::not_following,
+    terms::{
+        machine::HOLD_MAX,
+        no_other_site, require_group, store,
+        transitions::{UNKNOWN_REVISION, changed, forked, in_phase},
+        within,
+    },
+};
+
+impl Region {
+    /// Makes this site the primary of a group with what it has. The former primary is fenced as soon
+    /// as it hears of that.
+    ///
+    /// # Errors
+    /// Without `assume_dead`; or this site has not been seeded.
+    pub async fn failover(&self, group: &str, assume_dead: bool) -> Result<RoleChange, Failure> {
+        let (topology, _) = self.fence.stored().await?;
+        let before = require_group(&topology, group)?;
+        if topology.is_home(before) {
+            return Ok(RoleChange::new(&topology, before, before.term));
+        }
+        if !assume_dead {
+            return Err(Failure::invalid(
+                "a failover leaves behind what the primary has not sent, and a primary that is only cut off goes on \
+                 acknowledging. If it runs, use holdfast region switchover; if it is lost, say so with --assume-dead",
+            ));
+        }
+        if before.phase == Phase::Seeding || before.failover.diverged.is_some() {
+            return Err(not_following(before));
+        }
+        let followed = self.followed(group).await?.unwrap_or_default();
+        let mut term = before.term;
+        // Only a site that the witness has fenced knows no better than the witness.
+        if let Some(witness) = self
+            .fence
+            .witness
+            .as_ref()
+            .filter(|_| before.phase == Phase::Fenced)
+        {
+            let value = witness.read(&topology, group).await?.value;
+            term = term.max(value.map_or(0, |it| it.term));
+        }
+        let (region, old) = (self.clone(), before.clone());
+        // In a task of its own, so that it is finished if the caller leaves.
+        let taking = tokio::spawn(async move { region.take_over(&old, term + 1).await });
+        let after = taking
+            .await
+            .map_err(|it| Failure::internal(it.to_string()))??;
+        let fence = Arc::clone(&self.fence);
+        drop(tokio::spawn(async move {
+            if let Ok((topology, _)) = fence.stored().await {
+                fence.tell_all(&topology).await;
+            }
+        }));
+        Ok(RoleChange {
+            complete_until: (followed.term == before.term).then(|| followed.closed.to_utc()),
+            ..RoleChange::new(&topology, before, after.term)
+        })
+    }
+
+    /// Stops following, and stores a term that begins where the logs of this site end.
+    pub(crate) async fn take_over(&self, before: &Group, term: u64) -> Result<Group, Failure> {
+        let (topology, _) = self.fence.stored().await?;
+        let held = match before.phase {
+            Phase::Fenced => before.clone(),
+            _ => store(&self.catalog, before, in_phase(before, Phase::Held)).await?,
+        };
+        let reading = async {
+            let mut fork = Fork {
+                term,
+                primary: topology.me,
+                ..Fork::default()
+            };
+            for channel in self.channels_of(&held) {
+                fork.positions.insert(channel, self.log_end(channel).await?);
+            }
+            let followed = self.followed(&held.name).await?.unwrap_or_default();
+            fork.revision = match followed.term == held.term {
+                true => followed.revision,
+                false => UNKNOWN_REVISION,
+            };
+            let now = Timestamp::from_unix_ms(self.clock.unix_ms());
+            Ok(forked(
+                &held,
+                fork,
+                now.max(followed.closed).max(held.since).next(),
+            ))
+        };
+        match within(HOLD_MAX, "a stream-node", Box::pin(reading)).await {
+            Ok(next) => store(&self.catalog, &held, next).await,
+            Err(failure) => {
+                // If this fails too, the driver does it.
+                drop(store(&self.catalog, &held, in_phase(&held, before.phase)).await);
+                Err(failure)
+            }
+        }
+    }
+
+    /// Removes a site that is gone for good, so that nothing waits for it.
+    ///
+    /// # Errors
+    /// This site is not the primary; or that one is unknown, is a primary, or still answers.
+    pub async fn remove_site(&self, name: &str) -> Result<(), Failure> {
+        let (topology, _) = self.fence.stored().await?;
+        topology.check_writable(&topology.groups[0])?;
+        let found = topology.sites.iter().find(|site| site.name == name);
+        let id = found
+            .ok_or_else(|| Failure::invalid(format!("there is no site {name:?}")))?
+            .id;
+        if id != topology.me && self.fence.exchange(&topology, id).await.is_ok() {
+            return Err(Failure::invalid(format!(
+                "site {name} is running: stop it first"
+            )));
+        }
+        let removing = self.catalog.update_topology(|topology| {
+            let mut topology = topology.ok_or_else(no_other_site)?.clone();
+            for group in &mut topology.groups {
+                if group.primary == id {
+                    return Err(Failure::invalid(format!(
+                        "site {name} is the primary of group {}: make another site the primary first",
+                        group.name
+                    )));
+                }
+                if group.failover.partner == id && group.failover.pairing != Pairing::Alone {
+                    // It can't take over any more, whatever the witness says, which may be gone too.
+                    *group = changed(group, |next| next.failover = Failover::default());
+                }
+            }
+            topology.sites.retain(|site| site.id != id);
+            Ok(topology)
+        });
+        Box::pin(removing).await.map(drop)
+    }
+}

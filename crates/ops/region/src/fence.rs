@@ -1,0 +1,225 @@
+//! Keeps a process from changing or acknowledging what its site must not.
+//!
+//! | module   | responsibility                                            |
+//! |----------|-----------------------------------------------------------|
+//! | `leases` | renews the leases, and makes acknowledgements wait for them |
+//! | `store`  | the metadata store behind the fence                       |
+
+mod leases;
+mod store;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock, Weak},
+};
+
+use futures::{FutureExt, future::join_all};
+use holdfast_backup::OpenLocation;
+use holdfast_meta::{
+    Catalog, MetaError, MetaStore, keys,
+    topology::{Group, Phase, Topology},
+};
+use holdfast_runtime::{Clock, Shutdown};
+use holdfast_sites::{Link, Options};
+use holdfast_types::{Code, Failure};
+use tokio::sync::watch;
+
+use crate::{
+    terms::{
+        self, for_each, group_names,
+        lease::{Leases, Policy},
+        log_change, no_other_site, transitions,
+    },
+    witness::Witness,
+};
+
+/// What one process knows of the right of its site to acknowledge. It does nothing for a server
+/// without other sites.
+pub struct Fence {
+    pub(crate) policy: Policy,
+    /// Its own, so that no lease waits behind records.
+    pub(crate) link: Arc<Link>,
+    pub(crate) witness: Option<Witness>,
+    meta: Arc<dyn MetaStore>,
+    clock: Arc<dyn Clock>,
+    /// The catalog's store holds this fence.
+    catalog: OnceLock<Weak<Catalog>>,
+    /// By group.
+    leases: watch::Sender<BTreeMap<String, Leases>>,
+}
+
+impl Fence {
+    /// A fence over this metadata store. It lets everything pass until [`Self::start`].
+    ///
+    /// # Errors
+    /// A setting is invalid, or a file that it names can't be read.
+    pub fn new(
+        options: &Options,
+        meta: Arc<dyn MetaStore>,
+        clock: Arc<dyn Clock>,
+        locations: Arc<dyn OpenLocation>,
+    ) -> Result<Arc<Self>, Failure> {
+        Ok(Arc::new(Self {
+            policy: Policy::new(options),
+            link: Link::new(options)?,
+            witness: Witness::new(options, locations)?,
+            meta,
+            clock,
+            catalog: OnceLock::new(),
+            leases: watch::Sender::default(),
+        }))
+    }
+
+    /// The metadata store without the fence.
+    #[must_use]
+    pub fn unfenced(&self) -> Arc<dyn MetaStore> {
+        Arc::clone(&self.meta)
+    }
+
+    /// Asks whether this site was replaced while it was down, and renews the leases until shutdown.
+    /// Call it before any role starts.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn start(
+        self: &Arc<Self>,
+        catalog: &Arc<Catalog>,
+        shutdown: &Shutdown,
+    ) -> Result<(), Failure> {
+        self.catalog.get_or_init(|| Arc::downgrade(catalog));
+        let known = catalog.snapshot().topology().cloned();
+        if let Some(topology) = known.filter(|it| it.groups.iter().any(|group| it.is_home(group))) {
+            let asking =
+                async { tokio::join!(self.tell_all(&topology), self.ask_witness(catalog)) };
+            Box::pin(asking).await.1?;
+        }
+        let (fence, catalog) = (Arc::clone(self), Arc::clone(catalog));
+        let renewing = async move {
+            let fence = &*fence;
+            for_each(&catalog, group_names, |name| {
+                fence.keep_leases(name).boxed()
+            })
+            .await;
+        };
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(renewing)));
+        Ok(())
+    }
+
+    /// Exchanges topologies with all sites that answer.
+    pub(crate) async fn tell_all(&self, ours: &Topology) {
+        let mut calls = Vec::new();
+        for site in ours.sites.iter().filter(|site| site.id != ours.me) {
+            calls.push(self.exchange(ours, site.id));
+        }
+        for outcome in join_all(calls).await {
+            if let Err(error) = outcome {
+                tracing::warn!(%error, "another site can't be asked for its term");
+            }
+        }
+    }
+
+    /// Fences the groups whose terms the witness has ended.
+    async fn ask_witness(&self, catalog: &Catalog) -> Result<(), Failure> {
+        let (Some(witness), Some(topology)) = (&self.witness, self.topology()) else {
+            return Ok(());
+        };
+        for group in &topology.groups {
+            let Ok(reading) = witness.read(&topology, &group.name).await else {
+                // Without it, only a lease lets this site acknowledge, or it has no successor.
+                return Ok(());
+            };
+            if topology.is_home(group) && reading.value.is_some_and(|it| it.supersedes(group)) {
+                match terms::store(catalog, group, transitions::in_phase(group, Phase::Fenced))
+                    .await
+                {
+                    Err(failure) if failure.code != Code::Conflict => return Err(failure),
+                    Ok(_) | Err(_) => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn catalog(&self) -> Option<Arc<Catalog>> {
+        self.catalog.get()?.upgrade()
+    }
+
+    /// The topology that this process knows.
+    fn topology(&self) -> Option<Arc<Topology>> {
+        self.catalog()?.snapshot().topology().cloned()
+    }
+
+    /// The topology as it is stored at this moment, and its revision.
+    pub(crate) async fn stored(&self) -> Result<(Topology, u64), Failure> {
+        self.read_topology().await?.ok_or_else(no_other_site)
+    }
+
+    async fn read_topology(&self) -> Result<Option<(Topology, u64)>, MetaError> {
+        let Some(found) = self.meta.get(keys::TOPOLOGY).await? else {
+            return Ok(None);
+        };
+        Ok(Some((
+            Topology::from_bytes(&found.value)?,
+            found.mod_revision,
+        )))
+    }
+
+    /// See [`crate::Region::heard`].
+    pub(crate) async fn heard(&self, theirs: &Topology) -> Result<(), Failure> {
+        let (Some(catalog), Some(before)) = (self.catalog(), self.topology()) else {
+            return Err(no_other_site());
+        };
+        if merged(&before, theirs, self.policy)? == *before {
+            return Ok(());
+        }
+        let merging = catalog
+            .update_topology(|ours| merged(ours.ok_or_else(no_other_site)?, theirs, self.policy));
+        let after = Box::pin(merging).await?;
+        for (old, new) in before.groups.iter().zip(&after.groups) {
+            if old.term != new.term {
+                log_change(new);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Our topology with what is newer in theirs.
+fn merged(ours: &Topology, theirs: &Topology, policy: Policy) -> Result<Topology, Failure> {
+    let is_same = |id| {
+        let both = ours.site(id).zip(theirs.site(id));
+        both.is_some_and(|(ours, theirs)| ours.cluster == theirs.cluster)
+    };
+    // A later term counts even if it comes from a site that has joined while this one was away.
+    let is_later = |group: &Group| {
+        theirs
+            .group(&group.name)
+            .is_some_and(|it| it.term > group.term)
+    };
+    let is_known = is_same(theirs.me) || ours.groups.iter().any(is_later);
+    if theirs.me == ours.me || !is_same(ours.me) || !is_known {
+        return Err(Failure::invalid(
+            "the two are not sites of the same server, or one was removed: check region.address at both",
+        ));
+    }
+    let mut next = ours.clone();
+    next.learn(theirs);
+    for group in &mut next.groups {
+        let newer = theirs.group(&group.name);
+        if let Some(new) = newer.and_then(|newer| transitions::heard(ours.me, group, newer, policy))
+        {
+            *group = new;
+        }
+    }
+    // The primary of the first group decides which sites there are. Others would bring back one that
+    // it has removed.
+    let (me, first) = (ours.me, next.groups[0].primary);
+    let list = if first == theirs.me { theirs } else { ours };
+    let primaries: Vec<_> = next.groups.iter().map(|group| group.primary).collect();
+    next.sites.retain(|site| {
+        [me, theirs.me].contains(&site.id)
+            || primaries.contains(&site.id)
+            || list.site(site.id).is_some()
+    });
+    Ok(next)
+}

@@ -1,0 +1,218 @@
+//! Renews the leases of a process, and makes its acknowledgements wait for them and for the partner.
+
+use std::{sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use holdfast_meta::topology::{Group, Pairing, Topology};
+use holdfast_sites::Synchronous;
+use holdfast_stream_node::WriteGuard;
+use holdfast_types::{ChannelId, Code, Failure, Lsn};
+use tokio::time::{sleep, timeout};
+
+use super::Fence;
+use crate::terms::{
+    known_group,
+    lease::{Permit, gives_lease},
+    no_other_site,
+    peer::Wanted,
+    require_group,
+};
+
+/// Pause after the partner has failed to confirm.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+impl Fence {
+    /// Renews the leases for a group while this site is its primary.
+    pub(super) async fn keep_leases(&self, name: String) {
+        let Some(catalog) = self.catalog() else {
+            return;
+        };
+        while let Ok((topology, group)) = known_group(&catalog, &name) {
+            let renewing = async {
+                if !topology.is_home(&group) || !self.policy.needs_lease(&group) {
+                    return std::future::pending().await;
+                }
+                loop {
+                    // The driver reports a partner that does not answer.
+                    if let Err(error) = Box::pin(self.renew(&topology, &group)).await {
+                        tracing::debug!(%error, "a lease was not renewed");
+                    }
+                    sleep(self.policy.timeout / 8).await;
+                }
+            };
+            let changed = catalog.wait_for_topology(|now| now != Some(&*topology));
+            tokio::select! {
+                () = renewing => {}
+                changed = changed => if changed.is_err() { return },
+            }
+            // Those who wait look at the topology again.
+            self.leases.send_modify(|_| {});
+        }
+    }
+
+    async fn renew(&self, topology: &Topology, group: &Group) -> Result<(), Failure> {
+        let (asked, name) = (self.clock.monotonic(), &group.name);
+        if group.failover.pairing == Pairing::Alone {
+            let (stored, _) = self.stored().await?;
+            let stored = require_group(&stored, name)?;
+            self.leases.send_modify(|all| {
+                let leases = all.entry(name.clone()).or_default();
+                leases.read(topology.me, stored, asked, self.policy);
+            });
+            return Ok(());
+        }
+        let partner = group.failover.partner;
+        let exchanged = self.exchange(topology, partner).await?;
+        if gives_lease(
+            require_group(&exchanged.topology, name)?,
+            group.term,
+            topology.me,
+        ) {
+            self.leases.send_modify(|all| {
+                let leases = all.entry(name.clone()).or_default();
+                leases.given(partner, group.term, asked + exchanged.lease);
+            });
+        }
+        Ok(())
+    }
+
+    /// How long a call waits for a lease or for the partner: longer than it takes to fall back.
+    fn patience(&self) -> Duration {
+        self.policy.timeout * 4
+    }
+
+    /// Waits until this site is not the primary of a group in this term, and then returns no permit;
+    /// or until the permit satisfies `is_enough`.
+    async fn until(
+        &self,
+        name: &str,
+        term: u64,
+        is_enough: fn(Permit) -> bool,
+    ) -> Result<(Arc<Topology>, Option<Permit>), Failure> {
+        let mut changes = self.leases.subscribe();
+        loop {
+            let leases = changes.borrow_and_update().get(name).copied();
+            let topology = self.topology().ok_or_else(no_other_site)?;
+            let group = require_group(&topology, name)?;
+            if group.term != term || !topology.is_home(group) {
+                return Ok((topology, None));
+            }
+            let now = self.clock.monotonic();
+            let permit = leases.unwrap_or_default().permit(group, self.policy, now);
+            if is_enough(permit) {
+                return Ok((topology, Some(permit)));
+            }
+            // This can't fail: `self` holds the sender.
+            drop(changes.changed().await);
+        }
+    }
+
+    /// Waits until this process has a lease for a group, or its site is not the primary.
+    pub(super) async fn wait_for_lease(&self, group: &Group) -> Result<(), Failure> {
+        if !self.policy.needs_lease(group) {
+            return Ok(());
+        }
+        let waiting = self.until(&group.name, group.term, |it| it != Permit::NotYet);
+        match timeout(self.patience(), waiting).await {
+            Ok(waited) => waited.map(drop),
+            Err(_) => Err(Failure::new(Code::Unavailable, self.why_not(group))),
+        }
+    }
+
+    fn why_not(&self, group: &Group) -> &'static str {
+        match self.policy.synchronous {
+            _ if group.failover.pairing == Pairing::Alone => {
+                "this site can't read from its metadata store that it is still the primary"
+            }
+            Synchronous::Wait => {
+                "the standby site does not confirm, and region.synchronous is \"wait\": bring it back, or give it up with \
+                 holdfast region remove"
+            }
+            Synchronous::Off | Synchronous::FallBack => {
+                "this site reaches neither its standby site nor the witness, so the standby site may have taken over"
+            }
+        }
+    }
+
+    /// Waits until a change that is durable here may be acknowledged. It was made in `term`.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown`.
+    pub(super) async fn wait_for_permit(
+        &self,
+        name: &str,
+        term: u64,
+        wanted: &Wanted,
+    ) -> Result<(), Failure> {
+        let waiting = timeout(self.patience(), self.permitted(name, term, wanted));
+        let why = match waiting.await {
+            Ok(Ok(true)) => return Ok(()),
+            Ok(Ok(false)) => "another site has taken over".to_owned(),
+            Ok(Err(failure)) => failure.message,
+            Err(_) => {
+                let topology = self.topology().ok_or_else(no_other_site)?;
+                self.why_not(require_group(&topology, name)?).to_owned()
+            }
+        };
+        let problem = format!("the change is stored at this site, and may be lost with it: {why}");
+        Err(Failure::new(Code::OutcomeUnknown, problem))
+    }
+
+    /// False if the term has ended, and the next primary may lack the change.
+    async fn permitted(&self, name: &str, term: u64, wanted: &Wanted) -> Result<bool, Failure> {
+        let mut is_confirmed = false;
+        loop {
+            let (topology, permit) = self.until(name, term, |it| it != Permit::NotYet).await?;
+            let group = require_group(&topology, name)?;
+            let partner = match permit {
+                Some(Permit::After(partner)) if !is_confirmed => partner,
+                Some(_) => return Ok(true),
+                None => {
+                    let next = group.forks.iter().find(|fork| fork.term > term);
+                    return Ok(next.is_some_and(|fork| fork.is_planned));
+                }
+            };
+            let confirming = async {
+                let peer = self.peer(&topology, partner)?;
+                peer.confirm(group, wanted, self.patience()).await
+            };
+            tokio::select! {
+                confirmed = Box::pin(confirming) => match confirmed {
+                    Ok(()) => is_confirmed = true,
+                    Err(_) => sleep(RETRY_AFTER).await,
+                },
+                _ = self.until(name, term, |it| it == Permit::Now) => {}
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl WriteGuard for Fence {
+    async fn admit(&self, channel: ChannelId) -> Result<u64, Failure> {
+        let topology = self.topology().ok_or_else(no_other_site)?;
+        let group = topology.group_of(channel);
+        self.wait_for_lease(group).await?;
+        Ok(group.term)
+    }
+
+    async fn acknowledge(&self, channel: ChannelId, term: u64, lsn: Lsn) -> Result<(), Failure> {
+        let topology = self.topology().ok_or_else(no_other_site)?;
+        let wanted = Wanted {
+            records: [(channel, lsn)].into(),
+            ..Wanted::default()
+        };
+        let name = &topology.group_of(channel).name;
+        self.wait_for_permit(name, term, &wanted).await
+    }
+
+    async fn check_current(&self, channel: ChannelId) -> Result<(), Failure> {
+        let topology = self.topology().ok_or_else(no_other_site)?;
+        let group = topology.group_of(channel);
+        // Without a witness no other site takes over by itself.
+        match group.failover.has_witness {
+            true => self.wait_for_lease(group).await,
+            false => Ok(()),
+        }
+    }
+}

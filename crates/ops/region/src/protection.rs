@@ -1,0 +1,105 @@
+//! What the loss of the primary would mean at present.
+
+use holdfast_meta::topology::{Failover, Group, Pairing, Phase, Topology};
+use holdfast_sites::Synchronous;
+use holdfast_types::Failure;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Region,
+    terms::{known_group, require_group},
+};
+
+/// How a group is protected against the loss of its primary.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Protection {
+    /// The setting of this site.
+    pub synchronous: Synchronous,
+    /// Whether a standby site has everything that was acknowledged.
+    pub is_synchronous: bool,
+    /// Whether a standby site would take over by itself.
+    pub automatic_failover: bool,
+    /// Of the primary: `alone`, `joining`, `paired` or `leaving`. `unknown` if it does not answer.
+    pub state: String,
+    /// Why it is less protected than the settings ask for; empty if it is not.
+    pub problem: String,
+}
+
+impl Region {
+    /// How a group is protected. If the settings ask for any protection, this asks the primary and the
+    /// witness, each for at most `region.peer_timeout`.
+    ///
+    /// # Errors
+    /// There is no such group.
+    pub async fn protection(&self, group: &str) -> Result<Protection, Failure> {
+        let (topology, ours) = known_group(&self.catalog, group)?;
+        let policy = self.fence.policy;
+        let mut protection = Protection {
+            synchronous: policy.synchronous,
+            is_synchronous: false,
+            automatic_failover: false,
+            state: "unknown".to_owned(),
+            problem: String::new(),
+        };
+        let failover = match Box::pin(self.state_of_primary(&topology, &ours)).await {
+            Ok(failover) => failover,
+            Err(problem) => {
+                return Ok(Protection {
+                    problem,
+                    ..protection
+                });
+            }
+        };
+        let is_paired = failover.pairing == Pairing::Paired;
+        protection.is_synchronous = is_paired && failover.is_synchronous;
+        let state = match failover.pairing {
+            Pairing::Alone => "alone",
+            Pairing::Joining | Pairing::CatchingUp => "joining",
+            Pairing::Paired => "paired",
+            Pairing::Leaving => "leaving",
+        };
+        state.clone_into(&mut protection.state);
+        let mut witness_problem = None;
+        if let Some(witness) = &self.fence.witness {
+            match witness.read(&topology, group).await {
+                Ok(reading) => {
+                    let value = reading.value.filter(|it| it.term == ours.term);
+                    let has_successor = value.is_some_and(|it| it.successor.is_some());
+                    protection.automatic_failover = is_paired && has_successor;
+                }
+                Err(failure) => witness_problem = Some(failure.message),
+            }
+        }
+        let problem = match failover.pairing {
+            Pairing::Alone if !policy.pairs() => "",
+            Pairing::Alone => {
+                "the primary acknowledges alone: no standby site keeps up with it, or the sites have different settings"
+            }
+            Pairing::Joining | Pairing::CatchingUp => "the standby site is joining",
+            Pairing::Leaving => "the standby site is away, and the primary waits for the witness",
+            Pairing::Paired if policy.has_witness && !protection.automatic_failover => {
+                "the witness names no successor: both sites need the same region.witness"
+            }
+            Pairing::Paired => "",
+        };
+        protection.problem = witness_problem.unwrap_or_else(|| problem.to_owned());
+        Ok(protection)
+    }
+
+    async fn state_of_primary(
+        &self,
+        topology: &Topology,
+        ours: &Group,
+    ) -> Result<Failover, String> {
+        if ours.phase == Phase::Fenced {
+            return Err("this site is fenced: another has taken over. If it stays so, see holdfast region salvage list".to_owned());
+        }
+        if topology.is_home(ours) || !self.fence.policy.pairs() {
+            return Ok(ours.failover.clone());
+        }
+        let exchanged = self.fence.exchange(topology, ours.primary).await;
+        let theirs = exchanged.map_err(|it| it.message)?.topology;
+        let theirs = require_group(&theirs, &ours.name).map_err(|it| it.message)?;
+        Ok(theirs.failover.clone())
+    }
+}

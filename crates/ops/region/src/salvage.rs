@@ -1,0 +1,363 @@
+//! Salvages: what a former primary had acknowledged and its successor lacks.
+//!
+//! A salvage stays in the store of the site that has saved it, until an operator discards it. Every
+//! site can list, apply and discard those of all.
+//!
+//! | module  | responsibility                                         |
+//! |---------|--------------------------------------------------------|
+//! | `save`  | a fenced site saves what only it has, before seeding   |
+//! | `apply` | writes the rows again, except keys that changed since  |
+
+mod apply;
+mod save;
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use holdfast_meta::{CatalogSnapshot, CollectionMeta, collection_from_bytes};
+use holdfast_proto::{
+    admin::{ApplySalvageRequest, DiscardSalvageRequest, ListSalvagesRequest, ReadSalvageRequest},
+    persisted::salvage::{self as pb, Summary},
+};
+use holdfast_storage::{envelope, salvage::Salvages};
+use holdfast_types::{Code, Failure, Timestamp};
+use prost::Message;
+use serde::Serialize;
+
+use crate::{
+    Region,
+    terms::{self, known_group, peer::Peer, transitions::salvaged},
+};
+
+const MAGIC: [u8; 4] = *b"HFSV";
+const FORMAT_VERSION: u32 = 1;
+/// Bytes of records after which a file, or an answer to another site, ends.
+const BATCH_BYTES: usize = 4 << 20;
+/// How long another site may take to read or delete objects.
+const READ_MAX: Duration = Duration::from_secs(60);
+/// How long the primary may take to write a salvage again.
+const APPLY_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// The salvages of all sites.
+#[derive(Clone, Debug, Serialize)]
+pub struct SalvageList {
+    /// The newest first.
+    pub salvages: Vec<Salvage>,
+    /// Why sites could not be asked. A former primary saves its salvage when it is back.
+    pub unreachable: Vec<String>,
+}
+
+/// What one site had of one term, and its successor lacks.
+#[derive(Clone, Debug, Serialize)]
+pub struct Salvage {
+    /// Its name in commands.
+    pub id: String,
+    /// The site that keeps it.
+    pub site: String,
+    /// The last term of that site.
+    pub term: u64,
+    /// When the next term began.
+    pub forked: String,
+    /// Records that its log and its archive had lost by then. While there are any, the site stays
+    /// fenced, so that the rows can be exported from it.
+    pub missing_records: u64,
+    /// The writes.
+    pub collections: Vec<SalvagedCollection>,
+    /// The changes of definitions.
+    pub definitions: Vec<String>,
+}
+
+/// The salvaged writes to one collection.
+#[derive(Clone, Debug, Serialize)]
+pub struct SalvagedCollection {
+    /// Its database.
+    pub database: String,
+    /// Its name.
+    pub collection: String,
+    /// Rows that were inserted or upserted.
+    pub rows: u64,
+    /// Keys that were deleted.
+    pub deletes: u64,
+    /// How often it was truncated.
+    pub truncates: u64,
+}
+
+/// What was written again to one collection.
+#[derive(Clone, Debug, Serialize)]
+pub struct Applied {
+    /// The salvage.
+    pub id: String,
+    /// The database of the collection.
+    pub database: String,
+    /// Its name.
+    pub collection: String,
+    /// Keys whose rows were written.
+    pub rows: u64,
+    /// Keys that were deleted.
+    pub deletes: u64,
+    /// Keys that were left alone, because they have changed since, or their partition is gone.
+    pub skipped: u64,
+    /// Why nothing was written to it; empty if it was.
+    pub problem: String,
+}
+
+/// A salvage, and the site that has it unless that is this one.
+struct Found {
+    summary: Summary,
+    holder: Option<Arc<Peer>>,
+}
+
+impl Region {
+    /// Lists the salvages of all sites.
+    ///
+    /// # Errors
+    /// There is no other site, or the store of this one fails.
+    pub async fn salvage_list(&self) -> Result<SalvageList, Failure> {
+        let (found, unreachable) = self.find_all().await?;
+        let snapshot = self.catalog.snapshot();
+        let mut salvages = Vec::new();
+        for Found { summary, .. } in found {
+            salvages.push(shown(summary, &snapshot)?);
+        }
+        Ok(SalvageList {
+            salvages,
+            unreachable,
+        })
+    }
+
+    /// Writes the rows and deletes of a salvage again, or with an empty `id` those of all. Keys that
+    /// have changed since are left alone, unless `overwrite` is set. So it can be repeated.
+    ///
+    /// # Errors
+    /// There is no such salvage; a site is unreachable; or no site knows any more what has changed.
+    pub async fn salvage_apply(&self, id: &str, overwrite: bool) -> Result<Vec<Applied>, Failure> {
+        let mut found = match id {
+            "" => {
+                let (found, unreachable) = self.find_all().await?;
+                if let Some(why) = unreachable.first() {
+                    let problem = format!(
+                        "a site that may have a salvage can't be asked: name the one to apply ({why})"
+                    );
+                    return Err(Failure::new(Code::Unavailable, problem));
+                }
+                found
+            }
+            _ => vec![self.find(id).await?],
+        };
+        // The newest write of a key must win.
+        if overwrite {
+            found.reverse();
+        }
+        let mut applied = Vec::new();
+        for Found { summary, .. } in found {
+            let (topology, group) = known_group(&self.catalog, &summary.group)?;
+            let id = summary.id;
+            let collections = if group.primary == topology.me {
+                Box::pin(self.apply_here(&id, overwrite)).await?
+            } else {
+                let peer = self.fence.peer(&topology, group.primary)?;
+                let (mut client, id) = (peer.client(), id.clone());
+                let asking = client.apply_salvage(ApplySalvageRequest { id, overwrite });
+                peer.answer(APPLY_MAX, asking).await?.collections
+            };
+            applied.extend(collections.into_iter().map(|it| Applied {
+                id: id.clone(),
+                database: it.database,
+                collection: it.collection,
+                rows: it.rows,
+                deletes: it.deletes,
+                skipped: it.skipped,
+                problem: it.problem,
+            }));
+        }
+        Ok(applied)
+    }
+
+    /// Deletes a salvage. A site that has stayed fenced for it is seeded.
+    ///
+    /// # Errors
+    /// There is no such salvage, or its site is unreachable.
+    pub async fn salvage_discard(&self, id: &str) -> Result<(), Failure> {
+        let Some(peer) = self.find(id).await?.holder else {
+            return self.discard_own(id).await;
+        };
+        let (mut client, id) = (peer.client(), id.to_owned());
+        let asking = client.discard_salvage(DiscardSalvageRequest { id });
+        peer.answer(READ_MAX, asking).await.map(drop)
+    }
+
+    /// The salvages of all sites that answer, the newest first, and why others do not.
+    async fn find_all(&self) -> Result<(Vec<Found>, Vec<String>), Failure> {
+        let (topology, _) = self.fence.stored().await?;
+        let (mut found, mut unreachable) = (Vec::new(), Vec::new());
+        for bytes in self.own_summaries().await? {
+            let (summary, holder) = (decode(&bytes)?, None);
+            found.push(Found { summary, holder });
+        }
+        for peer in self.fence.peers(&topology)? {
+            let (mut client, peer) = (peer.client(), Arc::new(peer));
+            let asking = client.list_salvages(ListSalvagesRequest {});
+            match peer.answer(self.fence.policy.timeout, asking).await {
+                Err(failure) => unreachable.push(failure.message),
+                Ok(reply) => {
+                    for bytes in reply.summaries {
+                        let (summary, holder) = (decode(&bytes)?, Some(Arc::clone(&peer)));
+                        found.push(Found { summary, holder });
+                    }
+                }
+            }
+        }
+        found.sort_by_key(|it| std::cmp::Reverse(it.summary.term));
+        Ok((found, unreachable))
+    }
+
+    async fn find(&self, id: &str) -> Result<Found, Failure> {
+        let (found, unreachable) = self.find_all().await?;
+        let found = found.into_iter().find(|it| it.summary.id == id);
+        found.ok_or_else(|| match unreachable.first() {
+            Some(why) => no_salvage(id).within(why),
+            None => no_salvage(id),
+        })
+    }
+
+    /// A file of records of a salvage.
+    async fn file(&self, found: &Found, file: u32) -> Result<Bytes, Failure> {
+        let id = found.summary.id.clone();
+        let Some(peer) = &found.holder else {
+            return Ok(Salvages(&self.store).get(&id, Some(file)).await?);
+        };
+        let mut client = peer.client();
+        let asking = client.read_salvage(ReadSalvageRequest { id, file });
+        Ok(peer.answer(READ_MAX, asking).await?.bytes)
+    }
+
+    /// The summaries in the store of this site.
+    pub(crate) async fn own_summaries(&self) -> Result<Vec<Bytes>, Failure> {
+        let (salvages, mut summaries) = (Salvages(&self.store), Vec::new());
+        for id in salvages.ids().await? {
+            summaries.push(salvages.get(&id, None).await?);
+        }
+        Ok(summaries)
+    }
+
+    /// The salvages of this site, if this is the id of one.
+    async fn own(&self, id: &str) -> Result<Salvages<'_>, Failure> {
+        let salvages = Salvages(&self.store);
+        match salvages.ids().await?.iter().any(|known| known == id) {
+            true => Ok(salvages),
+            false => Err(no_salvage(id)),
+        }
+    }
+
+    pub(crate) async fn own_file(&self, id: &str, file: u32) -> Result<Bytes, Failure> {
+        Ok(self.own(id).await?.get(id, Some(file)).await?)
+    }
+
+    pub(crate) async fn discard_own(&self, id: &str) -> Result<(), Failure> {
+        let salvages = self.own(id).await?;
+        let summary = decode(&salvages.get(id, None).await?)?;
+        let (_, group) = known_group(&self.catalog, &summary.group)?;
+        salvages.delete(id).await?;
+        if group
+            .failover
+            .diverged
+            .as_ref()
+            .is_some_and(|it| it.term == summary.term)
+        {
+            terms::store(&self.catalog, &group, salvaged(&group)).await?;
+        }
+        Ok(())
+    }
+}
+
+fn no_salvage(id: &str) -> Failure {
+    Failure::invalid(format!(
+        "there is no salvage {id:?}: see holdfast region salvage list"
+    ))
+}
+
+fn damaged(problem: impl std::fmt::Display) -> Failure {
+    Failure::new(Code::Corrupt, format!("a salvage is damaged: {problem}"))
+}
+
+fn encode(summary: &Summary) -> Bytes {
+    envelope::seal(MAGIC, FORMAT_VERSION, &summary.encode_to_vec())
+}
+
+fn decode(bytes: &Bytes) -> Result<Summary, Failure> {
+    let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes).map_err(damaged)?;
+    Summary::decode(payload).map_err(damaged)
+}
+
+fn definition(collection: &pb::Collection) -> Result<CollectionMeta, Failure> {
+    collection_from_bytes(&collection.definition).map_err(damaged)
+}
+
+fn database_of(snapshot: &CatalogSnapshot, collection: &CollectionMeta) -> String {
+    let database = snapshot.database_by_id(collection.database);
+    database.map(|it| it.name.clone()).unwrap_or_default()
+}
+
+fn shown(summary: Summary, snapshot: &CatalogSnapshot) -> Result<Salvage, Failure> {
+    let mut definitions = summary.definitions;
+    // A drop leaves no key behind. It shows when the collection is back.
+    for meta in snapshot.collections() {
+        let is_of_group = summary
+            .logs
+            .iter()
+            .any(|log| meta.shards[0].0 == log.channel);
+        if is_of_group && meta.created.0 < summary.forked && !summary.existing.contains(&meta.id.0)
+        {
+            let database = database_of(snapshot, meta);
+            definitions.push(format!("collection {database}.{} was dropped", meta.name));
+        }
+    }
+    let mut collections = Vec::new();
+    for collection in summary.collections {
+        collections.push(SalvagedCollection {
+            collection: definition(&collection)?.name,
+            database: collection.database,
+            rows: collection.rows,
+            deletes: collection.deletes,
+            truncates: collection.truncates,
+        });
+    }
+    Ok(Salvage {
+        id: summary.id,
+        site: summary.site,
+        term: summary.term,
+        forked: Timestamp(summary.forked).to_utc(),
+        missing_records: summary.logs.iter().map(|log| log.missing).sum(),
+        collections,
+        definitions,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_keeps_its_bytes() {
+        let summary = Summary {
+            id: "a".to_owned(),
+            term: 2,
+            logs: vec![pb::Log {
+                channel: 1,
+                fork: 3,
+                last: 5,
+                missing: 1,
+            }],
+            files: 1,
+            ..Summary::default()
+        };
+        let bytes = encode(&summary);
+        assert_eq!(bytes[..8], *b"HFSV\x01\0\0\0");
+        assert_eq!(
+            bytes[20..],
+            *b"\x0a\x01a\x20\x02\x2a\x08\x08\x01\x10\x03\x18\x05\x20\x01\x30\x01"
+        );
+        assert_eq!(decode(&bytes), Ok(summary));
+        assert_eq!(decode(&bytes.slice(..21)).unwrap_err().code, Code::Corrupt);
+    }
+}

@@ -1,0 +1,209 @@
+//! Runs the [`Machine`] of each group: tells it what the other sites and the witness answer, and does
+//! what it decides.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::FutureExt;
+use holdfast_meta::topology::{Group, Phase, SiteId, Topology};
+use holdfast_types::{Code, Failure};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use super::{
+    for_each, group_names, known_group,
+    lease::gives_lease,
+    machine::{Action, Confirmation, Machine},
+    require_group, store, within,
+};
+use crate::Region;
+
+/// Time between two steps of a machine.
+const STEP_EVERY: Duration = Duration::from_millis(100);
+/// Time between two calls to a site, if no lease depends on them.
+const CALL_EVERY: Duration = Duration::from_secs(1);
+/// Pause after an action has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+struct Driver<'r> {
+    region: &'r Region,
+    machines: Mutex<BTreeMap<String, Arc<Mutex<Machine>>>>,
+}
+
+/// Logs a failure that repeats only once.
+#[derive(Default)]
+struct Outage(bool);
+
+impl Outage {
+    fn note(&mut self, what: &str, outcome: Result<(), Failure>) {
+        match (&outcome, std::mem::replace(&mut self.0, outcome.is_err())) {
+            (Err(error), false) => tracing::warn!(%error, "{what} fails: trying again"),
+            (Ok(()), true) => tracing::info!("{what} works again"),
+            (Err(_), true) | (Ok(()), false) => {}
+        }
+    }
+}
+
+impl Region {
+    /// Keeps in touch with the other sites and the witness, for the whole site.
+    pub(crate) async fn drive_terms(&self) {
+        let driver = &Driver {
+            region: self,
+            machines: Mutex::default(),
+        };
+        let catalog = &*self.catalog;
+        tokio::join!(
+            for_each(catalog, group_names, |name| driver.decide(name).boxed()),
+            for_each(catalog, group_names, |name| driver
+                .watch_witness(name)
+                .boxed()),
+            for_each(catalog, contacts, |(name, site)| driver
+                .contact(name, site)
+                .boxed()),
+        );
+    }
+}
+
+/// Each group with each other site.
+fn contacts(topology: &Topology) -> Vec<(String, SiteId)> {
+    let mut all = Vec::new();
+    for site in topology.sites.iter().filter(|site| site.id != topology.me) {
+        all.extend(
+            group_names(topology)
+                .into_iter()
+                .map(|name| (name, site.id)),
+        );
+    }
+    all
+}
+
+impl Driver<'_> {
+    fn machine(&self, topology: &Topology, group: &str) -> Arc<Mutex<Machine>> {
+        let new = || {
+            Arc::new(Mutex::new(Machine::new(
+                topology.me,
+                self.region.fence.policy,
+            )))
+        };
+        Arc::clone(
+            self.machines
+                .lock()
+                .entry(group.to_owned())
+                .or_insert_with(new),
+        )
+    }
+
+    fn now(&self) -> Duration {
+        self.region.clock.monotonic()
+    }
+
+    async fn decide(&self, name: String) {
+        let mut outage = Outage::default();
+        loop {
+            let outcome = match Box::pin(self.step(&name)).await {
+                // The next step sees what has changed.
+                Err(failure) if failure.code == Code::Conflict => Ok(()),
+                outcome => outcome,
+            };
+            let pause = if outcome.is_ok() {
+                STEP_EVERY
+            } else {
+                RETRY_AFTER
+            };
+            outage.note("changing the state of this site", outcome);
+            sleep(pause).await;
+        }
+    }
+
+    async fn step(&self, name: &str) -> Result<(), Failure> {
+        let region = self.region;
+        let (topology, group) = known_group(&region.catalog, name)?;
+        if let Some(diverged) = &group.failover.diverged {
+            return region.salvage(&topology, &group, diverged).await;
+        }
+        let action = self
+            .machine(&topology, name)
+            .lock()
+            .step(self.now(), &group);
+        match action {
+            None => Ok(()),
+            Some(Action::Store(next)) => store(&region.catalog, &group, *next).await.map(drop),
+            Some(Action::Publish { over, value }) => {
+                if let Some(witness) = &region.fence.witness {
+                    witness.publish(&topology, name, over, value).await?;
+                }
+                self.read_witness(name).await
+            }
+            Some(Action::TakeOver { term }) => {
+                tracing::warn!(
+                    group = name,
+                    term,
+                    "the primary is away and the witness agrees: this site takes over"
+                );
+                region.take_over(&group, term).await.map(drop)
+            }
+        }
+    }
+
+    async fn watch_witness(&self, name: String) {
+        let mut outage = Outage::default();
+        while self.region.fence.witness.is_some() {
+            outage.note("reading the witness", self.read_witness(&name).await);
+            sleep(self.region.fence.policy.timeout / 2).await;
+        }
+    }
+
+    async fn read_witness(&self, name: &str) -> Result<(), Failure> {
+        let (topology, _) = known_group(&self.region.catalog, name)?;
+        let Some(witness) = &self.region.fence.witness else {
+            return Ok(());
+        };
+        let reading = witness.read(&topology, name).await;
+        let machine = self.machine(&topology, name);
+        machine.lock().witnessed(reading.as_ref().ok().copied());
+        reading.map(drop)
+    }
+
+    async fn contact(&self, name: String, site: SiteId) {
+        let policy = self.region.fence.policy;
+        let mut outage = Outage::default();
+        while let Ok((topology, group)) = known_group(&self.region.catalog, &name) {
+            if let Some(other) = topology.site(site) {
+                let outcome = Box::pin(self.ask(&topology, &group, site)).await;
+                outage.note(&format!("calling site {}", other.name), outcome);
+            }
+            let pause = match policy.needs_lease(&group) {
+                true => policy.timeout / 8,
+                false => CALL_EVERY,
+            };
+            sleep(pause).await;
+        }
+    }
+
+    async fn ask(&self, ours: &Topology, group: &Group, site: SiteId) -> Result<(), Failure> {
+        let (region, fence) = (self.region, &self.region.fence);
+        let exchanged = fence.exchange(ours, site).await?;
+        let theirs = require_group(&exchanged.topology, &group.name)?;
+        let machine = self.machine(ours, &group.name);
+        if site == group.primary && exchanged.topology.is_home(theirs) {
+            machine.lock().primary_answered(self.now());
+        }
+        let may_pair = ours.is_home(group) && fence.policy.needs_lease(group);
+        if !may_pair || !gives_lease(theirs, group.term, ours.me) {
+            return Ok(());
+        }
+        // A switchover asks for everything itself, and its channels may be closed.
+        if group.phase == Phase::Active {
+            let timeout = fence.policy.timeout;
+            let wanted = within(timeout, "this site", region.everything(group)).await?;
+            let peer = fence.peer(ours, site)?;
+            peer.confirm(group, &wanted, timeout).await?;
+        }
+        let confirmation = Confirmation {
+            site,
+            generation: group.failover.generation,
+            has_witness: exchanged.has_witness,
+        };
+        machine.lock().confirmed(self.now(), group, confirmation);
+        Ok(())
+    }
+}

@@ -1,0 +1,120 @@
+//! When a process of the primary may acknowledge. No I/O.
+//!
+//! A lease counts from before the request that got it, by the clock of its holder. Whoever ends it
+//! waits longer by its own clock, so the clocks may show anything, and run at somewhat different
+//! rates.
+
+use std::time::Duration;
+
+use holdfast_meta::topology::{Group, Pairing, Phase, SiteId};
+use holdfast_sites::{Options, Synchronous};
+
+use super::rules::{Rule, kept};
+
+/// What the operator has chosen.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Policy {
+    pub(crate) synchronous: Synchronous,
+    pub(crate) has_witness: bool,
+    /// Another site is away after this long without an answer.
+    pub(crate) timeout: Duration,
+}
+
+impl Policy {
+    pub(crate) fn new(options: &Options) -> Self {
+        Self {
+            synchronous: options.synchronous,
+            has_witness: !options.witness.is_empty(),
+            timeout: options.peer_timeout,
+        }
+    }
+
+    pub(crate) fn is_synchronous(self) -> bool {
+        self.synchronous != Synchronous::Off
+    }
+
+    /// Whether a primary wants a partner.
+    pub(crate) fn pairs(self) -> bool {
+        self.has_witness || self.is_synchronous()
+    }
+
+    /// Whether the primary of a group needs leases at all.
+    pub(crate) fn needs_lease(self, group: &Group) -> bool {
+        self.pairs() || group.failover.pairing != Pairing::Alone
+    }
+
+    /// How long a lease lasts.
+    pub(crate) fn lease(self) -> Duration {
+        self.timeout * 3 / 2
+    }
+
+    /// After this long, every lease has run out.
+    pub(crate) fn wait(self) -> Duration {
+        self.timeout * 5 / 2
+    }
+}
+
+/// Whether a site in this state promises the primary of a term not to take over during a lease.
+pub(crate) fn gives_lease(standby: &Group, term: u64, primary: SiteId) -> bool {
+    (standby.term, standby.primary) == (term, primary)
+        && standby.phase == Phase::Active
+        && !(standby.failover.is_suspecting && kept(Rule::NoLeaseWhileSuspecting))
+}
+
+/// Whether a change that is durable here may be acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Permit {
+    Now,
+    /// Once this site has it too.
+    After(SiteId),
+    /// Not before a lease is renewed.
+    NotYet,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Lease {
+    term: u64,
+    until: Duration,
+}
+
+/// The leases of one process for one group.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Leases {
+    /// From its own site, which needs no partner.
+    alone: Lease,
+    from_partner: Lease,
+    partner: SiteId,
+}
+
+impl Leases {
+    /// Takes note of the group as this site had stored it at some moment after `asked`.
+    pub(crate) fn read(&mut self, me: SiteId, stored: &Group, asked: Duration, policy: Policy) {
+        if stored.primary == me && stored.failover.pairing == Pairing::Alone {
+            self.alone = Lease {
+                term: stored.term,
+                until: asked + policy.lease(),
+            };
+        }
+    }
+
+    /// Takes note of a lease that the partner has given in a term.
+    pub(crate) fn given(&mut self, partner: SiteId, term: u64, until: Duration) {
+        self.from_partner = Lease { term, until };
+        self.partner = partner;
+    }
+
+    /// What the primary of `group` may do now. The group may be out of date.
+    pub(crate) fn permit(&self, group: &Group, policy: Policy, now: Duration) -> Permit {
+        let holds = |lease: Lease| lease.term == group.term && now < lease.until;
+        let waits = group.failover.is_synchronous || policy.is_synchronous();
+        if !policy.needs_lease(group) || holds(self.alone) {
+            Permit::Now
+        } else if !holds(self.from_partner) && kept(Rule::LeaseBeforeAck) {
+            Permit::NotYet
+        } else if waits && kept(Rule::PartnerBeforeAck) {
+            Permit::After(self.partner)
+        } else {
+            Permit::Now
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! What a site does by itself about a group: pairing, falling back and taking over. No I/O.
+//!
+//! ```text
+//! primary   Alone -> Joining -> CatchingUp -> Paired -> Leaving -> (witness agrees) -> Alone
+//! standby   trusting -> suspecting -> (its leases have run out, witness agrees) -> primary
+//! ```
+//! When the two lose each other, both go to the witness, and its compare-and-set lets one of them
+//! continue. Everything that safety depends on is stored, so a machine may be replaced at any moment,
+//! and the old one may go on running.
+
+use std::time::Duration;
+
+use holdfast_meta::topology::{Failover, Group, Pairing, Phase, SiteId};
+use holdfast_sites::Synchronous;
+
+use super::{
+    lease::Policy,
+    rules::{Rule, kept},
+    transitions::{changed, in_phase},
+};
+
+/// How long a switchover may wait for objects before it holds writes.
+pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(60);
+/// How long a switchover or a failover may hold writes.
+pub(crate) const HOLD_MAX: Duration = Duration::from_secs(15);
+
+/// What the witness has for a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WitnessValue {
+    pub(crate) term: u64,
+    pub(crate) primary: SiteId,
+    /// Of the primary's group, so that an older value never replaces a newer one.
+    pub(crate) generation: u64,
+    /// The site that may take the next term.
+    pub(crate) successor: Option<SiteId>,
+}
+
+impl WitnessValue {
+    /// Whether it has ended the term of this group.
+    pub(crate) fn supersedes(&self, group: &Group) -> bool {
+        (self.term, self.primary) > (group.term, group.primary)
+    }
+}
+
+/// An answer of the witness.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Reading {
+    /// Changes with every write.
+    pub(crate) version: u64,
+    pub(crate) value: Option<WitnessValue>,
+}
+
+/// A standby site has given a lease, and has all that its primary had in some generation.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Confirmation {
+    pub(crate) site: SiteId,
+    pub(crate) generation: u64,
+    pub(crate) has_witness: bool,
+}
+
+/// What is to be done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// Store this, unless the generation has changed.
+    Store(Box<Group>),
+    /// Write this to the witness, unless its version has changed.
+    Publish { over: u64, value: WitnessValue },
+    /// Stop following and become the primary of this term, unless the generation has changed.
+    TakeOver { term: u64 },
+}
+
+/// The decisions of one site about one group.
+#[derive(Debug)]
+pub(crate) struct Machine {
+    me: SiteId,
+    policy: Policy,
+    /// The term and the generation of the last step, and when that generation was first seen.
+    seen: Option<(u64, u64)>,
+    since: Duration,
+    /// When the primary or the partner last answered, or else when the term was first seen.
+    answered: Duration,
+    confirmation: Option<Confirmation>,
+    witness: Option<Reading>,
+}
+
+impl Machine {
+    pub(crate) fn new(me: SiteId, policy: Policy) -> Self {
+        Self {
+            me,
+            policy,
+            seen: None,
+            since: Duration::ZERO,
+            answered: Duration::ZERO,
+            confirmation: None,
+            witness: None,
+        }
+    }
+
+    /// The primary has answered this standby site.
+    pub(crate) fn primary_answered(&mut self, now: Duration) {
+        self.answered = now;
+    }
+
+    /// A standby site has confirmed what this primary asked while its state was `asked`.
+    pub(crate) fn confirmed(&mut self, now: Duration, asked: &Group, confirmation: Confirmation) {
+        let Failover {
+            pairing, partner, ..
+        } = asked.failover;
+        let counts = pairing == Pairing::Alone || partner == confirmation.site;
+        if counts && self.seen.is_some_and(|(term, _)| term == asked.term) {
+            (self.answered, self.confirmation) = (now, Some(confirmation));
+        }
+    }
+
+    /// The witness has answered, or with `None` failed to.
+    pub(crate) fn witnessed(&mut self, reading: Option<Reading>) {
+        self.witness = reading;
+    }
+
+    /// What to do about the group, which may be out of date.
+    pub(crate) fn step(&mut self, now: Duration, group: &Group) -> Option<Action> {
+        let seen = (group.term, group.failover.generation);
+        let before = self.seen.replace(seen);
+        if before != Some(seen) {
+            self.since = now;
+        }
+        if before.is_none_or(|(term, _)| term != group.term) {
+            (self.answered, self.confirmation) = (now, None);
+        }
+        let is_away = now.saturating_sub(self.answered) >= self.policy.timeout;
+        let age = now.saturating_sub(self.since);
+        match group.phase {
+            Phase::Fenced | Phase::Seeding => None,
+            _ if group.primary == self.me => self.as_primary(group, is_away, age),
+            _ => self.as_standby(group, is_away, age),
+        }
+    }
+
+    fn as_primary(&self, group: &Group, is_away: bool, age: Duration) -> Option<Action> {
+        let value = self.witness.and_then(|reading| reading.value);
+        if value.is_some_and(|value| value.supersedes(group)) {
+            return store(in_phase(group, Phase::Fenced));
+        }
+        if group.phase != Phase::Active {
+            // The process that was handing over may have ended.
+            let limit = match group.phase {
+                Phase::Draining => DRAIN_MAX + HOLD_MAX,
+                _ => HOLD_MAX * 2,
+            };
+            let has_lost_partner = is_away && group.failover.pairing != Pairing::Alone;
+            let gives_up = age >= limit || has_lost_partner;
+            return gives_up.then(|| Action::Store(in_phase(group, Phase::Active).into()));
+        }
+        let next = self.next_pairing(group, is_away, age);
+        match next.filter(|next| *next != group.failover) {
+            Some(next) => store(changed(group, |group| group.failover = next)),
+            None => self.publish(group, is_away),
+        }
+    }
+
+    fn next_pairing(&self, group: &Group, is_away: bool, age: Duration) -> Option<Failover> {
+        let now = &group.failover;
+        let to = |pairing| {
+            Some(Failover {
+                pairing,
+                ..now.clone()
+            })
+        };
+        let is_alone = now.pairing == Pairing::Alone;
+        let confirmation = self
+            .confirmation
+            .filter(|it| !is_away && (is_alone || it.site == now.partner));
+        // The witness may name the partner until one of the two says otherwise.
+        let wanted = confirmation.map(|it| Failover {
+            pairing: Pairing::Joining,
+            partner: it.site,
+            is_synchronous: self.policy.is_synchronous(),
+            has_witness: it.has_witness && (self.policy.has_witness || now.has_witness),
+            ..now.clone()
+        });
+        let is_wanted = |it: &Failover| it.is_synchronous || it.has_witness;
+        let mode = |it: &Failover| (it.is_synchronous, it.has_witness);
+        match (now.pairing, wanted) {
+            (Pairing::Alone | Pairing::Leaving, Some(wanted)) if is_wanted(&wanted) => Some(wanted),
+            (Pairing::Alone, _) => None,
+            (Pairing::Leaving, wanted) => {
+                let has_witness = wanted.map_or(now.has_witness, |it| it.has_witness);
+                let value = self.witness.and_then(|reading| reading.value);
+                let is_known = value == Some(value_of(group));
+                let may = !has_witness || is_known || !kept(Rule::WitnessBeforeAlone);
+                may.then(Failover::default)
+            }
+            (_, None) if is_away && self.policy.synchronous != Synchronous::Wait => {
+                to(Pairing::Leaving)
+            }
+            (_, None) => None,
+            (_, Some(wanted)) if !is_wanted(&wanted) => to(Pairing::Leaving),
+            (_, Some(wanted)) if mode(&wanted) != mode(now) => Some(wanted),
+            (Pairing::Joining, _)
+                if age >= self.policy.wait() || !kept(Rule::WaitBeforePairing) =>
+            {
+                to(Pairing::CatchingUp)
+            }
+            (Pairing::CatchingUp, _)
+                if confirmation.is_some_and(|it| it.generation == now.generation) =>
+            {
+                to(Pairing::Paired)
+            }
+            (Pairing::Joining | Pairing::CatchingUp | Pairing::Paired, _) => None,
+        }
+    }
+
+    /// Brings the witness up to date.
+    fn publish(&self, group: &Group, is_away: bool) -> Option<Action> {
+        let (reading, value) = (self.witness?, value_of(group));
+        let is_due = match reading.value {
+            // An empty witness may be another one than that which the partner asks.
+            None => !(is_away && group.failover.has_witness),
+            Some(old) if (old.term, old.primary) != (value.term, value.primary) => true,
+            Some(old) => {
+                let is_leaving = group.failover.pairing == Pairing::Leaving;
+                old.generation < value.generation
+                    && (old.successor != value.successor || is_leaving)
+            }
+        };
+        is_due.then_some(Action::Publish {
+            over: reading.version,
+            value,
+        })
+    }
+
+    fn as_standby(&self, group: &Group, is_away: bool, age: Duration) -> Option<Action> {
+        let reading = self.witness.unwrap_or_default();
+        let value = reading.value;
+        let won = value.filter(|it| it.primary == self.me && it.term > group.term);
+        let may_try = is_away
+            && value.is_some_and(|it| {
+                (it.term, it.primary) == (group.term, group.primary)
+                    && (it.successor == Some(self.me) || !kept(Rule::SuccessorOnly))
+            });
+        let suspects = won.is_some() || may_try;
+        // One failed read of the witness does not start the wait again.
+        let is_undecided = self.witness.is_none() && is_away;
+        if suspects != group.failover.is_suspecting && !is_undecided {
+            return store(changed(group, |next| {
+                next.failover.is_suspecting = suspects
+            }));
+        }
+        if !suspects {
+            let is_abandoned = group.phase == Phase::Held && age >= HOLD_MAX * 2;
+            return is_abandoned.then(|| Action::Store(in_phase(group, Phase::Active).into()));
+        }
+        if age < self.policy.wait() && kept(Rule::WaitBeforeTakeover) {
+            return None;
+        }
+        Some(match won {
+            Some(won) => Action::TakeOver { term: won.term },
+            None => Action::Publish {
+                over: reading.version,
+                value: WitnessValue {
+                    term: group.term + 1,
+                    primary: self.me,
+                    generation: 0,
+                    successor: None,
+                },
+            },
+        })
+    }
+}
+
+/// What the witness should have for the group of a primary.
+pub(crate) fn value_of(group: &Group) -> WitnessValue {
+    let failover = &group.failover;
+    let names_partner = failover.pairing == Pairing::Paired && failover.has_witness;
+    WitnessValue {
+        term: group.term,
+        primary: group.primary,
+        generation: failover.generation,
+        successor: names_partner.then_some(failover.partner),
+    }
+}
+
+fn store(group: Group) -> Option<Action> {
+    Some(Action::Store(Box::new(group)))
+}

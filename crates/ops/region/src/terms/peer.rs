@@ -1,0 +1,131 @@
+//! Calls to another site about terms and salvages.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use holdfast_meta::topology::{Group, Site, SiteId, Topology};
+use holdfast_proto::admin::{
+    ConfirmRequest, ConfirmedRecord, ExchangeRequest, terms_client::TermsClient,
+};
+use holdfast_sites::{Connection, failure_of};
+use holdfast_types::{ChannelId, Code, Failure, Lsn, limits::MAX_RECORD_BYTES};
+use tonic::{Response, Status};
+
+use super::within;
+use crate::Fence;
+
+/// The largest answer: a file of a salvage that ends with the largest record.
+const ANSWER_BYTES_MAX: usize = 2 * MAX_RECORD_BYTES;
+
+/// Another site.
+pub(crate) struct Peer {
+    pub(crate) site: Site,
+    client: TermsClient<Connection>,
+    /// How long it may take for a call that waits for nothing.
+    timeout: Duration,
+}
+
+/// What another site has said about itself.
+pub(crate) struct Exchanged {
+    pub(crate) topology: Topology,
+    pub(crate) has_witness: bool,
+    /// The length of the leases that it gives.
+    pub(crate) lease: Duration,
+}
+
+/// What a standby site is to have.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Wanted {
+    pub(crate) records: BTreeMap<ChannelId, Lsn>,
+    /// The definitions up to this revision.
+    pub(crate) revision: u64,
+    /// Also the manifests up to it.
+    pub(crate) with_manifests: bool,
+}
+
+impl Fence {
+    /// Another site of the topology.
+    pub(crate) fn peer(&self, topology: &Topology, id: SiteId) -> Result<Peer, Failure> {
+        let removed = || Failure::new(Code::Unavailable, format!("site {} was removed", id.0));
+        let site = topology.site(id).ok_or_else(removed)?.clone();
+        let client = TermsClient::new(self.link.connect(&site.address)?);
+        Ok(Peer {
+            site,
+            client: client.max_decoding_message_size(ANSWER_BYTES_MAX),
+            timeout: self.policy.timeout,
+        })
+    }
+
+    /// All other sites.
+    pub(crate) fn peers(&self, topology: &Topology) -> Result<Vec<Peer>, Failure> {
+        let others = topology.sites.iter().filter(|site| site.id != topology.me);
+        others.map(|site| self.peer(topology, site.id)).collect()
+    }
+
+    /// Lets this site and another take each other's topologies into account.
+    pub(crate) async fn exchange(&self, ours: &Topology, id: SiteId) -> Result<Exchanged, Failure> {
+        let peer = self.peer(ours, id)?;
+        let topology = ours.to_bytes();
+        let mut client = peer.client();
+        let asking = client.exchange(ExchangeRequest { topology });
+        let reply = peer.answer(Duration::ZERO, asking).await?;
+        let topology = Topology::from_bytes(&reply.topology)?;
+        if topology.me != id {
+            let Site { name, address, .. } = &peer.site;
+            let problem = format!(
+                "another site than {name} answers at {address}: correct its region.address"
+            );
+            return Err(Failure::new(Code::Unavailable, problem));
+        }
+        self.heard(&topology).await?;
+        Ok(Exchanged {
+            topology,
+            has_witness: reply.has_witness,
+            lease: Duration::from_millis(reply.lease_ms),
+        })
+    }
+}
+
+impl Peer {
+    pub(crate) fn client(&self) -> TermsClient<Connection> {
+        self.client.clone()
+    }
+
+    /// The answer to a call whose work may take `wait`.
+    pub(crate) async fn answer<T>(
+        &self,
+        wait: Duration,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, Failure> {
+        let call = Box::pin(call);
+        let answering = async move {
+            let answer = call.await.map(Response::into_inner);
+            answer.map_err(|status| failure_of(&self.site.address, &status))
+        };
+        within(self.timeout + wait, &self.site.name, answering).await
+    }
+
+    /// Waits at most `wait` until it has stored these things of the term of `group`.
+    pub(crate) async fn confirm(
+        &self,
+        group: &Group,
+        wanted: &Wanted,
+        wait: Duration,
+    ) -> Result<(), Failure> {
+        let mut records = Vec::with_capacity(wanted.records.len());
+        for (channel, lsn) in &wanted.records {
+            let (channel, lsn) = (channel.0, lsn.0);
+            records.push(ConfirmedRecord { channel, lsn });
+        }
+        let request = ConfirmRequest {
+            group: group.name.clone(),
+            term: group.term,
+            primary: group.primary.0,
+            records,
+            revision: wanted.revision,
+            with_manifests: wanted.with_manifests,
+            wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
+        };
+        let mut client = self.client();
+        self.answer(wait, client.confirm(request)).await.map(drop)
+    }
+}

@@ -1,0 +1,41 @@
+//! The rules that keep two sites from acknowledging. A test can break one for its own thread, to
+//! show that the simulation notices.
+
+/// A rule of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rule {
+    /// A primary that has a partner acknowledges only under its lease.
+    LeaseBeforeAck,
+    /// In synchronous mode, it acknowledges only what the partner has.
+    PartnerBeforeAck,
+    /// A standby site gives no lease while it suspects the primary.
+    NoLeaseWhileSuspecting,
+    /// It takes over only after its last lease has run out.
+    WaitBeforeTakeover,
+    /// It takes over only if the witness names it as the successor.
+    SuccessorOnly,
+    /// A primary goes on alone only after the witness has stopped naming a successor.
+    WitnessBeforeAlone,
+    /// It names a successor only after all its processes have stopped acknowledging alone.
+    WaitBeforePairing,
+    /// A site that may have records which its new primary lacks is fenced.
+    FenceDiverged,
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The rule that this thread breaks.
+    pub(crate) static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+}
+
+/// Whether a rule is enforced on this thread.
+#[cfg(test)]
+pub(crate) fn kept(rule: Rule) -> bool {
+    BROKEN.get() != Some(rule)
+}
+
+/// Whether a rule is enforced: always, outside tests.
+#[cfg(not(test))]
+pub(crate) const fn kept(_: Rule) -> bool {
+    true
+}

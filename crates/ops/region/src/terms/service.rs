@@ -1,0 +1,176 @@
+//! Answers the calls of other sites about terms and salvages.
+
+use std::time::Duration;
+
+use holdfast_meta::topology::{SiteId, Topology};
+use holdfast_proto::admin::{
+    ApplySalvageReply, ApplySalvageRequest, ConfirmReply, ConfirmRequest, DiscardSalvageReply,
+    DiscardSalvageRequest, ExchangeReply, ExchangeRequest, HandOverReply, HandOverRequest,
+    ListSalvagesReply, ListSalvagesRequest, ReadRecordsReply, ReadRecordsRequest, ReadSalvageReply,
+    ReadSalvageRequest,
+    terms_server::{Terms, TermsServer},
+};
+use holdfast_sites::status_of;
+use holdfast_types::{ChannelId, Code, Failure, Lsn};
+use tokio::time::{Instant, sleep};
+use tonic::{Request, Response, Status};
+
+use super::{known_group, machine::DRAIN_MAX, require_group};
+use crate::Region;
+
+/// Maximum size of a request. It is decoded before its sender is known.
+const REQUEST_BYTES_MAX: usize = 2 << 20;
+/// A standby site that lacks something looks again after the first pause, and doubles it up to the
+/// second.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(16));
+
+type Answer<T> = Result<Response<T>, Status>;
+
+fn answer<T>(result: Result<T, Failure>) -> Answer<T> {
+    result.map(Response::new).map_err(|it| status_of(&it))
+}
+
+impl Region {
+    /// The gRPC service `holdfast.admin.Terms`.
+    #[must_use]
+    pub fn into_terms_server(self) -> TermsServer<Self> {
+        TermsServer::new(self).max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+
+    async fn answer_exchange(&self, request: ExchangeRequest) -> Result<ExchangeReply, Failure> {
+        self.heard(&Topology::from_bytes(&request.topology)?)
+            .await?;
+        let policy = self.fence.policy;
+        Ok(ExchangeReply {
+            // A lease rests on this, so it must not be what this process happens to know.
+            topology: self.fence.stored().await?.0.to_bytes(),
+            has_witness: policy.has_witness,
+            lease_ms: u64::try_from(policy.lease().as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+
+    async fn answer_confirm(&self, request: &ConfirmRequest) -> Result<ConfirmReply, Failure> {
+        let deadline = Instant::now() + Duration::from_millis(request.wait_ms).min(DRAIN_MAX);
+        let mut pause = PAUSES.0;
+        loop {
+            check_follows(&known_group(&self.catalog, &request.group)?.0, request)?;
+            match self.lacks(request).await? {
+                None => break,
+                Some(lacks) if Instant::now() >= deadline => {
+                    let problem = format!("the standby site still lacks {lacks}");
+                    return Err(Failure::new(Code::Unavailable, problem));
+                }
+                Some(_) => sleep(pause).await,
+            }
+            pause = (pause * 2).min(PAUSES.1);
+        }
+        // In a later term, the same positions have other records.
+        check_follows(&self.fence.stored().await?.0, request)?;
+        Ok(ConfirmReply {})
+    }
+
+    /// The first thing of those asked for that is not stored here.
+    async fn lacks(&self, request: &ConfirmRequest) -> Result<Option<String>, Failure> {
+        for record in &request.records {
+            let (channel, lsn) = (ChannelId(record.channel), Lsn(record.lsn));
+            match self.log_end(channel).await {
+                Ok(end) if end >= lsn => {}
+                Ok(end) => {
+                    return Ok(Some(format!(
+                        "records {} to {lsn} of channel {channel}",
+                        end.next()
+                    )));
+                }
+                // Its owner may be changing roles.
+                Err(failure) => return Ok(Some(format!("channel {channel} ({failure})"))),
+            }
+        }
+        if request.revision == 0 {
+            return Ok(None);
+        }
+        let followed = self.followed(&request.group).await?.unwrap_or_default();
+        let manifests = followed.pending_manifests;
+        Ok(
+            if followed.term != request.term || followed.revision < request.revision {
+                Some("definitions".to_owned())
+            } else if request.with_manifests && manifests > 0 {
+                Some(format!("the files of {manifests} manifests"))
+            } else {
+                None
+            },
+        )
+    }
+}
+
+fn check_follows(topology: &Topology, request: &ConfirmRequest) -> Result<(), Failure> {
+    let group = require_group(topology, &request.group)?;
+    if super::lease::gives_lease(group, request.term, SiteId(request.primary)) {
+        return Ok(());
+    }
+    let problem = format!(
+        "the standby site does not follow term {}: it is in term {}, phase {:?}",
+        request.term, group.term, group.phase
+    );
+    Err(Failure::new(Code::Unavailable, problem))
+}
+
+#[tonic::async_trait]
+impl Terms for Region {
+    async fn exchange(&self, request: Request<ExchangeRequest>) -> Answer<ExchangeReply> {
+        let request = self.proxy.admit_site("Exchange", request).await?;
+        answer(self.answer_exchange(request).await)
+    }
+
+    async fn confirm(&self, request: Request<ConfirmRequest>) -> Answer<ConfirmReply> {
+        let request = self.proxy.admit_site("Confirm", request).await?;
+        answer(self.answer_confirm(&request).await)
+    }
+
+    async fn hand_over(&self, request: Request<HandOverRequest>) -> Answer<HandOverReply> {
+        let request = self.proxy.admit_site("HandOver", request).await?;
+        let handed = self.answer_hand_over(request).await;
+        answer(handed.map(|topology| HandOverReply { topology }))
+    }
+
+    async fn list_salvages(
+        &self,
+        request: Request<ListSalvagesRequest>,
+    ) -> Answer<ListSalvagesReply> {
+        self.proxy.admit_site("ListSalvages", request).await?;
+        let listed = self.own_summaries().await;
+        answer(listed.map(|summaries| ListSalvagesReply { summaries }))
+    }
+
+    async fn read_salvage(&self, request: Request<ReadSalvageRequest>) -> Answer<ReadSalvageReply> {
+        let request = self.proxy.admit_site("ReadSalvage", request).await?;
+        let read = self.own_file(&request.id, request.file).await;
+        answer(read.map(|bytes| ReadSalvageReply { bytes }))
+    }
+
+    async fn discard_salvage(
+        &self,
+        request: Request<DiscardSalvageRequest>,
+    ) -> Answer<DiscardSalvageReply> {
+        let request = self.proxy.admit_site("DiscardSalvage", request).await?;
+        let discarded = self.discard_own(&request.id).await;
+        answer(discarded.map(|()| DiscardSalvageReply {}))
+    }
+
+    async fn apply_salvage(
+        &self,
+        request: Request<ApplySalvageRequest>,
+    ) -> Answer<ApplySalvageReply> {
+        let request = self.proxy.admit_site("ApplySalvage", request).await?;
+        let applied = Box::pin(self.apply_here(&request.id, request.overwrite)).await;
+        answer(applied.map(|collections| ApplySalvageReply { collections }))
+    }
+
+    async fn read_records(&self, request: Request<ReadRecordsRequest>) -> Answer<ReadRecordsReply> {
+        let request = self.proxy.admit_site("ReadRecords", request).await?;
+        let (first, last) = (Lsn(request.first), Lsn(request.last));
+        let read = self
+            .own_records(ChannelId(request.channel), first, last)
+            .await;
+        answer(read.map(|payloads| ReadRecordsReply { payloads }))
+    }
+}

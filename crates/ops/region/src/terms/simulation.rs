@@ -1,0 +1,594 @@
+//! Two sites and a witness under a seeded schedule of faults.
+//!
+//! Each site has two processes. Both write, and both run a [`Machine`], as an old and a new
+//! coordinator may. Their clocks differ in value and rate. Calls are lost in one direction or both,
+//! or arrive seconds late. Processes pause, and miss changes of their own site's topology.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use holdfast_meta::topology::{Fork, Group, Pairing, Phase, SiteId};
+use holdfast_sites::Synchronous;
+use holdfast_types::{ChannelId, Lsn, Timestamp};
+
+use super::{
+    lease::{Leases, Permit, Policy, gives_lease},
+    machine::{Action, Confirmation, Machine, Reading, WitnessValue},
+    rules::{BROKEN, Rule},
+    transitions::{forked, heard, in_phase, salvaged},
+};
+
+/// Times are counted in ticks of this many milliseconds.
+const TICK_MS: u64 = 100;
+const FAULTY_TICKS: u64 = 900;
+/// Time to settle after the last fault has begun.
+const QUIET_TICKS: u64 = 900;
+const CHANNEL: ChannelId = ChannelId(0);
+
+/// What a run is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    /// Automatic failover of an asynchronous pair.
+    Asynchronous,
+    /// The same of a synchronous one.
+    Synchronous,
+    /// No witness. Operators force failovers, also while the primary lives.
+    Forced,
+}
+
+enum Message {
+    /// To the other site.
+    Exchange {
+        ours: Group,
+        asked: Duration,
+    },
+    Exchanged {
+        ours: Group,
+        theirs: Group,
+        asked: Duration,
+    },
+    /// To the other site: whether it has this many records, the last of which may be a write.
+    Confirm {
+        ours: Group,
+        records: usize,
+        write: Option<u64>,
+    },
+    Confirmed {
+        ours: Group,
+        write: Option<u64>,
+    },
+    Read,
+    Reading(Reading),
+    Publish {
+        over: u64,
+        value: WitnessValue,
+    },
+    /// To its own site, over this generation.
+    Store(u64, Box<Group>),
+    TakeOver {
+        generation: u64,
+        term: u64,
+    },
+}
+
+#[derive(Default)]
+struct Site {
+    group: Group,
+    log: Vec<u64>,
+    /// Until when its calls to the other site fail, those to the witness fail, and it follows nothing.
+    cut_until: u64,
+    blind_until: u64,
+    stalled_until: u64,
+}
+
+struct Process {
+    site: usize,
+    offset_ms: u64,
+    /// The rate of its clock, in percent.
+    rate: u64,
+    paused_until: u64,
+    /// Until when it does not reach its own metadata.
+    stale_until: u64,
+    view: Group,
+    leases: Leases,
+    machine: Machine,
+}
+
+struct World {
+    mode: Mode,
+    policy: Policy,
+    random: u64,
+    tick: u64,
+    slow_until: u64,
+    sites: [Site; 2],
+    processes: Vec<Process>,
+    witness: Reading,
+    /// When each arrives, and the process that has made the call.
+    messages: Vec<(u64, usize, Message)>,
+    acknowledged: Vec<u64>,
+    /// The highest term in which something was acknowledged, and when that last happened.
+    newest: (u64, u64),
+    salvage: BTreeSet<u64>,
+    takeovers: usize,
+}
+
+fn id(site: usize) -> SiteId {
+    SiteId(site as u32)
+}
+
+fn is_home(group: &Group, site: usize) -> bool {
+    group.primary == id(site) && !matches!(group.phase, Phase::Fenced | Phase::Seeding)
+}
+
+impl World {
+    fn new(seed: u64, mode: Mode) -> Self {
+        let policy = Policy {
+            synchronous: match mode {
+                Mode::Synchronous => Synchronous::FallBack,
+                Mode::Asynchronous | Mode::Forced => Synchronous::Off,
+            },
+            has_witness: mode != Mode::Forced,
+            timeout: Duration::from_secs(2),
+        };
+        let mut world = Self {
+            mode,
+            policy,
+            random: seed,
+            tick: 0,
+            slow_until: 0,
+            sites: Default::default(),
+            processes: Vec::new(),
+            witness: Reading::default(),
+            messages: Vec::new(),
+            acknowledged: Vec::new(),
+            newest: (0, 0),
+            salvage: BTreeSet::new(),
+            takeovers: 0,
+        };
+        for site in &mut world.sites {
+            site.group.term = 1;
+        }
+        for site in [0, 0, 1, 1] {
+            let process = Process {
+                site,
+                offset_ms: world.below(1 << 30),
+                rate: 80 + world.below(41),
+                paused_until: 0,
+                stale_until: 0,
+                view: world.sites[site].group.clone(),
+                leases: Leases::default(),
+                machine: Machine::new(id(site), policy),
+            };
+            world.processes.push(process);
+        }
+        world
+    }
+
+    /// SplitMix64.
+    fn below(&mut self, bound: u64) -> u64 {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ (mixed >> 31)) % bound
+    }
+
+    fn now(&self, process: usize) -> Duration {
+        let process = &self.processes[process];
+        Duration::from_millis(process.offset_ms + self.tick * TICK_MS * process.rate / 100)
+    }
+
+    /// Returns the number of takeovers.
+    fn run(mut self) -> Result<usize, String> {
+        while self.tick < FAULTY_TICKS + QUIET_TICKS {
+            self.tick += 1;
+            if self.tick < FAULTY_TICKS && self.below(50) == 0 {
+                self.disturb();
+            }
+            self.deliver()?;
+            for process in 0..self.processes.len() {
+                self.work(process)?;
+            }
+            for site in 0..2 {
+                self.follow(site)?;
+            }
+            if self.tick > FAULTY_TICKS + 150 && self.has_settled() {
+                return self.check_writes().map(|()| self.takeovers);
+            }
+        }
+        let [one, other] = &self.sites;
+        Err(format!("not settled: {:?}, {:?}", one.group, other.group))
+    }
+
+    fn disturb(&mut self) {
+        let (site, process) = (self.below(2) as usize, self.below(4) as usize);
+        let until = self.tick + 10 + self.below(130);
+        match self.below(12) {
+            0 => self.sites[site].cut_until = until,
+            1 => self.sites.iter_mut().for_each(|it| it.cut_until = until),
+            2..=4 => {
+                self.sites.iter_mut().for_each(|it| it.cut_until = until);
+                self.sites[site].blind_until = until;
+            }
+            5 => self.sites[site].blind_until = until,
+            6 => self.sites[site].stalled_until = until,
+            7 => self.processes[process].paused_until = until,
+            8 => self.processes[process].stale_until = until,
+            9 => self.slow_until = until,
+            10 if self.mode == Mode::Forced => {
+                let group = &self.sites[site].group;
+                if group.primary != id(site) && group.phase == Phase::Active {
+                    self.take_over(site, group.term + 1);
+                }
+            }
+            _ => self.hand_over(site),
+        }
+    }
+
+    /// A switchover. If the other site lacks something, its process ends in the middle.
+    fn hand_over(&mut self, site: usize) {
+        let (ours, theirs) = (&self.sites[site], &self.sites[1 - site]);
+        if !is_home(&ours.group, site) {
+            return;
+        }
+        let has_all =
+            ours.log == theirs.log && gives_lease(&theirs.group, ours.group.term, id(site));
+        self.sites[site].group = match has_all {
+            true => {
+                let fork = self.fork(site, 1 - site, ours.group.term + 1);
+                forked(&ours.group, fork, Timestamp::ZERO)
+            }
+            false => in_phase(&ours.group, Phase::Held),
+        };
+    }
+
+    fn fork(&self, at: usize, primary: usize, term: u64) -> Fork {
+        Fork {
+            term,
+            positions: [(CHANNEL, Lsn(self.sites[at].log.len() as u64))].into(),
+            primary: id(primary),
+            revision: 0,
+            is_planned: at != primary,
+        }
+    }
+
+    fn take_over(&mut self, site: usize, term: u64) {
+        let fork = self.fork(site, site, term);
+        self.sites[site].group = forked(&self.sites[site].group, fork, Timestamp::ZERO);
+        self.takeovers += 1;
+    }
+
+    fn send(&mut self, process: usize, message: Message) {
+        let site = &self.sites[self.processes[process].site];
+        let fails_until = match message {
+            Message::Read | Message::Reading(_) | Message::Publish { .. } => site.blind_until,
+            Message::Store(..) | Message::TakeOver { .. } => self.processes[process].stale_until,
+            _ => site.cut_until,
+        };
+        if self.tick < fails_until {
+            if let Message::Read = message {
+                self.processes[process].machine.witnessed(None);
+            }
+            return;
+        }
+        let delay = match self.tick < self.slow_until && self.below(3) == 0 {
+            true => self.below(80),
+            false => self.below(2),
+        };
+        self.messages.push((self.tick + delay, process, message));
+    }
+
+    fn hear(&mut self, site: usize, theirs: &Group) {
+        if let Some(next) = heard(id(site), &self.sites[site].group, theirs, self.policy) {
+            self.sites[site].group = next;
+        }
+    }
+
+    fn deliver(&mut self) -> Result<(), String> {
+        for (at, process, message) in std::mem::take(&mut self.messages) {
+            let is_reply = matches!(
+                message,
+                Message::Exchanged { .. } | Message::Confirmed { .. } | Message::Reading(_)
+            );
+            if at > self.tick || is_reply && self.tick < self.processes[process].paused_until {
+                self.messages.push((at, process, message));
+            } else {
+                self.receive(process, message)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, process: usize, message: Message) -> Result<(), String> {
+        let (site, now) = (self.processes[process].site, self.now(process));
+        let other = 1 - site;
+        match message {
+            Message::Exchange { ours, asked } => {
+                self.hear(other, &ours);
+                let theirs = self.sites[other].group.clone();
+                self.send(
+                    process,
+                    Message::Exchanged {
+                        ours,
+                        theirs,
+                        asked,
+                    },
+                );
+            }
+            Message::Exchanged {
+                ours,
+                theirs,
+                asked,
+            } => {
+                if self.tick >= self.processes[process].stale_until {
+                    self.hear(site, &theirs);
+                }
+                let it = &mut self.processes[process];
+                if is_home(&theirs, other) {
+                    it.machine.primary_answered(now);
+                }
+                if gives_lease(&theirs, ours.term, id(site)) {
+                    if ours.failover.pairing != Pairing::Alone {
+                        it.leases
+                            .given(id(other), ours.term, asked + self.policy.lease());
+                    }
+                    let (records, write) = (self.sites[site].log.len(), None);
+                    self.send(
+                        process,
+                        Message::Confirm {
+                            ours,
+                            records,
+                            write,
+                        },
+                    );
+                }
+            }
+            Message::Confirm {
+                ours,
+                records,
+                write,
+            } => {
+                let theirs = &self.sites[other];
+                if theirs.group.term == ours.term && theirs.log.len() >= records {
+                    self.send(process, Message::Confirmed { ours, write });
+                }
+            }
+            Message::Confirmed { ours, write: None } => {
+                let confirmation = Confirmation {
+                    site: id(other),
+                    generation: ours.failover.generation,
+                    has_witness: self.policy.has_witness,
+                };
+                self.processes[process]
+                    .machine
+                    .confirmed(now, &ours, confirmation);
+            }
+            Message::Confirmed {
+                ours,
+                write: Some(write),
+            } => {
+                if self.processes[process]
+                    .leases
+                    .permit(&ours, self.policy, now)
+                    != Permit::NotYet
+                {
+                    self.acknowledge(write, ours.term)?;
+                }
+            }
+            Message::Read => self.send(process, Message::Reading(self.witness)),
+            Message::Reading(reading) => self.processes[process].machine.witnessed(Some(reading)),
+            Message::Publish { over, value } => {
+                if self.witness.version == over {
+                    self.witness = Reading {
+                        version: over + 1,
+                        value: Some(value),
+                    };
+                }
+                self.send(process, Message::Reading(self.witness));
+            }
+            Message::Store(generation, next) => {
+                if self.sites[site].group.failover.generation == generation {
+                    self.sites[site].group = *next;
+                }
+            }
+            Message::TakeOver { generation, term } => {
+                if self.sites[site].group.failover.generation == generation {
+                    self.take_over(site, term);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn work(&mut self, process: usize) -> Result<(), String> {
+        let (tick, now, policy) = (self.tick, self.now(process), self.policy);
+        let it = &mut self.processes[process];
+        let site = it.site;
+        if tick < it.paused_until {
+            return Ok(());
+        }
+        if tick >= it.stale_until {
+            let stored = &self.sites[site].group;
+            if it.view.failover.generation != stored.failover.generation {
+                it.view = stored.clone();
+            }
+            it.leases.read(id(site), stored, now, policy);
+        }
+        let generation = it.view.failover.generation;
+        let message = it.machine.step(now, &it.view).map(|action| match action {
+            Action::Store(next) => Message::Store(generation, next),
+            Action::Publish { over, value } => Message::Publish { over, value },
+            Action::TakeOver { term } => Message::TakeOver { generation, term },
+        });
+        if let Some(message) = message {
+            self.send(process, message);
+        }
+        if (tick + process as u64).is_multiple_of(4) {
+            let ours = self.processes[process].view.clone();
+            self.send(process, Message::Exchange { ours, asked: now });
+        }
+        if policy.has_witness && (tick + process as u64).is_multiple_of(10) {
+            self.send(process, Message::Read);
+        }
+        self.write(process)
+    }
+
+    fn write(&mut self, process: usize) -> Result<(), String> {
+        let it = &self.processes[process];
+        let (site, term) = (it.site, it.view.term);
+        let stored = &self.sites[site].group;
+        // A switchover and a salvage wait until the owners of the channels have stopped writing.
+        let has_stopped =
+            stored.phase == Phase::Held || stored.term != term && stored.phase != Phase::Fenced;
+        if !is_home(&it.view, site) || it.view.phase == Phase::Held || has_stopped {
+            return Ok(());
+        }
+        let permit = it.leases.permit(&it.view, self.policy, self.now(process));
+        if permit == Permit::NotYet {
+            return Ok(());
+        }
+        let write = self.tick * 4 + process as u64;
+        self.sites[site].log.push(write);
+        if permit == Permit::Now {
+            return self.acknowledge(write, term);
+        }
+        let message = Message::Confirm {
+            ours: it.view.clone(),
+            records: self.sites[site].log.len(),
+            write: Some(write),
+        };
+        self.send(process, message);
+        Ok(())
+    }
+
+    fn acknowledge(&mut self, write: u64, term: u64) -> Result<(), String> {
+        self.acknowledged.push(write);
+        if term >= self.newest.0 {
+            self.newest = (term, self.tick);
+            return Ok(());
+        }
+        // After a switchover, the answer for a write that was handed over may still be on its way.
+        let mut forks = self.sites.iter().flat_map(|site| &site.group.forks);
+        let was_handed_over = forks.any(|fork| fork.term == term + 1 && fork.is_planned);
+        if was_handed_over || self.mode == Mode::Forced {
+            return Ok(());
+        }
+        let (newest, tick) = (self.newest.0, self.tick);
+        Err(format!(
+            "two sites acknowledge: terms {term} and {newest}, at tick {tick}"
+        ))
+    }
+
+    /// Following, salvage and seeding.
+    fn follow(&mut self, site: usize) -> Result<(), String> {
+        let [ours, theirs] = self.sites.get_disjoint_mut([site, 1 - site]).unwrap();
+        if let Some(diverged) = &ours.group.failover.diverged {
+            self.salvage
+                .extend(ours.log.drain(diverged.positions[&CHANNEL].0 as usize..));
+            ours.group = salvaged(&ours.group);
+        }
+        let is_cut = self.tick < ours.cut_until.max(ours.stalled_until);
+        if is_cut || !is_home(&theirs.group, 1 - site) || theirs.group.term != ours.group.term {
+            return Ok(());
+        }
+        if ours.group.phase == Phase::Seeding {
+            ours.log.clear();
+            ours.group = in_phase(&ours.group, Phase::Active);
+        }
+        if ours.group.phase == Phase::Active {
+            let have = ours.log.len();
+            if have > 0 && ours.log.last() != theirs.log.get(have - 1) {
+                return Err(format!(
+                    "site {site} follows a log that differs from its own"
+                ));
+            }
+            ours.log.extend(&theirs.log[have..]);
+        }
+        Ok(())
+    }
+
+    fn has_settled(&self) -> bool {
+        let [one, other] = &self.sites;
+        let primary = &self.sites[one.group.primary.0 as usize].group;
+        let is_paired = primary.failover.pairing == Pairing::Paired
+            && self.witness.value.is_some_and(|it| it.successor.is_some());
+        [one, other]
+            .iter()
+            .all(|site| site.group.phase == Phase::Active)
+            && (one.group.term, one.group.primary) == (other.group.term, other.group.primary)
+            && one.log == other.log
+            && self.newest == (primary.term, self.tick)
+            && (is_paired || self.mode == Mode::Forced)
+    }
+
+    fn check_writes(&self) -> Result<(), String> {
+        // A log is in the order of the writes.
+        let is_lost = |write: &&u64| {
+            let is_salvaged = self.mode != Mode::Synchronous && self.salvage.contains(write);
+            self.sites[0].log.binary_search(write).is_err() && !is_salvaged
+        };
+        match self.acknowledged.iter().find(is_lost) {
+            Some(write) => Err(format!("the write of tick {} is lost", write / 4)),
+            None => Ok(()),
+        }
+    }
+}
+
+#[track_caller]
+fn check(mode: Mode, seeds: u64) {
+    let takeovers = (0..seeds).map(|seed| match World::new(seed, mode).run() {
+        Ok(takeovers) => takeovers,
+        Err(problem) => panic!("{mode:?}, seed {seed}: {problem}"),
+    });
+    let takeovers: usize = takeovers.sum();
+    println!("{mode:?}: {takeovers} takeovers under {seeds} seeds");
+    assert!(takeovers as u64 >= seeds / 8, "only {takeovers} takeovers");
+}
+
+/// `HOLDFAST_SEEDS` makes the runs longer.
+#[expect(clippy::disallowed_methods, reason = "a test has no settings")]
+fn seeds() -> u64 {
+    std::env::var("HOLDFAST_SEEDS").map_or(40, |seeds| seeds.parse().unwrap())
+}
+
+#[test]
+fn with_a_witness_two_sites_never_acknowledge() {
+    check(Mode::Asynchronous, seeds());
+}
+
+#[test]
+fn a_synchronous_pair_loses_nothing() {
+    check(Mode::Synchronous, seeds());
+}
+
+#[test]
+fn after_forced_failovers_one_primary_is_left_and_the_rest_is_salvaged() {
+    check(Mode::Forced, seeds());
+}
+
+#[test]
+fn each_broken_rule_is_noticed() {
+    for (rule, mode, expect) in [
+        (Rule::LeaseBeforeAck, Mode::Asynchronous, "two sites"),
+        (Rule::PartnerBeforeAck, Mode::Synchronous, "is lost"),
+        (
+            Rule::NoLeaseWhileSuspecting,
+            Mode::Asynchronous,
+            "two sites",
+        ),
+        (Rule::WaitBeforeTakeover, Mode::Asynchronous, "two sites"),
+        (Rule::SuccessorOnly, Mode::Asynchronous, "two sites"),
+        (Rule::WitnessBeforeAlone, Mode::Asynchronous, "two sites"),
+        (Rule::WaitBeforePairing, Mode::Synchronous, "is lost"),
+        (Rule::FenceDiverged, Mode::Forced, "differs"),
+    ] {
+        BROKEN.set(Some(rule));
+        let shows = |seed: &u64| {
+            World::new(*seed, mode)
+                .run()
+                .is_err_and(|it| it.contains(expect))
+        };
+        let seed = (0..400).find(shows);
+        BROKEN.set(None);
+        println!("{rule:?}: seed {seed:?}");
+        assert!(seed.is_some(), "no seed shows that {rule:?} is broken");
+    }
+}

@@ -1,0 +1,67 @@
+//! The objects of salvages: records that only a former primary had (`docs/formats/salvage.md`).
+//!
+//! The summary is written last and deleted first, so a salvage that has one is complete.
+
+use bytes::Bytes;
+
+use crate::{StorageError, Store};
+
+const FOLDER: &str = "salvage";
+const SUMMARY: &str = "summary";
+
+/// The salvages in a store. An id must be usable as the name of a folder.
+#[derive(Clone, Copy, Debug)]
+pub struct Salvages<'s>(pub &'s Store);
+
+impl Salvages<'_> {
+    /// The ids of the complete ones.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn ids(self) -> Result<Vec<String>, StorageError> {
+        let names = self.0.list_named(FOLDER).await?;
+        let ids = names.iter().filter_map(|name| {
+            let (id, file) = name
+                .strip_prefix(FOLDER)?
+                .strip_prefix('/')?
+                .split_once('/')?;
+            (file == SUMMARY).then(|| id.to_owned())
+        });
+        Ok(ids.collect())
+    }
+
+    /// The file of records with this number, or with `None` the summary.
+    ///
+    /// # Errors
+    /// It is missing, or the store is unreachable.
+    pub async fn get(self, id: &str, file: Option<u32>) -> Result<Bytes, StorageError> {
+        self.0.get_named(&name(id, file)).await
+    }
+
+    /// Writes what [`Self::get`] reads. It is durable when this returns.
+    ///
+    /// # Errors
+    /// The store is unreachable or full.
+    pub async fn put(self, id: &str, file: Option<u32>, bytes: Bytes) -> Result<(), StorageError> {
+        self.0.put_named(&name(id, file), bytes).await
+    }
+
+    /// Deletes a salvage.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn delete(self, id: &str) -> Result<(), StorageError> {
+        self.0.delete_named(&name(id, None)).await?;
+        for name in self.0.list_named(&format!("{FOLDER}/{id}")).await? {
+            self.0.delete_named(&name).await?;
+        }
+        Ok(())
+    }
+}
+
+fn name(id: &str, file: Option<u32>) -> String {
+    match file {
+        Some(file) => format!("{FOLDER}/{id}/records-{file:010}"),
+        None => format!("{FOLDER}/{id}/{SUMMARY}"),
+    }
+}
