@@ -1,0 +1,245 @@
+"""Changes of the primary site: planned, forced and automatic, and what each of them may lose."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import signal
+import threading
+import urllib.request
+from contextlib import contextmanager
+
+import pytest
+from link import Link
+from regions import TIMEOUT, run_regions
+from server import wait_until
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
+
+
+class Refused(Exception):
+    """A call has failed."""
+
+
+def call(site, route: str, **request):
+    """A REST call, which unlike one of pymilvus is never sent again."""
+    body, headers = json.dumps(request).encode(), {"Content-Type": "application/json"}
+    asked = urllib.request.Request(f"{site.uri}/v2/vectordb/{route}", body, headers)
+    try:
+        with urllib.request.urlopen(asked, timeout=TIMEOUT) as answer:
+            found = json.load(answer)
+    except OSError as error:
+        raise Refused(str(error)) from error
+    if found["code"] != 0:
+        raise Refused(found["message"])
+    return found["data"]
+
+
+def succeeds(action) -> bool:
+    try:
+        action()
+    except Refused:
+        return False
+    return True
+
+
+def create(site, name: str = "books") -> None:
+    call(site, "collections/create", collectionName=name, dimension=2)
+
+
+def put(site, ids, by: str, name: str = "books") -> None:
+    call(site, "entities/upsert", collectionName=name, data=[{"id": i, "vector": [i, 1], "by": by} for i in ids])
+
+
+def delete(site, ids) -> None:
+    call(site, "entities/delete", collectionName="books", filter=f"id in {list(ids)}")
+
+
+def rows(site, name: str = "books") -> dict[int, str]:
+    """Who wrote each row, by a strong read. It waits while the site loads the collection."""
+    found = []
+    request = {"filter": "id >= 0", "outputFields": ["by"], "limit": 16_000, "consistencyLevel": "Strong"}
+
+    def read():
+        found[:] = call(site, "entities/query", collectionName=name, **request)
+
+    wait_until(f"{site.name} answers a query", lambda: succeeds(read), TIMEOUT, interval=0.1)
+    return {row["id"]: row["by"] for row in found}
+
+
+@contextmanager
+def writing(sites):
+    """Writes one row after the other to each site. Yields the keys that were acknowledged, and the errors."""
+    acknowledged, errors, stop, keys = [], [], threading.Event(), itertools.count(1_000)
+
+    def write(site):
+        while not stop.wait(0.02):
+            key = next(keys)
+            try:
+                put(site, [key], "writer")
+                acknowledged.append(key)
+            except Refused as error:
+                errors.append(f"{site.name}: {error}")
+
+    threads = [threading.Thread(target=write, args=(site,)) for site in sites]
+    for thread in threads:
+        thread.start()
+    try:
+        yield acknowledged, errors
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
+
+
+def wait_for_more(acknowledged: list[int]) -> None:
+    before = len(acknowledged)
+    wait_until("more writes are acknowledged", lambda: len(acknowledged) >= before + 5, TIMEOUT)
+
+
+@pytest.fixture(scope="module")
+def regions(tmp_path_factory, _servers):
+    """An asynchronous pair. No call between its sites times out, however busy the machine is."""
+    folder, env = tmp_path_factory.mktemp("failover"), {"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}
+    with run_regions(folder, _servers, Link(round_trip=0.01), env) as running:
+        create(running.east)
+        running.add_standby()
+        yield running
+
+
+@pytest.fixture
+def start_regions(tmp_path, _servers):
+    """Runs sites with other settings."""
+    return lambda env: run_regions(tmp_path, _servers, Link(round_trip=0.01), env)
+
+
+def test_a_switchover_loses_nothing_and_no_call_fails(regions):
+    primary, standby = regions.by_role()
+    term = primary.state()["term"]
+    with writing(regions.sites) as (acknowledged, errors):
+        for site in (standby, primary):
+            wait_for_more(acknowledged)
+            call(site, "collections/flush", collectionName="books")
+            term += 1
+            changed = site.region("switchover")
+            assert (changed["primary"], changed["term"]) == (site.name, term)
+        wait_for_more(acknowledged)
+    assert errors == []
+    assert rows(primary) == rows(standby) == dict.fromkeys(acknowledged, "writer")
+    assert primary.region("switchover")["term"] == term
+    assert standby.region("salvage", "list") == {"salvages": [], "unreachable": []}
+
+
+def test_what_a_failover_leaves_behind_is_salvaged_and_the_old_primary_comes_back(regions):
+    old, new = regions.by_role()
+    put(old, range(6), "both")
+    expected = rows(new)
+    with pytest.raises(RuntimeError, match="--assume-dead"):
+        new.region("failover")
+
+    # The standby is down, so nothing waits in the link for it.
+    new.kill9()
+    put(old, [0, 1, 2, 10, 11], "lost")
+    delete(old, [3, 4, 11])
+    create(old, "drafts")
+    put(old, [7], "lost", "drafts")
+    call(old, "collections/flush", collectionName="books")
+    old.kill9()
+
+    new.start(TIMEOUT)
+    new.region("failover", "--assume-dead")
+    put(new, [1, 4], "new")
+    delete(new, [2])
+    expected |= {1: "new", 4: "new"}
+    del expected[2]
+    assert rows(new) == expected
+
+    # It asks before it starts, so its first write is already the new primary's, or refused.
+    old.start(TIMEOUT)
+    succeeds(lambda: put(old, [5], "both"))
+    old.wait_for("standby")
+    assert rows(old) == expected
+
+    [salvage] = new.region("salvage", "list")["salvages"]
+    assert (salvage["site"], salvage["missing_records"]) == (old.name, 0)
+    counts = {it["collection"]: (it["rows"], it["deletes"]) for it in salvage["collections"]}
+    assert counts == {"books": (5, 3), "drafts": (1, 0)}
+    assert salvage["definitions"] == ["collection default.drafts was created, restored or renamed"]
+
+    # After the failback, only the other site knows what has changed since the failover.
+    old.region("switchover")
+
+    def apply():
+        return {it["collection"]: (it["rows"], it["deletes"], it["skipped"]) for it in new.region("salvage", "apply")}
+
+    assert apply() == {"books": (2, 2, 3), "drafts": (1, 0, 0)}
+    expected |= {0: "lost", 10: "lost"}
+    del expected[3]
+    assert rows(old) == rows(new) == expected
+    assert call(new, "collections/get_stats", collectionName="drafts")["rowCount"] == 1
+    assert apply() == {"books": (0, 0, 7), "drafts": (0, 0, 1)}
+    new.region("salvage", "discard", salvage["id"])
+    assert old.region("salvage", "list")["salvages"] == []
+
+
+def names_successor(witness) -> bool:
+    """Whether the newest value in the folder has the field `successor`, as docs/formats/witness.md has it."""
+    value = max(path for path in (witness / "witness/default").iterdir() if path.name.isdigit()).read_bytes()[5:]
+    while value[0] < 0x20:
+        value = value[next(at for at in itertools.count(1) if value[at] < 0x80) + 1 :]
+    return value[0] == 0x20
+
+
+def test_a_synchronous_standby_takes_over_by_itself_and_has_every_write(tmp_path, start_regions):
+    witness = tmp_path / "third-site"
+    witness.mkdir()
+    env = {
+        "HOLDFAST_REGION__SYNCHRONOUS": "fall_back",
+        "HOLDFAST_REGION__WITNESS": str(witness),
+        "HOLDFAST_REGION__PEER_TIMEOUT": "1s",
+    }
+    with start_regions(env) as regions:
+        create(regions.east)
+        regions.add_standby()
+
+        def pause_primary():
+            primary, standby = regions.by_role()
+            if not primary.state().get("protection", {}).get("automatic_failover"):
+                return None
+            primary.process.send_signal(signal.SIGSTOP)
+            if names_successor(witness):
+                return primary, standby
+            # On a busy machine it has just fallen back.
+            primary.process.send_signal(signal.SIGCONT)
+            return None
+
+        with writing(regions.sites) as (acknowledged, _):
+            wait_for_more(acknowledged)
+            old, new = wait_until("the primary is paused while it has a successor", pause_primary, 4 * TIMEOUT, 0.2)
+            try:
+                new.wait_for("primary", is_synchronous=False)
+            finally:
+                old.process.send_signal(signal.SIGCONT)
+            old.wait_for("standby")
+            wait_for_more(acknowledged)
+        assert set(acknowledged) <= rows(new).keys()
+        assert rows(old) == rows(new)
+
+
+def test_changes_fail_while_the_standby_is_away_if_the_operator_says_so(start_regions):
+    env = {"HOLDFAST_REGION__SYNCHRONOUS": "wait", "HOLDFAST_REGION__PEER_TIMEOUT": "700ms"}
+    with start_regions(env) as regions:
+        east, west = regions.sites
+        create(east)
+        put(east, [1], "alone")
+        regions.add_standby()
+        east.wait_for("primary", 4 * TIMEOUT, is_synchronous=True)
+        west.kill9()
+        with pytest.raises(Refused, match="holdfast region remove"):
+            put(east, [2], "unconfirmed")
+        with pytest.raises(Refused, match="holdfast region remove"):
+            call(east, "partitions/create", collectionName="books", partitionName="more")
+        assert rows(east)[1] == "alone"
+        east.region("remove", "west")
+        wait_until("it acknowledges alone", lambda: succeeds(lambda: put(east, [3], "alone")), TIMEOUT)
+        assert not east.state()["protection"]["is_synchronous"]
