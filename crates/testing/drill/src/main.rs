@@ -16,6 +16,7 @@ use holdfast_drill::{
     },
     report::{self, Outcome},
     testbed::{self, Plan},
+    topology,
 };
 use holdfast_storage_s3::testing::Delays;
 use tokio::{
@@ -23,6 +24,9 @@ use tokio::{
     sync::oneshot,
 };
 use tracing_subscriber::EnvFilter;
+
+/// Distance between the first ports of two regions.
+const REGION_PORTS: u16 = 100;
 
 #[derive(Parser)]
 #[command(about = "Runs clusters on one machine, and drills that break them")]
@@ -35,7 +39,13 @@ struct Cli {
 enum Command {
     /// Start a cluster, print its addresses, and stop it at SIGINT, SIGTERM or the end of standard
     /// input.
-    Cluster(ClusterOptions),
+    Cluster {
+        /// With 2, start two smaller clusters, of which the second is a standby of the first.
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2), conflicts_with = "secure")]
+        regions: u8,
+        #[command(flatten)]
+        options: ClusterOptions,
+    },
     /// Run drills, each on its own cluster. Fails if a condition does not hold.
     Run(Run),
     /// List the drills.
@@ -150,7 +160,7 @@ async fn main() -> anyhow::Result<ExitCode> {
         .with_writer(std::io::stderr)
         .init();
     match Cli::parse().command {
-        Command::Cluster(options) => run_cluster(&options.setup()).await?,
+        Command::Cluster { regions, options } => run_clusters(options.setup(), regions).await?,
         // On a signal to stop, dropping the run ends all processes and removes networks and disks.
         Command::Run(given) => tokio::select! {
             done = run(given) => return done,
@@ -250,8 +260,8 @@ fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     })
 }
 
-/// Runs a cluster until it is told to stop.
-async fn run_cluster(setup: &Setup) -> anyhow::Result<()> {
+/// Runs a cluster in each region until it is told to stop.
+async fn run_clusters(mut setup: Setup, regions: u8) -> anyhow::Result<()> {
     let (ended, input) = oneshot::channel();
     // A separate thread, because the async runtime would wait for its own blocked reader at exit.
     std::thread::spawn(move || {
@@ -266,10 +276,38 @@ async fn run_cluster(setup: &Setup) -> anyhow::Result<()> {
         }
     };
     let mut stop = std::pin::pin!(stop);
-    let mut cluster = tokio::select! {
-        started = Cluster::start(setup) => started?,
-        () = &mut stop => return Ok(()),
-    };
+    if regions > 1 {
+        setup.processes = topology::shared_roles();
+    }
+    let mut clusters = Vec::new();
+    for region in 1..=regions {
+        let cluster = tokio::select! {
+            started = Cluster::start(&setup) => started?,
+            () = &mut stop => return Ok(()),
+        };
+        if regions > 1 {
+            writeln!(std::io::stdout(), "site-{region}")?;
+        }
+        describe(&cluster)?;
+        // For the next region.
+        let primary = cluster.public_api()?.urls().remove(0);
+        setup
+            .settings
+            .push(("region.standby_of".to_owned(), primary));
+        setup.port_base = setup
+            .port_base
+            .map(|port| port.saturating_add(REGION_PORTS));
+        clusters.push(cluster);
+    }
+    stop.await;
+    for cluster in &mut clusters {
+        cluster.stop().await.context("cannot stop the cluster")?;
+    }
+    Ok(())
+}
+
+/// Prints the processes of a cluster, and how clients reach it.
+fn describe(cluster: &Cluster) -> anyhow::Result<()> {
     let mut out = std::io::stdout();
     write!(out, "{}", cluster.table())?;
     writeln!(out, "data and logs: {}", cluster.dir().display())?;
@@ -282,6 +320,5 @@ async fn run_cluster(setup: &Setup) -> anyhow::Result<()> {
         "ready: clients connect to {}",
         cluster.public_api()?.urls().join(" or ")
     )?;
-    stop.await;
-    cluster.stop().await.context("cannot stop the cluster")
+    Ok(())
 }
