@@ -97,6 +97,37 @@ groups:
           summary: Files have been waiting for the second bucket for an hour, or its history has a new gap.
           runbook: docs/runbook.md#the-second-bucket-is-behind
 
+      - alert: HoldfastStandbySiteIsBehind
+        expr: max by (group) (holdfast_region_lag_seconds) > 10
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "A standby site is {{ $value | humanizeDuration }} behind in group {{ $labels.group }}. A failover would lose that much."
+          runbook: docs/runbook.md#a-standby-site-is-behind
+
+      - alert: HoldfastRegionIsUnprotected
+        expr: max by (group, lacks) (holdfast_region_unprotected) == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "The settings ask for {{ $labels.lacks }}, and group {{ $labels.group }} is without it."
+          runbook: docs/runbook.md#a-standby-site-is-behind
+
+      - alert: HoldfastSiteIsFenced
+        expr: max by (group) (holdfast_region_role{role="fenced"}) == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "A former primary of group {{ $labels.group }} does not follow its successor, so there is no standby."
+          runbook: docs/runbook.md#the-primary-has-changed
+
+      - alert: HoldfastPrimaryHasChanged
+        expr: max by (group) (holdfast_region_term) > max by (group) (holdfast_region_term offset 1h)
+        labels: {severity: ticket}
+        annotations:
+          summary: "Group {{ $labels.group }} has a new primary. After a failover there may be writes to salvage."
+          runbook: docs/runbook.md#the-primary-has-changed
+
       - alert: HoldfastObjectStoreFails
         expr: |
           max(holdfast_log_maintenance_object_storage_down) == 1

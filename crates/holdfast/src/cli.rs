@@ -106,6 +106,13 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Option<crate::jobs::JobsCommand>,
     },
+    /// Show a primary and its standbys in other regions, or change their roles.
+    Region {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: crate::region::RegionCommand,
+    },
     /// Rebuild a server from a backup, or from its surviving object store.
     Bootstrap(BootstrapFlags),
     /// Inspect the object store.

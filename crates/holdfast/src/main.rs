@@ -10,6 +10,7 @@
 //! | [`export`]          | writes a collection to a file                                     |
 //! | [`changes`]         | prints the changes of a collection                                |
 //! | [`jobs`]            | lists, shows and cancels jobs                                     |
+//! | [`region`]          | shows the sites, and changes their roles                          |
 //! | [`bootstrap`]       | a server from a backup or from its object store                   |
 //! | [`store_check`]     | what a bucket supports                                            |
 //! | [`certs`]           | certificates for trying out TLS                                   |
@@ -31,6 +32,7 @@ mod ctl;
 mod export;
 mod jobs;
 mod login;
+mod region;
 mod roles;
 mod server;
 mod site;
@@ -120,6 +122,7 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Upgrade { server, command } => {
             print(&runtime(None)?.block_on(upgrade::run(&server, command))?)
         }
+        cli::Command::Region { server, command } => answer(region::run(&server, command)),
         cli::Command::Bootstrap(flags) => answer(bootstrap::run(&flags)),
         cli::Command::Health { http_address } => print(&holdfast_admin::http::check(http_address)?),
         cli::Command::Certs {

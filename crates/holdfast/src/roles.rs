@@ -362,8 +362,13 @@ impl Process<'_> {
             }
             Some(_) | None => {}
         }
+        if cluster.is_some() && config.has(ConfiguredRole::Proxy) {
+            let (region, node) = (region.clone(), config.node.clone());
+            let reporting = async move { region.report_holding(&node).await };
+            drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(reporting)));
+        }
         let admin = AdminService {
-            proxy,
+            proxy: proxy.with_sites(Arc::new(region.clone())),
             config: Arc::new(config.clone()),
             meta: Arc::clone(meta),
             gate: Arc::clone(&self.gate),

@@ -3,6 +3,7 @@
 mod api_keys;
 mod channels;
 mod guard;
+mod regions;
 
 use std::{
     sync::{Arc, OnceLock},
@@ -187,7 +188,9 @@ impl Endpoints {
         let app = Router::new()
             .route(
                 "/",
-                get(|| async { "/healthz\n/readyz\n/metrics\n/status\n/version\n/api-keys\n" }),
+                get(|| async {
+                    "/healthz\n/readyz\n/metrics\n/status\n/version\n/api-keys\n/region/status\n"
+                }),
             )
             .route("/healthz", get(|| async { "ok\n" }))
             .route("/readyz", get(ready))
@@ -195,6 +198,7 @@ impl Endpoints {
             .route("/status", get(status))
             .route("/version", get(version))
             .route("/channels", post(channels::grow))
+            .merge(regions::routes())
             .with_state(self.clone());
         let keys = Router::new()
             .route("/api-keys", get(api_keys::list).post(api_keys::create))

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::{
-    Router,
-    extract::Request,
+    Json, Router,
+    extract::{Request, State},
     handler::Handler,
     middleware,
     response::{IntoResponse, Response},
+    routing::get,
 };
 use holdfast_admin::AdminService;
+use holdfast_proxy::Proxy;
 use holdfast_rest::{Resources, Rest};
 use holdfast_runtime::{Shutdown, trace_context};
 use holdfast_tls::Listener;
@@ -18,7 +20,7 @@ use tokio::task::JoinHandle;
 use tonic::{
     Status,
     body::Body,
-    codegen::http::{StatusCode, header::CONTENT_TYPE},
+    codegen::http::{StatusCode, header::CONTENT_TYPE, request::Parts},
     service::Routes,
     transport::Server,
 };
@@ -77,6 +79,7 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes
         .add_service(admin.clone().into_upgrade_server())
         .add_service(admin.region.clone().into_replication_server())
         .add_service(admin.region.clone().into_terms_server())
+        .add_service(admin.region.clone().into_commands_server())
         .add_service(health_service)
         .add_service(reflection().build_v1().context("reflection")?)
         .add_service(reflection().build_v1alpha().context("reflection")?);
@@ -90,9 +93,27 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes
     let rest = Rest::new(service, resources)
         .router()
         .layer(reading.clone());
-    let all: Router = grpc.into_axum_router().merge(rest);
+    // pymilvus appends this to its URI, whose path may be the word that makes it ask.
+    let global = Router::new()
+        .route("/global-cluster/topology", get(global_topology))
+        .route(
+            "/global-cluster/global-cluster/topology",
+            get(global_topology),
+        )
+        .with_state(proxy.clone());
+    let all: Router = grpc.into_axum_router().merge(rest).merge(global);
     let all = all.fallback(unknown.layer(reading));
     Ok((health, all.into()))
+}
+
+/// The sites, for pymilvus's global endpoint.
+async fn global_topology(State(proxy): State<Proxy>, request: Parts) -> Response {
+    match proxy.global_topology(&request).await {
+        Ok(topology) => Json(topology).into_response(),
+        Err(refused) => {
+            (StatusCode::UNAUTHORIZED, format!("{}\n", refused.message())).into_response()
+        }
+    }
 }
 
 /// Responds to any other request in a format that its client understands.

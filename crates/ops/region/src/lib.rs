@@ -12,6 +12,7 @@
 //! | `seed`     | makes this site a copy, before its roles start          |
 //! | `follow`   | keeps it one                                            |
 //! | `followed` | how far a standby site is                               |
+//! | `forwarding` | what the proxy needs to forward calls                 |
 //! | `holding`  | a switchover waits for the calls that have begun        |
 //! | `terms`    | which site is the primary: terms, leases, pairing       |
 //! | `fence`    | what a process may change and acknowledge               |
@@ -20,13 +21,19 @@
 //! | `failover` | one without the old primary                             |
 //! | `salvage`  | what only the old primary had                           |
 //! | `protection` | what the loss of the primary would mean               |
+//! | `commands` | the commands of operators                               |
+//! | `status`   | the role, term and lag of each site                     |
+//! | `gauges`   | the same as metrics                                     |
 //! | `verify`   | compares the sites                                      |
 
+mod commands;
 mod copy;
 mod failover;
 mod fence;
 mod follow;
 mod followed;
+mod forwarding;
+mod gauges;
 mod holding;
 mod protection;
 mod records;
@@ -34,11 +41,13 @@ mod region;
 mod salvage;
 mod seed;
 mod serve;
+mod status;
 mod switchover;
 mod terms;
 mod verify;
 mod witness;
 
+pub use commands::{COMMANDS, Command};
 pub use fence::Fence;
 pub use follow::Primaries;
 pub use followed::Followed;
@@ -46,5 +55,6 @@ pub use protection::Protection;
 pub use region::Region;
 pub use salvage::{Applied, Salvage, SalvageList, SalvagedCollection};
 pub use seed::{MustSeed, Seeder, until_seeding};
+pub use status::{GroupStatus, Role, SiteStatus};
 pub use switchover::RoleChange;
 pub use verify::{Difference, Verified};

@@ -62,6 +62,7 @@ impl Region {
         let region = self.clone();
         let driving = async move { region.drive_terms().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(driving)));
+        drop(term.spawn(self.clone().report(term.clone())));
     }
 
     /// The topology of this site.

@@ -22,7 +22,7 @@ use holdfast_proto::{
 use holdfast_storage::{envelope, salvage::Salvages};
 use holdfast_types::{Code, Failure, Timestamp};
 use prost::Message;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     Region,
@@ -39,7 +39,7 @@ const READ_MAX: Duration = Duration::from_secs(60);
 const APPLY_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// The salvages of all sites.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SalvageList {
     /// The newest first.
     pub salvages: Vec<Salvage>,
@@ -48,7 +48,7 @@ pub struct SalvageList {
 }
 
 /// What one site had of one term, and its successor lacks.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Salvage {
     /// Its name in commands.
     pub id: String,
@@ -68,7 +68,7 @@ pub struct Salvage {
 }
 
 /// The salvaged writes to one collection.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SalvagedCollection {
     /// Its database.
     pub database: String,
@@ -83,7 +83,7 @@ pub struct SalvagedCollection {
 }
 
 /// What was written again to one collection.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Applied {
     /// The salvage.
     pub id: String,

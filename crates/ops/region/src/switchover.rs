@@ -10,7 +10,7 @@ use holdfast_meta::topology::{Fork, Group, Phase, SiteId, Topology};
 use holdfast_node_api::stream_node::ChannelPoint;
 use holdfast_proto::admin::HandOverRequest;
 use holdfast_types::{ChannelId, Code, Failure, Timestamp};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     Region,
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The result of a switchover or a failover.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RoleChange {
     /// The group.
     pub group: String,

@@ -29,7 +29,7 @@ use tonic::{metadata::MetadataMap, transport::Channel};
 use crate::{Proxy, access::Needs, reply::Reply, session::Caller};
 use route::Route;
 use send::Unanswered;
-pub(crate) use send::{NOT_PRIMARY, Origin};
+pub(crate) use send::{Change, NOT_PRIMARY, Origin};
 
 /// pymilvus looks for another primary when an error has this text.
 const REPLICATE_VIOLATION: &str = "STREAMING_CODE_REPLICATE_VIOLATION";
@@ -51,11 +51,19 @@ pub trait Sites: Send + Sync {
     /// The URL is invalid, or a certificate can't be read.
     fn channel(&self, address: &str) -> Result<Channel, Failure>;
 
-    /// Returns when this site has the definitions and users that the primary of a group has now.
+    /// A revision of this site's metadata after all changes so far, which standby sites reach
+    /// without delay.
     ///
     /// # Errors
-    /// The primary is unreachable.
-    async fn catch_up(&self, group: &str) -> Result<(), Failure>;
+    /// The metadata store fails.
+    async fn revision(&self) -> Result<u64, Failure>;
+
+    /// Returns when this process has the definitions that the primary of a group had in `term` at
+    /// this [`Self::revision`], or when it follows that primary no longer.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    async fn catch_up(&self, group: &str, term: u64, revision: u64) -> Result<(), Failure>;
 
     /// Makes this site the primary of a group: by a switchover, or by a failover if `is_forced`.
     ///
@@ -73,6 +81,8 @@ pub(crate) struct Answered<T> {
     pub(crate) reply: Reply<T>,
     /// Whether another site has made it. It may then contain a failure.
     pub(crate) is_forwarded: bool,
+    /// For the site that has forwarded the call: the term and the revision that have its change.
+    pub(crate) change: Option<Change>,
 }
 
 impl Proxy {
@@ -129,12 +139,17 @@ where
                 Next::Answer(bytes) => return Ok(forwarded(proxy, bytes)),
             },
         };
-        let failure = match function(request).await {
+        let failure = match function(request).await.map(R::into) {
             Err(failure) => failure,
-            Ok(answer) => {
+            Ok(reply) => {
+                let change = match &attempts {
+                    Some(attempts) => Box::pin(attempts.change()).await,
+                    None => None,
+                };
                 return Ok(Answered {
-                    reply: answer.into(),
+                    reply,
                     is_forwarded: false,
+                    change,
                 });
             }
         };
@@ -157,6 +172,7 @@ fn forwarded<T: Default>(proxy: &Proxy, bytes: Bytes) -> Answered<T> {
             encoded: Some((vec![bytes], memory)),
         },
         is_forwarded: true,
+        change: None,
     }
 }
 
@@ -284,6 +300,22 @@ impl<'p> Attempts<'p> {
         Ok(())
     }
 
+    /// What the site that has forwarded this call must wait for, once it has run here.
+    async fn change(&self) -> Option<Change> {
+        if !self.origin.is_forwarded || !self.route.changes_definitions {
+            return None;
+        }
+        let term = self.seen.as_ref()?.group(&self.route.group)?.term;
+        let sites = self.proxy.sites().ok()?;
+        match sites.revision().await {
+            Ok(revision) => Some(Change { term, revision }),
+            Err(failure) => {
+                tracing::warn!(%failure, "a standby site may answer a call before it has its change");
+                None
+            }
+        }
+    }
+
     async fn forward(&self, address: &str) -> Result<Bytes, Unanswered> {
         let (proxy, group) = (self.proxy, &*self.route.group);
         let sites = proxy.sites().map_err(Unanswered::Failed)?;
@@ -301,14 +333,14 @@ impl<'p> Attempts<'p> {
             sleep(LAST_ANSWER_MAX).await;
         };
         let request = self.request.clone();
-        let answer = tokio::select! {
+        let (answer, change) = tokio::select! {
             answer = send::send(channel, address, self.call, &self.origin, request) => answer?,
             () = replaced => return Err(send::outcome_unknown(address, "it was replaced")),
         };
-        if self.route.changes_definitions {
+        if let Some(Change { term, revision }) = change {
             // So that the caller's next call finds the change here.
             let catching_up = async {
-                sites.catch_up(group).await?;
+                sites.catch_up(group, term, revision).await?;
                 proxy.entrance.gate.access().refresh().await
             };
             match timeout(proxy.options.read_wait_max, catching_up).await {

@@ -61,7 +61,13 @@ async fn answer_call<T: CanFail + Message + Default>(
         Ok(answer) if answer.is_forwarded => metrics::FORWARDED,
         _ => "ok",
     };
-    let answer = result.and_then(|answer| reply::encode(&proxy.budget, bytes_max, answer.reply));
+    let answer = result.and_then(|answer| {
+        let mut response = reply::encode(&proxy.budget, bytes_max, answer.reply)?;
+        if let Some(change) = answer.change {
+            change.put(response.metadata_mut());
+        }
+        Ok(response)
+    });
     let failure = answer.as_ref().err();
     let outcome = failure.map_or(success, |failure| failure.code.name());
     if let Some(event) = event {

@@ -175,7 +175,7 @@ fn only_admins() -> Refusal {
 fn refusal(failure: Failure) -> Refusal {
     let status = match failure.code {
         Code::InvalidArgument => StatusCode::BAD_REQUEST,
-        Code::QuotaExceeded => StatusCode::CONFLICT,
+        Code::QuotaExceeded | Code::NotPrimary => StatusCode::CONFLICT,
         _ => {
             tracing::error!(error = %failure, "an API key can't be changed");
             let why = "the metadata store does not answer, try again later\n";

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
 use super::{Answers, not_primary};
-use crate::Region;
+use crate::{Region, forwarding::BARRIER};
 
 /// Time between two reports of progress.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -256,17 +256,19 @@ impl Feed {
     ) -> Result<(), Failure> {
         let ended = || MetaError::Closed("its watch has ended".to_owned());
         let Changes { revision, events } = change.ok_or_else(ended)??;
-        let (mut keys, mut has_topology) = (Vec::new(), false);
+        let (mut keys, mut is_awaited) = (Vec::new(), false);
         for event in events {
             if is_sent(&event.key) {
                 let (key, value) = (event.key, event.value);
                 keys.push(pb::ReplicatedKey { key, value });
+            } else if event.key == BARRIER {
+                is_awaited = true;
             } else if let Some(value) = event.value.filter(|_| event.key == keys::TOPOLOGY) {
-                has_topology = true;
+                is_awaited = true;
                 self.send(Body::Topology(value)).await?;
             }
         }
-        if has_topology || !keys.is_empty() {
+        if is_awaited || !keys.is_empty() {
             self.send(Body::Change(pb::ReplicatedKeys { revision, keys }))
                 .await?;
         }

@@ -17,6 +17,8 @@ use tonic::{
 const FORWARDED: &str = "holdfast-forwarded";
 /// Header of an answer whose call did nothing, because the site is not the primary.
 pub(crate) const NOT_PRIMARY: &str = "holdfast-not-primary";
+/// Header of an answer, with its [`Change`].
+const CHANGE: &str = "holdfast-change";
 /// The headers that say who calls. The primary checks them itself: a site's own login is never
 /// used for a client.
 const PASSED_ON: [&str; 2] = ["authorization", "dbname"];
@@ -37,6 +39,32 @@ impl Origin {
     }
 }
 
+/// Where the metadata of a primary has the change that a call has made.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Change {
+    pub(super) term: u64,
+    pub(super) revision: u64,
+}
+
+impl Change {
+    /// Adds it to the headers of an answer.
+    pub(crate) fn put(self, headers: &mut MetadataMap) {
+        headers.append(CHANGE, self.term.into());
+        headers.append(CHANGE, self.revision.into());
+    }
+
+    fn of(headers: &MetadataMap) -> Option<Self> {
+        let values = headers.get_all(CHANGE);
+        let mut numbers = values
+            .iter()
+            .map(|it| it.to_str().ok()?.parse::<u64>().ok());
+        Some(Self {
+            term: numbers.next()??,
+            revision: numbers.next()??,
+        })
+    }
+}
+
 /// Why a call has no answer.
 #[derive(Debug)]
 pub(super) enum Unanswered {
@@ -53,7 +81,7 @@ pub(super) async fn send(
     call: &str,
     origin: &Origin,
     message: Bytes,
-) -> Result<Bytes, Unanswered> {
+) -> Result<(Bytes, Option<Change>), Unanswered> {
     let mut request = Request::new(message);
     let metadata = request.metadata_mut();
     metadata.insert(FORWARDED, AsciiMetadataValue::from_static("1"));
@@ -73,7 +101,10 @@ pub(super) async fn send(
         Ok(answer) if answer.metadata().contains_key(NOT_PRIMARY) => {
             Err(not_done(address, "it is not the primary"))
         }
-        Ok(answer) => Ok(answer.into_inner()),
+        Ok(answer) => {
+            let change = Change::of(answer.metadata());
+            Ok((answer.into_inner(), change))
+        }
         Err(status) => Err(unanswered(address, &status)),
     }
 }

@@ -12,6 +12,7 @@ const BOUNDED_LAG_MS: u64 = 5_000;
 /// Consistency levels as the public API numbers them.
 mod level {
     pub(super) const STRONG: i32 = 0;
+    pub(super) const SESSION: i32 = 1;
     pub(super) const BOUNDED: i32 = 2;
     pub(super) const EVENTUALLY: i32 = 3;
 }
@@ -44,6 +45,14 @@ pub(crate) fn guarantee(
         true => meta.consistency,
         false => requested.consistency_level,
     };
+    // A client that names no timestamp, as over REST, may have written through another site.
+    let is_followed = |channel: &ChannelId| !proxy.snapshot().is_home(*channel);
+    if level == level::SESSION
+        && guarantee == Guarantee::AtLeast(Timestamp::ZERO)
+        && meta.shards.first().is_some_and(is_followed)
+    {
+        return Ok(Guarantee::Strong);
+    }
     let is_bounded = level == level::BOUNDED && matches!(guarantee, Guarantee::AtLeast(_));
     let is_stale = |channel: &ChannelId| proxy.snapshot().is_stale(*channel);
     if is_bounded && meta.shards.first().is_some_and(is_stale) {
@@ -91,7 +100,7 @@ fn guarantee_at(
         level::STRONG => Ok(Guarantee::Strong),
         level::BOUNDED => Ok(Guarantee::AtLeast(bounded.max(Timestamp(timestamp)))),
         level::EVENTUALLY => Ok(Guarantee::AtLeast(Timestamp(1))),
-        1 | 4 => Ok(Guarantee::AtLeast(Timestamp(timestamp))),
+        level::SESSION | 4 => Ok(Guarantee::AtLeast(Timestamp(timestamp))),
         other => Err(Failure::invalid(format!(
             "consistency_level: {other} is not in 0..=4"
         ))),

@@ -1,0 +1,272 @@
+//! `holdfast region`: shows the sites of a server with several regions, and changes their roles.
+
+use anyhow::{Context, anyhow};
+use bytesize::ByteSize;
+use clap::Subcommand;
+use holdfast_proto::admin::{RegionCommand as Request, regions_client::RegionsClient};
+use holdfast_region::{Applied, GroupStatus, Role, RoleChange, SalvageList, SiteStatus, Verified};
+use serde_json::{Value, json};
+
+use crate::{backups::remote, cli::RemoteFlags, ctl::table::Table};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RegionCommand {
+    /// Show the role, term and lag of every site.
+    Status,
+    /// Make the standby at --server the primary. Nothing is lost, and calls wait meanwhile.
+    Switchover {
+        /// The group, if there are several primaries.
+        #[arg(long, value_name = "NAME")]
+        group: Option<String>,
+    },
+    /// Make the standby at --server the primary without the old one. Writes that have not arrived
+    /// are salvaged when that comes back.
+    Failover {
+        /// The group, if there are several primaries.
+        #[arg(long, value_name = "NAME")]
+        group: Option<String>,
+        /// Confirm that clients no longer reach the old primary.
+        #[arg(long)]
+        assume_dead: bool,
+    },
+    /// List, write again or discard what a replaced primary had acknowledged and not sent.
+    Salvage {
+        #[command(subcommand)]
+        command: Option<SalvageCommand>,
+    },
+    /// Compare the rows, definitions and users of all sites. Fails if they differ.
+    Verify,
+    /// Forget a site that is gone for good.
+    Remove {
+        /// Its name.
+        site: String,
+    },
+}
+
+#[derive(Debug, Default, Subcommand)]
+pub(crate) enum SalvageCommand {
+    /// List what was salvaged.
+    #[default]
+    List,
+    /// Write salvaged rows and deletes again, except for keys that were changed since.
+    Apply {
+        /// One salvage, as `list` shows it; by default all.
+        id: Option<String>,
+        /// Also write the keys that were changed since.
+        #[arg(long)]
+        overwrite: bool,
+    },
+    /// Delete a salvage.
+    Discard {
+        /// As `list` shows it.
+        id: String,
+    },
+}
+
+impl RegionCommand {
+    /// The name and the options, as the server takes them.
+    fn into_parts(self) -> (&'static str, Value) {
+        match self {
+            Self::Status => ("status", json!({})),
+            Self::Switchover { group } => ("switchover", json!({ "group": group })),
+            Self::Failover { group, assume_dead } => (
+                "failover",
+                json!({ "group": group, "assume_dead": assume_dead }),
+            ),
+            Self::Salvage { command } => match command.unwrap_or_default() {
+                SalvageCommand::List => ("salvage/list", json!({})),
+                SalvageCommand::Apply { id, overwrite } => (
+                    "salvage/apply",
+                    json!({ "id": id.unwrap_or_default(), "overwrite": overwrite }),
+                ),
+                SalvageCommand::Discard { id } => ("salvage/discard", json!({ "id": id })),
+            },
+            Self::Verify => ("verify", json!({})),
+            Self::Remove { site } => ("remove", json!({ "site": site })),
+        }
+    }
+}
+
+/// Runs the command. Returns its output, and whether that tells of a failure.
+pub(crate) async fn run(
+    flags: &RemoteFlags,
+    command: RegionCommand,
+) -> anyhow::Result<(String, anyhow::Result<()>)> {
+    let (name, options) = command.into_parts();
+    let request = Request {
+        name: name.to_owned(),
+        json: options.to_string(),
+    };
+    let mut client = RegionsClient::new(remote::open(flags).await?);
+    let answer = client.run(request).await;
+    let answer = answer.map_err(|refused| remote::explain(flags, &refused))?;
+    let unknown = "the answer is not understood: use the server's release of holdfast";
+    let json = &answer.get_ref().json;
+    let value: Value = serde_json::from_str(json).context(unknown)?;
+    let mut outcome = Ok(());
+    let text = match name {
+        "status" => status(&serde_json::from_str(json).context(unknown)?),
+        "verify" => {
+            let verified: Verified = serde_json::from_str(json).context(unknown)?;
+            if !verified.is_equal() {
+                outcome = Err(anyhow!("the sites differ"));
+            }
+            verified.to_string()
+        }
+        "switchover" | "failover" => role_change(&serde_json::from_str(json).context(unknown)?),
+        "salvage/list" => salvages(&serde_json::from_str(json).context(unknown)?),
+        "salvage/apply" => {
+            let all: Vec<Applied> = serde_json::from_str(json).context(unknown)?;
+            if all.iter().any(|it| !it.problem.is_empty()) {
+                outcome = Err(anyhow!("some of the salvaged writes have no place"));
+            }
+            applied(&all)
+        }
+        _ => "done\n".to_owned(),
+    };
+    Ok((
+        if flags.json {
+            format!("{value:#}\n")
+        } else {
+            text
+        },
+        outcome,
+    ))
+}
+
+fn status(status: &SiteStatus) -> String {
+    if status.groups.is_empty() {
+        let address = &status.address;
+        return format!(
+            "this server is a primary without a standby: start one with --standby-of {address}\n"
+        );
+    }
+    let mut table = Table::new(&[
+        "SITE",
+        "ADDRESS",
+        "GROUP",
+        "ROLE",
+        "TERM",
+        "LAG",
+        "PROTECTION",
+    ]);
+    let mut problems = Vec::new();
+    for site in std::iter::once(status).chain(&status.others) {
+        let start = [site.site.clone(), site.address.clone()];
+        if site.groups.is_empty() {
+            let rest = ["", "unreachable", "", "", ""].map(str::to_owned);
+            table.row(start.iter().cloned().chain(rest));
+        }
+        problems.push((&site.site, &site.problem));
+        for group in &site.groups {
+            table.row(start.iter().cloned().chain(cells(group)));
+            problems.extend([
+                (&site.site, &group.problem),
+                (&site.site, &group.protection.problem),
+            ]);
+        }
+    }
+    let mut text = String::new();
+    table.print(&mut text, "");
+    for (site, problem) in problems.iter().filter(|(_, problem)| !problem.is_empty()) {
+        text += &format!("{site}: {problem}\n");
+    }
+    text
+}
+
+fn cells(group: &GroupStatus) -> [String; 5] {
+    let role = match &*group.phase {
+        "active" | "fenced" => group.role.name().to_owned(),
+        phase => format!("{} ({phase})", group.role.name()),
+    };
+    let lag = match group.role {
+        Role::Standby => format!("{:.2} s, {}", group.lag_seconds, ByteSize(group.lag_bytes)),
+        Role::Primary | Role::Fenced => String::new(),
+    };
+    let mode = match group.protection.is_synchronous {
+        true => "synchronous",
+        false => "asynchronous",
+    };
+    let protection = match group.protection.automatic_failover {
+        true => format!("{mode}, automatic failover"),
+        false => mode.to_owned(),
+    };
+    [
+        group.group.clone(),
+        role,
+        group.term.to_string(),
+        lag,
+        protection,
+    ]
+}
+
+fn role_change(change: &RoleChange) -> String {
+    let (primary, previous, term) = (&change.primary, &change.previous, change.term);
+    if primary == previous {
+        return format!("{primary} is the primary already, in term {term}\n");
+    }
+    let mut text = format!("{primary} is the primary of term {term}, after {previous}\n");
+    if let Some(time) = &change.complete_until {
+        text += &format!(
+            "it has all writes up to {time}; `holdfast region salvage` lists later ones when {previous} is back\n"
+        );
+    }
+    text
+}
+
+fn salvages(list: &SalvageList) -> String {
+    let mut table = Table::new(&[
+        "ID",
+        "SITE",
+        "SINCE",
+        "COLLECTION",
+        "ROWS",
+        "DELETES",
+        "TRUNCATES",
+    ]);
+    let mut notes = list.unreachable.clone();
+    for salvage in &list.salvages {
+        let id = &salvage.id;
+        let start = [id.clone(), salvage.site.clone(), salvage.forked.clone()];
+        if salvage.collections.is_empty() {
+            table.row(
+                start
+                    .iter()
+                    .cloned()
+                    .chain(["", "0", "0", "0"].map(str::to_owned)),
+            );
+        }
+        for it in &salvage.collections {
+            let name = format!("{}.{}", it.database, it.collection);
+            let counts = [it.rows, it.deletes, it.truncates].map(|count| count.to_string());
+            table.row(start.iter().cloned().chain([name]).chain(counts));
+        }
+        notes.extend(
+            salvage
+                .definitions
+                .iter()
+                .map(|change| format!("{id}: {change}")),
+        );
+        if salvage.missing_records > 0 {
+            notes.push(format!(
+                "{id}: {} records are missing from it, so {} stays fenced: export its collections there, then discard the salvage",
+                salvage.missing_records, salvage.site
+            ));
+        }
+    }
+    let mut text = String::new();
+    table.print(&mut text, "nothing was salvaged");
+    notes.iter().fold(text, |text, note| text + note + "\n")
+}
+
+fn applied(all: &[Applied]) -> String {
+    let mut table = Table::new(&["ID", "COLLECTION", "ROWS", "DELETES", "SKIPPED", "PROBLEM"]);
+    for it in all {
+        let names = [it.id.clone(), format!("{}.{}", it.database, it.collection)];
+        let counts = [it.rows, it.deletes, it.skipped].map(|count| count.to_string());
+        table.row(names.into_iter().chain(counts).chain([it.problem.clone()]));
+    }
+    let mut text = String::new();
+    table.print(&mut text, "there is nothing to write");
+    text
+}

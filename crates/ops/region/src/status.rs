@@ -1,0 +1,191 @@
+//! The role, term and lag of each site, for `holdfast region status` and the metrics.
+
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use holdfast_meta::topology::{Group, Phase, Site, Topology};
+use holdfast_proto::admin::{RegionCommand, regions_client::RegionsClient};
+use holdfast_sites::failure_of;
+use holdfast_types::{Failure, Timestamp};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::{Protection, Region};
+
+/// How long another site may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// How long the channels may take to say how far they are.
+const POINTS_MAX: Duration = Duration::from_secs(1);
+
+/// What a site says about itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteStatus {
+    /// Its name.
+    pub site: String,
+    /// Its URL.
+    pub address: String,
+    /// Empty if it has no other site, or does not answer.
+    pub groups: Vec<GroupStatus>,
+    /// Why it does not answer.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub problem: String,
+    /// The other sites.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<SiteStatus>,
+}
+
+/// What a site is for a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    /// It takes the writes.
+    Primary,
+    /// It follows.
+    Standby,
+    /// It was replaced as the primary, and does not follow yet.
+    Fenced,
+}
+
+impl Role {
+    /// The word for it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Primary => "primary",
+            Self::Standby => "standby",
+            Self::Fenced => "fenced",
+        }
+    }
+}
+
+/// A group at one site.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct GroupStatus {
+    /// Its name.
+    pub group: String,
+    /// What this site is.
+    pub role: Role,
+    /// `active`, or the step of a change of roles.
+    pub phase: String,
+    /// The name of the primary.
+    pub primary: String,
+    /// The term.
+    pub term: u64,
+    /// How old the newest moment is of which this site has all writes. 0 at the primary.
+    pub lag_seconds: f64,
+    /// Bytes of records and objects that have not arrived.
+    pub lag_bytes: u64,
+    /// Why this site does not follow; empty if it does.
+    pub problem: String,
+    /// Synchronous mode and automatic failover.
+    pub protection: Protection,
+}
+
+impl Region {
+    /// The status of this site and, unless `is_local`, of all others.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn status(&self, is_local: bool) -> Result<SiteStatus, Failure> {
+        let Some(topology) = self.catalog.snapshot().topology().cloned() else {
+            return Ok(SiteStatus {
+                site: self.options.name.clone(),
+                address: self.address.clone(),
+                ..SiteStatus::default()
+            });
+        };
+        let me = topology.site(topology.me).cloned().unwrap_or_default();
+        let others = topology
+            .sites
+            .iter()
+            .filter(|it| !is_local && it.id != me.id);
+        let others = join_all(others.map(|site| self.status_of(site))).await;
+        let groups = topology.groups.iter();
+        let groups = try_join_all(groups.map(|group| self.group_status(&topology, group))).await?;
+        Ok(SiteStatus {
+            site: me.name,
+            address: me.address,
+            groups,
+            problem: String::new(),
+            others,
+        })
+    }
+
+    async fn status_of(&self, site: &Site) -> SiteStatus {
+        let asking = async {
+            let command = RegionCommand {
+                name: "status".to_owned(),
+                json: r#"{"local":true}"#.to_owned(),
+            };
+            let mut client = RegionsClient::new(self.link.connect(&site.address)?);
+            let answer = client.run(command).await;
+            let answer = answer.map_err(|status| failure_of(&site.address, &status))?;
+            serde_json::from_str::<SiteStatus>(&answer.get_ref().json)
+                .map_err(|error| Failure::invalid(format!("its answer is not understood: {error}")))
+        };
+        let (groups, problem) = match timeout(ANSWER_MAX, asking).await {
+            Ok(Ok(status)) => (status.groups, String::new()),
+            Ok(Err(failure)) => (Vec::new(), failure.message),
+            Err(_) => (Vec::new(), format!("{} does not answer", site.address)),
+        };
+        SiteStatus {
+            site: site.name.clone(),
+            address: site.address.clone(),
+            groups,
+            problem,
+            others: Vec::new(),
+        }
+    }
+
+    async fn group_status(
+        &self,
+        topology: &Topology,
+        group: &Group,
+    ) -> Result<GroupStatus, Failure> {
+        let primary = topology.site(group.primary);
+        let mut status = GroupStatus {
+            group: group.name.clone(),
+            role: match group.phase {
+                Phase::Fenced => Role::Fenced,
+                _ if topology.is_home(group) => Role::Primary,
+                _ => Role::Standby,
+            },
+            phase: format!("{:?}", group.phase).to_lowercase(),
+            primary: primary.map(|site| site.name.clone()).unwrap_or_default(),
+            term: group.term,
+            lag_seconds: 0.0,
+            lag_bytes: 0,
+            problem: String::new(),
+            protection: self.protection(&group.name).await?,
+        };
+        if status.role == Role::Standby {
+            let followed = self.followed(&group.name).await?.unwrap_or_default();
+            // What the follower has stored may be a second old.
+            let closed = followed
+                .closed
+                .max(self.applied(group).await)
+                .max(group.since);
+            let lag = self.clock.unix_ms().saturating_sub(closed.unix_ms());
+            status.lag_seconds = Duration::from_millis(lag).as_secs_f64();
+            status.lag_bytes = followed.pending_bytes;
+            status.problem = followed.problem;
+        }
+        Ok(status)
+    }
+
+    /// The timestamp up to which all channels of a group can be read; zero if one does not say.
+    async fn applied(&self, group: &Group) -> Timestamp {
+        let channels = self.channels_of(group).into_iter();
+        let points =
+            try_join_all(channels.map(|id| self.streams.point_of_channel(id, Timestamp::ZERO)));
+        match timeout(POINTS_MAX, points).await {
+            Ok(Ok(points)) => points
+                .iter()
+                .map(|point| point.ts)
+                .min()
+                .unwrap_or_default(),
+            _ => Timestamp::ZERO,
+        }
+    }
+}
