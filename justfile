@@ -65,6 +65,11 @@ drill-upgrade *flags:
     cargo build -p holdfast
     .venv/bin/python tests/e2e/upgrade_drill.py {{flags}}
 
+# Run two regions over a slow link through seeding, switchovers and failovers: just drill-regions switchover
+drill-regions *flags:
+    cargo build --release --bin holdfast
+    HOLDFAST_BIN=target/release/holdfast .venv/bin/python tests/e2e/region_drill.py {{flags}}
+
 # Compare the quorum log with the speed of the hardware: just drill-bench --dir FOLDER
 drill-bench *flags:
     cargo build --release -p holdfast -p holdfast-drill

@@ -6,7 +6,7 @@ import json
 import shutil
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -111,13 +111,21 @@ class Regions:
 
 @contextmanager
 def run_regions(
-    folder: Path, servers: list[Server], link: Link | None = None, env: dict[str, str] | None = None, login: str = ""
+    folder: Path,
+    servers: list[Server],
+    link: Link | None = None,
+    env: dict[str, str] | None = None,
+    login: str = "",
+    prepare: Callable[[Site], None] | None = None,
 ) -> Iterator[Regions]:
     """Runs the primary during the `with` block, and the standby from `add_standby` on. With `login`, such as
-    `root:password`, clients must log in. The logs of `servers` are shown when a test fails.
+    `root:password`, clients must log in. The logs of `servers` are shown when a test fails. `prepare` can change
+    each site before it starts.
     """
     folder.mkdir(parents=True, exist_ok=True)
     regions = Regions(folder, link or Link(), env or {}, login)
+    for site in regions.sites if prepare else []:
+        prepare(site)
     servers.extend(regions.sites)
     try:
         regions.east.start(TIMEOUT)
