@@ -18,7 +18,7 @@ use holdfast_types::{Code, DataType, Failure, SegmentId, ShardId};
 use tokio::sync::Notify;
 
 use crate::{
-    CoordinatorService,
+    CoordinatorService, Options,
     compactions::{PlannedMerge, QueuedMerge, Requester},
     dead_rows::DeadRows,
     delete_logs::Folding,
@@ -257,7 +257,12 @@ impl CoordinatorService {
         manifests: &[Arc<Manifest>],
         dead_rows: &DeadRows,
     ) -> Vec<PlannedMerge> {
-        let options = &self.options;
+        // The worker's cache must hold the sources, with their indexes.
+        let cache = self.parts.store.cache_bytes_max().unwrap_or(u64::MAX);
+        let options = &Options {
+            large_segment_bytes: self.options.large_segment_bytes.min(cache / 4),
+            ..self.options.clone()
+        };
         let Some(goal) = self.goal(meta).filter(|_| options.large_segment_bytes > 0) else {
             return Vec::new();
         };
