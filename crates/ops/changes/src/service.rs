@@ -15,7 +15,7 @@ use holdfast_proto::{
 };
 use holdfast_proxy::CollectionReader;
 use holdfast_region::Region;
-use holdfast_runtime::{MemoryKind, Shutdown};
+use holdfast_runtime::MemoryKind;
 use holdfast_types::{ChannelId, Coded, CollectionId, Failure, Timestamp};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -32,6 +32,8 @@ const REQUEST_BYTES_MAX: usize = 64 << 10;
 const BATCH_BYTES: u32 = 1 << 20;
 const BATCH_BYTES_MAX: u32 = 32 << 20;
 const WAIT_MS_MAX: u32 = 30_000;
+/// How often the channels are asked again before a cursor counts as beyond their ends.
+const CATCH_UPS_MAX: usize = 4;
 /// How often a waiting call looks for changes.
 const POLL: Duration = Duration::from_millis(100);
 
@@ -39,7 +41,6 @@ const POLL: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct ChangeStream {
     region: Region,
-    shutdown: Shutdown,
 }
 
 /// Why a call fails.
@@ -59,10 +60,10 @@ enum Start {
 }
 
 impl ChangeStream {
-    /// The service over the parts of this process. Calls stop waiting at `shutdown`.
+    /// The service over the parts of this process.
     #[must_use]
-    pub fn server(region: Region, shutdown: Shutdown) -> ChangesServer<Self> {
-        ChangesServer::new(Self { region, shutdown }).max_decoding_message_size(REQUEST_BYTES_MAX)
+    pub fn server(region: Region) -> ChangesServer<Self> {
+        ChangesServer::new(Self { region }).max_decoding_message_size(REQUEST_BYTES_MAX)
     }
 
     async fn answer(
@@ -107,7 +108,7 @@ impl ChangeStream {
         deadline: Instant,
     ) -> Result<bool, Failure> {
         let channels = channels_at(cursor);
-        while Instant::now() < deadline && !self.shutdown.triggered_within(POLL).await {
+        while Instant::now() < deadline && !self.region.shutdown.triggered_within(POLL).await {
             let ends = self.points(&channels, Timestamp::ZERO).await?;
             let mut ends = ends.iter().zip(&cursor.positions);
             if ends.any(|(end, position)| end.lsn.0 != position.lsn)
@@ -150,7 +151,17 @@ impl ChangeStream {
             Start::New(id, moment) => (new_cursor(id, moment, now)?, moment, true),
         };
         let until = now.max(moment.unwrap_or_default());
-        let closed = self.points(&channels, until).await?;
+        let mut closed = self.points(&channels, until).await?;
+        // A standby site asks its primary only for a timestamp that it has not reached, and the cursor
+        // may be from there.
+        for _ in 0..CATCH_UPS_MAX {
+            let mut ends = cursor.positions.iter().zip(&closed);
+            if ends.any(|(position, end)| position.lsn > end.lsn.0) {
+                let reached = closed.iter().map(|end| end.ts).fold(until, Timestamp::max);
+                let later = Timestamp::from_unix_ms(reached.unix_ms() + 1);
+                closed = self.points(&channels, later).await?;
+            }
+        }
         let asked = DefinitionsRequest {
             collection: cursor.collection,
             after: cursor.defined,
@@ -169,6 +180,8 @@ impl ChangeStream {
                 }
             });
             cursor.positions = starts.collect();
+            // At a standby site, a definition from just before the start may still arrive.
+            cursor.defined = reply.defined;
         }
         let definitions = Definitions::decode(reply)?;
         let current = definitions.current.clone();
@@ -212,7 +225,7 @@ impl ChangeStream {
             room: room as usize,
         };
         if is_new && let Some(meta) = current {
-            let ts = Timestamp(merge.cursor.defined);
+            let ts = Timestamp(merge.cursor.since);
             merge.push(events::definition(ts, Some(&meta), &[]));
         }
         Ok(merge.run(logs, until).await?)

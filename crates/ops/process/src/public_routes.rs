@@ -12,6 +12,7 @@ use axum::{
     routing::get,
 };
 use holdfast_admin::AdminService;
+use holdfast_changes::ChangeStream;
 use holdfast_proxy::Proxy;
 use holdfast_rest::{Resources, Rest};
 use holdfast_runtime::{Shutdown, trace_context};
@@ -80,6 +81,7 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes
         .add_service(admin.region.clone().into_replication_server())
         .add_service(admin.region.clone().into_terms_server())
         .add_service(admin.region.clone().into_commands_server())
+        .add_service(ChangeStream::server(admin.region.clone()))
         .add_service(health_service)
         .add_service(reflection().build_v1().context("reflection")?)
         .add_service(reflection().build_v1alpha().context("reflection")?);

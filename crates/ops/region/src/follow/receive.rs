@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, convert::Infallible};
 
 use futures::{FutureExt, TryStreamExt, future::try_join_all};
-use holdfast_meta::{keys, topology::Topology};
+use holdfast_meta::{catalog::recording::decode_timestamp, keys, topology::Topology};
 use holdfast_node_api::stream_node::FollowedRecords;
 use holdfast_proto::{
     admin::{self as pb, follow_message::Body},
@@ -187,7 +187,9 @@ impl Follower {
         let mut new: Vec<CollectionId> = defined
             .filter_map(|(key, _)| keys::collection_id(key))
             .collect();
-        new.retain(|id| snapshot.collection_in_any_state(*id).is_none() && self.pending.has(*id));
+        new.retain(|id| snapshot.collection_in_any_state(*id).is_none());
+        self.note_restored(&new, &now).await?;
+        new.retain(|id| self.pending.has(*id));
         if !new.is_empty() {
             let marking = self.update(|topology| {
                 topology.incomplete.retain(|id| !new.contains(id));
@@ -200,6 +202,22 @@ impl Follower {
             .await?;
         // Collections may have become complete, or got their definitions.
         self.pending.changed.notify_one();
+        Ok(())
+    }
+
+    /// Gives new collections that come with manifests a base of their own, as their primary does. A
+    /// change stream then knows that the log lacks their first rows.
+    async fn note_restored(&self, new: &[CollectionId], changes: &Keys) -> Result<(), Failure> {
+        let Some(changed) = changes.get(keys::LAST_CHANGE) else {
+            return Ok(());
+        };
+        let (ts, history) = (decode_timestamp(changed.as_ref())?, self.region.history());
+        for id in new {
+            let base = history.present_base(Some(*id)).await?;
+            if self.pending.has(*id) || !base.manifests().is_empty() {
+                history.write_base(ts, Some(*id), &base).await?;
+            }
+        }
         Ok(())
     }
 }

@@ -70,7 +70,10 @@ impl CoordinatorService {
                 });
             }
         }
+        let all = (past.listing).changes(Subject::Collection(id), Timestamp::ZERO);
+        let defined = all.take_while(|ts| ts.0 <= request.after).last();
         Ok(DefinitionsReply {
+            defined: defined.unwrap_or_default().0,
             definition: encode(versions[0]).unwrap_or_default(),
             changes: found,
             has_more,
