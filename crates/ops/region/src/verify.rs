@@ -24,7 +24,9 @@ use std::{
 
 use async_trait::async_trait;
 use futures::future::{try_join, try_join_all};
+use holdfast_meta::topology::{Group, Topology};
 use holdfast_proto::admin::{RegionCommand, regions_client::RegionsClient};
+use holdfast_proxy::Sites;
 use holdfast_sites::failure_of;
 use holdfast_types::{Code, Failure, Timestamp};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -32,13 +34,14 @@ use serde_json::Value;
 
 use self::digest::{BUCKETS, Digest};
 pub use self::report::{Difference, Verified};
-use crate::Region;
+use crate::{Region, switchover::not_following, terms::within};
 
 /// How often a definition must be found unequal, with the same values.
 const ROUNDS: usize = 3;
 /// How often a collection is compared while its definition changes or it is truncated.
 const TRIES_MAX: usize = 5;
 const PAUSE: Duration = Duration::from_millis(200);
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 /// About how many keys a site lists, and how many of a collection are named.
 const LISTED_MAX: u64 = 100_000;
 const NAMED_MAX: usize = 20;
@@ -51,6 +54,8 @@ const EXPIRY_MARGIN_MS: u64 = 60_000;
 enum Question {
     /// A timestamp after every acknowledged write.
     Now,
+    /// A revision of its metadata after every acknowledged definition.
+    Revision,
     /// [`Definitions`], with all that was acknowledged anywhere.
     Definitions,
     /// [`Rows`].
@@ -146,6 +151,30 @@ impl Region {
         sites.sort_by_key(|site| site.address.is_some());
         let sites: Vec<&dyn Site> = sites.iter().map(|site| site as &dyn Site).collect();
         compare(&sites).await
+    }
+
+    /// Waits until this site has the definitions and users that the primary of a group has now.
+    pub(crate) async fn catch_up_definitions(
+        &self,
+        topology: &Topology,
+        group: &Group,
+    ) -> Result<(), Failure> {
+        if topology.is_home(group) {
+            return Ok(());
+        }
+        let primary = topology.site(group.primary);
+        let primary = primary.filter(|_| topology.follows(group));
+        let primary = primary.ok_or_else(|| not_following(group))?;
+        let linked = Linked {
+            region: self,
+            name: primary.name.clone(),
+            address: Some(primary.address.clone()),
+        };
+        let catching_up = async {
+            let revision = ask(&linked, Question::Revision).await?;
+            Sites::catch_up(self, &group.name, group.term, revision).await
+        };
+        within(CATCH_UP_MAX, &primary.name, Box::pin(catching_up)).await
     }
 
     /// Answers a question of another site's [`Self::verify`].

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use holdfast_meta::{CollectionMeta, collection_to_bytes, database_to_bytes, keys, topology};
+use holdfast_meta::{
+    CollectionMeta, collection_to_bytes, database_to_bytes, keys,
+    topology::{self, Topology},
+};
+use holdfast_proxy::Sites;
 use holdfast_runtime::CpuPool;
 use holdfast_scan::{IndexFiles, Query, check_intact, open_segment};
 use holdfast_segment::QuerySpec;
@@ -12,8 +16,8 @@ use holdfast_types::{Code, CollectionId, Failure, FieldId, Timestamp};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Definitions, Question, Rows, RowsQuestion, digest::Digest, to_json};
-use crate::Region;
+use super::{CATCH_UP_MAX, Definitions, Question, Rows, RowsQuestion, digest::Digest, to_json};
+use crate::{Region, terms::within};
 
 /// Rows that are read at a time, unless they are large.
 const PAGE_ROWS: usize = 50_000;
@@ -24,7 +28,8 @@ const PREFIXES: [&str; 2] = [ACCESS, keys::SCHEDULES];
 
 pub(super) async fn answer(region: &Region, question: Question) -> Result<Value, Failure> {
     match question {
-        Question::Now => to_json(&catch_up(region).await?.0),
+        Question::Now => to_json(&now(region).await?.0),
+        Question::Revision => to_json(&Sites::revision(region).await?),
         Question::Definitions => to_json(&definitions(region).await?),
         Question::Rows(question) => to_json(&match Box::pin(rows(region, question)).await {
             Ok(rows) => rows,
@@ -38,19 +43,25 @@ pub(super) async fn answer(region: &Region, question: Question) -> Result<Value,
     }
 }
 
-/// Waits until this site has all that was acknowledged anywhere, and returns a timestamp after that.
-async fn catch_up(region: &Region) -> Result<Timestamp, Failure> {
-    let snapshot = region.catalog.snapshot();
-    let groups = snapshot.topology().into_iter().flat_map(|it| &it.groups);
-    let channels = groups.flat_map(|group| region.channels(group));
+/// A timestamp after every write that this site has acknowledged.
+async fn now(region: &Region) -> Result<Timestamp, Failure> {
+    let (streams, snapshot) = (&region.streams, region.catalog.snapshot());
+    let mut channels = region.channels.now();
+    channels.retain(|channel| snapshot.is_home(*channel));
+    let points = channels
+        .into_iter()
+        .map(|id| streams.point_of_channel(id, Timestamp::ZERO));
+    let points: Vec<_> = points.collect();
+    let points = try_join_all(points).await?;
     let now = region.coordinator.timestamp().await?;
-    let points = channels.map(|channel| region.streams.point_of_channel(channel, now));
-    let points = try_join_all(points.collect::<Vec<_>>()).await?;
     Ok(points.iter().map(|it| it.ts).fold(now, Timestamp::max))
 }
 
 async fn definitions(region: &Region) -> Result<Definitions, Failure> {
-    catch_up(region).await?;
+    let topology = region.topology()?;
+    for group in &topology.groups {
+        region.catch_up_definitions(&topology, group).await?;
+    }
     let snapshot = region.catalog.snapshot();
     let mut found = Definitions::default();
     for database in snapshot.databases() {
@@ -80,6 +91,14 @@ async fn definitions(region: &Region) -> Result<Definitions, Failure> {
 
 async fn rows(region: &Region, question: RowsQuestion) -> Result<Rows, Failure> {
     let (id, at) = (CollectionId(question.collection), Timestamp(question.at));
+    let is_complete = |now: Option<&Topology>| now.is_none_or(|it| !it.incomplete.contains(&id));
+    let completing = region.catalog.wait_for_topology(is_complete);
+    within(
+        CATCH_UP_MAX,
+        "the copy of a restored collection",
+        completing,
+    )
+    .await?;
     let exported = region.streams.export(id.into(), at).await?;
     let Some(meta) = region.catalog.latest(id).await? else {
         return Ok(Rows::Absent);

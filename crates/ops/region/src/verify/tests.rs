@@ -52,7 +52,7 @@ impl Site for Given {
     async fn answer(&self, question: Question) -> Result<Value, Failure> {
         // As it travels between sites.
         match serde_json::from_str(&to_json(&question)?.to_string()).unwrap() {
-            Question::Now => to_json(&1_u64),
+            Question::Now | Question::Revision => to_json(&1_u64),
             Question::Definitions => {
                 let busy = ("user busy", self.busy.fetch_add(1, Ordering::Relaxed));
                 let hashes = self.definitions.iter().copied().chain([busy]);
