@@ -34,6 +34,12 @@ pub(crate) enum RegionCommand {
         #[command(subcommand)]
         command: Option<SalvageCommand>,
     },
+    /// Make the site at --server the home of a database: its primary, while others have theirs
+    /// elsewhere. The first time, the database must be empty.
+    Move {
+        /// Its name, which becomes that of its group.
+        database: String,
+    },
     /// Compare the rows, definitions and users of all sites. Fails if they differ.
     Verify,
     /// Forget a site that is gone for good.
@@ -81,6 +87,7 @@ impl RegionCommand {
                 ),
                 SalvageCommand::Discard { id } => ("salvage/discard", json!({ "id": id })),
             },
+            Self::Move { database } => ("move", json!({ "database": database })),
             Self::Verify => ("verify", json!({})),
             Self::Remove { site } => ("remove", json!({ "site": site })),
         }
@@ -114,6 +121,10 @@ pub(crate) async fn run(
             verified.to_string()
         }
         "switchover" | "failover" => role_change(&serde_json::from_str(json).context(unknown)?),
+        "move" => {
+            let RoleChange { group, primary, .. } = serde_json::from_str(json).context(unknown)?;
+            format!("{primary} is the home of database {group}\n")
+        }
         "salvage/list" => salvages(&serde_json::from_str(json).context(unknown)?),
         "salvage/apply" => {
             let all: Vec<Applied> = serde_json::from_str(json).context(unknown)?;

@@ -123,7 +123,16 @@ impl Runner {
         }
     }
 
+    /// `None` also for the work on a collection whose home is another site.
     fn executor(&self, job: &Job) -> Option<Arc<dyn Executor>> {
+        let collection = match &job.work {
+            Work::Import(import) => Some(import.collection),
+            Work::Compaction(compaction) => Some(compaction.collection),
+            Work::Backup(..) | Work::Transition(_) => None,
+        };
+        if collection.is_some_and(|id| !self.catalog.snapshot().maintains_id(id)) {
+            return None;
+        }
         let mut all = self.executors.iter();
         all.find(|executor| executor.executes(&job.work)).cloned()
     }

@@ -32,6 +32,8 @@ pub const COMMANDS: &[Command] = &[
     Command::reading("status", "GetRegionStatus"),
     Command::changing("switchover", "RegionSwitchover"),
     Command::changing("failover", "RegionFailover"),
+    Command::changing("move", "MoveDatabase"),
+    Command::changing("move/add", "AddRegionGroup"),
     Command::changing("remove", "RemoveSite"),
     Command::reading("salvage/list", "ListSalvage"),
     Command::changing("salvage/apply", "ApplySalvage"),
@@ -86,6 +88,12 @@ struct FailoverOptions {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+struct MoveOptions {
+    database: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct RemoveOptions {
     site: String,
 }
@@ -131,6 +139,14 @@ impl Region {
                 let FailoverOptions { group, assume_dead } = options(json)?;
                 let group = group.as_deref().unwrap_or(DEFAULT_GROUP);
                 answer(&self.failover(group, assume_dead).await?)
+            }
+            "move" => {
+                let MoveOptions { database } = options(json)?;
+                answer(&self.move_database(&database).await?)
+            }
+            "move/add" => {
+                self.add_group(options(json)?).await?;
+                answer(&serde_json::json!({}))
             }
             "remove" => {
                 let RemoveOptions { site } = options(json)?;

@@ -24,6 +24,7 @@
 //! | `commands` | the commands of operators                               |
 //! | `status`   | the role, term and lag of each site                     |
 //! | `gauges`   | the same as metrics                                     |
+//! | `homes`    | databases that have a primary of their own              |
 //! | `verify`   | compares the sites                                      |
 
 mod commands;
@@ -35,6 +36,7 @@ mod followed;
 mod forwarding;
 mod gauges;
 mod holding;
+mod homes;
 mod protection;
 mod records;
 mod region;

@@ -238,7 +238,8 @@ impl RestoreTarget {
             true => band_above_keys(meta.id, source.next_id),
             false => 0,
         };
-        let id = self.catalog.begin_restore(floor).await?;
+        let (channel, _) = placement.shards.first().copied().unwrap_or_default();
+        let id = self.catalog.begin_restore(channel, floor).await?;
         let restored = self.restore_as(id, source, placement).await;
         if restored.is_err()
             && let Err(error) = self.give_up(id).await

@@ -6,15 +6,19 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_types::{ChannelId, Code, CollectionId, Epoch, Failure, Lsn, Timestamp};
+use holdfast_types::{ChannelId, Code, CollectionId, DatabaseId, Epoch, Failure, Lsn, Timestamp};
 
-use crate::{CatalogSnapshot, CollectionMeta, DatabaseMeta, MetaError, codec, keys};
+use crate::{CollectionMeta, DatabaseMeta, MetaError, codec, keys};
 
 /// Maximum number of sites. Each has its own ids.
 pub const SITES_MAX: u32 = 8;
 
 /// Name of the first group.
 pub const DEFAULT_GROUP: &str = "default";
+
+/// The id of a database, a collection or an import tells its group, so that every key does: also one that
+/// is deleted, or comes before its definition. See [`Group::id_class`].
+pub const ID_CLASSES: u32 = crate::channels::CHANNELS_MAX;
 
 /// Each term has this many epochs: the first half for its primary, the rest for standby sites.
 const TERM_EPOCHS: u64 = 1 << 20;
@@ -34,6 +38,16 @@ const FOLLOWED: [&str; 13] = [
     "access/role/",
     "access/privilege-group/",
     "cluster/channels",
+];
+
+/// Those among them that an id follows.
+const BY_ID: [&str; 6] = [
+    keys::COLLECTIONS,
+    keys::MANIFESTS,
+    keys::RESTORING,
+    keys::IMPORTS,
+    "names/",
+    "replaced/",
 ];
 
 /// The number of a site, below [`SITES_MAX`]. The first primary has 0.
@@ -133,7 +147,7 @@ pub struct Failover {
     pub diverged: Option<Fork>,
 }
 
-/// Channels that have the same primary.
+/// Channels that have the same primary. Each group but the first has one database, and its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
     /// Its name.
@@ -154,6 +168,19 @@ pub struct Group {
     pub freshness: Freshness,
     /// Of this site.
     pub failover: Failover,
+    /// Except in the first group: the id that its database had when the group was added.
+    pub database: DatabaseId,
+    /// No id that was allocated for the group is lower.
+    pub first_id: i64,
+}
+
+impl Group {
+    /// What is left when an id of this group is divided by [`ID_CLASSES`]: the number of its first
+    /// channel, or 0 in the first group.
+    #[must_use]
+    pub fn id_class(&self) -> i64 {
+        self.channels.first().map_or(0, |id| id.0.into())
+    }
 }
 
 /// All sites and groups, as one site knows them.
@@ -210,6 +237,22 @@ impl Topology {
         let mut groups = self.groups.iter();
         let named = groups.find(|group| group.channels.contains(&channel));
         named.unwrap_or(&self.groups[0])
+    }
+
+    /// The group that has the database of this name, or will have it once it is created.
+    #[must_use]
+    pub fn group_of_database(&self, name: &str) -> &Group {
+        self.group(name).unwrap_or(&self.groups[0])
+    }
+
+    /// The group that has the database, the collection or the import with this id.
+    #[must_use]
+    pub fn group_of_id(&self, id: i64) -> &Group {
+        let class = id % i64::from(ID_CLASSES);
+        let has = |group: &&Group| {
+            id == group.database.0 || (id >= group.first_id && class == group.id_class())
+        };
+        self.groups[1..].iter().find(has).unwrap_or(&self.groups[0])
     }
 
     /// The channels of a group, if there are `count` in all.
@@ -347,11 +390,53 @@ pub fn for_this_site(key: &str, theirs: Bytes, ours: Option<&Bytes>) -> Result<B
 
 /// The group whose primary decides about a key; `None` if each site has its own value.
 #[must_use]
-pub fn group_of_key<'t>(
-    topology: &'t Topology,
-    _catalog: &CatalogSnapshot,
-    key: &str,
-    _value: Option<&Bytes>,
-) -> Option<&'t Group> {
-    topology.groups.first().filter(|_| is_followed(key))
+pub fn group_of_key<'t>(topology: &'t Topology, key: &str) -> Option<&'t Group> {
+    if let Some(name) = key.strip_prefix(keys::DATABASES) {
+        return Some(topology.group_of_database(name));
+    }
+    let rest = FOLLOWED.iter().find_map(|it| key.strip_prefix(it))?;
+    // Users and schedules may have numbers as their names.
+    let has_id = BY_ID.iter().any(|prefix| key.starts_with(prefix));
+    let id = rest.split('/').next().filter(|_| has_id);
+    match id.and_then(|id| id.parse().ok()) {
+        Some(id) => Some(topology.group_of_id(id)),
+        None => topology.groups.first(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::ShardId;
+
+    use super::*;
+
+    #[test]
+    fn a_key_tells_its_group() {
+        let mut topology = Topology::alone(Site::default());
+        topology.groups.push(Group {
+            name: "shop".to_owned(),
+            channels: vec![ChannelId(5), ChannelId(6)],
+            database: DatabaseId(1_002),
+            first_id: 6_400,
+            ..Group::default()
+        });
+        let check = |key: String, expected: Option<&str>| {
+            let group = group_of_key(&topology, &key);
+            assert_eq!(group.map(|it| &*it.name), expected, "{key}");
+        };
+        for (id, group) in [(6_405, "shop"), (6_341, "default"), (6_400, "default")] {
+            let (collection, index) = (CollectionId(id), 5);
+            check(keys::collection(collection), Some(group));
+            check(keys::manifest(ShardId { collection, index }), Some(group));
+            check(keys::restoring(collection), Some(group));
+            check(keys::replaced(collection), Some(group));
+            check(keys::job(keys::IMPORTS, id), Some(group));
+            check(keys::name(DatabaseId(id), "books"), Some(group));
+        }
+        check(keys::name(DatabaseId(1_002), "books"), Some("shop"));
+        check(keys::database("shop"), Some("shop"));
+        check(keys::database("other"), Some("default"));
+        check("access/user/6405".to_owned(), Some("default"));
+        check(keys::job(keys::JOBS, 6_405), None);
+    }
 }

@@ -107,7 +107,7 @@ impl CoordinatorService {
             }
         };
         let new = NewCollection {
-            shards: self.choose_channels(shards.max(1), self.parts.channels.now()),
+            shards: self.choose_channels(&database, shards.max(1), self.parts.channels.now())?,
             name: collection,
             schema: Arc::new(schema),
             consistency,
@@ -122,16 +122,32 @@ impl CoordinatorService {
         Ok(())
     }
 
-    /// Chooses channels for a new collection's shards: those with the fewest shards first.
-    pub(crate) fn choose_channels(&self, shards: u32, among: Vec<ChannelId>) -> Vec<ChannelId> {
+    /// Chooses channels for a new collection's shards, among those of its database's group: those with the
+    /// fewest shards first.
+    pub(crate) fn choose_channels(
+        &self,
+        database: &str,
+        shards: u32,
+        mut among: Vec<ChannelId>,
+    ) -> Result<Vec<ChannelId>, Failure> {
         let snapshot = self.parts.catalog.snapshot();
+        if let Some(topology) = snapshot.topology() {
+            let group = topology.group_of_database(database);
+            among.retain(|channel| topology.group_of(*channel).name == group.name);
+        }
+        if among.is_empty() {
+            let problem = format!(
+                "database {database} has no channel yet: wait for `holdfast region move`, or run it again"
+            );
+            return Err(Failure::new(Code::Unavailable, problem));
+        }
         let mut load: Vec<(usize, ChannelId)> = among
             .into_iter()
             .map(|channel| (snapshot.shards_on(channel), channel))
             .collect();
         load.sort_unstable();
         let channels = load.iter().map(|(_, channel)| *channel).cycle();
-        channels.take(shards as usize).collect()
+        Ok(channels.take(shards as usize).collect())
     }
 
     pub(crate) async fn alter_collection(

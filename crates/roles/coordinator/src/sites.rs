@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use holdfast_jobs::Executor;
-use holdfast_meta::topology::Topology;
+use holdfast_meta::topology::{DEFAULT_GROUP, Topology};
 use holdfast_runtime::Shutdown;
 
 use crate::CoordinatorService;
 
 impl CoordinatorService {
-    /// Runs jobs and schedules whenever this site is the primary of the first group, until
-    /// `shutdown`. Imports that are stopped resume at the next primary.
+    /// Runs jobs whenever this site is the primary of a group, and schedules whenever that is the first,
+    /// until `shutdown`. Imports that are stopped resume at the next primary.
     pub(crate) async fn run_jobs_while_primary(
         &self,
         executors: &[Arc<dyn Executor>],
@@ -18,16 +18,25 @@ impl CoordinatorService {
     ) {
         let (catalog, clock) = (&self.parts.catalog, &self.parts.clock);
         loop {
-            let becoming_primary = catalog.wait_for_topology(runs_jobs);
+            let becoming_primary = catalog.wait_for_topology(|now| !maintained(now).is_empty());
             let became = shutdown.token().run_until_cancelled_owned(becoming_primary);
             if !matches!(became.await, Some(Ok(()))) {
                 return;
             }
+            let groups = maintained(catalog.snapshot().topology().map(|it| &**it));
+            if groups.is_empty() {
+                continue;
+            }
             let term = shutdown.child();
+            let schedules = async {
+                if groups[0] == DEFAULT_GROUP {
+                    self.run_schedules(&term).await;
+                }
+            };
             let ending = async {
                 tokio::select! {
                     () = term.triggered() => {}
-                    Ok(()) = catalog.wait_for_topology(|now| !runs_jobs(now)) => term.trigger(),
+                    Ok(()) = catalog.wait_for_topology(|now| maintained(now) != groups) => term.trigger(),
                 }
             };
             let (catalog, clock) = (Arc::clone(catalog), Arc::clone(clock));
@@ -35,10 +44,16 @@ impl CoordinatorService {
                 ending,
                 term.token()
                     .run_until_cancelled_owned(self.remove_remains()),
-                self.run_schedules(&term),
+                schedules,
                 holdfast_jobs::run(catalog, clock, executors.to_vec(), &term),
             );
         }
+    }
+
+    /// Whether this site does what concerns no single database.
+    pub(crate) fn maintains_first_group(&self) -> bool {
+        let snapshot = self.parts.catalog.snapshot();
+        (snapshot.topology()).is_none_or(|topology| topology.is_maintained(&topology.groups[0]))
     }
 
     /// Looks at everything again whenever a group has a new primary. Ends with the catalog.
@@ -69,8 +84,16 @@ impl CoordinatorService {
     }
 }
 
-fn runs_jobs(topology: Option<&Topology>) -> bool {
-    topology.is_none_or(|topology| topology.is_maintained(&topology.groups[0]))
+/// The names of the groups whose jobs this site runs.
+fn maintained(topology: Option<&Topology>) -> Vec<String> {
+    let Some(topology) = topology else {
+        return vec![DEFAULT_GROUP.to_owned()];
+    };
+    let groups = topology
+        .groups
+        .iter()
+        .filter(|it| topology.is_maintained(it));
+    groups.map(|group| group.name.clone()).collect()
 }
 
 /// A number that rises with the term of any group.

@@ -28,9 +28,9 @@ impl Copier {
         theirs: Vec<pb::ReplicatedKey>,
         to: &mut Keys,
     ) -> Result<(), Failure> {
-        let (topology, snapshot) = (topology(&self.catalog)?, self.catalog.snapshot());
+        let topology = topology(&self.catalog)?;
         for pb::ReplicatedKey { key, value } in theirs {
-            let group = group_of_key(&topology, &snapshot, &key, value.as_ref());
+            let group = group_of_key(&topology, &key);
             if key == keys::LAST_CHANGE || group.is_some_and(|group| group.name == self.group) {
                 to.insert(key, value);
             }
@@ -41,9 +41,9 @@ impl Copier {
     /// What has to change here so that the group's keys are those of this base.
     pub(crate) async fn difference(&self, mut base: Keys) -> Result<Keys, Failure> {
         let ours = self.meta.range("").await?.items;
-        let (topology, snapshot) = (topology(&self.catalog)?, self.catalog.snapshot());
+        let topology = topology(&self.catalog)?;
         for item in ours {
-            let group = group_of_key(&topology, &snapshot, &item.key, Some(&item.value));
+            let group = group_of_key(&topology, &item.key);
             match base.get(&item.key) {
                 Some(theirs) if theirs.as_ref() == Some(&item.value) => {
                     drop(base.remove(&item.key))

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use holdfast_meta::{
-    Catalog, Expect, MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned, WatchStream, keys,
+    Expect, MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned, WatchStream, keys,
     topology::{Group, Topology, group_of_key, is_followed},
 };
 use parking_lot::Mutex;
@@ -40,19 +40,20 @@ fn changes_any(txn: &Txn, is_it: fn(&str) -> bool) -> bool {
 }
 
 /// The groups whose keys a transaction changes, if this site may change all of them.
-fn writable_groups(
-    topology: &Topology,
-    catalog: &Catalog,
-    txn: &Txn,
-) -> Result<Vec<Group>, MetaError> {
-    let snapshot = catalog.snapshot();
-    let puts = txn.puts.iter().map(|(key, value)| (key, Some(value)));
+fn writable_groups(topology: &Topology, txn: &Txn) -> Result<Vec<Group>, MetaError> {
     let mut groups: Vec<Group> = Vec::new();
-    for (key, value) in puts.chain(txn.deletes.iter().map(|key| (key, None))) {
-        let Some(group) = group_of_key(topology, &snapshot, key, value) else {
+    for key in txn.puts.iter().map(|(key, _)| key).chain(&txn.deletes) {
+        let Some(group) = group_of_key(topology, key) else {
             continue;
         };
         if groups.iter().all(|known| known.name != group.name) {
+            // Other sites would get its parts at different times, or only one of them.
+            if let Some(other) = groups.first() {
+                return Err(MetaError::Refused(format!(
+                    "it changes the groups {} and {}, which can have different primaries",
+                    other.name, group.name
+                )));
+            }
             let checked = topology.check_writable(group);
             checked.map_err(|failure| MetaError::NotPrimary(failure.message))?;
             groups.push(group.clone());
@@ -67,7 +68,7 @@ fn unknown(problem: String) -> MetaError {
 }
 
 impl FencedStore {
-    async fn fenced_txn(&self, catalog: &Catalog, txn: Txn) -> Result<TxnOutcome, MetaError> {
+    async fn fenced_txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
         let (fence, inner) = (&self.fence, &self.fence.meta);
         let is_awaited = changes_any(&txn, is_definition);
         let mut read = fence.read_topology().await?;
@@ -75,7 +76,7 @@ impl FencedStore {
             let Some((topology, revision)) = read else {
                 return inner.txn(txn).await;
             };
-            let mut groups = writable_groups(&topology, catalog, &txn)?;
+            let mut groups = writable_groups(&topology, &txn)?;
             if !is_awaited {
                 groups.clear();
             }
@@ -101,7 +102,7 @@ impl FencedStore {
             if is_full {
                 // There was no room for the compare. If the site may still write, it did in time.
                 let after = fence.stored().await.map_err(|it| unknown(it.message))?;
-                writable_groups(&after.0, catalog, &txn).map_err(|it| unknown(it.to_string()))?;
+                writable_groups(&after.0, &txn).map_err(|it| unknown(it.to_string()))?;
             }
             for group in groups {
                 self.pending
@@ -156,9 +157,7 @@ impl MetaStore for FencedStore {
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
         let catalog = self.fence.catalog();
         match catalog.filter(|it| it.snapshot().topology().is_some()) {
-            Some(catalog) if changes_any(&txn, is_followed) => {
-                Box::pin(self.fenced_txn(&catalog, txn)).await
-            }
+            Some(_) if changes_any(&txn, is_followed) => Box::pin(self.fenced_txn(txn)).await,
             _ => self.fence.meta.txn(txn).await,
         }
     }

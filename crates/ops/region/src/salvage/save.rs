@@ -299,7 +299,7 @@ impl Saver<'_> {
         let is_changed = |key: &str| changed.iter().any(|item| item.key == key);
         let snapshot = Arc::clone(&self.snapshot);
         for item in &changed {
-            let owner = group_of_key(topology, &snapshot, &item.key, Some(&item.value));
+            let owner = group_of_key(topology, &item.key);
             if owner.is_none_or(|owner| owner.name != group.name) {
                 continue;
             }

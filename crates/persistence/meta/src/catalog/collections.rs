@@ -89,7 +89,11 @@ impl Catalog {
         self.check_limit(&database)?;
         let partitions = u32::try_from(new.partitions.len())
             .map_err(|_| Failure::invalid("too many partitions"))?;
-        let first = self.allocate_ids(partitions.saturating_add(1)).await?;
+        // By its channels, so that the fence notices if its database has got a group meanwhile.
+        let channel = new.shards.first().copied().unwrap_or_default();
+        let first =
+            self.allocate_ids_in(|it| it.group_of(channel), 0, partitions.saturating_add(1));
+        let first = first.await?;
         let NewCollection {
             name,
             schema,
@@ -223,6 +227,7 @@ impl Catalog {
             };
             let (target, target_version) = self.read_database(to_database).await?;
             if target.id != found.database.id {
+                self.snapshot().check_same_group(database, to_database)?;
                 if !found.meta.aliases.is_empty() {
                     return Err(Failure::invalid(format!(
                         "fail to rename collection to different database, must drop all aliases of collection {name} before rename"

@@ -44,7 +44,10 @@ impl Catalog {
         let key = keys::database(name);
         if self.read::<DatabaseMeta>(&key).await?.is_none() {
             let database = DatabaseMeta {
-                id: DatabaseId(self.allocate_ids(1).await?),
+                id: DatabaseId(
+                    self.allocate_ids_in(|it| it.group_of_database(name), 0, 1)
+                        .await?,
+                ),
                 name: name.to_owned(),
                 properties,
                 created: now,

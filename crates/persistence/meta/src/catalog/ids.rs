@@ -22,7 +22,7 @@ use crate::{
     MetaError, Txn, TxnOutcome,
     codec::{self, NextId},
     keys,
-    topology::{SITES_MAX, SiteId},
+    topology::{Group, ID_CLASSES, SITES_MAX, SiteId, Topology},
 };
 
 /// The first id that is allocated. Lower ones are reserved for fixed objects, such as the default
@@ -141,6 +141,29 @@ impl Catalog {
     /// `InvalidArgument` for more than 16 777 216 ids at once; any error of the store.
     pub async fn allocate_ids(&self, count: u32) -> Result<i64, Failure> {
         self.allocate_ids_from(0, count).await
+    }
+
+    /// Like [`Self::allocate_ids`], with no id below `floor`. With several regions, the first id tells
+    /// the group that `choose` returns.
+    ///
+    /// # Errors
+    /// As [`Self::allocate_ids`].
+    pub async fn allocate_ids_in(
+        &self,
+        choose: impl FnOnce(&Topology) -> &Group,
+        floor: i64,
+        count: u32,
+    ) -> Result<i64, Failure> {
+        let group = self.snapshot().topology().map(|topology| {
+            let group = choose(topology);
+            (group.id_class(), group.first_id)
+        });
+        let Some((class, first_id)) = group else {
+            return self.allocate_ids_from(floor, count).await;
+        };
+        let count = count.saturating_add(ID_CLASSES);
+        let first = self.allocate_ids_from(floor.max(first_id), count).await?;
+        Ok(first + (class - first).rem_euclid(ID_CLASSES.into()))
     }
 
     /// The first id that no process has taken.

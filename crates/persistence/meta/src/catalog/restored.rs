@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use holdfast_types::{Code, CollectionId, Failure, Timestamp};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 
 use super::{
     ATTEMPTS_MAX, Catalog, changed_too_often, collection_name_not_found,
@@ -73,16 +73,23 @@ pub struct UndoneRestore {
 }
 
 impl Catalog {
-    /// Allocates the id of a collection that will be restored, and records that. It is at least
+    /// Allocates the id of a collection that will be restored onto this channel, and records that. It is at least
     /// `floor`: see [`crate::band_above_keys`].
     ///
     /// # Errors
     /// `Unsupported` with a floor while a member does not honour it; any error of the store.
-    pub async fn begin_restore(&self, floor: i64) -> Result<CollectionId, Failure> {
+    pub async fn begin_restore(
+        &self,
+        channel: ChannelId,
+        floor: i64,
+    ) -> Result<CollectionId, Failure> {
         if floor > 0 {
             self.refuse_older_members().await?;
         }
-        let id = CollectionId(self.allocate_ids_from(floor, 1).await?);
+        let id = CollectionId(
+            self.allocate_ids_in(|it| it.group_of(channel), floor, 1)
+                .await?,
+        );
         let key = keys::restoring(id);
         let note = Txn::new().put(&key, envelope::seal(&key, &[]));
         match self.store.txn(note).await? {

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use holdfast_types::{ChannelId, Failure};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{
-    CatalogSnapshot, CollectionMeta, FormatLevel, Txn, TxnOutcome, keys,
-    topology::{Freshness, Phase, Topology},
+    CatalogSnapshot, CollectionMeta, DatabaseMeta, Expect, FormatLevel, Txn, TxnOutcome,
+    channels::{self, CHANNELS_MAX},
+    keys,
+    topology::{Freshness, Group, Phase, SiteId, Topology},
 };
 
 impl CatalogSnapshot {
@@ -45,6 +47,25 @@ impl CatalogSnapshot {
             let is_cut_off = group.freshness == Freshness::Stale || group.phase == Phase::Fenced;
             is_cut_off && !topology.is_home(group)
         })
+    }
+
+    /// [`Self::is_maintained`] for a collection that may not be defined.
+    #[must_use]
+    pub fn maintains_id(&self, id: CollectionId) -> bool {
+        self.topology()
+            .is_none_or(|topology| topology.is_maintained(topology.group_of_id(id.0)))
+    }
+
+    /// Checks that a collection can move from one database to another.
+    pub(super) fn check_same_group(&self, from: &str, to: &str) -> Result<(), Failure> {
+        match self.topology() {
+            Some(it) if it.group_of_database(from).name != it.group_of_database(to).name => {
+                Err(Failure::invalid(format!(
+                    "the databases {from} and {to} can have different home regions, so no collection moves between them: make a branch with `holdfast branch`"
+                )))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Checks that this site may write to a channel.
@@ -87,6 +108,73 @@ impl Catalog {
             };
             self.newest.wait_for(revision).await?;
             return Ok(Arc::new(new));
+        }
+        Err(changed_too_often("the topology"))
+    }
+
+    /// Gives an empty database a group of its own, with `primary` as its home. The group gets the
+    /// channel after the first `channels`, which the caller then adds. `known` is the database as the
+    /// new home has it. Returns the group, also if it was there already.
+    ///
+    /// # Errors
+    /// `NotPrimary` unless this site has the first group; `InvalidArgument` if the database has
+    /// collections, or no channel is left; `Unavailable` if it is not as `known`; any error of the store.
+    pub async fn add_group(
+        &self,
+        known: &DatabaseMeta,
+        primary: SiteId,
+        channels: u32,
+    ) -> Result<Group, Failure> {
+        let name = &known.name;
+        for _ in 0..ATTEMPTS_MAX {
+            let read = self.read::<Topology>(keys::TOPOLOGY).await?;
+            let (mut topology, version) =
+                read.ok_or_else(|| Failure::invalid("this server has no other site"))?;
+            if let Some(group) = topology.group(name) {
+                return Ok(group.clone());
+            }
+            topology.check_writable(&topology.groups[0])?;
+            let (database, database_version) = self.read_database(name).await?;
+            if database != *known {
+                let problem = format!("database {name} was changed meanwhile: try again");
+                return Err(Failure::new(Code::Unavailable, problem));
+            }
+            let names = keys::names(database.id);
+            if !self.store.range(&names).await?.items.is_empty() {
+                return Err(Failure::invalid(format!("database {name} is not empty")));
+            }
+            let count = self.store.get(keys::CHANNEL_COUNT).await?;
+            let stored = count.as_ref().map(|it| channels::decode(&it.value));
+            let taken = topology.groups.iter().flat_map(|group| &group.channels);
+            let channel =
+                (taken.map(|id| id.0 + 1).chain(stored.transpose()?)).fold(channels, u32::max);
+            if channel >= CHANNELS_MAX {
+                return Err(Failure::invalid(format!(
+                    "a database with a home of its own needs a new channel, and all {CHANNELS_MAX} are in use"
+                )));
+            }
+            let highest = self.snapshot().highest_id().0;
+            let group = Group {
+                name: name.clone(),
+                channels: vec![ChannelId(channel)],
+                primary,
+                term: 1,
+                database: database.id,
+                // Above the ids from before there was a topology. Later ones tell their group.
+                first_id: self.next_id().await?.max(highest + 1),
+                ..Group::default()
+            };
+            topology.groups.push(group.clone());
+            let txn = Txn::new()
+                .expect_unchanged(keys::TOPOLOGY, Some(&version))
+                .expect_unchanged(keys::database(name), Some(&database_version))
+                .expect_unchanged(keys::CHANNEL_COUNT, count.as_ref())
+                .expect(names, Expect::PrefixAbsent);
+            let txn = put(txn, keys::TOPOLOGY, &topology)?;
+            if let TxnOutcome::Done { revision } = self.store.txn(txn).await? {
+                self.newest.wait_for(revision).await?;
+                return Ok(group);
+            }
         }
         Err(changed_too_often("the topology"))
     }

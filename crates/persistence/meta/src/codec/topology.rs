@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_proto::persisted::topology as pb;
-use holdfast_types::{ChannelId, CollectionId, Lsn, Timestamp};
+use holdfast_types::{ChannelId, CollectionId, DatabaseId, Lsn, Timestamp};
 use prost::Message;
 
 use super::{InvalidField, Stored};
@@ -103,6 +103,8 @@ fn group_to_wire(group: &Group) -> pb::Group {
         phase,
         freshness,
         failover,
+        database,
+        first_id,
     } = group;
     let phase = match phase {
         Phase::Active => pb::Phase::Active,
@@ -127,6 +129,8 @@ fn group_to_wire(group: &Group) -> pb::Group {
         failover: Some(failover_to_wire(failover)),
         phase: phase.into(),
         freshness: freshness.into(),
+        database: database.0,
+        first_id: *first_id,
     }
 }
 
@@ -141,6 +145,8 @@ fn group_from_wire(wire: pb::Group) -> Result<Group, InvalidField> {
         phase,
         freshness,
         failover,
+        database,
+        first_id,
     } = wire;
     if !(1..TERMS_MAX).contains(&term) {
         let problem = format!("{term} is not in 1..{TERMS_MAX}");
@@ -172,6 +178,8 @@ fn group_from_wire(wire: pb::Group) -> Result<Group, InvalidField> {
         failover: failover_from_wire(failover.unwrap_or_default())?,
         phase,
         freshness,
+        database: DatabaseId(database),
+        first_id,
     })
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_proto::persisted::member as pb;
-use holdfast_types::Timestamp;
+use holdfast_types::{ChannelId, Timestamp};
 use prost::Message;
 
 use super::*;
@@ -151,11 +151,14 @@ async fn a_restore_with_generated_keys_waits_until_older_members_are_gone() {
         store.txn(Txn::new().put("member/p1", value))
     };
     member(0).await.map(drop).unwrap();
-    catalog.begin_restore(0).await.unwrap();
-    let refused = catalog.begin_restore(1 << 32).await.unwrap_err();
+    catalog.begin_restore(ChannelId(0), 0).await.unwrap();
+    let refused = catalog
+        .begin_restore(ChannelId(0), 1 << 32)
+        .await
+        .unwrap_err();
     assert!(refused.message.contains("p1"), "{refused}");
     member(2).await.map(drop).unwrap();
-    catalog.begin_restore(1 << 32).await.unwrap();
+    catalog.begin_restore(ChannelId(0), 1 << 32).await.unwrap();
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use holdfast_meta::{
     Catalog, MemoryStore, Range, Txn, TxnOutcome, Versioned, WatchStream, contract,
     testing::new_collection,
 };
-use holdfast_types::{Code, Failure, Lsn, ShardId, Timestamp};
+use holdfast_types::{ChannelId, Code, Failure, Lsn, ShardId, Timestamp};
 use object_store::{
     ObjectStore,
     memory::InMemory,
@@ -498,7 +498,7 @@ async fn the_note_of_a_branch_and_its_first_manifest_share_one_round_trip() {
     let catalog = Catalog::open(Arc::clone(&meta), NOW).await.unwrap();
     let manifests = Manifests::new(meta, Arc::clone(&bucket.store));
     let began = tokio::time::Instant::now();
-    let collection = catalog.begin_restore(0).await.unwrap();
+    let collection = catalog.begin_restore(ChannelId(0), 0).await.unwrap();
     let shard = ShardId {
         collection,
         index: 0,

@@ -224,7 +224,11 @@ impl CoordinatorService {
     pub(crate) async fn remove_remains(&self) {
         let _one_at_a_time = self.restore_lock.lock().await;
         let unfinished = self.give_up_unfinished().await;
-        if let Err(error) = unfinished.and(self.drop_trials().await) {
+        let trials = match self.maintains_first_group() {
+            true => self.drop_trials().await,
+            false => Ok(()),
+        };
+        if let Err(error) = unfinished.and(trials) {
             tracing::warn!(%error, "the data of an unfinished restore could not be removed yet; the next restore tries again");
         }
     }
@@ -240,10 +244,12 @@ impl CoordinatorService {
 
     pub(super) async fn give_up_unfinished(&self) -> Result<(), Failure> {
         let _no_branches = self.branch_lock.write().await;
-        self.parts.catalog.finish_renaming().await?;
-        let target = self.restore_target();
-        for id in self.parts.catalog.unfinished_restores().await? {
-            if target.give_up(id).await? {
+        let (catalog, target) = (&self.parts.catalog, self.restore_target());
+        if self.maintains_first_group() {
+            catalog.finish_renaming().await?;
+        }
+        for id in catalog.unfinished_restores().await? {
+            if catalog.snapshot().maintains_id(id) && target.give_up(id).await? {
                 tracing::info!(collection = %id, "the data of an unfinished restore was removed");
             }
         }
@@ -297,7 +303,9 @@ impl CoordinatorService {
             .map_err(|_| Failure::invalid("the collection has too many shards"))?;
         // A channel that was added since may still give out timestamps below those of the rows.
         let among = points.keys().copied().collect();
-        let channels = self.choose_channels(count, among).into_iter();
+        let channels = self
+            .choose_channels(&to.database, count, among)?
+            .into_iter();
         Ok(Placement {
             name: to.collection.clone(),
             shards: channels

@@ -111,6 +111,9 @@ impl CoordinatorService {
         for change in changes {
             bases.extend(self.base_for(change).await?);
         }
+        // Another site may have made the last change.
+        self.hlc
+            .observe(self.parts.catalog.snapshot().last_change());
         let (history, ts) = (&self.window.history, self.hlc.next());
         let bases = bases.iter();
         let bases = bases.map(|(id, base)| history.write_base(ts, Some(*id), base));

@@ -1,10 +1,6 @@
 //! Which calls need the primary, and that of which group.
 
-use holdfast_meta::{
-    CatalogSnapshot,
-    topology::{Group, Topology},
-};
-use holdfast_types::CollectionId;
+use holdfast_meta::{CatalogSnapshot, DEFAULT_DATABASE};
 
 use crate::{access::Target, audit::Class, past, session::Caller};
 
@@ -54,9 +50,6 @@ const JOBS: [&str; 6] = [
     "RestoreSnapshot",
 ];
 
-/// Databases belong to the first group, wherever their collections are.
-const OF_DATABASES: [&str; 3] = ["CreateDatabase", "DropDatabase", "AlterDatabase"];
-
 /// A call that needs a primary.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Route {
@@ -82,12 +75,10 @@ impl Route {
             Class::Write | Class::Definition | Class::Access => !LOCAL.contains(&call),
         };
         let topology = catalog.topology().filter(|_| needs_primary)?;
-        let group = match OF_DATABASES.contains(&call) {
-            true => None,
-            false => group_of(topology, catalog, caller, target),
-        };
+        let database = database_of(target).filter(|_| class != Class::Access);
+        let database = database.map_or(DEFAULT_DATABASE, |name| caller.database(name));
         Some(Self {
-            group: group.or(topology.groups.first())?.name.clone(),
+            group: topology.group_of_database(database).name.clone(),
             needs_jobs: JOBS.contains(&call),
             changes_definitions: matches!(class, Class::Definition | Class::Access)
                 || call == "GetRestoreSnapshotState",
@@ -99,23 +90,13 @@ fn is_of_the_past(target: &Target<'_>) -> bool {
     matches!(target, Target::Collection { name, .. } if past::split(name).1.is_some())
 }
 
-/// The group of what a request is about; `None` for the first.
-fn group_of<'t>(
-    topology: &'t Topology,
-    catalog: &CatalogSnapshot,
-    caller: &Caller,
-    target: &Target<'_>,
-) -> Option<&'t Group> {
+/// The database that a request is about; empty for that of the connection, `None` for the whole server.
+fn database_of<'r>(target: &Target<'r>) -> Option<&'r str> {
     match target {
-        Target::Collection { database, name, id } => {
-            let meta = match past::split(name).0 {
-                "" => catalog.collection(CollectionId(*id)),
-                name => catalog.resolve(caller.database(database), name).ok(),
-            };
-            Some(topology.group_of(*meta?.shards.first()?))
-        }
-        Target::Each(targets) => group_of(topology, catalog, caller, targets.first()?),
-        Target::Database(_) | Target::Nothing => None,
+        Target::Collection { database, .. } | Target::Database(database) => Some(database),
+        Target::Each(targets) => database_of(targets.first()?),
+        // Jobs are asked for by their numbers.
+        Target::Nothing => Some(""),
         Target::Cluster | Target::User(_) | Target::Role(_) | Target::Named(_) => None,
     }
 }

@@ -75,7 +75,8 @@ pub(crate) async fn start(
         separator: options.csv.separator,
         null_key: options.csv.null_key,
     };
-    let id = proxy.catalog.allocate_ids(1).await?;
+    let id = (proxy.catalog).allocate_ids_in(|it| it.group_of_id(meta.id.0), 0, 1);
+    let id = id.await?;
     let job = Job::new(id, Work::Import(import), created_ms);
     proxy.catalog.add_job(&job).await?;
     Ok(milvus::ImportResponse {

@@ -5,7 +5,7 @@ use crate::RestoredCollection;
 
 /// A collection as a restore would publish it.
 pub(super) async fn restored(catalog: &Catalog, aliases: &[&str]) -> RestoredCollection {
-    let id = catalog.begin_restore(0).await.unwrap();
+    let id = catalog.begin_restore(ChannelId(0), 0).await.unwrap();
     let made = catalog.create_collection(DB, &new("scratch"), at(2)).await;
     let mut meta = CollectionMeta::clone(&made.unwrap());
     let scratch = catalog.begin_drop_collection(DB, "scratch", at(2)).await;
@@ -171,7 +171,7 @@ async fn no_process_generates_a_key_that_a_restored_collection_may_have() {
     let mut collection = restored(&catalog, &[]).await;
     let next_id = 7_000_000_000;
     let floor = crate::band_above_keys(collection.meta.id, Some(next_id));
-    collection.meta.id = catalog.begin_restore(floor).await.unwrap();
+    collection.meta.id = catalog.begin_restore(ChannelId(0), floor).await.unwrap();
     catalog.publish_restored(&collection, at(3)).await.unwrap();
     let published = catalog.last_change_revision();
     other.wait_for_revision(published).await.unwrap();

@@ -1,0 +1,196 @@
+"""Several primaries, the comparison of sites, and the change stream across changes of the primary."""
+
+from __future__ import annotations
+
+import json
+import threading
+from contextlib import contextmanager
+
+import pytest
+from backups import moment
+from link import Link
+from regions import TIMEOUT, run_regions
+from server import wait_until
+from test_changes import Copy
+from test_failover import Refused, call, succeeds
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
+
+
+def create(site, database: str, name: str = "books") -> None:
+    call(site, "collections/create", dbName=database, collectionName=name, dimension=2)
+
+
+def put(site, database: str, ids, name: str = "books") -> None:
+    call(site, "entities/upsert", dbName=database, collectionName=name, data=[{"id": i, "vector": [i, 1]} for i in ids])
+
+
+def keys(site, database: str, name: str = "books") -> list[int]:
+    """By a strong read. It waits while the site loads the collection."""
+    found = []
+    request = {"filter": "id >= 0", "outputFields": ["id"], "limit": 16_000, "consistencyLevel": "Strong"}
+
+    def read():
+        found[:] = call(site, "entities/query", dbName=database, collectionName=name, **request)
+
+    wait_until(f"{site.name} answers a query", lambda: succeeds(read), TIMEOUT, interval=0.1)
+    return sorted(row["id"] for row in found)
+
+
+def roles(site) -> dict[str, str]:
+    """Its role in each group; empty while it does not answer."""
+    try:
+        status, text = site.ask("/region/status?local=true", timeout=10)
+    except OSError:
+        return {}
+    groups = json.loads(text)["groups"] if status == 200 else []
+    return {group["group"]: group["role"] for group in groups if group["phase"] == "active"}
+
+
+@contextmanager
+def writing(sites, databases):
+    """Writes to each database at each site in turn. Yields the keys that were acknowledged; none may fail."""
+    acknowledged, errors, stop = [], [], threading.Event()
+
+    def write():
+        while not stop.wait(0.02) and not errors:
+            key = 1_000 + len(acknowledged)
+            try:
+                for database in databases:
+                    put(sites[key % len(sites)], database, [key])
+                acknowledged.append(key)
+            except Refused as error:
+                errors.append(error)
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        wait_until("writes have begun", lambda: errors or len(acknowledged) >= 2, TIMEOUT)
+        yield acknowledged
+    finally:
+        stop.set()
+        thread.join()
+    assert errors == []
+
+
+@pytest.fixture
+def regions(tmp_path, _servers):
+    """A pair with the collection `books`. No call between its sites times out, however busy the machine is."""
+    (tmp_path / "rows.json").write_text(json.dumps([{"id": 500, "vector": [1, 1]}]))
+    env = {"HOLDFAST_REGION__PEER_TIMEOUT": "20s", "HOLDFAST_IMPORT__LOCATION": str(tmp_path)}
+    with run_regions(tmp_path, _servers, Link(round_trip=0.01), env) as running:
+        create(running.east, "default")
+        running.add_standby()
+        yield running
+
+
+def test_each_database_is_written_at_its_home_and_read_everywhere_and_its_home_moves(regions):
+    east, west = regions.sites
+    for database in ["eu", "full"]:
+        call(east, "databases/create", dbName=database)
+    create(east, "full")
+    for database, problem in [("full", "has collections"), ("default", "switchover"), ("none", "not found")]:
+        with pytest.raises(RuntimeError, match=problem):
+            west.region("move", database)
+    assert west.region("move", "eu")["primary"] == "west"
+    assert roles(east) == {"default": "primary", "eu": "standby"}
+    assert roles(west) == {"default": "standby", "eu": "primary"}
+
+    create(east, "eu")
+    put(west, "default", [1])
+    west.operate("branch", "books", "eu.copied")
+    with pytest.raises(Refused, match="different home regions"):
+        call(east, "collections/rename", collectionName="books", newDbName="eu", newCollectionName="moved")
+    job = call(east, "jobs/import/create", dbName="eu", collectionName="copied", files=[["rows.json"]])
+    wait_until("the home has run the import", lambda: keys(east, "eu", "copied") == [1, 500], TIMEOUT, interval=0.1)
+    assert job["jobId"]
+
+    with writing(regions.sites, ["default", "eu"]) as acknowledged:
+        for site in (east, west):
+            call(site, "collections/flush", dbName="eu", collectionName="books")
+            assert site.region("move", "eu")["primary"] == site.name
+        verified = east.region("verify")
+    assert (verified["collections"], verified["differences"]) == (4, [])
+    for site in regions.sites:
+        assert (keys(site, "default"), keys(site, "eu")) == ([1, *acknowledged], acknowledged)
+
+    # Each site goes on without the other, which then gets what it has missed.
+    east.kill9()
+    put(west, "eu", [2])
+    call(west, "collections/drop", dbName="eu", collectionName="copied")
+    west.kill9()
+    east.start(TIMEOUT)
+    put(east, "default", [3])
+    create(east, "default", "later")
+    west.start(TIMEOUT)
+    assert (keys(east, "eu")[0], keys(west, "default")[:2]) == (2, [1, 3])
+    assert west.region("verify")["collections"] == 4
+
+    # A failover of one group, and the failback, leave the other as it is.
+    east.kill9()
+    put(west, "eu", [4])
+    west.kill9()
+    east.start(TIMEOUT)
+    east.region("failover", "--assume-dead", "--group", "eu")
+    put(east, "eu", [5])
+    west.start(TIMEOUT)
+    wait_until("west follows", lambda: roles(west) == {"default": "standby", "eu": "standby"}, TIMEOUT, interval=0.1)
+    assert keys(west, "eu")[:2] == [2, 5]
+    assert east.region("salvage", "apply")[0]["rows"] == 1
+    west.region("move", "eu")
+
+    call(east, "collections/drop", dbName="eu", collectionName="books")
+    call(east, "databases/drop", dbName="eu")
+    call(east, "databases/create", dbName="eu")
+    create(east, "eu")
+    put(east, "eu", [6])
+    east.kill9()
+    put(west, "eu", [7])
+    assert keys(west, "eu") == [6, 7]
+
+
+def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_damage(regions):
+    east, west = regions.sites
+    copy, before = Copy("books"), moment()
+    copy.read(east)
+    put(east, "default", [1])
+    call(east, "partitions/create", collectionName="books", partitionName="new")
+    call(east, "collections/flush", collectionName="books")
+    east.operate("branch", "books", "twig")
+    west.region("switchover")
+    put(west, "default", [2])
+    changes = copy.read(west)
+    assert [change.get("key") or change["definition"]["differences"] for change in changes] == [
+        1,
+        ["partition new added"],
+        2,
+    ]
+    with pytest.raises(RuntimeError, match="restored or branched"):
+        Copy("twig").read(west, "--since", before)
+    put(west, "default", [3])
+    assert [change["key"] for change in copy.read(east)] == [3]
+
+    assert east.region("verify")["rows"] == 4
+    east.kill9()
+    safe = copy.lines[-1]["cursor"]
+    put(west, "default", [4])
+    assert [change["key"] for change in copy.read(west)] == [4]
+    west.kill9()
+    east.start(TIMEOUT)
+    east.region("failover", "--assume-dead")
+    for key in (5, 6):
+        put(east, "default", [key])
+    with pytest.raises(RuntimeError, match="past changes that were lost"):
+        copy.read(east)
+    assert [change["key"] for change in copy.read(east, cursor=safe)] == [5, 6]
+
+    west.start(TIMEOUT)
+    west.wait_for("standby")
+    call(east, "collections/release", collectionName="books")
+    assert east.region("verify")["differences"] == []
+    for file in west.data_dir.rglob("seg/**/*.keys"):
+        replacement = file.with_suffix(".damaged")
+        replacement.write_bytes(file.read_bytes()[::-1])
+        replacement.replace(file)
+    with pytest.raises(RuntimeError, match=r"the rows of default\.books are damaged at west"):
+        east.operate("region", "verify")
