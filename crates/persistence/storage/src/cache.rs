@@ -3,8 +3,7 @@
 //! A copy is named `<hash of its bytes>.<serial>`, so a later process can find it again and can
 //! never mistake it for another object. The serial keeps a new copy apart from one that is being
 //! evicted. A copy is written under a temporary name and then renamed. Nothing is synced, because a
-//! copy can always be fetched again. For the same reason, a copy left by an earlier process is used
-//! only after its hash has been checked once.
+//! copy can always be fetched again. For the same reason, its hash is checked whenever it is mapped.
 //!
 //! Blocks of objects share the budget with these copies, and give way to them.
 //!
@@ -39,7 +38,7 @@ use crate::{
     Digest, ObjectInfo, StorageError,
     map::{HUGE_PAGE, MappedFile},
     metrics::{self, FoundIn, Operation},
-    store::{blocking, map_file, verified},
+    store::{blocking, verified},
 };
 
 /// Where copies are kept, and how many bytes they may take.
@@ -177,24 +176,11 @@ impl Cache {
 
     /// A copy on disk that is not mapped. An unusable one is dropped.
     async fn existing(&self, info: &ObjectInfo) -> Option<Arc<MappedFile>> {
-        let (trusted, serial) = {
-            let mut state = self.state.lock();
-            let copy = state.touch(&info.blake3)?;
-            (
-                matches!(copy.condition, CopyState::Verified(_)),
-                copy.serial,
-            )
-        };
+        let serial = self.state.lock().touch(&info.blake3)?.serial;
         let file = self.file(&info.blake3, serial);
         let (size, wanted, name) = (info.size, info.blake3, info.path.to_string());
         let opened = blocking("map", &info.path, move || {
-            let mapped = map_file(&file, size, &name).and_then(|mapped| {
-                if trusted || Digest::of(mapped.as_ref()) == wanted {
-                    return Ok(mapped);
-                }
-                let problem = "the cached copy has another hash";
-                Err(io::Error::new(io::ErrorKind::InvalidData, problem))
-            });
+            let mapped = map_copy(&file, size, wanted, &name);
             mapped.map_err(|unusable| match fs::remove_file(&file) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => e,
                 _ => unusable,
@@ -254,7 +240,10 @@ impl Cache {
         // meanwhile.
         let (mapped, mut partial) = blocking("copy", &info.path, move || {
             fs::rename(partial.temporary(), &partial.file)?;
-            Ok((map_file(&partial.file, size, &name)?, partial))
+            Ok((
+                map_copy(&partial.file, size, partial.digest, &name)?,
+                partial,
+            ))
         })
         .await?;
         partial.completed = true;
@@ -458,6 +447,16 @@ impl Drop for PartialCopy {
 
 fn copy_file(folder: &Path, digest: &Digest, serial: u64) -> PathBuf {
     folder.join(format!("{digest}.{serial}"))
+}
+
+/// Maps a copy, if the disk returns the bytes of the object.
+fn map_copy(file: &Path, size: u64, wanted: Digest, name: &str) -> io::Result<MappedFile> {
+    let (mapped, found) = MappedFile::open_hashed(&fs::File::open(file)?, size, name)?;
+    if found == wanted {
+        return Ok(mapped);
+    }
+    let problem = "the cached copy has another hash";
+    Err(io::Error::new(io::ErrorKind::InvalidData, problem))
 }
 
 /// The hash and the serial in a copy's file name.

@@ -63,4 +63,4 @@ pub use manifests::{CommitError, ManifestEvent, Manifests, NextManifest};
 pub use map::{Prefetcher, copied_file_bytes, is_damaged};
 pub use mirror::{Mirror, MirroredStore};
 pub use paths::ObjectPath;
-pub use store::{Digest, ObjectInfo, Store};
+pub use store::{Digest, ObjectInfo, Readers, Store};

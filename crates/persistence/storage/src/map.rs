@@ -20,6 +20,7 @@ use std::{
     ffi::{c_int, c_void},
     fs::File,
     io,
+    ops::Range,
     os::unix::fs::FileExt,
     ptr,
     sync::{
@@ -37,9 +38,13 @@ use parking_lot::Mutex;
 
 use self::copied::Copied;
 pub use self::{copied::copied_file_bytes, prefetch::Prefetcher};
+use crate::Digest;
 
 /// Bytes read at a time before a file is mapped.
 const CHUNK: usize = 1 << 20;
+/// A file that is hashed is read from disk in parts of this size, which stay in the page cache until
+/// they are hashed.
+const WINDOW: u64 = 8 << 20;
 /// A search reads its files at random, and with small pages nearly every step misses the TLB. File
 /// systems that can do so cache a file in pages of this size, if it is read or written in such pieces.
 pub(crate) const HUGE_PAGE: usize = 2 << 20;
@@ -73,8 +78,25 @@ impl MappedFile {
     /// # Errors
     /// `InvalidData` if the size differs or a byte can't be read. Otherwise the error of the
     /// operating system.
-    #[expect(unsafe_code, reason = "there is no safe way to map a file")]
     pub(crate) fn open(file: &File, size: u64, name: &str) -> io::Result<Self> {
+        Self::open_with(file, size, name, None)
+    }
+
+    /// Like [`Self::open`], and hashes the bytes as they are read. So the disk is read once, even
+    /// for a file that is larger than the page cache.
+    pub(crate) fn open_hashed(file: &File, size: u64, name: &str) -> io::Result<(Self, Digest)> {
+        let mut hasher = blake3::Hasher::new();
+        let mapped = Self::open_with(file, size, name, Some(&mut hasher))?;
+        Ok((mapped, Digest(*hasher.finalize().as_bytes())))
+    }
+
+    #[expect(unsafe_code, reason = "there is no safe way to map a file")]
+    fn open_with(
+        file: &File,
+        size: u64,
+        name: &str,
+        hasher: Option<&mut blake3::Hasher>,
+    ) -> io::Result<Self> {
         let found = file.metadata()?.len();
         if found != size {
             return Err(unreadable(format!(
@@ -82,10 +104,26 @@ impl MappedFile {
             )));
         }
         if Copied::is_better(size, USED.load(SeqCst).saturating_sub(FREE.lock().len())) {
-            return Ok(Self(Contents::Copied(Copied::read(file, size)?)));
+            let copied = Copied::read(file, size)?;
+            if let Some(hasher) = hasher {
+                hasher.update(copied.bytes());
+            }
+            return Ok(Self(Contents::Copied(copied)));
         }
-        if size < HUGE_PAGE as u64 || read_into_huge_pages(file).is_err() {
-            read_through(file, size)?;
+        let is_large = size >= HUGE_PAGE as u64;
+        if let Some(hasher) = hasher {
+            for start in (0..size).step_by(WINDOW as usize) {
+                let window = start..size.min(start + WINDOW);
+                if is_large {
+                    // Reading it again tells where it fails.
+                    drop(read_into_huge_pages(file, window.clone()));
+                }
+                read_through(file, window, |bytes| {
+                    hasher.update(bytes);
+                })?;
+            }
+        } else if !is_large || read_into_huge_pages(file, 0..size).is_err() {
+            read_through(file, 0..size, |_| {})?;
         }
         // SAFETY: a mapping is sound while nothing changes or truncates the file. Objects and
         // cached copies are immutable (see above), only this process uses the data directory, and
@@ -128,32 +166,37 @@ fn unreadable(problem: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, problem)
 }
 
-/// Has the kernel read every byte, into huge pages where the file is not cached yet. Fails without
+/// Has the kernel read a range, into huge pages where the file is not cached yet. Fails without
 /// saying where if a byte can't be read, and before Linux 5.14.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "there is no safe way to map a file")]
-fn read_into_huge_pages(file: &File) -> io::Result<()> {
+fn read_into_huge_pages(file: &File, range: Range<u64>) -> io::Result<()> {
     // A mapping of its own: with this advice, a page that the kernel drops later would cost a read of
     // megabytes.
     // SAFETY: nothing is read through this mapping.
     let pages = unsafe { Mmap::map(file) }?;
     pages.advise(memmap2::Advice::HugePage)?;
-    pages.advise(memmap2::Advice::PopulateRead)
+    let (start, len) = (range.start as usize, (range.end - range.start) as usize);
+    pages.advise_range(memmap2::Advice::PopulateRead, start, len)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn read_into_huge_pages(_file: &File) -> io::Result<()> {
+fn read_into_huge_pages(_file: &File, _range: Range<u64>) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Reads every byte, so that an unreadable one is an error here instead of a signal later.
-fn read_through(file: &File, size: u64) -> io::Result<()> {
-    let mut chunk = vec![0; CHUNK.min(usize::try_from(size).unwrap_or(CHUNK))];
-    let mut at = 0;
-    while at < size {
-        match file.read_at(&mut chunk, at) {
+fn read_through(file: &File, range: Range<u64>, mut each: impl FnMut(&[u8])) -> io::Result<()> {
+    let at_most = |bytes: u64| CHUNK.min(usize::try_from(bytes).unwrap_or(CHUNK));
+    let mut chunk = vec![0; at_most(range.end - range.start)];
+    let mut at = range.start;
+    while at < range.end {
+        match file.read_at(&mut chunk[..at_most(range.end - at)], at) {
             Ok(0) => return Err(unreadable(format!("the file ends at byte {at}"))),
-            Ok(read) => at += read as u64,
+            Ok(read) => {
+                each(&chunk[..read]);
+                at += read as u64;
+            }
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => return Err(unreadable(format!("it cannot be read at byte {at}: {e}"))),
         }
@@ -422,17 +465,28 @@ mod tests {
     }
 
     #[test]
+    fn a_file_is_hashed_while_it_is_read() {
+        for size in [0, 5, WINDOW + 5] {
+            let mut bytes = vec![7; size as usize];
+            bytes.iter_mut().rev().take(3).for_each(|byte| *byte = 8);
+            let (mapped, hash) = MappedFile::open_hashed(&file(&bytes), size, "f").unwrap();
+            assert!(mapped.as_ref() == bytes);
+            assert_eq!(hash, Digest::of(&bytes));
+        }
+    }
+
+    #[test]
     fn an_unreadable_file_is_an_error_before_it_is_mapped() {
         // A folder can be opened like a file, but not read.
         let folder = File::open(".").unwrap();
-        let error = read_through(&folder, 9).unwrap_err();
+        let error = read_through(&folder, 0..9, |_| {}).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
         let message = error.to_string();
         assert!(
             message.starts_with("it cannot be read at byte 0: "),
             "{message}"
         );
-        let error = read_through(&file(b"four"), 9).unwrap_err();
+        let error = read_through(&file(b"four"), 0..9, |_| {}).unwrap_err();
         assert_eq!(error.to_string(), "the file ends at byte 4");
     }
 

@@ -312,7 +312,7 @@ impl Store {
     /// # Errors
     /// The object is missing, damaged or unreachable, or the cache is full.
     pub async fn map(&self, info: &ObjectInfo) -> Result<Bytes, StorageError> {
-        self.map_for(info, Readers::Trusting).await
+        Ok(self.map_for(info, Readers::Trusting, None).await?.0)
     }
 
     /// Like [`Self::map`], for readers that check every number they follow, each time, and call
@@ -322,7 +322,20 @@ impl Store {
     /// # Errors
     /// As [`Self::map`].
     pub async fn map_checked(&self, info: &ObjectInfo) -> Result<Bytes, StorageError> {
-        self.map_for(info, Readers::Checking).await
+        Ok(self.map_for(info, Readers::Checking, None).await?.0)
+    }
+
+    /// Like [`Self::map`] or [`Self::map_checked`], and tells whether the bytes have the object's
+    /// hash. If so, the caller need not read them for any checksum.
+    ///
+    /// # Errors
+    /// As [`Self::map`].
+    pub async fn map_hashed(
+        &self,
+        info: &ObjectInfo,
+        readers: Readers,
+    ) -> Result<(Bytes, bool), StorageError> {
+        self.map_for(info, readers, Some(info.blake3)).await
     }
 
     /// The object, for reads by ranges through the cache. `None` if it is a local file, which can
@@ -344,19 +357,32 @@ impl Store {
         }
     }
 
-    async fn map_for(&self, info: &ObjectInfo, readers: Readers) -> Result<Bytes, StorageError> {
+    /// The bytes, and whether they are known to have the object's hash.
+    async fn map_for(
+        &self,
+        info: &ObjectInfo,
+        readers: Readers,
+        hash: Option<Digest>,
+    ) -> Result<(Bytes, bool), StorageError> {
         match &self.backing {
             Backing::Local { files, .. } => {
                 let file = files
                     .path_to_filesystem(&location(&info.path))
                     .map_err(|e| StorageError::of_store("map", &info.path, e))?;
                 let (size, name) = (info.size, info.path.to_string());
-                let mapped = blocking("map", &info.path, move || map_file(&file, size, &name));
-                let mapped = mapped.await?;
+                let mapped = blocking("map", &info.path, move || {
+                    let file = File::open(file)?;
+                    let Some(wanted) = hash else {
+                        return Ok((MappedFile::open(&file, size, &name)?, false));
+                    };
+                    let (mapped, found) = MappedFile::open_hashed(&file, size, &name)?;
+                    Ok((mapped, found == wanted))
+                });
+                let (mapped, has_hash) = mapped.await?;
                 if readers == Readers::Trusting {
                     mapped.mark_trusted();
                 }
-                Ok(Bytes::from_owner(mapped))
+                Ok((Bytes::from_owner(mapped), has_hash))
             }
             Backing::Remote { cache, .. } => {
                 let cache = cache.as_ref().expect("this store maps no objects");
@@ -364,7 +390,7 @@ impl Store {
                 if readers == Readers::Trusting {
                     mapped.mark_trusted();
                 }
-                Ok(Bytes::from_owner(Shared(mapped)))
+                Ok((Bytes::from_owner(Shared(mapped)), true))
             }
         }
     }
@@ -604,7 +630,7 @@ pub(crate) async fn hash(path: &impl ToString, bytes: &Bytes) -> Result<Digest, 
 
 /// How the readers of mapped bytes treat them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Readers {
+pub enum Readers {
     /// They check every number that they follow, each time.
     Checking,
     /// They rely on what they found when they opened the file.
@@ -618,11 +644,6 @@ impl AsRef<[u8]> for Shared {
     fn as_ref(&self) -> &[u8] {
         (*self.0).as_ref()
     }
-}
-
-/// Reads and maps a file of known size.
-pub(crate) fn map_file(file: &Path, size: u64, name: &str) -> io::Result<MappedFile> {
-    MappedFile::open(&File::open(file)?, size, name)
 }
 
 /// Runs file-system calls off the async threads.

@@ -8,7 +8,8 @@ use std::{
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::CpuPool;
-use holdfast_segment::{DamagedSegment, Holder, RowRef, SealedSegment};
+use holdfast_scan::IndexFiles;
+use holdfast_segment::{Holder, RowRef, SealedSegment};
 use holdfast_storage::{Manifest, SegmentEntry, Store};
 use holdfast_types::{Failure, FieldId, FileRole, IndexId, ManifestVersion, RowIdx};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -35,9 +36,9 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    /// Opening reads a file, checks its blocks, and hashes it. Only the first pass needs the disk if
-    /// the files that are being opened fit into the page cache. That is about as large as the memory
-    /// budget, and they get half of it.
+    /// Opening hashes a file, and then checks the numbers in it, unless it has only vectors. That needs
+    /// no disk if the files that are being opened fit into the page cache. It is about as large as
+    /// the memory budget, and they get half of it.
     pub(crate) fn new(store: Arc<Store>, pool: Arc<CpuPool>, memory_budget: u64) -> Self {
         let room_mib = u32::try_from((memory_budget / 2) >> 20).unwrap_or(u32::MAX);
         Self {
@@ -106,29 +107,16 @@ impl Loader {
         let has = &open.entry.indexes;
         let wanted = with_new_indexes(open, entry);
         let _room = self.room_for(index_bytes(&wanted)).await;
-        let (fresh, mapped) = holdfast_scan::index_files(&self.store, &wanted, meta)
-            .await?
-            .into_parts();
         let gone: Vec<IndexId> = has
             .iter()
             .map(|i| i.index)
             .filter(|id| entry.indexes.iter().all(|i| i.index != *id))
             .collect();
-        let from = Arc::clone(open);
-        let segment = self
-            .pool
-            .run(move || {
-                let mut segment: Option<SealedSegment> = None;
-                for id in gone {
-                    segment = Some(segment.as_ref().unwrap_or(&from.segment).without_index(id));
-                }
-                for file in fresh {
-                    segment = Some(segment.as_ref().unwrap_or(&from.segment).with_index(file)?);
-                }
-                Ok::<_, DamagedSegment>(segment.map_or_else(|| Arc::clone(&from.segment), Arc::new))
-            })
-            .await??;
-        self.pool.run(move || mapped.check()).await??;
+        let mut segment = Arc::clone(&open.segment);
+        for id in gone {
+            segment = Arc::new(segment.without_index(id));
+        }
+        let segment = self.add_indexes(segment, &wanted, meta).await?;
         Ok(OpenSegment {
             entry: entry.clone(),
             version,
@@ -137,6 +125,28 @@ impl Loader {
             extent: Extent::Whole,
             pins: open.pins.iter().cloned().chain([Arc::new(pin)]).collect(),
         })
+    }
+
+    /// The segment with the indexes that `entry` lists, besides its own.
+    async fn add_indexes(
+        &self,
+        mut segment: Arc<SealedSegment>,
+        entry: &SegmentEntry,
+        meta: &CollectionMeta,
+    ) -> Result<Arc<SealedSegment>, Failure> {
+        let files = holdfast_scan::index_files(&self.store, entry, meta).await?;
+        let (files, mapped) = files.into_parts();
+        if files.is_empty() {
+            return Ok(segment);
+        }
+        let add = move || {
+            for file in files {
+                segment = Arc::new(segment.with_index(file)?);
+            }
+            mapped.check()?;
+            Ok::<_, Failure>(segment)
+        };
+        self.pool.run(add).await?
     }
 
     async fn open_one(
@@ -152,8 +162,10 @@ impl Loader {
         let segment = match &extent {
             Extent::Whole => {
                 let _room = self.room_for(pin.bytes()).await;
-                let indexes = holdfast_scan::index_files(store, &entry, &meta).await?;
-                holdfast_scan::open_segment(store, pool, &entry, &meta, indexes).await?
+                // Indexes last, so that vectors do not push them out of the page cache.
+                let bare =
+                    holdfast_scan::open_segment(store, pool, &entry, &meta, IndexFiles::default());
+                self.add_indexes(bare.await?, &entry, &meta).await?
             }
             Extent::Ranges { columns, indexes } => {
                 let fields = indexed_fields(&meta, indexes);

@@ -6,16 +6,32 @@ use bytes::Bytes;
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{IndexFile, SealedSegment, SegmentFile};
-use holdfast_storage::{DeleteLogEntry, FileEntry, ObjectInfo, SegmentEntry, Store, delete_log};
+use holdfast_storage::{
+    DeleteLogEntry, FileEntry, ObjectInfo, Readers, SegmentEntry, Store, delete_log,
+};
 use holdfast_types::{Code, Failure, FileRole, Lsn};
 
 use crate::index_build;
 
-/// Mapped files, with the objects that the manifest lists for them.
+/// Mapped files whose hashes were not as the manifest lists them, with what it lists.
 #[derive(Debug, Default)]
 pub struct MappedObjects(Vec<(ObjectInfo, Bytes)>);
 
 impl MappedObjects {
+    /// Maps an object, and notes it if it has another hash.
+    async fn map(
+        &mut self,
+        store: &Store,
+        object: &ObjectInfo,
+        readers: Readers,
+    ) -> Result<Bytes, Failure> {
+        let (bytes, has_hash) = store.map_hashed(object, readers).await?;
+        if !has_hash {
+            self.0.push((object.clone(), bytes.clone()));
+        }
+        Ok(bytes)
+    }
+
     /// Checks that the files are the objects that the manifest lists. Call it after the files were
     /// opened, because opening finds the exact location of any damage.
     ///
@@ -60,21 +76,25 @@ pub async fn open_segment(
         mut mapped,
     } = indexes;
     let mut files = Vec::with_capacity(entry.files.len());
-    for file in &entry.files {
+    // Vectors first: opening reads the other files again, so they should still be in the page cache.
+    let mut entries: Vec<&FileEntry> = entry.files.iter().collect();
+    entries.sort_by_key(|file| !matches!(file.role, FileRole::Vector(_)));
+    for file in entries {
         // Vectors of a field that was dropped later are not needed.
         if let FileRole::Vector(field) = file.role
             && meta.schema.field_by_id(field).is_none()
         {
             continue;
         }
-        let opened = map_file(store, file, meta).await?;
-        mapped.0.push((file.object.clone(), opened.bytes.clone()));
-        files.push(opened);
+        files.push(map_noting(store, file, meta, &mut mapped).await?);
     }
     let (id, partition, schema) = (entry.id, entry.partition, Arc::clone(&meta.schema));
     let segment = pool
         .run(move || {
-            let segment = SealedSegment::open(id, partition, schema, files, indexes)?;
+            let segment = match mapped.0.is_empty() {
+                true => SealedSegment::open_hashed(id, partition, schema, files, indexes)?,
+                false => SealedSegment::open(id, partition, schema, files, indexes)?,
+            };
             mapped.check()?;
             Ok::<_, Failure>(segment)
         })
@@ -87,10 +107,20 @@ pub(crate) async fn map_file(
     file: &FileEntry,
     meta: &CollectionMeta,
 ) -> Result<SegmentFile, Failure> {
-    let bytes = match is_checked_while_read(file.role, meta) {
-        true => store.map_checked(&file.object).await?,
-        false => store.map(&file.object).await?,
+    map_noting(store, file, meta, &mut MappedObjects::default()).await
+}
+
+async fn map_noting(
+    store: &Store,
+    file: &FileEntry,
+    meta: &CollectionMeta,
+    mapped: &mut MappedObjects,
+) -> Result<SegmentFile, Failure> {
+    let readers = match is_checked_while_read(file.role, meta) {
+        true => Readers::Checking,
+        false => Readers::Trusting,
     };
+    let bytes = mapped.map(store, &file.object, readers).await?;
     Ok(SegmentFile {
         role: file.role,
         name: file.object.path.to_string(),
@@ -152,9 +182,8 @@ pub async fn index_files(
         let Some(build) = index_build(definition, &meta.schema)? else {
             continue;
         };
-        let bytes = store.map_checked(&index.object).await?;
-        let object = (index.object.clone(), bytes.clone());
-        indexes.mapped.0.push(object);
+        let bytes = indexes.mapped.map(store, &index.object, Readers::Checking);
+        let bytes = bytes.await?;
         indexes.files.push(IndexFile {
             index: index.index,
             field: index.field,

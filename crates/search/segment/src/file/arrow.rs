@@ -143,8 +143,27 @@ pub(crate) struct ArrowFile {
 /// Verifies every byte of `bytes`, then decodes it. Columns share the memory of `bytes` if its
 /// address is a multiple of 64; otherwise it is copied once.
 pub(crate) fn read(file: &str, bytes: &Bytes) -> Result<ArrowFile, DamagedSegment> {
+    read_with(file, bytes, Checksums::Verify)
+}
+
+/// Whether the checksums of a file's blocks are compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Checksums {
+    Verify,
+    /// The caller has compared the hash of the whole file.
+    Skip,
+}
+
+/// Like [`read`]. Without checksums, the values of dense vectors are not touched.
+pub(crate) fn read_with(
+    file: &str,
+    bytes: &Bytes,
+    checksums: Checksums,
+) -> Result<ArrowFile, DamagedSegment> {
     let footer = verify_tail(file, bytes, 0)?;
-    blocks::verify(file, 0, &bytes[..footer.body], &footer.crcs)?;
+    if checksums == Checksums::Verify {
+        blocks::verify(file, 0, &bytes[..footer.body], &footer.crcs)?;
+    }
     // Correct checksums do not prove that Holdfast wrote the file. arrow-ipc trusts the lengths
     // that it reads, and panics if they are wrong. After a panic, nothing from within the closure
     // is used.

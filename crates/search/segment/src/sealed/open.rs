@@ -17,7 +17,12 @@ use super::{
 use crate::{
     DamagedSegment, IndexFile, SegmentFile, SegmentStats,
     fields::ReadSchema,
-    file::{self, arrow::ArrowFile, blocks::damaged, keys::Keys},
+    file::{
+        self,
+        arrow::{ArrowFile, Checksums},
+        blocks::damaged,
+        keys::Keys,
+    },
     table,
     terms::TermCache,
     vectors::VectorColumn,
@@ -41,7 +46,30 @@ impl SealedSegment {
         files: Vec<SegmentFile>,
         indexes: Vec<IndexFile>,
     ) -> Result<Self, DamagedSegment> {
-        Self::open_with(id, partition, schema, files, indexes, None)
+        Self::open_with(
+            id,
+            partition,
+            schema,
+            files,
+            indexes,
+            None,
+            Checksums::Verify,
+        )
+    }
+
+    /// Like [`Self::open`], for files that have the hashes with which they were written. Columns and
+    /// vectors are not read for their checksums.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_hashed(
+        id: SegmentId,
+        partition: PartitionId,
+        schema: Arc<CollectionSchema>,
+        files: Vec<SegmentFile>,
+        indexes: Vec<IndexFile>,
+    ) -> Result<Self, DamagedSegment> {
+        Self::open_with(id, partition, schema, files, indexes, None, Checksums::Skip)
     }
 
     /// Like [`Self::open`], for a segment of which some files are read by ranges. `files` and
@@ -59,7 +87,16 @@ impl SealedSegment {
         indexes: Vec<IndexFile>,
         (heads, stats): (Heads, SegmentStats),
     ) -> Result<Self, DamagedSegment> {
-        Self::open_with(id, partition, schema, files, indexes, Some((heads, stats)))
+        let ranged = Some((heads, stats));
+        Self::open_with(
+            id,
+            partition,
+            schema,
+            files,
+            indexes,
+            ranged,
+            Checksums::Verify,
+        )
     }
 
     fn open_with(
@@ -69,6 +106,7 @@ impl SealedSegment {
         files: Vec<SegmentFile>,
         indexes: Vec<IndexFile>,
         ranged: Option<(Heads, SegmentStats)>,
+        checksums: Checksums,
     ) -> Result<Self, DamagedSegment> {
         let bytes = files.iter().map(|f| f.bytes.len() as u64).sum();
         // The Deletes file is read completely here, and not needed later.
@@ -98,7 +136,7 @@ impl SealedSegment {
             (Scalars::Ranged(heads.columns), keys, stats)
         } else {
             let (columns, file) = (take(FileRole::Columns)?, take(FileRole::Keys)?);
-            let chunks = open_columns(&schema, &columns)?;
+            let chunks = open_columns(&schema, &columns, checksums)?;
             let rows = chunks.last().map_or(0, |p| p.base + p.batch.num_rows());
             let keys = open_keys(&schema, &file, rows)?;
             check_keys(&schema, (&keys, &file.name), (&chunks, &columns.name))?;
@@ -113,7 +151,7 @@ impl SealedSegment {
                 let bad = |problem: String| damaged(&role.to_string(), 0, problem);
                 let column = match (ranged_vectors.remove(&field.id), by_role.get(&role)) {
                     (Some(column), _) => column,
-                    (None, Some(file)) => open_vectors(field, file, rows)?,
+                    (None, Some(file)) => open_vectors(field, file, rows, checksums)?,
                     (None, None) if field.nullable => {
                         VectorColumn::all_null(field, rows).map_err(|e| bad(e.to_string()))?
                     }
@@ -166,8 +204,9 @@ fn stats_of(chunks: &[ScalarChunk], keys: &Keys, bytes: u64) -> SegmentStats {
 fn open_columns(
     schema: &CollectionSchema,
     file: &SegmentFile,
+    checksums: Checksums,
 ) -> Result<Vec<ScalarChunk>, DamagedSegment> {
-    let ArrowFile { batches, .. } = file::arrow::read(&file.name, &file.bytes)?;
+    let ArrowFile { batches, .. } = file::arrow::read_with(&file.name, &file.bytes, checksums)?;
     let bad = |problem: String| damaged(&file.name, 0, problem);
     let mut chunks: Vec<ScalarChunk> = Vec::with_capacity(batches.len());
     let mut base = 0;
@@ -280,8 +319,9 @@ fn open_vectors(
     field: &FieldSchema,
     file: &SegmentFile,
     rows: usize,
+    checksums: Checksums,
 ) -> Result<VectorColumn, DamagedSegment> {
-    let ArrowFile { schema, batches } = file::arrow::read(&file.name, &file.bytes)?;
+    let ArrowFile { schema, batches } = file::arrow::read_with(&file.name, &file.bytes, checksums)?;
     let bad = |problem: String| damaged(&file.name, 0, problem);
     let [batch] = &batches[..] else {
         return Err(bad(format!(
