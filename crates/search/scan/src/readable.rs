@@ -8,6 +8,7 @@ use holdfast_segment::{
     FoundRow, GrowingSegment, Hit, QuerySpec, SealedSegment, SearchSpec, SearchWork, SegmentError,
     TermSpec,
 };
+use holdfast_storage::Prefetcher;
 use holdfast_types::{Failure, FieldId, RowIdx};
 
 use crate::check_intact;
@@ -86,6 +87,10 @@ macro_rules! readable {
             }
 
             fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, Failure> {
+                if let Some(sealed) = self.sealed() {
+                    let prefetcher = Prefetcher::default();
+                    sealed.prefetch_vectors(rows, fields, &|ranges| prefetcher.prefetch(ranges));
+                }
                 $checked(self, || <$segment>::fetch(self, rows, fields))
             }
         }

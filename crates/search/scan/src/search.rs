@@ -146,7 +146,12 @@ impl<S: Readable> Search<S> {
             candidates.work.time = started.map(|at| at.elapsed()).unwrap_or_default();
             Some((segment, candidates))
         } else {
-            let (hits, mut work) = segment.search(spec, cancel)?;
+            let (hits, mut work) = match segment.sealed() {
+                Some(sealed) => read_files(sealed, || {
+                    sealed.search_prefetching(spec, &prefetch, cancel)
+                })?,
+                None => segment.search(spec, cancel)?,
+            };
             work.time = started.map(|at| at.elapsed()).unwrap_or_default();
             self.explain(work);
             self.best.merge(hits, spec);

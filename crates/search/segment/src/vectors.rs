@@ -174,6 +174,20 @@ impl VectorColumn {
         Arc::new(BooleanArray::new(BooleanBuffer::new_unset(len), nulls))
     }
 
+    /// Names the dense vectors at these positions, unless they are read by ranges.
+    pub(crate) fn prefetch(
+        &self,
+        positions: impl Iterator<Item = u32>,
+        prefetch: crate::Prefetch<'_>,
+    ) {
+        if !self.is_ranged()
+            && let Ok(data) = self.data()
+        {
+            let positions = positions.filter(|at| (*at as usize) < self.positions());
+            prefetch(&mut positions.map(|at| data.row_bytes(at as usize)));
+        }
+    }
+
     /// The vectors in the form that the `index` crate reads.
     pub(crate) fn data(&self) -> Result<VectorData<'_>, SegmentError> {
         if self.is_ranged() {

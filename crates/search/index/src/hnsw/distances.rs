@@ -57,6 +57,8 @@ pub(super) struct ExactDistances<'a> {
     pub(super) order: &'a [u32],
     /// The distance to a data row.
     pub(super) exact: &'a dyn Fn(usize) -> f32,
+    /// Is told the data rows that are compared soon.
+    pub(super) read_ahead: Option<&'a dyn Fn(u32)>,
 }
 
 impl NodeDistance for ExactDistances<'_> {
@@ -66,5 +68,9 @@ impl NodeDistance for ExactDistances<'_> {
     }
 
     #[inline(always)]
-    fn prefetch(&self, _node: u32) {}
+    fn prefetch(&self, node: u32) {
+        if let Some(read_ahead) = self.read_ahead {
+            read_ahead(self.order[node as usize]);
+        }
+    }
 }

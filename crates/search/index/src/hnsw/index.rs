@@ -68,7 +68,8 @@ pub struct HnswIndex {
 /// What a search returns.
 #[derive(Clone, Copy)]
 enum Wanted<'a> {
-    Hits(&'a DistanceRange),
+    /// See [`HnswIndex::search_reading_ahead`] for the function.
+    Hits(&'a DistanceRange, Option<&'a dyn Fn(u32)>),
     Estimates,
 }
 
@@ -414,7 +415,30 @@ impl HnswIndex {
         within: &DistanceRange,
         cancel: &Cancel,
     ) -> Result<(Vec<Neighbor>, SearchStats), Cancelled> {
-        let (found, stats) = self.run(data, query, k, ef, allow, Wanted::Hits(within), cancel)?;
+        self.search_reading_ahead(data, query, k, ef, allow, (within, None), cancel)
+    }
+
+    /// Like [`Self::search_explained`]. `read_ahead` is told each row of `data` some time before its
+    /// vector is compared.
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set.
+    ///
+    /// # Panics
+    /// Like [`Self::search`].
+    #[expect(clippy::too_many_arguments, reason = "the arguments of `search`")]
+    pub fn search_reading_ahead(
+        &self,
+        data: &VectorData<'_>,
+        query: &QueryVector,
+        k: usize,
+        ef: usize,
+        allow: AllowedRows<'_>,
+        (within, read_ahead): (&DistanceRange, Option<&dyn Fn(u32)>),
+        cancel: &Cancel,
+    ) -> Result<(Vec<Neighbor>, SearchStats), Cancelled> {
+        let wanted = Wanted::Hits(within, read_ahead);
+        let (found, stats) = self.run(data, query, k, ef, allow, wanted, cancel)?;
         Ok((found.exact, stats))
     }
 
@@ -437,7 +461,7 @@ impl HnswIndex {
     ) -> Result<(Estimates, SearchStats), Cancelled> {
         let wanted = match self.codes {
             Some(_) => Wanted::Estimates,
-            None => Wanted::Hits(&DistanceRange::ALL),
+            None => Wanted::Hits(&DistanceRange::ALL, None),
         };
         self.run(data, query, k, ef, allow, wanted, cancel)
     }
@@ -470,6 +494,10 @@ impl HnswIndex {
             return Ok((Estimates::default(), stats));
         }
         let (blind_spots, tuning) = self.prepared(data);
+        let (within, read_ahead) = match wanted {
+            Wanted::Hits(within, read_ahead) => (within, read_ahead),
+            Wanted::Estimates => (&DistanceRange::ALL, None),
+        };
         let search = Search {
             index: self,
             blind_spots,
@@ -479,10 +507,8 @@ impl HnswIndex {
             k,
             ef: tuning.width(k, ef),
             allow,
-            within: match wanted {
-                Wanted::Hits(within) => within,
-                Wanted::Estimates => &DistanceRange::ALL,
-            },
+            within,
+            read_ahead,
             only_estimates: matches!(wanted, Wanted::Estimates),
             cancel,
             distances: Cell::new(0),

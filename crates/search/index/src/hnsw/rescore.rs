@@ -105,7 +105,13 @@ impl<'a> Rescore<'a> {
         // The addresses of all rows are translated at the same time, which otherwise takes longer than
         // reading them.
         let certain = search.k.max(MARGIN_SAMPLE);
+        let read_ahead = |candidate: Option<&Candidate>| {
+            if let Some((read_ahead, candidate)) = search.read_ahead.zip(candidate) {
+                read_ahead(search.index.order()[candidate.node as usize]);
+            }
+        };
         for c in nearest.iter().take(certain + ROWS_AHEAD) {
+            read_ahead(Some(c));
             prefetch_ends(row(c));
             self.blind_spots.prefetch(c.node);
         }
@@ -121,6 +127,7 @@ impl<'a> Rescore<'a> {
                 return Ok(true);
             }
             search.cancel.check()?;
+            read_ahead(nearest.get(i + ROWS_AHEAD).filter(|_| i >= certain));
             if let Some(ahead) = nearest.get(i + ROWS_AHEAD) {
                 prefetch(row(ahead));
             }

@@ -62,6 +62,8 @@ pub(super) struct Search<'a> {
     pub(super) within: &'a DistanceRange,
     /// Whether the caller compares the candidates with their vectors.
     pub(super) only_estimates: bool,
+    /// Is told the data rows that are compared soon, if they may have to come from disk.
+    pub(super) read_ahead: Option<&'a dyn Fn(u32)>,
     pub(super) cancel: &'a Cancel,
     /// Distances computed or estimated so far.
     pub(super) distances: Cell<u64>,
@@ -94,6 +96,7 @@ impl Search<'_> {
         let by_vectors = ExactDistances {
             order: index.order(),
             exact,
+            read_ahead: self.read_ahead,
         };
         let beyond = self.within.from != Bound::Unbounded;
         let wide = float_query(self.query, index.metric());

@@ -4,7 +4,7 @@ use arrow_array::RecordBatch;
 use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{FieldId, RowIdx, Timestamp};
 
-use super::{SealedSegment, visibility::RowSet};
+use super::{Prefetch, SealedSegment, visibility::RowSet};
 use crate::{FoundRow, QuerySpec, Rows, SegmentError, error::all, filter::TextMatches, table};
 
 impl SealedSegment {
@@ -83,6 +83,17 @@ impl SealedSegment {
         }
         let columns = all(fields.iter().map(|id| Ok((*id, core.gather(*id, &rows)?))))?;
         table::batch_of(&core.read_schema.get(), columns, rows.len())
+    }
+
+    /// Names the dense vectors that [`Self::fetch`] will read.
+    pub fn prefetch_vectors(&self, rows: &[RowIdx], fields: &[FieldId], prefetch: Prefetch<'_>) {
+        let columns = self.core.vectors.iter();
+        for (_, column) in columns.filter(|(id, _)| fields.contains(id)) {
+            column.prefetch(
+                rows.iter().filter_map(|row| column.position(row.0)),
+                prefetch,
+            );
+        }
     }
 
     /// Calls `take` for each row that passes, in row order, until it returns false.

@@ -78,13 +78,28 @@ impl SealedSegment {
         spec: &SearchSpec,
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
+        self.search_prefetching(spec, &|_| {}, cancel)
+    }
+
+    /// Like [`Self::search_explained`], and names vectors before it compares them.
+    ///
+    /// # Errors
+    /// As [`Self::search`].
+    pub fn search_prefetching(
+        &self,
+        spec: &SearchSpec,
+        prefetch: Prefetch<'_>,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
         let core = &*self.core;
         let schema = core.read_schema.get();
         let field = rows::check_search(&schema, spec)?;
         let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
         let column = core.vectors_or_null(field)?;
         let plan = self.plan(spec, &column, &allowed);
-        let search = VectorSearch::new(spec, &column, allowed, plan, cancel);
+        let mut search = VectorSearch::new(spec, &column, allowed, plan, cancel);
+        search.prefetch = if_needed(prefetch);
+        search.prefetch_passing(prefetch);
         let answers = all(spec.queries.iter().map(|query| {
             let found: Vec<(Neighbor, Option<GroupValue>)> = match &spec.group_by {
                 None => {
@@ -171,8 +186,11 @@ impl SealedSegment {
             }
             Plan::Index(_) | Plan::Flat | Plan::Nothing => None,
         };
-        let search = VectorSearch::new(spec, &column, allowed, plan, cancel);
-        search.prefetch_passing(prefetch)?;
+        let mut search = VectorSearch::new(spec, &column, allowed, plan, cancel);
+        if spec.within.from != Bound::Unbounded {
+            search.prefetch = if_needed(prefetch);
+        }
+        search.prefetch_passing(prefetch);
         let lists = spec.queries.iter();
         let lists = lists.map(|query| search.candidates(query, beam, prefetch));
         Ok(Candidates {
@@ -321,6 +339,16 @@ fn nprobe(index: &IvfIndex, spec: &SearchSpec) -> Option<usize> {
     spec.params.nprobe.or(wider.map(widen))
 }
 
+/// `None` while `prefetch` does not look at what it is told, because everything is in memory.
+fn if_needed(prefetch: Prefetch<'_>) -> Option<Prefetch<'_>> {
+    let mut is_needed = false;
+    prefetch(&mut std::iter::from_fn(|| {
+        is_needed = true;
+        None
+    }));
+    is_needed.then_some(prefetch)
+}
+
 /// The number of allowed rows that have a vector.
 fn passing_vectors(column: &VectorColumn, allowed: &RowSet) -> usize {
     match (allowed, column.rows()) {
@@ -340,6 +368,8 @@ struct VectorSearch<'a> {
     /// Number of allowed rows that have a vector.
     passing: usize,
     plan: Plan<'a>,
+    /// For vectors that an index compares by itself.
+    prefetch: Option<Prefetch<'a>>,
     cancel: &'a Cancel,
     /// The most expensive method so far, and the number of distances.
     work: Cell<(Method, u64)>,
@@ -359,24 +389,22 @@ impl<'a> VectorSearch<'a> {
             passing: passing_vectors(column, &allowed),
             plan,
             allowed,
+            prefetch: None,
             cancel,
             work: Cell::new((Method::Skipped, 0)),
         }
     }
 
     /// Names the vectors of an exact search, if a filter has left few.
-    fn prefetch_passing(&self, prefetch: Prefetch<'_>) -> Result<(), SegmentError> {
+    fn prefetch_passing(&self, prefetch: Prefetch<'_>) {
         if let (Plan::Flat, Some(rows)) = (&self.plan, self.allowed.some())
             && self.passing <= PREFETCHED_MAX
-            && !self.column.is_ranged()
         {
-            let data = self.column.data()?;
             let positions = rows
                 .ones()
                 .filter_map(|row| self.column.position(row as u32));
-            prefetch(&mut positions.map(|at| data.row_bytes(at as usize)));
+            self.column.prefetch(positions, prefetch);
         }
-        Ok(())
     }
 
     /// The allowed rows that may be hits.
@@ -480,6 +508,13 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
+    /// Names the vectors at these positions.
+    fn read_ahead(&self, positions: &[u32]) {
+        if let Some(prefetch) = self.prefetch {
+            self.column.prefetch(positions.iter().copied(), prefetch);
+        }
+    }
+
     fn count(&self, method: Method, distances: u64) {
         self.work
             .update(|(before, sum)| (before.max(method), sum + distances));
@@ -512,14 +547,16 @@ impl<'a> VectorSearch<'a> {
         match index {
             VectorIndex::Hnsw(graph) => {
                 let (data, ef) = (self.column.data()?, self.ef(k));
+                let one = |position: u32| self.read_ahead(&[position]);
+                let read_ahead = self.prefetch.map(|_| &one as &dyn Fn(u32));
                 let search = |within| {
-                    let (found, stats) = graph.search_explained(
+                    let (found, stats) = graph.search_reading_ahead(
                         &data,
                         query,
                         k,
                         ef,
                         self.allow(),
-                        within,
+                        (within, read_ahead),
                         self.cancel,
                     )?;
                     self.count(stats.method.into(), stats.distances);
@@ -540,8 +577,12 @@ impl<'a> VectorSearch<'a> {
             // It scans further lists by itself until it has enough rows.
             VectorIndex::Ivf(lists) => {
                 let search = self.in_lists(lists, k, &self.spec.within);
-                let (found, stats) = if self.column.is_ranged() || lists.is_read_by_ranges() {
-                    let distances = |at: &[u32]| self.column.distances(query, self.spec.metric, at);
+                let is_ranged = self.column.is_ranged() || lists.is_read_by_ranges();
+                let (found, stats) = if is_ranged || self.prefetch.is_some() {
+                    let distances = |at: &[u32]| {
+                        self.read_ahead(at);
+                        self.column.distances(query, self.spec.metric, at)
+                    };
                     lists.search_by_ranges(distances, query, &search, self.cancel)?
                 } else {
                     lists.search(&self.column.data()?, query, &search, self.cancel)?

@@ -189,3 +189,19 @@ fn a_segment_whose_estimates_are_far_off_is_searched_again() {
         exact
     );
 }
+
+#[test]
+fn a_search_with_a_lower_bound_names_the_vectors_that_it_walks_through() {
+    let schema = dense();
+    let v = schema.field("v").unwrap();
+    let segments = &segments(&schema, Metric::L2)[..1];
+    let mut spec = search_spec(v, Metric::L2, 10);
+    spec.queries = [query_vector(v, 1)].into();
+    spec.params.ef = Some(16);
+    let page = exactly(segments, &spec).remove(0);
+    spec.within.from = Bound::Excluded(page[9].distance);
+    let (hits, work, named) = together(segments, &spec, LARGE);
+    assert_eq!((work[0].method, hits[0].len()), (Method::Graph, 10));
+    assert!(hits[0].iter().all(|hit| !page.contains(hit)));
+    assert!(named as u64 > work[0].distances / 2, "{named} vectors");
+}
