@@ -11,11 +11,11 @@ from itertools import pairwise
 from pathlib import Path
 
 import clients
-from container import MIB, Container
+from container import MIB, Container, settled
 from pymilvus import MilvusClient, MilvusException
 from pymilvus.client.utils import check_status
 from pymilvus.grpc_gen import milvus_pb2, schema_pb2
-from setup import Finding, Setup, at_most, case, memory, wait
+from setup import Finding, Setup, at_most, case, memory, target, wait
 
 ROWS = 8
 
@@ -92,12 +92,25 @@ def many_collections(setup: Setup) -> Iterator[Finding]:
 
 
 @case
-def flushed_collections(setup: Setup) -> Iterator[Finding]:
-    """Loaded collections that are flushed and not in use, against the limits of the kernel"""
+def idle_collections(setup: Setup) -> Iterator[Finding]:
+    """Loaded collections that are flushed and not in use: memory, a restart, and the limits of the kernel"""
     total = setup.collections or setup.size(300, 100_000)
-    with setup.container(16_384) as container:
+    # A small run keeps the same share of them open as a full one does by default.
+    active = {"query_node__active_collections_max": str(total // 24)} if total < 100_000 else {}
+    with setup.container(16_384, **active) as container:
         client = MilvusClient(container.uri)
+        empty = container.used()
         add_many(client, total, flush=True)
+        client.close()
+        container.crash()
+        began = time.monotonic()
+        container.start(600)
+        client = MilvusClient(container.uri)
+        # The oldest collection is an idle one.
+        client.query("t0", filter="", output_fields=["count(*)"], timeout=600)
+        yield target("restart, until an idle collection has answered", time.monotonic() - began, 10, "s")
+        used = settled(container, setup.size(5, 60)) - empty
+        yield target("memory per collection after that, beyond an empty server's", used / total / 1024, 5, "KiB")
         yield from _restart(container, total, 600)
         process = Path(f"/proc/{container.server.process.pid}")
         yield at_most("memory maps", len((process / "maps").read_text().splitlines()), 65_530 / 2, "maps")

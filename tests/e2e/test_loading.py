@@ -1,0 +1,45 @@
+"""What is loaded in advance: `warmup`, `load_fields` and `Prewarm`."""
+
+from conftest import simple_rows
+from pymilvus.grpc_gen import milvus_pb2
+from server import wait_until
+
+
+def _open_bytes(client, name):
+    return [segment.mem_size for segment in client._get_connection().get_query_segment_info(name)]
+
+
+def test_a_collection_without_warmup_is_opened_by_a_read_or_by_prewarm(client, simple):
+    client.insert(simple, simple_rows(range(20)))
+    client.flush(simple)
+    client.alter_collection_properties(simple, {"warmup": "disable"})
+
+    def load_again():
+        client.release_collection(simple)
+        client.load_collection(simple, load_fields=["id", "vector"])
+        assert set(_open_bytes(client, simple)) == {0}
+
+    load_again()
+    assert client.query(simple, filter="n == 30", output_fields=["n"]) == [{"id": 3, "n": 30}]
+
+    load_again()
+    stub = client._get_connection()._stub
+    task = stub.Prewarm(milvus_pb2.PrewarmRequest(collection_name=simple))
+    assert task.status.code == 0, task.status.reason
+
+    def describe(task_id):
+        return stub.DescribePrewarmTask(milvus_pb2.DescribePrewarmTaskRequest(taskID=task_id))
+
+    wait_until("the prewarm is complete", lambda: describe(task.taskID).state == milvus_pb2.PrewarmTaskStateCompleted)
+    assert all(_open_bytes(client, simple))
+
+    collection = task.taskID.split("-")[0]
+    assert "are over" in describe(f"{collection}-1").error_message
+    for made_up in ("", "soon", f"{collection}-{2**64 - 1}", "1-1"):
+        assert "no such prewarm task" in describe(made_up).status.reason
+    for fields, reason in (
+        ({"ttl_seconds": -1}, "ttl_seconds"),
+        ({"load_fields": ["nowhere"]}, "nowhere"),
+        ({"namespace": "a"}, "not built"),
+    ):
+        assert reason in stub.Prewarm(milvus_pb2.PrewarmRequest(collection_name=simple, **fields)).status.reason
