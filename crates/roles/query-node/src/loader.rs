@@ -1,17 +1,14 @@
 //! From the entries of a manifest to open segments.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::CpuPool;
 use holdfast_scan::IndexFiles;
-use holdfast_segment::{Holder, RowRef, SealedSegment};
+use holdfast_segment::SealedSegment;
 use holdfast_storage::{Manifest, SegmentEntry, Store};
-use holdfast_types::{Failure, FieldId, FileRole, IndexId, ManifestVersion, RowIdx};
+use holdfast_types::{Failure, FieldId, FileRole, IndexId, ManifestVersion};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{
@@ -172,8 +169,10 @@ impl Loader {
                 let opened =
                     holdfast_scan::open_by_ranges(store, pool, &entry, &meta, Some(&fields));
                 let segment = opened.await?;
-                if purpose == Purpose::WarmUp && !columns.is_empty() {
-                    self.fetch_columns(&segment, columns, &meta).await?;
+                if purpose == Purpose::WarmUp {
+                    let [columns, indexes] =
+                        [columns, indexes].map(|fields| Vec::from_iter(fields.iter().copied()));
+                    holdfast_scan::prewarm(pool, &segment, &columns, &indexes).await?;
                 }
                 segment
             }
@@ -186,28 +185,6 @@ impl Loader {
             extent,
             pins: vec![Arc::new(pin)],
         })
-    }
-
-    /// Brings the blocks of these fields into the cache, by reading them.
-    async fn fetch_columns(
-        &self,
-        segment: &Arc<SealedSegment>,
-        columns: &BTreeSet<FieldId>,
-        meta: &CollectionMeta,
-    ) -> Result<(), Failure> {
-        const STEP_ROWS: usize = 1_024;
-        let row = |row: usize| RowRef {
-            segment: segment.id(),
-            row: RowIdx(row as u32),
-            holder: Holder::QueryNode,
-        };
-        for first in (0..segment.len()).step_by(STEP_ROWS) {
-            let rows = (first..segment.len()).take(STEP_ROWS).map(row).collect();
-            let segments = HashMap::from([(segment.id(), Arc::clone(segment))]);
-            let (fields, schema) = (columns.iter().copied().collect(), Arc::clone(&meta.schema));
-            holdfast_scan::fetch(&self.pool, segments, rows, fields, schema).await?;
-        }
-        Ok(())
     }
 
     /// Waits until files of this size may be opened. Less than a MiB never waits, and more than

@@ -12,7 +12,7 @@ use holdfast_node_api::{
     Reader, StreamNode, Topology,
     read::{
         Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
-        TermStatistics,
+        ShardPoint, TermStatistics,
     },
     stream_node::{
         ChannelPoint, ExportedShard, Flushed, FollowedEnd, FollowedRecords, FreshSegment, Shards,
