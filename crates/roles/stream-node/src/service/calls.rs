@@ -114,6 +114,7 @@ impl StreamNode for StreamNodeService {
     async fn applied_point(&self, shards: Shards) -> Result<ReadPoint, Failure> {
         let collection = shards.collection;
         let meta = self.meta(collection, |_| true).await?;
+        self.check_complete(&meta)?;
         let (mut ts, mut points) = (None, Vec::new());
         for (index, _) in Self::requested(&meta, &shards) {
             let applied = self.supervisor_of(&meta, index)?.applied(collection)?;
