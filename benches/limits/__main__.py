@@ -25,7 +25,7 @@ from pathlib import Path
 from setup import CASES, Setup
 
 # Each of these files registers its cases. They run in this order.
-for file in ("latency", "budget", "tenants", "growth", "partition_key", "everything"):
+for file in ("latency", "budget", "tenants", "growth", "partition_key", "bucket", "everything"):
     importlib.import_module(file)
 
 
@@ -71,13 +71,11 @@ def main() -> int:
     growth = parser.add_argument_group("the cases of a growing collection")
     growth.add_argument("--rows", type=int, help="how many rows; where there are two sizes, the larger")
     growth.add_argument("--seconds", type=int, help="the pause of fresh_rows, and the length of steady_inserts")
-    growth.add_argument("--container-mib", type=int, help="for beyond_memory (default: 2,048 per million rows)")
-    growth.add_argument("--data", type=Path, help="a folder with real embeddings, for the cases with 384 dimensions")
+    growth.add_argument("--container-mib", type=int, help="memory or cache (default: 2,048 at the full size)")
+    growth.add_argument("--data", type=Path, help="a folder with real embeddings, for the small cases")
     growth.add_argument("--index", default="AUTOINDEX", help="the index type")
     growth.add_argument("--search-params", type=json.loads, default={}, help="""like '{"ef": 100}'""")
-    growth.add_argument(
-        "--keep", type=Path, help="keep the rows of ten_times_the_rows and beyond_memory for later runs"
-    )
+    growth.add_argument("--keep", type=Path, help="keep the rows of the cases with a million or more for later runs")
     options = parser.parse_args()
     if options.rows is not None and options.rows < 1_000:
         parser.error("--rows: at least 1000")

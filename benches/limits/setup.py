@@ -49,7 +49,7 @@ class Setup:
     collections: int | None = None
     #: Whether servers run in control groups.
     cgroup: bool = False
-    #: For the cases of `growth.py`: their sizes if not their own, real embeddings, and how they index and search.
+    #: For `growth.py` and `bucket.py`: their sizes if not their own, real embeddings, and how they index and search.
     rows: int | None = None
     seconds: int | None = None
     container_mib: int | None = None
@@ -70,10 +70,10 @@ class Setup:
         budget = budget_mib * MIB if budget_mib else None
         return Container(folder, memory_mib * MIB, budget, self.wrapper, self.cgroup, **settings)
 
-    def container_in(self, folder: Path, memory_mib: int, cgroup: bool = False) -> Container:
+    def container_in(self, folder: Path, memory_mib: int, cgroup: bool = False, **settings: str) -> Container:
         """A server with the data in this folder, which may have some already."""
         folder.mkdir(parents=True, exist_ok=True)
-        return Container(folder, memory_mib * MIB, None, self.wrapper, cgroup)
+        return Container(folder, memory_mib * MIB, None, self.wrapper, cgroup, **settings)
 
     def clear(self) -> None:
         """Deletes the data of all servers."""
