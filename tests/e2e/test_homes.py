@@ -188,7 +188,7 @@ def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_dam
     west.wait_for("standby")
     call(east, "collections/release", collectionName="books")
     assert east.region("verify")["differences"] == []
-    for file in west.data_dir.rglob("seg/**/*.keys"):
+    for file in west.data_dir.rglob("data/*/*/*/keys"):
         replacement = file.with_suffix(".damaged")
         replacement.write_bytes(file.read_bytes()[::-1])
         replacement.replace(file)
