@@ -28,7 +28,7 @@ impl Region {
                 match self.status(true).await {
                     Ok(status) => groups = status.groups,
                     Err(failure) => {
-                        tracing::debug!(%failure, "the metrics of regions are outdated")
+                        tracing::debug!(%failure, "the metrics of regions are outdated");
                     }
                 }
                 for group in &groups {

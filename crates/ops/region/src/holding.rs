@@ -28,7 +28,7 @@ impl Region {
         match tokio::time::timeout(WAIT_MAX, all).await {
             Ok(Ok(())) => {}
             Ok(Err(failure)) => {
-                tracing::warn!(group, %failure, "cannot tell whether all proxies hold changes")
+                tracing::warn!(group, %failure, "cannot tell whether all proxies hold changes");
             }
             Err(_) => tracing::warn!(
                 group,
