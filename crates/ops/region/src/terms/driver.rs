@@ -35,7 +35,8 @@ struct Outage(bool);
 
 impl Outage {
     fn note(&mut self, what: &str, outcome: Result<(), Failure>) {
-        match (&outcome, std::mem::replace(&mut self.0, outcome.is_err())) {
+        let has_failed = std::mem::replace(&mut self.0, outcome.is_err());
+        match (outcome, has_failed) {
             (Err(error), false) => tracing::warn!(%error, "{what} fails: trying again"),
             (Ok(()), true) => tracing::info!("{what} works again"),
             (Err(_), true) | (Ok(()), false) => {}

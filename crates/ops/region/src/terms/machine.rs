@@ -243,7 +243,7 @@ impl Machine {
         let is_undecided = self.witness.is_none() && is_away;
         if suspects != group.failover.is_suspecting && !is_undecided {
             return store(changed(group, |next| {
-                next.failover.is_suspecting = suspects
+                next.failover.is_suspecting = suspects;
             }));
         }
         if !suspects {
