@@ -50,7 +50,7 @@ pub(crate) enum Requester {
     /// The coordinator. Nobody waits, so a failed merge is planned again only when it is
     /// worthwhile.
     Coordinator,
-    /// The same, for a merge of full segments. It takes minutes, so it runs beside the others.
+    /// The same, for a merge of full or large segments. It takes minutes, so it runs beside the others.
     LargeMerges,
 }
 

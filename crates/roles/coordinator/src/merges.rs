@@ -142,18 +142,11 @@ impl CoordinatorService {
                     }
                 }
             }
-            let mut merges = self.worthwhile_merges(&meta, &ready, Mode::Automatic, &dead_rows);
-            let mut requester = Requester::Coordinator;
-            if merges.is_empty() {
-                merges = self.large_merges(&meta, &ready, &dead_rows);
-                requester = Requester::LargeMerges;
-            }
-            merges.truncate(1);
-            if !merges.is_empty() {
+            if let Some((requester, merge)) = self.next_merge(&meta, &ready, &dead_rows) {
                 // There may be more to merge, here and in the others.
                 let rest = metas.map(|meta| meta.id);
                 self.merge_work.postpone(rest.chain([meta.id]));
-                match self.add_compaction(&meta, requester, merges).await {
+                match self.add_compaction(&meta, requester, vec![merge]).await {
                     Ok(added) => return added.is_some(),
                     Err(failure) => {
                         tracing::warn!(
@@ -176,6 +169,38 @@ impl CoordinatorService {
             is_stored && snapshot.collection(collection).is_some()
         });
         false
+    }
+
+    /// The merge that the loop should queue next for a collection. Those that take long come last, and
+    /// one at a time.
+    fn next_merge(
+        &self,
+        meta: &CollectionMeta,
+        manifests: &[Arc<Manifest>],
+        dead_rows: &DeadRows,
+    ) -> Option<(Requester, PlannedMerge)> {
+        let segments = manifests.iter().flat_map(|m| &m.segments);
+        let large = segments.filter(|s| s.bytes / 2 > self.options.segment_bytes);
+        let large: HashSet<SegmentId> = large.map(|s| s.id).collect();
+        let merges = self.worthwhile_merges(meta, manifests, Mode::Automatic, dead_rows);
+        let mut rewrite = None;
+        for merge in merges {
+            if !merge.job.sources.iter().any(|id| large.contains(id)) {
+                return Some((Requester::Coordinator, merge));
+            }
+            rewrite.get_or_insert(merge);
+        }
+        let of_full = || {
+            self.large_merges(meta, manifests, dead_rows)
+                .into_iter()
+                .next()
+        };
+        let merge = rewrite.or_else(of_full)?;
+        if self.compactions.lock().large().is_some() {
+            self.merge_work.postpone([meta.id]);
+            return None;
+        }
+        Some((Requester::LargeMerges, merge))
     }
 
     /// Adds a compaction and returns its id; `None` if other merges have taken its segments
@@ -281,10 +306,6 @@ impl CoordinatorService {
             if !segments.any(|s| unindexed.contains(&s.id) && large::is_full(s, options, limits)) {
                 jobs.extend(planned);
             }
-        }
-        if !jobs.is_empty() && self.compactions.lock().large().is_some() {
-            self.merge_work.postpone([meta.id]);
-            return Vec::new();
         }
         placed(meta, manifests, jobs)
     }

@@ -62,11 +62,11 @@ impl WorkerService {
             return merging.check_intact().map(|()| Vec::new());
         }
         let lacks_output = |entry| memory::of_missing_outputs(&meta.schema, entry) > 0;
-        let must_finish = rows.iter().sum::<u64>() < entries.iter().map(|e| e.rows).sum()
-            || entries.iter().any(lacks_output);
-        if !must_finish {
-            self.check_disk(entries).await?;
-        }
+        let (kept, all): (u64, u64) = (rows.iter().sum(), entries.iter().map(|e| e.rows).sum());
+        let must_finish = kept < all || entries.iter().any(lacks_output);
+        let objects = entries.iter().flat_map(SegmentEntry::objects);
+        let bytes: u64 = objects.map(|object| object.size).sum();
+        self.check_disk(bytes / all * kept).await?;
         let mut wanted = self.wanted_indexes(meta, entries, &rows)?;
         let budget = &self.parts.budget;
         let room = budget
@@ -109,10 +109,9 @@ impl WorkerService {
         Ok(parts)
     }
 
-    /// Refuses a merge that would fill the local disk, which writes and reads may need too.
-    async fn check_disk(&self, entries: &[SegmentEntry]) -> Result<(), Failure> {
-        let objects = entries.iter().flat_map(SegmentEntry::objects);
-        let bytes: u64 = objects.map(|object| object.size).sum();
+    /// Refuses a merge that would fill the local disk, which writes and reads may need too. `bytes` are
+    /// those of its result.
+    async fn check_disk(&self, bytes: u64) -> Result<(), Failure> {
         if bytes <= UNCHECKED_BYTES_MAX {
             return Ok(());
         }
