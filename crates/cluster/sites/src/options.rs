@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Makes an empty server a standby of the one at this URL, such as `https://primary:19530`. It
-    /// counts only at the first start: from then on, `holdfast region` decides which is primary.
+    /// Makes an empty server a standby of the one at this URL, such as `https://primary:19530`. Once
+    /// it has joined, `holdfast region` decides which site is the primary.
     pub standby_of: String,
     /// Name of this site. Empty: `site-1` for the first primary, then `site-2` and so on.
     pub name: String,

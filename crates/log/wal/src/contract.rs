@@ -28,6 +28,7 @@ pub async fn run<W: Wal>(open: impl AsyncFn() -> W) {
     the_writer_is_confirmed_until_it_is_overtaken(&wal).await;
     a_reader_ahead_of_the_log_is_told(&wal).await;
     trimmed_records_are_named_as_such(&wal).await;
+    a_log_that_is_reset_continues_where_it_is_told(&wal).await;
     what_is_acknowledged_survives(wal, open).await;
 }
 
@@ -183,6 +184,28 @@ async fn trimmed_records_are_named_as_such(wal: &impl Wal) {
         Err(other) => panic!("{other}"),
     }
     assert_eq!(append(&*writer, 21).await, Lsn(21));
+}
+
+async fn a_log_that_is_reset_continues_where_it_is_told(wal: &impl Wal) {
+    let channel = ChannelId(11);
+    // A new log, then back to positions that it has used.
+    for (epoch, after) in [(1, 500), (3, 499)] {
+        let reset = with_timeout(wal.reset(channel, Epoch(epoch), Lsn(after))).await;
+        let first = reset.expect("reset");
+        for i in after + 1..=after + 2 {
+            assert_eq!(append(&*first, i).await, Lsn(i));
+        }
+        let (_next, last) = writer(wal, channel, epoch + 1).await;
+        assert_eq!(last, Lsn(after + 2));
+        let mut tail = wal.tail(channel, Lsn(after + 1)).await.expect("tail");
+        expect_entry(&mut tail, after + 1, epoch).await;
+        expect_entry(&mut tail, after + 2, epoch).await;
+        let earlier = wal.tail(channel, Lsn(1)).await.err();
+        assert!(
+            matches!(earlier, Some(WalError::Trimmed { first }) if first == Lsn(after + 1)),
+            "{earlier:?}"
+        );
+    }
 }
 
 async fn what_is_acknowledged_survives<W: Wal>(wal: W, open: impl AsyncFn() -> W) {

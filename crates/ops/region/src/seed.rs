@@ -333,7 +333,7 @@ impl Seeder<'_> {
             match messages.try_next().await?.ok_or_else(ended)? {
                 Body::Topology(theirs) => {
                     self.adopt(&copier.group, &Topology::from_bytes(&theirs)?)
-                        .await?
+                        .await?;
                 }
                 Body::Base(part) => copier.select(part.keys, &mut base)?,
                 Body::BaseEnd(end) => return Ok((base, end)),

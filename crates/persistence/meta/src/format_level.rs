@@ -54,6 +54,7 @@ impl FormatLevel {
                 "clustered indexes, for new indexes of the IVF types, SCANN and DISKANN",
                 "schedules of backups",
                 "adding channels",
+                "a standby site in another region",
                 "imports that write segments directly",
                 "branches, snapshots, and restores and reads of a moment",
                 "the recovery window, which begins with it",

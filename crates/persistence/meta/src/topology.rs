@@ -411,6 +411,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_site_has_its_own_epochs_and_they_rise_with_the_term() {
+        let mut epochs = Vec::new();
+        for term in 1..=3 {
+            for me in (0..SITES_MAX).map(SiteId) {
+                let mut topology = Topology::alone(Site::default());
+                (topology.me, topology.groups[0].term) = (me, term);
+                epochs.push(topology.first_epoch(&topology.groups[0]).0);
+            }
+        }
+        assert!(epochs.windows(2).all(|two| two[0] + 60_000 < two[1]));
+    }
+
+    #[test]
     fn a_key_tells_its_group() {
         let mut topology = Topology::alone(Site::default());
         topology.groups.push(Group {

@@ -168,3 +168,41 @@ impl Store {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::stream;
+    use holdfast_types::{Code, Epoch, Lsn};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_object_appears_only_if_its_bytes_are_right() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open_local(folder.path()).unwrap();
+        let shard = ShardId {
+            collection: CollectionId(7),
+            index: 0,
+        };
+        for (attempt, size) in [(0, 1_000), (1, PART_BYTES + 1_000)] {
+            let mut bytes = vec![1; size];
+            bytes[size - 1] = 2;
+            let object = ObjectInfo {
+                path: paths::delete_log(shard, Lsn(1), Lsn(2), Epoch(1), attempt),
+                size: size as u64,
+                blake3: Digest::of(&bytes),
+            };
+            let parts = |bytes: &[u8]| {
+                let parts = bytes.chunks(3 << 20).map(Bytes::copy_from_slice);
+                stream::iter(parts.map(Ok).collect::<Vec<_>>())
+            };
+            for wrong in [vec![1; size], bytes[1..].to_vec()] {
+                let refused = store.receive(&object, parts(&wrong)).await.unwrap_err();
+                assert_eq!(refused.code, Code::Corrupt);
+                assert_eq!(store.size(&object.path).await.unwrap(), None);
+            }
+            store.receive(&object, parts(&bytes)).await.unwrap();
+            store.verify(&object).await.unwrap();
+        }
+    }
+}

@@ -46,7 +46,7 @@ impl Copier {
             let group = group_of_key(&topology, &item.key);
             match base.get(&item.key) {
                 Some(theirs) if theirs.as_ref() == Some(&item.value) => {
-                    drop(base.remove(&item.key))
+                    base.remove(&item.key);
                 }
                 None if group.is_some_and(|group| group.name == self.group) => {
                     base.insert(item.key, None);

@@ -286,3 +286,25 @@ impl Catalog {
         Err(changed_too_often("the id allocator"))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_of_different_sites_never_overlap() {
+        let size = 2 * RESERVE_IDS_MIN;
+        let mut blocks = Vec::new();
+        for site in (0..SITES_MAX).map(SiteId) {
+            let mut next = FIRST_ID;
+            for _ in 0..20 {
+                let first = in_stripe(next, size, site);
+                assert!(first >= next);
+                next = first + size;
+                blocks.push((first, next));
+            }
+        }
+        blocks.sort_unstable();
+        assert!(blocks.windows(2).all(|two| two[0].1 <= two[1].0));
+    }
+}

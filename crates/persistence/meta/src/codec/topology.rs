@@ -249,3 +249,47 @@ fn failover_from_wire(wire: pb::Failover) -> Result<Failover, InvalidField> {
         diverged: wire.diverged.map(fork_from_wire).transpose()?,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOLDEN: &[u8] = b"\x08\x01\x12\x13\x12\x04east\x1a\x01a\x22\x08http://e\x12\
+        \x15\x08\x01\x12\x04west\x1a\x01b\x22\x08http://w\x1a\x24\
+        \x0a\x07default\x18\x01\x20\x02\x29\x07\x00\x00\x00\x00\x00\x00\x00\x32\x08\
+        \x08\x02\x12\x04\x08\x01\x10\x09\x38\x04\x40\x02\x22\x02\xe8\x07";
+
+    fn decode(payload: &[u8]) -> Result<Topology, crate::MetaError> {
+        Topology::from_bytes(&envelope::seal(keys::TOPOLOGY, payload))
+    }
+
+    #[test]
+    fn the_stored_bytes_keep_their_meaning() {
+        let topology = decode(GOLDEN).unwrap();
+        let group = &topology.groups[0];
+        assert_eq!(topology.site(topology.me).unwrap().address, "http://w");
+        assert_eq!(topology.incomplete, [CollectionId(1_000)]);
+        assert_eq!((group.primary, group.term), (SiteId(1), 2));
+        assert_eq!(group.since, Timestamp(7));
+        assert_eq!(group.forks[0].positions[&ChannelId(1)], Lsn(9));
+        assert_eq!(group.phase, Phase::Seeding);
+        assert_eq!(group.freshness, Freshness::Stale);
+        assert_eq!(
+            Topology::from_bytes(&topology.to_bytes()).unwrap(),
+            topology
+        );
+    }
+
+    #[test]
+    fn what_no_site_would_store_is_refused_by_field() {
+        let refusal = |change: fn(&mut pb::Topology)| {
+            let mut wire = pb::Topology::decode(GOLDEN).unwrap();
+            change(&mut wire);
+            decode(&wire.encode_to_vec()).unwrap_err().to_string()
+        };
+        assert!(refusal(|it| it.groups.clear()).contains("groups: there is none"));
+        assert!(refusal(|it| it.sites[1].id = 8).contains("sites[1].id"));
+        assert!(refusal(|it| it.groups[0].term = u64::MAX).contains("groups[0].term"));
+        assert!(refusal(|it| it.groups[0].phase = 99).contains("groups[0].phase"));
+    }
+}
