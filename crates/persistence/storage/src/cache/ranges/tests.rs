@@ -152,6 +152,7 @@ async fn a_block_that_the_disk_changes_is_fetched_again_but_not_forever() {
         assert!(world.has(0));
     }
     world.damage_disk();
+    assert!(!world.has(0));
     let failure = pinned.fetch(world.blocks([0])).await.unwrap_err();
     assert!(failure.to_string().contains("cache's disk"), "{failure}");
 }
