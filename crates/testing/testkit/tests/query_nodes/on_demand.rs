@@ -103,10 +103,13 @@ async fn set(rig: &Rig, key: &str, value: &str) {
     .await;
 }
 
-fn bytes_in(folder: &Path) -> u64 {
-    let files = std::fs::read_dir(folder).unwrap();
-    let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
-    sizes.sum()
+/// Bytes of the whole files in a cache. The file of blocks has holes, so its length says nothing.
+fn bytes_in(cache: &Path) -> u64 {
+    let files = std::fs::read_dir(cache).unwrap().flatten();
+    let whole = files.filter(|file| file.file_name() != "blocks");
+    whole
+        .filter_map(|file| Some(file.metadata().ok()?.len()))
+        .sum()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
