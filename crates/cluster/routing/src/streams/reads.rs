@@ -227,30 +227,27 @@ impl StreamRouter {
         if ts < at_least || !is_recent || ts.unix_ms() > now_ms + DISTANCE_MAX_MS {
             return None;
         }
-        for ((id, _), (_, standby)) in channels.iter().zip(&points) {
-            if let Some(address) = standby {
-                self.standbys.stood_in(*id, address, Instant::now());
-            }
+        for ((id, _), (_, address)) in channels.iter().zip(&points) {
+            self.standbys.stood_in(*id, address, Instant::now());
         }
         counter!("holdfast_routing_standby_points_total").increment(1);
         shards.sort_unstable_by_key(|point| point.shard);
         Some(ReadPoint { ts, shards })
     }
 
-    /// The applied point of whichever node with the channel's rows answers first.
+    /// The applied point of whichever node with the channel's rows answers first, and its address.
     async fn first_applied_point(
         &self,
         id: ChannelId,
         shards: &Shards,
-    ) -> Result<Answered<ReadPoint>, Failure> {
-        let owner = self.owner_address(id).ok().map(|address| (address, false));
-        let standbys = self.standbys_of(id).into_iter().map(|a| (a, true));
+    ) -> Result<(ReadPoint, Arc<str>), Failure> {
+        let owner = self.owner_address(id).ok();
         let mut asked = Vec::new();
-        for (address, is_standby) in owner.into_iter().chain(standbys) {
+        for address in owner.into_iter().chain(self.standbys_of(id)) {
             let (node, shards) = (self.clients.stream_node(&address), shards.clone());
             let point = async move {
                 let point = node.applied_point(shards).await?;
-                Ok::<_, Failure>((point, is_standby.then_some(address)))
+                Ok::<_, Failure>((point, address))
             };
             asked.push(point.boxed());
         }

@@ -35,6 +35,9 @@ struct Channel {
     /// Reads in flight to the owner, and to the standby.
     reads: [usize; 2],
     owner_failed: Option<Instant>,
+    /// The node that last supplied a point in the owner's place, and when. While it takes the
+    /// channel over, it is listed as the owner and still answers only as a standby.
+    stand_in: Option<(Arc<str>, Instant)>,
     avoided: HashMap<Arc<str>, Instant>,
     closed: ChannelPoint,
     closing: Option<Instant>,
@@ -92,8 +95,13 @@ impl Standbys {
         if !has_failed && self.with(id, |channel| channel.reads[0] <= channel.reads[1]) {
             return None;
         }
-        let candidates = candidates();
+        let mut candidates = candidates();
         self.with(id, |channel| {
+            if let Some((address, at)) = &channel.stand_in
+                && now < *at + FAILED_FOR
+            {
+                candidates.insert(0, Arc::clone(address));
+            }
             channel.avoided.retain(|_, at| now < *at + AVOIDED_FOR);
             let usable = candidates
                 .iter()
@@ -118,10 +126,11 @@ impl Standbys {
         self.with(id, |c| c.avoided.insert(Arc::clone(address), now));
     }
 
-    /// Records that this standby has answered while the owner did not.
-    pub(super) fn stood_in(&self, id: ChannelId, address: &str, now: Instant) {
+    /// Records that this node has supplied a point while an owner did not.
+    pub(super) fn stood_in(&self, id: ChannelId, address: &Arc<str>, now: Instant) {
         self.with(id, |channel| {
             channel.avoided.remove(address);
+            channel.stand_in = Some((Arc::clone(address), now));
             channel.owner_failed = Some(now);
         });
     }

@@ -49,6 +49,7 @@ struct State {
     /// For each count, whether it was asked as a standby.
     counts: Vec<bool>,
     is_dead: bool,
+    is_taking_over: bool,
 }
 
 impl Node {
@@ -160,6 +161,9 @@ impl fake::StreamNode for Node {
 
     async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
         self.check_alive()?;
+        if self.state.lock().is_taking_over && !query.view.allows_standby {
+            return Err(Failure::new(Code::NotOwner, "not yet"));
+        }
         self.state.lock().counts.push(query.view.allows_standby);
         let takes = self.state.lock().counts_in;
         tokio::time::sleep(takes).await;

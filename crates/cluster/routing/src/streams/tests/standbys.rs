@@ -128,3 +128,16 @@ async fn a_standby_that_lacks_a_write_of_this_router_supplies_no_point() {
     });
     assert_eq!(any().await, Ok(written));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_answers_until_its_take_over_is_complete() {
+    let world = world().await;
+    world.a.state.lock().is_dead = true;
+    world.b.state.lock().is_taking_over = true;
+    world.set_claims(&["b", "a", "a"]);
+    for shard in 0..3 {
+        let any = point(&world, &[shard], Guarantee::AtLeast(Timestamp(1))).await;
+        assert_eq!(any, Ok(ago(60)));
+    }
+    assert_eq!(count(&world).await, Ok(3));
+}
