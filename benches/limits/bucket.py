@@ -153,7 +153,7 @@ def filtered_recall(setup: Setup, container: Container, data: Stored) -> Finding
 def cold_search(setup: Setup) -> Iterator[Finding]:
     """The first search of 1,000,000 x 768 with an empty cache, from a bucket with 63 ms per request; then warm"""
     data = stored(setup, setup.rows or setup.size(20_000, 1_000_000), 768)
-    # Too small for all files, so that they are read by ranges. The searches of one turn fit.
+    # Too small for all files, so that they are read by ranges.
     cache_mib, samples = max(data.mib * 3 // 4, 8), []
     for number in range(setup.size(2, 9)):
         with from_bucket(setup, data, AMPLE, cache_mib) as container:
@@ -164,10 +164,12 @@ def cold_search(setup: Setup) -> Iterator[Finding]:
     yield target("cold: fetched since the start", megabytes, 32, "MB")
     yield Finding("cold: requests since the start", f"{requests:,.0f}")
     with from_bucket(setup, data, AMPLE, cache_mib) as container:
-        searches = Searches(setup, container, data.queries[:TURN])
-        yield searches.recall("warming", data.truth)
+        # As many as surely fit into the cache.
+        count = min(max(cache_mib // 16, 1), TURN)
+        searches = Searches(setup, container, data.queries[:count])
+        yield searches.recall("warming", data.truth[:count])
         before = fetched(container)
-        yield Finding("warming: a search", "{:,.1f} requests, {:,.2f} MB".format(*before / TURN))
+        yield Finding("warming: a search", "{:,.1f} requests, {:,.2f} MB".format(*before / count))
         for _ in range(ROUNDS):
             searches.turn()
         yield Finding("warm: requests", f"{(fetched(container) - before)[0]:,.0f}")
