@@ -152,17 +152,3 @@ pub type HitLists = Vec<Vec<Hit>>;
 
 /// Matching rows in key order.
 pub type RowSet = Rows;
-
-/// The timestamp of a read at a standby site, from those of channels that each satisfy its guarantee.
-/// Only the primary could bring them to one, so the earliest counts. But a channel that is far behind
-/// has been idle since a start without the primary, and must not hide the rows of the others.
-#[must_use]
-pub fn common_followed_timestamp(each: impl Iterator<Item = Timestamp> + Clone) -> Timestamp {
-    const BEHIND_MS_MAX: u64 = 5_000;
-    let earliest = each.clone().min().unwrap_or_default();
-    let latest = each.max().unwrap_or_default();
-    match latest.unix_ms() - earliest.unix_ms() > BEHIND_MS_MAX {
-        true => latest,
-        false => earliest,
-    }
-}

@@ -25,7 +25,7 @@ use holdfast_node_api::{
     calls::{Call, Idempotency, stream_node as calls},
     read::{
         Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, ReadView,
-        RowSet, TermStatistics, common_followed_timestamp,
+        RowSet, TermStatistics,
     },
     stream_node::{
         ChannelPoint, ExportedShard, Flushed, FollowedEnd, FollowedRecords, FreshSegment, Shards,
@@ -317,7 +317,11 @@ impl StreamRouter {
             && matches!(guarantee, Guarantee::AtLeast(_))
             && self.is_followed(wanted.collection)
         {
-            ts = common_followed_timestamp(points.iter().map(|point| point.ts));
+            let meta = self.meta(wanted.collection)?;
+            ts = self
+                .catalog
+                .snapshot()
+                .followed_timestamp(&meta, points.iter().map(|point| point.ts));
         } else if points.len() > 1 {
             // Brings all owners to one timestamp, so that nothing at or before it can still appear
             // anywhere.

@@ -370,9 +370,7 @@ impl Seeder<'_> {
     ) -> Result<(), Failure> {
         let mut writers: BTreeMap<u32, (Box<dyn WalWriter>, u64)> = BTreeMap::new();
         for log in logs {
-            let writer = self
-                .reset_log(ChannelId(log.channel), Lsn(log.before))
-                .await?;
+            let writer = self.reset_log(log).await?;
             writers.insert(log.channel, (writer, log.before));
         }
         while let Some(body) = messages.try_next().await? {
@@ -403,15 +401,16 @@ impl Seeder<'_> {
         }
     }
 
-    /// Discards the log and the archive of a channel. Its next record follows `before`.
-    async fn reset_log(&self, id: ChannelId, before: Lsn) -> Result<Box<dyn WalWriter>, Failure> {
+    /// Discards the log and the archive of a channel. Its next record is the first of `log`.
+    async fn reset_log(&self, log: &pb::ReplicatedLog) -> Result<Box<dyn WalWriter>, Failure> {
+        let (id, before) = (ChannelId(log.channel), Lsn(log.before));
         let topology = topology(self.catalog)?;
         let lowest = topology.first_epoch(topology.group_of(id));
         let key = keys::channel_epoch(id);
         let epoch = claim_from(&**self.meta, &key, "seeding", lowest)
             .await?
             .epoch;
-        let now = Timestamp::ZERO;
+        let now = Timestamp(log.closed);
         let start = LostChannel {
             id,
             epoch,

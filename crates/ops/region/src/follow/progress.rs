@@ -174,10 +174,9 @@ impl Follower {
                 tracing::warn!(%error, "how far this site has followed can't be stored; trying again");
                 sleep(REPORT_PERIOD).await;
             }
-            let is_current = self.freshness() == Some(Freshness::Current);
-            let was_current = progress.borrow().is_current();
+            let known = self.freshness().unwrap_or_default();
             let has_news = |now: &Progress| {
-                now.events != events || (!is_current && !was_current && now.is_current())
+                now.events != events || now.freshness(known, self.pending.count()) != known
             };
             drop(timeout(REPORT_PERIOD, progress.wait_for(has_news)).await);
         }

@@ -82,21 +82,24 @@ impl Follower {
     async fn log_ends(&self) -> Result<Vec<pb::ReplicatedEnd>, Failure> {
         let topology = self.region.topology()?;
         let group = topology.group(&self.copier.group);
-        let mut ends = Vec::new();
+        let followed = self.region.followed(&self.copier.group).await?;
+        let ts = followed.unwrap_or_default().closed.0;
+        let (mut ends, mut batch) = (Vec::new(), Batch::default());
         for channel in group
             .map(|it| self.region.channels_of(it))
             .unwrap_or_default()
         {
             let end = self.region.log_end(channel).await?;
             let digest = self.region.digest_of_record(channel, end).await?;
-            self.progress
-                .send_modify(|progress| progress.appended(channel, end, 0));
+            // An owner that has just started knows only the timestamp of its last record.
+            self.entry(&mut batch, channel.0).closed = Some(ChannelPoint { lsn: end.0, ts });
             ends.push(pb::ReplicatedEnd {
                 channel: channel.0,
                 lsn: end.0,
                 blake3: digest.map(|it| it.0.to_vec()).unwrap_or_default().into(),
             });
         }
+        self.append(&mut batch).await?;
         Ok(ends)
     }
 

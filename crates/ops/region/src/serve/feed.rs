@@ -83,7 +83,7 @@ impl Feed {
         self.send(Body::BaseEnd(pb::ReplicatedBaseEnd { revision, logs }))
             .await?;
         let watch = Watch {
-            changes: region.meta.watch("", revision).await?,
+            changes: read_ahead(region.meta.watch("", revision).await?),
             revision,
         };
         // Beside the rest: closing a timestamp takes locks that must not wait for the reader.
@@ -144,14 +144,15 @@ impl Feed {
                 channel: channel.0,
                 before,
                 last: before,
+                closed: 0,
             });
         }
         let revision = self.send_base().await?;
+        let now = Timestamp::from_unix_ms(region.clock.unix_ms());
         for log in &mut logs {
-            let point = region
-                .streams
-                .point_of_channel(ChannelId(log.channel), Timestamp::ZERO);
-            log.last = log.last.max(point.await?.lsn.0);
+            let point = region.streams.point_of_channel(ChannelId(log.channel), now);
+            let point = point.await?;
+            (log.last, log.closed) = (log.last.max(point.lsn.0), point.ts.0);
         }
         let end = pb::ReplicatedBaseEnd {
             revision,
@@ -347,6 +348,24 @@ impl Region {
     }
 }
 
+/// Polls a watch in a task of its own. One that is left halfway through a change, because the reader
+/// is slow, may hold a lock of the mirror, for which changes of definitions wait.
+fn read_ahead(mut changes: WatchStream) -> WatchStream {
+    let (ahead, mut read) = mpsc::channel(1);
+    drop(tokio::spawn(async move {
+        let reading = async {
+            while let Some(change) = changes.next().await
+                && ahead.send(change).await.is_ok()
+            {}
+        };
+        tokio::select! {
+            () = ahead.closed() => {}
+            () = reading => {}
+        }
+    }));
+    stream::poll_fn(move |context| read.poll_recv(context)).boxed()
+}
+
 /// Whether a standby site gets this key. It decides itself which group a key belongs to.
 fn is_sent(key: &str) -> bool {
     is_followed(key) || key == keys::LAST_CHANGE
@@ -378,4 +397,29 @@ fn batches(channel: ChannelId, records: BoxStream<'static, Result<WalEntry, Fail
         Some((Ok(batch), records))
     });
     batches.boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_that_nobody_polls_keeps_no_lock() {
+        let lock = Arc::new(tokio::sync::Mutex::new(()));
+        let held = Arc::clone(&lock);
+        let settling = stream::once(async move {
+            let _mirror = held.lock().await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let events = Vec::new();
+            Ok(Changes {
+                revision: 1,
+                events,
+            })
+        });
+        let mut changes = read_ahead(settling.boxed());
+        assert!(changes.next().now_or_never().is_none());
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(lock.try_lock().is_ok());
+        assert_eq!(changes.next().await.unwrap().unwrap().revision, 1);
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_types::{ChannelId, Code, CollectionId, Failure};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{
@@ -31,6 +31,24 @@ impl CatalogSnapshot {
     #[must_use]
     pub fn is_home_of(&self, meta: &CollectionMeta) -> bool {
         meta.shards.first().is_none_or(|id| self.is_home(*id))
+    }
+
+    /// The timestamp of a read of a collection whose primary is elsewhere, from those that its
+    /// channels have reached. Only the primary could bring them to one. So the earliest counts while
+    /// more records may arrive, and the latest otherwise.
+    #[must_use]
+    pub fn followed_timestamp(
+        &self,
+        meta: &CollectionMeta,
+        reached: impl Iterator<Item = Timestamp>,
+    ) -> Timestamp {
+        let both = self.topology().zip(meta.shards.first());
+        let follows = both.is_some_and(|(topology, id)| topology.follows(topology.group_of(*id)));
+        let common = match follows {
+            true => reached.min(),
+            false => reached.max(),
+        };
+        common.unwrap_or_default()
     }
 
     /// [`Self::is_maintained`] for the channels of a collection.

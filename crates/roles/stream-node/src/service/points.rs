@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
-    read::{Guarantee, ReadPoint, ShardPoint, common_followed_timestamp},
+    read::{Guarantee, ReadPoint, ShardPoint},
     stream_node::Shards,
 };
 use holdfast_types::{Code, Failure, ShardId};
@@ -40,7 +40,8 @@ impl StreamNodeService {
         if let Guarantee::Exactly(exactly) = guarantee {
             ts = exactly;
         } else if is_followed && matches!(guarantee, Guarantee::AtLeast(_)) {
-            ts = common_followed_timestamp(points.iter().map(|point| point.ts));
+            let catalog = self.node.components.catalog.snapshot();
+            ts = catalog.followed_timestamp(meta, points.iter().map(|point| point.ts));
         } else if channels.len() > 1 {
             for owned in channels {
                 owned.channel.close_timestamp(ts).await?;
