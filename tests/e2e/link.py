@@ -64,8 +64,9 @@ class Link:
             near.close()
             return
         self._sockets |= {near, far}
+        for each in (near, far):
+            each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for source, target in ((near, far), (far, near)):
-            source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             chunks: queue.Queue = queue.Queue(CHUNKS_MAX)
             threading.Thread(target=self._read, args=(source, chunks, (port, source is near)), daemon=True).start()
             threading.Thread(target=self._write, args=(source, target, chunks), daemon=True).start()
