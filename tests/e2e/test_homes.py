@@ -76,8 +76,10 @@ def writing(sites, databases):
 @pytest.fixture
 def regions(tmp_path, _servers):
     """A pair with the collection `books`. No call between its sites times out, however busy the machine is."""
-    (tmp_path / "rows.json").write_text(json.dumps([{"id": 500, "vector": [1, 1]}]))
-    env = {"HOLDFAST_REGION__PEER_TIMEOUT": "20s", "HOLDFAST_IMPORT__LOCATION": str(tmp_path)}
+    files = tmp_path / "files"
+    files.mkdir()
+    (files / "rows.json").write_text(json.dumps([{"id": 500, "vector": [1, 1]}]))
+    env = {"HOLDFAST_REGION__PEER_TIMEOUT": "20s", "HOLDFAST_IMPORT__LOCATION": str(files)}
     with run_regions(tmp_path, _servers, Link(round_trip=0.01), env) as running:
         create(running.east, "default")
         running.add_standby()
