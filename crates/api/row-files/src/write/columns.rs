@@ -3,7 +3,9 @@
 use std::{io, sync::Arc};
 
 use arrow_array::{
-    Array, ArrayRef, Float32Array, ListArray, StringArray, cast::AsArray, types::Float16Type,
+    Array, ArrayRef, ArrowPrimitiveType, Float32Array, ListArray, PrimitiveArray, StringArray,
+    cast::AsArray,
+    types::{Float16Type, Float32Type, Int8Type},
 };
 use arrow_buffer::OffsetBuffer;
 use arrow_schema::Field;
@@ -45,7 +47,8 @@ pub(super) fn plain(column: ArrayRef, field: &FieldSchema) -> io::Result<ArrayRe
     let items: ArrayRef = match kind {
         VectorType::Binary => return Ok(column),
         VectorType::Sparse => return sparse(&column),
-        VectorType::Float | VectorType::Int8 => Arc::clone(column.as_fixed_size_list().values()),
+        VectorType::Float => elements_of::<Float32Type>(&column),
+        VectorType::Int8 => elements_of::<Int8Type>(&column),
         VectorType::Float16 => {
             let items = column.as_fixed_size_list().values();
             let items = items.as_primitive::<Float16Type>().values().iter();
@@ -62,6 +65,12 @@ pub(super) fn plain(column: ArrayRef, field: &FieldSchema) -> io::Result<ArrayRe
     let offsets = OffsetBuffer::from_lengths(lengths);
     let lists = ListArray::try_new(item, offsets, items, column.nulls().cloned());
     Ok(Arc::new(lists.map_err(io::Error::other)?))
+}
+
+/// The elements of all vectors. Those of a null vector may be marked as null, which no list allows.
+fn elements_of<T: ArrowPrimitiveType>(column: &ArrayRef) -> ArrayRef {
+    let items = column.as_fixed_size_list().values().as_primitive::<T>();
+    Arc::new(PrimitiveArray::<T>::new(items.values().clone(), None))
 }
 
 /// Each vector as a text like `{"7":0.5}`.
