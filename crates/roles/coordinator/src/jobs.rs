@@ -37,6 +37,12 @@ impl CoordinatorService {
             return Ok(answer);
         }
         let catalog = &self.parts.catalog;
+        // A site that is the primary of no group would never run the job.
+        if let Some(topology) = catalog.snapshot().topology()
+            && !topology.groups.iter().any(|group| topology.is_home(group))
+        {
+            topology.check_writable(&topology.groups[0])?;
+        }
         let _one_at_a_time = catalog.take_turn(&self.start_lock).await?;
         let mut jobs = catalog.jobs().await?;
         jobs.retain(|job| !job.has_ended() && matches!(job.work, Work::Backup(..)));
