@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from every_call import WAIT, index, rows, start_import
-from pymilvus import DataType, Function, FunctionType, MilvusClient
+from pymilvus import DataType, FieldSchema, Function, FunctionType, MilvusClient, Prepare
 from pymilvus.grpc_gen import milvus_pb2
 from server import wait_until
 
@@ -79,6 +79,11 @@ def changes() -> list[Change]:
         job = client.restore_snapshot("s", "c", "restored")
         wait_until("it is restored", lambda: client.get_restore_snapshot_state(job).state.endswith("Completed"), 60)
 
+    def add_field(client):
+        # pymilvus makes this call only to servers without AlterCollectionSchema.
+        request = Prepare.add_collection_field_request("c", FieldSchema("n", DataType.INT64, nullable=True))
+        assert client._get_connection()._stub.AddCollectionField(request).code == 0
+
     def restore_role(client):
         request = milvus_pb2.RestoreRBACMetaRequest(RBAC_meta={"roles": [{"name": "restored"}]})
         assert client._get_connection()._stub.RestoreRBAC(request).code == 0
@@ -117,7 +122,7 @@ def changes() -> list[Change]:
         Change("DropCollection", lambda c: c.drop_collection("renamed"), collections),
         Change("AlterCollection", lambda c: c.alter_collection_properties("c", {"a": "b"}), definition),
         Change("AlterCollectionField", lambda c: c.alter_collection_field("c", "text", {"max_length": 200}), definition),
-        Change("AddCollectionField", lambda c: c.add_collection_field("c", "n", DataType.INT64, nullable=True), definition),
+        Change("AddCollectionField", add_field, definition),
         Change("AlterCollectionSchema", lambda c: c.drop_collection_field("c", "n"), definition),
         Change("AddCollectionFunction", lambda c: c.add_collection_function("c", embedding()), definition),
         Change("AlterCollectionFunction", lambda c: c.alter_collection_function("c", "dense", embedding(ingestion_prompt="a")), definition),

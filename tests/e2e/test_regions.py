@@ -16,7 +16,7 @@ from region_load import repeating
 from regions import TIMEOUT, run_regions
 from server import PROJECT, wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.process, pytest.mark.filterwarnings("ignore:.*is unsupported by Milvus")]
 
 ROOT = "root:a-password-of-root"
 
@@ -75,6 +75,7 @@ def test_every_call_that_changes_something_is_in_the_table():
     assert changing == {change.call for change in changes()}
 
 
+@pytest.mark.timeout(300)
 def test_every_change_is_forwarded_and_arrives_at_the_standby(regions):
     primary, standby = regions.east.client(), regions.west.client()
     for change in changes():
