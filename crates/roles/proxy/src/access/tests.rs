@@ -34,6 +34,7 @@ const OPEN: &[&str] = &[
     "CheckHealth",
     "ComputePhraseMatchSlop",
     "Connect",
+    "DescribePrewarmTask",
     "Dummy",
     "GetCompactionState",
     "GetCompactionStateWithPlans",
