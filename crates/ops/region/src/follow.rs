@@ -7,9 +7,11 @@
 //! |-------------|------------------------------------------------------------|
 //! | `receive`   | hands keys to the metadata store, and records to the logs  |
 //! | `manifests` | installs a pointer once its objects and records are here   |
+//! | `memory`    | asks the primary to flush when memory is short here        |
 //! | `progress`  | how far it is, and whether reads are stale                 |
 
 mod manifests;
+mod memory;
 mod progress;
 mod receive;
 
@@ -110,6 +112,7 @@ impl Follower {
             never = Box::pin(self.install_manifests()) => never,
             never = Box::pin(self.report_progress()) => never,
             never = Box::pin(self.protect_reads()) => never,
+            never = Box::pin(self.free_memory()) => never,
         }
     }
 

@@ -71,6 +71,10 @@ impl Progress {
         self.logs.get(&channel).map_or(Lsn(0), |log| log.end)
     }
 
+    pub(super) fn ends(&self) -> Vec<(ChannelId, Lsn)> {
+        self.logs.iter().map(|(id, log)| (*id, log.end)).collect()
+    }
+
     /// All writes up to here are in the logs.
     pub(super) fn closed(&self) -> Timestamp {
         let reported = self.logs.values().filter(|log| log.newest.is_some());
