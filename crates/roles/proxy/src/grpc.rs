@@ -20,7 +20,8 @@ use crate::{
     audit, ddl,
     ddl::groups,
     forward::{self, Answered},
-    imports, info, jobs, metered, metrics, read, replication, reply, session, snapshots, write,
+    imports, info, jobs, metered, metrics, read, replication, reply, session, slow, snapshots,
+    write,
 };
 
 /// What a call returns.
@@ -108,6 +109,8 @@ macro_rules! service {
                 let origin = self.origin(request.metadata());
                 let admitted = access::admit(self, name, request, cut_off).await?;
                 let (caller, request, event) = admitted;
+                let names = access::Needs::target(&request).names(&caller);
+                let _stopwatch = slow::Stopwatch::start(self, name, &caller, names);
                 answer_call(self, name, event, async {
                     let function = |request| $function(self, &caller, request);
                     match refused {

@@ -32,6 +32,7 @@
 //! | [`schedules`] | calls of operators about schedules of backups                                |
 //! | [`model_waits`] | limits the memory of calls that wait for a model server                    |
 //! | [`metrics`] | metrics                                                                        |
+//! | [`slow`]    | the latest requests that took long                                             |
 
 mod access;
 mod answer;
@@ -58,6 +59,7 @@ mod resolve;
 mod schedules;
 mod service;
 mod session;
+mod slow;
 mod snapshots;
 mod timestamps;
 mod write;
@@ -69,3 +71,4 @@ pub use metered::Metered;
 pub use options::Options;
 pub use service::{Components, Proxy, PublicServer};
 pub use session::SERVER_VERSION;
+pub use slow::SlowRequest;

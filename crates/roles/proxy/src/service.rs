@@ -23,6 +23,7 @@ use crate::{
     model_waits::ModelWaits,
     options::Options,
     read::{plan_cache::PlanCache, protect::ProtectedTimestamps},
+    slow::SlowLog,
 };
 
 /// What a proxy is built on.
@@ -76,6 +77,7 @@ pub struct Proxy {
     /// Timestamps that iterators read at, page by page.
     pub(crate) protected: Arc<ProtectedTimestamps>,
     pub(crate) plans: Arc<PlanCache>,
+    pub(crate) slow: Arc<SlowLog>,
     /// When this process was started.
     pub(crate) started: Timestamp,
     next_client: Arc<AtomicI64>,
@@ -125,6 +127,7 @@ impl Proxy {
             model_waits: Arc::default(),
             protected: Arc::default(),
             plans: Arc::default(),
+            slow: Arc::default(),
             next_client: Arc::new(AtomicI64::new(first)),
             writer: uuid::Uuid::new_v4().as_u64_pair().0,
             next_write: Arc::new(AtomicU64::new(0)),

@@ -119,7 +119,7 @@ impl<'r> Target<'r> {
     }
 
     /// The names for the audit log.
-    pub(super) fn names(&self, caller: &Caller) -> Names {
+    pub(crate) fn names(&self, caller: &Caller) -> Names {
         let short = |name: &str| holdfast_access::names::shorten(name).to_owned();
         let mut names = Names::default();
         match self {
