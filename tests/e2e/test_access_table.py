@@ -173,6 +173,7 @@ def test_every_page_of_the_http_port(closed_server):
         "/version": (401, 401, 200, 200, 200),
         "/api-keys": (401, 401, 200, 200, 200),
         "/region/status": (401, 401, 403, 403, 200),
+        "/slow-requests": (401, 401, 403, 403, 200),
     }
     assert set(pages) == set(table)
     logins = ("", "hf_no_such_key", *LOGINS.values())

@@ -39,7 +39,7 @@ use crate::{
     roles::{Process, Roles},
     site::{self, Site},
     standalone::{DRAIN_MAX, bind},
-    supervision::{TERMINATE, report_ready, stop_signal},
+    supervision::{TERMINATE, console_url, report_ready, stop_signal},
 };
 use membership::Node;
 
@@ -105,6 +105,9 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
         }
     }
     names += &format!(" http={http_address} data={}", config.data_dir.display());
+    if has_clients {
+        names += &format!(" console={}", console_url(&config, http_address));
+    }
     let endpoints =
         Endpoints::install(&config.role_names(), VERSION, &config.auth).context("metrics")?;
     process_metrics::create_counters(&config);
@@ -204,7 +207,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
         if let Some(listener) = public {
             let listener = Listener::new(listener, transport.public.clone());
             let (health, server) =
-                public_routes::serve(&node.roles.admin, listener, &shutdown).await?;
+                public_routes::serve(&node.roles.admin, &endpoints, listener, &shutdown).await?;
             serving.public = Some(server);
             serving.health = Some(health);
         }

@@ -33,7 +33,7 @@ use crate::{
     VERSION, login,
     roles::{Backends, Process, Roles},
     site::{self, Site},
-    supervision::{end_of_input, report_ready, stop_signal},
+    supervision::{console_url, end_of_input, report_ready, stop_signal},
 };
 
 /// Time for requests and background jobs to finish at shutdown.
@@ -92,12 +92,14 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
         () = stopped_seeding => return Ok(()),
     };
     let roles = roles.with_context(|| format!("data directory {}", config.data_dir.display()))?;
-    let (_health, serving) = public_routes::serve(&roles.admin, grpc, &shutdown).await?;
+    let (_health, serving) =
+        public_routes::serve(&roles.admin, &endpoints, grpc, &shutdown).await?;
 
     endpoints.set(Readiness::Ready);
     report_ready(&format!(
-        "grpc={grpc_address} http={http_address} data={}",
-        config.data_dir.display()
+        "grpc={grpc_address} http={http_address} data={} console={}",
+        config.data_dir.display(),
+        console_url(&config, http_address)
     ));
     tracing::info!(grpc = %grpc_address, http = %http_address, data = %config.data_dir.display(), took = ?started.elapsed(), "ready");
 

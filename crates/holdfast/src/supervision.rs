@@ -1,9 +1,13 @@
 //! The program that started this process: it is notified when the process is ready, asks it to
 //! stop, and may want it to exit when the program does.
 
-use std::io;
+use std::{
+    io,
+    net::{Ipv4Addr, SocketAddr},
+};
 
 use anyhow::Context;
+use holdfast_settings::Config;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::oneshot,
@@ -21,6 +25,18 @@ pub(crate) fn report_ready(names: &str) {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         tracing::warn!(%error, "cannot tell systemd that the server is ready");
     }
+}
+
+/// Where a browser on this machine finds the console, if the HTTP port is at `address`.
+pub(crate) fn console_url(config: &Config, mut address: SocketAddr) -> String {
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let scheme = match config.tls.is_on() {
+        true => "https",
+        false => "http",
+    };
+    format!("{scheme}://{address}/ui/")
 }
 
 /// Resolves with the name of the first signal that asks this process to stop.

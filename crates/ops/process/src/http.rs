@@ -1,7 +1,8 @@
-//! The HTTP endpoints: health, readiness, metrics, status, version, API keys and commands.
+//! The HTTP endpoints: health, readiness, metrics, status, version, API keys, commands, the console.
 
 mod api_keys;
 mod channels;
+mod console;
 mod guard;
 mod regions;
 
@@ -88,6 +89,8 @@ pub struct Endpoints {
     warnings: Arc<OnceLock<ListProblems>>,
     reporter: Arc<OnceLock<Reporter>>,
     admin: Arc<OnceLock<AdminService>>,
+    /// The routes of the public port, if this process has one.
+    pub(crate) public_api: Arc<OnceLock<Router>>,
     guard: Guard,
 }
 
@@ -116,6 +119,7 @@ impl Endpoints {
             warnings: Arc::default(),
             reporter: Arc::default(),
             admin: Arc::default(),
+            public_api: Arc::default(),
             guard: Guard::new(auth),
         })
     }
@@ -189,7 +193,7 @@ impl Endpoints {
             .route(
                 "/",
                 get(|| async {
-                    "/healthz\n/readyz\n/metrics\n/status\n/version\n/api-keys\n/region/status\n"
+                    "/healthz\n/readyz\n/metrics\n/status\n/version\n/api-keys\n/region/status\n/slow-requests\n"
                 }),
             )
             .route("/healthz", get(|| async { "ok\n" }))
@@ -198,15 +202,20 @@ impl Endpoints {
             .route("/status", get(status))
             .route("/version", get(version))
             .route("/channels", post(channels::grow))
+            .route("/session", get(console::session))
+            .route("/slow-requests", get(console::slow_requests))
             .merge(regions::routes())
             .with_state(self.clone());
         let keys = Router::new()
             .route("/api-keys", get(api_keys::list).post(api_keys::create))
             .route("/api-keys/{id}", delete(api_keys::drop))
             .with_state(self.guard.clone());
+        let console = console::routes().with_state(self.clone());
+        let browsers = middleware::from_fn_with_state(self.clone(), console::browsers);
         let guarded = middleware::from_fn_with_state(self.guard, guard::admit);
         let reading = middleware::from_fn(read_after_refusal);
-        let app = app.merge(keys).layer(guarded).layer(reading);
+        let app = console.merge(app.merge(keys).layer(guarded));
+        let app = app.layer(browsers).layer(reading);
         // Uses the same server as the public port, because axum's own waits forever for request
         // headers.
         Server::builder()

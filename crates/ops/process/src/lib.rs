@@ -4,7 +4,7 @@
 //! |---------------------|--------------------------------------------------------------|
 //! | [`public_routes`]   | the public port                                              |
 //! | `unread_body`       | requests that are answered before they are read whole        |
-//! | [`http`]            | health, readiness, metrics, status, version                  |
+//! | [`http`]            | health, readiness, metrics, status, version, the console     |
 //! | [`process_metrics`] | descriptions of metrics, and those that exist from the start |
 //! | [`audit`]           | the audit log                                                |
 //! | [`transport`]       | connections with and without TLS                             |

@@ -27,14 +27,16 @@ use tonic::{
 };
 use tonic_health::{ServingStatus, server::HealthReporter};
 
-use crate::unread_body::read_after_refusal;
+use crate::{http::Endpoints, unread_body::read_after_refusal};
 
-/// Serves the public API over gRPC and REST, health checks and reflection until shutdown.
+/// Serves the public API over gRPC and REST, health checks and reflection until shutdown. The
+/// console reaches the same routes through `endpoints`.
 ///
 /// # Errors
 /// The descriptions of the services cannot be decoded.
 pub async fn serve(
     admin: &AdminService,
+    endpoints: &Endpoints,
     listener: Listener,
     shutdown: &Shutdown,
 ) -> anyhow::Result<(
@@ -42,6 +44,7 @@ pub async fn serve(
     JoinHandle<Result<(), tonic::transport::Error>>,
 )> {
     let (health, routes) = public_routes(admin)?;
+    endpoints.public_api.get_or_init(|| routes.clone());
     health.set_service_status("", ServingStatus::Serving).await;
     let server = Server::builder()
         .tcp_nodelay(true)
@@ -51,7 +54,7 @@ pub async fn serve(
         .initial_connection_window_size(16 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(30)))
         .trace_fn(trace_context::server_span)
-        .add_routes(routes);
+        .add_routes(routes.into());
     let stopping = shutdown.clone();
     let serving = shutdown.spawn(async move {
         server
@@ -62,7 +65,7 @@ pub async fn serve(
 }
 
 /// The routes, and the reporter of the gRPC health service.
-fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes)> {
+fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Router)> {
     let (health, health_service) = tonic_health::server::health_reporter();
     let reflection = || {
         tonic_reflection::server::Builder::configure()
@@ -105,7 +108,7 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Routes
         .with_state(proxy.clone());
     let all: Router = grpc.into_axum_router().merge(rest).merge(global);
     let all = all.fallback(unknown.layer(reading));
-    Ok((health, all.into()))
+    Ok((health, all))
 }
 
 /// The sites, for pymilvus's global endpoint.

@@ -54,7 +54,7 @@ impl Visitor {
 /// What the endpoints need to let somebody in.
 #[derive(Clone)]
 pub(crate) struct Guard {
-    is_needed: bool,
+    pub(super) is_needed: bool,
     has_open_metrics: bool,
     opened: Arc<OnceLock<Opened>>,
 }

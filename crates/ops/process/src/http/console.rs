@@ -1,0 +1,228 @@
+//! `/ui/`: the files of the console, and its way to the public API.
+//!
+//! A page can call only the port that it came from. So `/ui/api/PATH` is `/PATH` of the public
+//! port, served by the same router: logins, privileges, limits and audit lines are the same.
+
+use std::net::{IpAddr, SocketAddr};
+
+use axum::{
+    Extension, Json, Router,
+    extract::{Path, Request, State},
+    http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header},
+    middleware::Next,
+    response::{IntoResponse, Redirect, Response},
+    routing::{get, post},
+};
+use holdfast_access::Principal;
+use holdfast_proxy::SlowRequest;
+use holdfast_settings::Config;
+use serde_json::{Value, json};
+use tonic::{codegen::Service, transport::server::TcpConnectInfo};
+
+use super::{
+    Endpoints,
+    guard::{Sender, Visitor},
+};
+
+/// The name, media type and text of each file in `console/`.
+const FILES: &[(&str, &str, &str)] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+
+/// The console sends this header. A page of another origin can't, because no route allows CORS.
+const CONSOLE_HEADER: &str = "x-holdfast-console";
+
+/// Scripts and styles come only from these files, no text becomes HTML, and no page may frame them.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types 'none'";
+
+const FILE_HEADERS: [(&str, &str); 6] = [
+    ("content-security-policy", POLICY),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-cache"),
+];
+
+type Refusal = (StatusCode, &'static str);
+
+/// The routes that need no login here: files, and calls that the public API admits itself.
+pub(super) fn routes() -> Router<Endpoints> {
+    Router::new()
+        .route("/ui", get(|| async { Redirect::temporary("ui/") }))
+        .route("/ui/", get(|| async { file("index.html") }))
+        .route(
+            "/ui/{*name}",
+            get(|Path(name): Path<String>| async move { file(&name) }),
+        )
+        .route("/ui/api/{*path}", post(call))
+}
+
+fn file(name: &str) -> Response {
+    let (media_type, content) = match name {
+        // The console encodes its gRPC messages by these descriptors.
+        "admin.binpb" => (
+            "application/x-protobuf",
+            holdfast_proto::admin::FILE_DESCRIPTOR_SET,
+        ),
+        "public.binpb" => (
+            "application/x-protobuf",
+            holdfast_proto::FILE_DESCRIPTOR_SET,
+        ),
+        _ => match FILES.iter().find(|file| file.0 == name) {
+            Some(&(_, media_type, text)) => (media_type, text.as_bytes()),
+            None => return (StatusCode::NOT_FOUND, "the console is at /ui/\n").into_response(),
+        },
+    };
+    let mut answer = ([(header::CONTENT_TYPE, media_type)], content).into_response();
+    for (name, value) in FILE_HEADERS {
+        answer.headers_mut().insert(
+            HeaderName::from_static(name),
+            HeaderValue::from_static(value),
+        );
+    }
+    answer
+}
+
+/// Passes a request on to the public API.
+async fn call(State(endpoints): State<Endpoints>, mut request: Request) -> Response {
+    if !request.headers().contains_key(CONSOLE_HEADER) {
+        let why = "this route is for the console: programs use the public port\n";
+        return (StatusCode::FORBIDDEN, why).into_response();
+    }
+    let connection = request.extensions().get::<TcpConnectInfo>();
+    let peer = connection.and_then(|connection| connection.remote_addr);
+    let mut api = match public_api(&endpoints, peer, is_for_localhost(&request)) {
+        Ok(api) => api,
+        Err(refusal) => return refusal.into_response(),
+    };
+    let path = request.uri().path().strip_prefix("/ui/api");
+    let Some(uri) = path.and_then(|path| path.parse::<Uri>().ok()) else {
+        return StatusCode::NOT_FOUND.into_response();
+    };
+    *request.uri_mut() = uri;
+    request.headers_mut().remove(header::ORIGIN);
+    // A router is always ready.
+    let Ok(answer) = Service::<Request>::call(&mut api, request).await;
+    answer
+}
+
+/// The public API, unless this port would let in a client that the public port keeps out.
+fn public_api(
+    endpoints: &Endpoints,
+    peer: Option<SocketAddr>,
+    is_for_localhost: bool,
+) -> Result<Router, Refusal> {
+    let (Some(api), Some(admin)) = (endpoints.public_api.get(), endpoints.admin.get()) else {
+        let why = "this process is starting, or is not a proxy: open the console of a proxy\n";
+        return Err((StatusCode::SERVICE_UNAVAILABLE, why));
+    };
+    let is_local = peer.is_some_and(|peer| peer.ip().to_canonical().is_loopback());
+    match why_closed(&admin.config, is_local && is_for_localhost) {
+        Some(why) => Err((StatusCode::FORBIDDEN, why)),
+        None => Ok(api.clone()),
+    }
+}
+
+/// The HTTP port is often open to monitoring, and never asks for a client certificate.
+fn why_closed(config: &Config, is_local: bool) -> Option<&'static str> {
+    let needs_certificate = !config.tls.client_ca_file.as_os_str().is_empty();
+    if !config.auth.enabled && (needs_certificate || config.socket().is_some()) {
+        return Some(
+            "clients of this server need a certificate or its socket, so the console needs a \
+             login: set auth.enabled = true\n",
+        );
+    }
+    if !is_local && needs_certificate {
+        return Some(
+            "clients of this server need a certificate, so the console works only at localhost: \
+             forward the HTTP port with ssh or kubectl\n",
+        );
+    }
+    (!is_local && !config.auth.enabled).then_some(
+        "without logins the console works only at localhost: set auth.enabled = true, or forward \
+         the HTTP port with ssh or kubectl\n",
+    )
+}
+
+/// Whether a request names this machine. A page whose own name was pointed at it does not.
+fn is_for_localhost(request: &Request) -> bool {
+    is_localhost(request.uri(), request.headers())
+}
+
+fn is_localhost(uri: &Uri, headers: &HeaderMap) -> bool {
+    let host = headers.get(header::HOST);
+    let named = host.and_then(|host| Uri::try_from(host.as_bytes()).ok());
+    let host = named.as_ref().unwrap_or(uri).host().unwrap_or_default();
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost" || address.is_ok_and(|address| address.is_loopback())
+}
+
+/// Middleware for requests of browsers. It keeps pages of other origins from acting, and the
+/// browser's own login dialog away from the console.
+pub(super) async fn browsers(
+    State(endpoints): State<Endpoints>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_console = request.headers().contains_key(CONSOLE_HEADER);
+    let acts = !request.method().is_safe() && request.headers().contains_key(header::ORIGIN);
+    let is_trusted = endpoints.guard.is_needed || is_for_localhost(&request);
+    if acts && !(is_console && is_trusted) {
+        let why = "web pages may not use this port, except for the console; without logins, \
+            only at localhost\n";
+        return (StatusCode::FORBIDDEN, why).into_response();
+    }
+    let mut answer = next.run(request).await;
+    if is_console {
+        answer.headers_mut().remove(header::WWW_AUTHENTICATE);
+    }
+    answer
+}
+
+/// `/session`: who the caller is, and whether the console can work.
+pub(super) async fn session(
+    State(endpoints): State<Endpoints>,
+    Extension(visitor): Extension<Visitor>,
+    Extension(Sender(peer)): Extension<Sender>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Json<Value>, Refusal> {
+    drop(public_api(&endpoints, peer, is_localhost(&uri, &headers))?);
+    let user = match &visitor {
+        Visitor::User(Principal::Account(account)) => Some(&account.user.name),
+        _ => None,
+    };
+    let opened = endpoints.guard.opened();
+    Ok(Json(json!({
+        "user": user,
+        "is_admin": is_admin(&visitor),
+        "sees_status": visitor.sees_status(),
+        "version": endpoints.version,
+        "now_ms": opened.map(|opened| opened.gate.clock().unix_ms()),
+    })))
+}
+
+/// `/slow-requests`: the latest slow requests to this proxy.
+pub(super) async fn slow_requests(
+    State(endpoints): State<Endpoints>,
+    Extension(visitor): Extension<Visitor>,
+) -> Result<Json<Vec<SlowRequest>>, Refusal> {
+    if !is_admin(&visitor) {
+        let why = "only an admin may see the requests of others\n";
+        return Err((StatusCode::FORBIDDEN, why));
+    }
+    let Some(admin) = endpoints.admin.get() else {
+        let why = "this process is starting, or is only a log-node\n";
+        return Err((StatusCode::SERVICE_UNAVAILABLE, why));
+    };
+    Ok(Json(admin.proxy.slow_requests()))
+}
+
+fn is_admin(visitor: &Visitor) -> bool {
+    match visitor {
+        Visitor::User(Principal::Account(account)) => account.is_admin(),
+        Visitor::User(Principal::Anybody) => true,
+        Visitor::Stranger | Visitor::Operator => false,
+    }
+}
