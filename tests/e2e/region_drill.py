@@ -31,6 +31,7 @@ INTERVAL = 0.02
 WRITE_TIMEOUT = 1.0
 #: Seconds that loading and seeding the rows may take.
 LOAD_TIMEOUT = 3_600
+RECEIVED = "holdfast_region_received_bytes_total"
 
 
 def show(what: str, figure: str, target: str = "", is_met: bool = True) -> None:
@@ -80,7 +81,7 @@ class Drills:
                 client.flush(COLLECTION)
                 client.compact(COLLECTION)
 
-            with repeating(self._writer(ledger, primary), (0.05, probe), (5, merge)):
+            with repeating(self._writer(ledger, primary), (0.05, probe), (3, merge)):
                 time.sleep(self.options.seconds)
             rate = sum(len(write.keys) for write in ledger.writes) * ROW_BYTES / self.options.seconds
             merges = primary.metric("holdfast_worker_compactions_total")
@@ -125,13 +126,13 @@ class Drills:
                 losses.append(max([gone - write.ended for write in lost], default=0))
                 salvaged += sum(len(write.keys) for write in lost)
 
-                passed = regions.link.bytes
                 self._bring_back(regions, old)
-                passed = regions.link.bytes - passed
+                objects, records = (old.metric(f'{RECEIVED}{{kind="{kind}"}}') for kind in ("objects", "records"))
                 written = sum(len(write.keys) for write in ledger.writes[first:]) * ROW_BYTES
-                figure = f"{passed / 1e6:.1f} MB; {written / 1e6:.1f} MB new, {stored / 1e6:.0f} MB older"
-                # New rows may travel as records, as segments and in indexes.
-                show("failback moves", figure, "only what has changed", passed <= 3 * written + 1e6)
+                show("rows at the failback", f"{written / 1e6:.1f} MB new, {stored / 1e6:.0f} MB older")
+                figure = f"{objects / 1e6:.1f} MB of objects, {records / 1e6:.1f} MB of log"
+                # New rows may be in segments and in indexes.
+                show("failback moves", figure, "only changed objects", objects <= 2 * written + 1e6)
                 new.region("salvage", "apply")
                 assert not ledger.lost(new), "acknowledged writes were not salvaged"
             show("writable after", spread(writable), "2 s", max(writable) <= 2)
