@@ -85,6 +85,8 @@ fn each_flag_on_the_page_has_its_key() {
             flag.trim_start_matches('-'),
             if *flag == "--config" {
                 "config".to_owned()
+            } else if *key == "region.standby_of" {
+                "standby-of".to_owned()
             } else {
                 key.replace(['_', '.'], "-")
             }

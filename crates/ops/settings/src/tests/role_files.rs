@@ -40,6 +40,7 @@ const TABLES: &[Table] = tables! {
     "coordinator" "roles/coordinator/src/options.rs" Options,
     "recovery" "roles/coordinator/src/window.rs" RecoveryOptions,
     "second_bucket" "ops/stores/src/second_bucket.rs" SecondBucketConfig,
+    "region" "cluster/sites/src/options.rs" Options,
     "stream_node" "roles/stream-node/src/options.rs" Options,
     "query_node" "roles/query-node/src/options.rs" Options,
     "worker" "roles/worker/src/options.rs" Options,
@@ -81,7 +82,7 @@ const NO_DELAY: &str = "shutdown_delay";
 const ROLE_FILES: [RoleFile; 6] = [
     RoleFile {
         name: "proxy",
-        tables: &["proxy", "models", "import"],
+        tables: &["proxy", "models", "import", "region"],
         excluded_prefixes: &[NO_LOG_NODE, "weight"],
     },
     RoleFile {
@@ -90,6 +91,7 @@ const ROLE_FILES: [RoleFile; 6] = [
             "coordinator",
             "recovery",
             "second_bucket",
+            "region",
             "models",
             "import",
             "worker",
@@ -98,17 +100,17 @@ const ROLE_FILES: [RoleFile; 6] = [
     },
     RoleFile {
         name: "stream-node",
-        tables: &["stream_node", "quorum_wal"],
+        tables: &["region", "stream_node", "quorum_wal"],
         excluded_prefixes: &[NO_LOG_NODE, NO_PUBLIC, NO_DELAY],
     },
     RoleFile {
         name: "query-node",
-        tables: &["query_node", "quorum_wal"],
+        tables: &["region", "query_node", "quorum_wal"],
         excluded_prefixes: &[NO_LOG_NODE, NO_PUBLIC, NO_DELAY],
     },
     RoleFile {
         name: "worker",
-        tables: &["worker"],
+        tables: &["region", "worker"],
         excluded_prefixes: &[NO_LOG_NODE, NO_PUBLIC, NO_DELAY],
     },
     RoleFile {
