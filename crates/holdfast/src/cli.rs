@@ -12,6 +12,7 @@ use clap::{
     Args, CommandFactory, Parser, Subcommand,
     builder::{PossibleValue, PossibleValuesParser, UnknownArgumentValueParser},
 };
+use holdfast_admin::check::Tier;
 use holdfast_settings::Sources;
 
 use crate::VERSION;
@@ -41,7 +42,7 @@ pub(crate) enum Command {
     },
     /// Run one or more roles of a cluster in this process.
     Server(ServerFlags),
-    /// Inspect and manage a running cluster. `status` also shows a standalone server.
+    /// Inspect and manage a running cluster. `status` and `check` are also for a standalone server.
     Ctl {
         #[command(flatten)]
         cluster: ClusterFlags,
@@ -364,11 +365,11 @@ pub(crate) struct ClusterFlags {
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub(crate) etcd: Option<Vec<String>>,
     /// The http_address of a standalone server, or of any process of the cluster; `status` asks it
-    /// when etcd does not answer.
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
+    /// when etcd does not answer, and `check` always.
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_address, global = true)]
     pub(crate) http_address: Option<SocketAddr>,
     /// File with `user:password` or an API key. If a login is required, `status` needs it with
-    /// --server, for a standalone server, and when etcd does not answer.
+    /// --server, for a standalone server, and when etcd does not answer; `check` always.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// Print JSON.
@@ -379,8 +380,8 @@ pub(crate) struct ClusterFlags {
 /// Selects a proxy that is asked instead of etcd.
 #[derive(Debug, Args)]
 pub(crate) struct ProxyFlags {
-    /// For `status` and `channels`: the public gRPC API of a standalone server, or of any proxy of a
-    /// cluster. A Unix socket is named as unix:PATH.
+    /// For `status`, `check` and `channels`: the public gRPC API of a standalone server, or of any
+    /// proxy of a cluster. A Unix socket is named as unix:PATH.
     #[arg(long, value_name = "HOST:PORT", global = true)]
     pub(crate) server: Option<String>,
     /// CAs of the certificate of --server, in PEM, if it requires TLS.
@@ -401,6 +402,13 @@ pub(crate) enum CtlCommand {
     /// Show the nodes, who owns and follows each channel, the rows of each collection and who
     /// serves them, and which logs lack copies.
     Status,
+    /// Show which tier of resilience a server or cluster has, and what the next one lacks.
+    Check {
+        /// Fail unless it has this tier or a higher one: single, backups, bucket, zones,
+        /// second-bucket, standby or synchronous.
+        #[arg(long, value_name = "TIER")]
+        expect: Option<Tier>,
+    },
     /// Move all work from a node to others, and give it no new work until this is cancelled.
     Drain {
         /// Name of the node.

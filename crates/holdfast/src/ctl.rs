@@ -1,5 +1,6 @@
 //! `holdfast ctl`: commands for operators of a cluster, with answers as text or JSON.
 
+mod check;
 mod status;
 pub(crate) mod table;
 mod wal;
@@ -32,8 +33,11 @@ pub(crate) async fn run(
     );
     ensure!(
         proxy.server.is_none()
-            || matches!(command, CtlCommand::Status | CtlCommand::Channels { .. }) && !uses_etcd,
-        "--server is only for `status` and `channels`, in place of --etcd, --config and --http-address"
+            || matches!(
+                command,
+                CtlCommand::Status | CtlCommand::Check { .. } | CtlCommand::Channels { .. }
+            ) && !uses_etcd,
+        "--server is only for `status`, `check` and `channels`, in place of --etcd, --config and --http-address"
     );
     let server = proxy.server.map(|server| RemoteFlags {
         server,
@@ -59,6 +63,11 @@ pub(crate) async fn run(
                 text: status::text(&status),
                 json: json!(status),
             }
+        }
+        CtlCommand::Check { expect } => {
+            let (answer, verdict) = check::run(flags, server.as_ref(), *expect).await?;
+            complete = verdict;
+            answer
         }
         CtlCommand::Drain { node, cancel, .. } if *cancel => {
             nodes::cancel_drain(&connect().await?, node).await?;

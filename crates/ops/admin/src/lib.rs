@@ -5,6 +5,7 @@
 //! |------------------|----------------------------------------------------------------|
 //! | `client`         | [`ClusterClient`]: connections to etcd and to the processes    |
 //! | [`status`]       | the nodes, their work, and current problems                    |
+//! | [`check`]        | the tier of resilience, and what the higher ones lack          |
 //! | `service`        | [`AdminService`]: the same for administrators, over gRPC       |
 //! | [`nodes`]        | drains nodes and moves channels                                |
 //! | [`channels`]     | adds channels                                                  |
@@ -17,6 +18,7 @@
 //! | [`http`]         | a client for the HTTP endpoints of a process                   |
 
 pub mod channels;
+pub mod check;
 mod client;
 pub mod export;
 pub mod http;

@@ -2,6 +2,7 @@
 
 mod api_keys;
 mod channels;
+pub(crate) mod check;
 mod console;
 mod guard;
 mod regions;
@@ -193,7 +194,7 @@ impl Endpoints {
             .route(
                 "/",
                 get(|| async {
-                    "/healthz\n/readyz\n/metrics\n/status\n/version\n/api-keys\n/region/status\n/slow-requests\n"
+                    "/healthz\n/readyz\n/metrics\n/status\n/check\n/version\n/api-keys\n/region/status\n/slow-requests\n"
                 }),
             )
             .route("/healthz", get(|| async { "ok\n" }))
@@ -202,6 +203,7 @@ impl Endpoints {
             .route("/status", get(status))
             .route("/version", get(version))
             .route("/channels", post(channels::grow))
+            .route(holdfast_admin::check::ROUTE, get(check::of_process))
             .route("/session", get(console::session))
             .route("/slow-requests", get(console::slow_requests))
             .merge(regions::routes())

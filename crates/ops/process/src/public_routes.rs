@@ -27,7 +27,10 @@ use tonic::{
 };
 use tonic_health::{ServingStatus, server::HealthReporter};
 
-use crate::{http::Endpoints, unread_body::read_after_refusal};
+use crate::{
+    http::{Endpoints, check::check},
+    unread_body::read_after_refusal,
+};
 
 /// Serves the public API over gRPC and REST, health checks and reflection until shutdown. The
 /// console reaches the same routes through `endpoints`.
@@ -106,8 +109,11 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Router
             get(global_topology),
         )
         .with_state(proxy.clone());
+    let tier: Router = Router::new()
+        .route(holdfast_admin::check::ROUTE, get(check))
+        .with_state(admin.clone());
     let all: Router = grpc.into_axum_router().merge(rest).merge(global);
-    let all = all.fallback(unknown.layer(reading));
+    let all = all.merge(tier).fallback(unknown.layer(reading));
     Ok((health, all))
 }
 

@@ -74,16 +74,19 @@ async fn run(
             let json = [(header::CONTENT_TYPE, "application/json")];
             (json, answer.into_inner().json).into_response()
         }
-        Err(refusal) => {
-            let status = match refusal.code() {
-                Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-                Code::PermissionDenied => StatusCode::FORBIDDEN,
-                Code::InvalidArgument | Code::Unimplemented => StatusCode::BAD_REQUEST,
-                Code::FailedPrecondition | Code::Aborted => StatusCode::CONFLICT,
-                Code::Unavailable | Code::DeadlineExceeded => StatusCode::SERVICE_UNAVAILABLE,
-                _ => StatusCode::INTERNAL_SERVER_ERROR,
-            };
-            (status, format!("{}\n", refusal.message())).into_response()
-        }
+        Err(refusal) => refused(&refusal),
     }
+}
+
+/// The HTTP answer for a call that has failed.
+pub(super) fn refused(refusal: &tonic::Status) -> Response {
+    let status = match refusal.code() {
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::InvalidArgument | Code::Unimplemented => StatusCode::BAD_REQUEST,
+        Code::FailedPrecondition | Code::Aborted => StatusCode::CONFLICT,
+        Code::Unavailable | Code::DeadlineExceeded => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    (status, format!("{}\n", refusal.message())).into_response()
 }

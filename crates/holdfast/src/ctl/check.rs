@@ -1,0 +1,90 @@
+//! `holdfast ctl check`: asks a server for its tier, and shows what a higher one lacks.
+
+use anyhow::{Context, anyhow, ensure};
+use holdfast_admin::{
+    check::{Check, Tier},
+    http::HttpClient,
+};
+use holdfast_runtime::escape::one_line;
+use serde_json::json;
+
+use super::{Answer, authorization};
+use crate::cli::{ClusterFlags, RemoteFlags};
+
+/// Returns the answer, and an error if the tier is below the expected one.
+pub(super) async fn run(
+    flags: &ClusterFlags,
+    server: Option<&RemoteFlags>,
+    expected: Option<Tier>,
+) -> anyhow::Result<(Answer, anyhow::Result<()>)> {
+    ensure!(
+        flags.etcd.is_none(),
+        "`check` asks a process, not etcd: use --server, --http-address or --config"
+    );
+    let (tls, address) = match server {
+        Some(server) => public_port(server)?,
+        None => {
+            let config = flags.sources().load_client(None)?;
+            (config.tls, config.http_address.to_string())
+        }
+    };
+    let login = authorization(flags.token_file.as_deref())?;
+    let client = HttpClient::new(&tls)?.authorized_by(login);
+    let check = Check::ask(client, address).await.context(
+        "no answer to `check` (it needs --server or --http-address of a running server, and with logins --token-file of an admin)",
+    )?;
+    let verdict = match expected {
+        Some(expected) if check.tier < expected => Err(anyhow!(
+            "the tier is {}, which is below {expected}",
+            check.tier
+        )),
+        _ => Ok(()),
+    };
+    let answer = Answer {
+        text: text(&check, expected),
+        json: json!(check),
+    };
+    Ok((answer, verdict))
+}
+
+/// The TLS settings and the `host:port` for `--server`.
+fn public_port(flags: &RemoteFlags) -> anyhow::Result<(holdfast_tls::Options, String)> {
+    let server = flags.server.as_str();
+    ensure!(
+        !server.starts_with("unix:"),
+        "--server: `check` does not use a Unix socket: use --http-address"
+    );
+    let (scheme, address) = server.split_once("://").unwrap_or(("", server));
+    ensure!(
+        scheme.is_empty() || (scheme == "https") == flags.ca_file.is_some(),
+        "--server: https:// and --ca-file need each other"
+    );
+    let tls = holdfast_tls::Options {
+        ca_file: flags.ca_file.clone().unwrap_or_default(),
+        ..holdfast_tls::Options::default()
+    };
+    Ok((tls, address.trim_end_matches('/').to_owned()))
+}
+
+/// The tier, and the findings of the next one and of all up to the expected one.
+fn text(check: &Check, expected: Option<Tier>) -> String {
+    let tier = check.tier;
+    let mut text = format!("tier {tier}: it survives {}\n", tier.survives());
+    let last = tier.next().max(expected);
+    let mut heading = None;
+    for finding in check.findings.iter().filter(|it| Some(it.tier) <= last) {
+        let tier = finding.tier;
+        if heading.replace(tier) != Some(tier) {
+            text += &format!("\nfor tier {tier}, which survives {}:\n", tier.survives());
+        }
+        let (problem, remedy) = (one_line(&finding.problem), one_line(&finding.remedy));
+        text += &format!("  {problem}\n    -> {remedy}\n");
+    }
+    if !check.unchecked.is_empty() {
+        text += "\nnot checked:\n";
+    }
+    for what in &check.unchecked {
+        text += &format!("  {}\n", one_line(what));
+    }
+    text
+}

@@ -1,0 +1,110 @@
+//! Collects what the rules of the tiers look at, from within a running process.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_access::{Gate, model::ROOT, password};
+use holdfast_meta::{FormatLevel, ScheduleStep};
+use holdfast_region::SiteStatus;
+use holdfast_settings::Config;
+use holdfast_types::{Code, Failure};
+use tokio::time::timeout;
+
+use super::{Check, rules};
+use crate::{AdminService, status::Status};
+
+/// The password that `root` has in a new Milvus, and so in many scripts and clients.
+const MILVUS_PASSWORD: &str = "Milvus";
+/// How long the metadata store may take to list the schedules.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The state of a deployment at one moment.
+pub(super) struct Facts {
+    pub(super) now_ms: u64,
+    /// The settings of the process that answers.
+    pub(super) config: Arc<Config>,
+    pub(super) status: Status,
+    pub(super) level: FormatLevel,
+    pub(super) has_default_password: bool,
+    /// The schedules that back up everything, outside the server's own store.
+    pub(super) schedules: Vec<FullSchedule>,
+    /// Database and name of each collection that is loaded with one replica.
+    pub(super) with_one_replica: Vec<(String, String)>,
+    /// This site, and the others.
+    pub(super) site: SiteStatus,
+}
+
+/// A schedule of backups of everything, and what it has done.
+pub(super) struct FullSchedule {
+    pub(super) name: String,
+    pub(super) location: String,
+    pub(super) backup: ScheduleStep,
+    pub(super) trial: ScheduleStep,
+}
+
+impl AdminService {
+    /// Checks the server or cluster of this process. Settings are taken from this process.
+    ///
+    /// # Errors
+    /// `Unavailable` if the metadata store does not answer.
+    pub async fn check(&self) -> Result<Check, Failure> {
+        let unknown =
+            |why: String| Failure::new(Code::Unavailable, format!("the tier is unknown: {why}"));
+        let status = Box::pin(Status::read_in(self)).await;
+        let status = status.map_err(|error| unknown(format!("{error:#}")))?;
+        if let Some(problem) = &status.etcd_problem {
+            return Err(unknown(problem.clone()));
+        }
+        let catalog = &self.reporter.catalog;
+        let listed = timeout(METADATA_TIMEOUT, catalog.schedules()).await;
+        let silent = |_| unknown("the metadata store does not answer".to_owned());
+        let (stored, _) = listed.map_err(silent)??;
+        let site = Box::pin(self.region.status(false)).await?;
+        let has_default_password = has_default_password(&self.gate).await?;
+
+        let mut schedules = Vec::new();
+        for stored in stored {
+            let template = stored.schedule.template;
+            if template.scopes.is_empty() && !template.backup.location.is_empty() {
+                schedules.push(FullSchedule {
+                    name: template.backup.name,
+                    location: template.backup.location,
+                    backup: stored.status.backup,
+                    trial: stored.status.trial,
+                });
+            }
+        }
+        let snapshot = catalog.snapshot();
+        let mut with_one_replica = Vec::new();
+        for meta in snapshot.collections() {
+            if meta.load.as_ref().is_some_and(|load| load.replicas < 2)
+                && let Some(database) = snapshot.database_by_id(meta.database)
+            {
+                with_one_replica.push((database.name.clone(), meta.name.clone()));
+            }
+        }
+        with_one_replica.sort();
+        Ok(rules::judge(&Facts {
+            now_ms: self.gate.clock().unix_ms(),
+            config: Arc::clone(&self.config),
+            status,
+            level: snapshot.format_level(),
+            has_default_password,
+            schedules,
+            with_one_replica,
+            site,
+        }))
+    }
+}
+
+/// Whether `root` can log in with Milvus's password. This is no login, so nothing is throttled.
+async fn has_default_password(gate: &Gate) -> Result<bool, Failure> {
+    if !gate.requires_login() {
+        return Ok(false);
+    }
+    let directory = gate.access().directory();
+    let root = directory.account(ROOT);
+    let hash = root.map(|root| root.user.password_hash.clone());
+    let verify = move || password::verify(MILVUS_PASSWORD, hash.as_deref());
+    let verified = tokio::task::spawn_blocking(verify).await;
+    verified.map_err(|error| Failure::internal(error.to_string()))
+}

@@ -1,0 +1,232 @@
+//! A deployment of the highest tier, and one defect at a time.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_meta::{FormatLevel, ScheduleStep};
+use holdfast_region::{GroupStatus, Protection, Role, SiteStatus};
+use holdfast_settings::{Config, Kind};
+
+use super::{
+    Tier,
+    facts::{Facts, FullSchedule},
+    rules::{DAY_MS, judge},
+};
+use crate::status::{ChannelStatus, NodeStatus, SecondBucketStatus, Standby, Status};
+
+const NOW_MS: u64 = 1_000 * DAY_MS;
+
+fn site(name: &str, role: Role) -> SiteStatus {
+    SiteStatus {
+        site: name.to_owned(),
+        groups: vec![GroupStatus {
+            group: "default".to_owned(),
+            role,
+            phase: "active".to_owned(),
+            primary: "east".to_owned(),
+            term: 1,
+            lag_seconds: 0.1,
+            lag_bytes: 0,
+            problem: String::new(),
+            protection: Protection {
+                is_synchronous: true,
+                ..Protection::default()
+            },
+        }],
+        ..SiteStatus::default()
+    }
+}
+
+fn flawless() -> Facts {
+    let roles = "log-node proxy coordinator stream-node query-node".split(' ');
+    let node = |name: &str| NodeStatus {
+        node: name.to_owned(),
+        zone: format!("zone-{name}"),
+        roles: roles.clone().map(str::to_owned).collect(),
+        state: "ok".to_owned(),
+        ..NodeStatus::default()
+    };
+    let done = ScheduleStep {
+        good_ms: NOW_MS - DAY_MS,
+        ..ScheduleStep::default()
+    };
+    Facts {
+        now_ms: NOW_MS,
+        config: Arc::new(Config {
+            kind: Kind::Node,
+            ..Config::default()
+        }),
+        status: Status {
+            nodes: vec![node("a"), node("b"), node("c")],
+            channels: vec![ChannelStatus {
+                channel: 0,
+                epoch: Some(1),
+                owner: Some("a".to_owned()),
+                applied: Some(1),
+                archive_lag_ms: Some(0),
+                standbys: vec![Standby {
+                    node: "b".to_owned(),
+                    hot: true,
+                    behind: Some(0),
+                }],
+                moved_to: None,
+            }],
+            ..Status::default()
+        },
+        level: FormatLevel::V2,
+        has_default_password: false,
+        schedules: vec![FullSchedule {
+            name: "daily".to_owned(),
+            location: "offsite".to_owned(),
+            backup: done.clone(),
+            trial: done,
+        }],
+        with_one_replica: Vec::new(),
+        site: SiteStatus {
+            others: vec![site("west", Role::Standby)],
+            ..site("east", Role::Primary)
+        },
+    }
+}
+
+/// With this defect the tier is `tier`, and the first finding says `problem`.
+#[track_caller]
+fn check(defect: impl FnOnce(&mut Facts), tier: Tier, problem: &str) {
+    let mut facts = flawless();
+    defect(&mut facts);
+    let found = judge(&facts);
+    assert_eq!(found.tier, tier, "{found:?}");
+    assert_eq!(Some(found.findings[0].tier), tier.next());
+    assert!(found.findings[0].problem.contains(problem), "{found:?}");
+}
+
+fn config(facts: &mut Facts) -> &mut Config {
+    Arc::make_mut(&mut facts.config)
+}
+
+#[test]
+fn a_flawless_deployment_has_the_highest_tier() {
+    let found = judge(&flawless());
+    assert_eq!(found.tier, Tier::Synchronous, "{found:?}");
+    assert!(found.findings.is_empty());
+}
+
+#[test]
+fn backups_must_be_recent_tried_and_protected() {
+    let single = Tier::Single;
+    check(|it| it.schedules.clear(), single, "no schedule");
+    check(|it| it.now_ms += DAY_MS, single, "backup is 2 days old");
+    check(
+        |it| it.schedules[0].trial.good_ms = 0,
+        single,
+        "no scheduled trial",
+    );
+    check(
+        |it| it.schedules[0].trial.good_ms -= 40 * DAY_MS,
+        single,
+        "41 days",
+    );
+    check(
+        |it| it.has_default_password = true,
+        single,
+        "default password",
+    );
+    check(
+        |it| it.status.open_to_all = vec!["a".to_owned()],
+        single,
+        "anyone",
+    );
+    check(|it| it.level = FormatLevel::V1, single, "upgrade");
+    check(
+        |it| config(it).recovery.window = Duration::ZERO,
+        single,
+        "window",
+    );
+}
+
+#[test]
+fn a_standby_site_does_not_judge_the_age_of_backups() {
+    let mut facts = flawless();
+    facts.schedules[0].backup.good_ms = 0;
+    facts.site = SiteStatus {
+        others: vec![site("east", Role::Primary)],
+        ..site("west", Role::Standby)
+    };
+    let found = judge(&facts);
+    assert_eq!(found.tier, Tier::Synchronous, "{found:?}");
+    assert!(found.unchecked[0].contains("check the primary"));
+}
+
+#[test]
+fn the_log_must_reach_a_bucket() {
+    let backups = Tier::Backups;
+    check(
+        |it| config(it).kind = Kind::Standalone,
+        backups,
+        "in a folder",
+    );
+    check(
+        |it| it.status.channels[0].archive_lag_ms = None,
+        backups,
+        "not archived",
+    );
+    check(
+        |it| it.status.channels[0].archive_lag_ms = Some(90_000),
+        backups,
+        "90 s",
+    );
+}
+
+#[test]
+fn everything_that_serves_must_outlive_a_zone() {
+    let bucket = Tier::Bucket;
+    let two = "log-node is ready only in zone-a and zone-b";
+    check(
+        |it| it.status.nodes[2].zone = "zone-a".to_owned(),
+        bucket,
+        two,
+    );
+    check(
+        |it| it.status.nodes[2].state = "full".to_owned(),
+        bucket,
+        two,
+    );
+    check(|it| config(it).quorum_wal.zones = 1, bucket, "zones = 1");
+    check(
+        |it| it.status.channels[0].standbys[0].hot = false,
+        bucket,
+        "channel 0",
+    );
+    let seven = vec![("shop".to_owned(), "books".to_owned()); 7];
+    check(
+        |it| it.with_one_replica = seven,
+        bucket,
+        "shop.books and 2 more",
+    );
+    let one_proxy = |it: &mut Facts| {
+        for node in &mut it.status.nodes[1..] {
+            node.roles.retain(|role| role != "proxy");
+        }
+    };
+    check(one_proxy, bucket, "proxy is ready only in zone-a");
+}
+
+#[test]
+fn another_region_counts_only_while_it_keeps_up() {
+    check(|it| it.site = SiteStatus::default(), Tier::Zones, "neither");
+    let behind = |it: &mut Facts| {
+        it.status.second_bucket = Some(SecondBucketStatus::default());
+        it.site.others[0].groups[0].lag_seconds = 100.0;
+    };
+    check(behind, Tier::SecondBucket, "west: it is 100 s behind");
+    let alone = |it: &mut Facts| it.site.groups[0].protection.is_synchronous = false;
+    check(alone, Tier::Standby, "wait for no standby site");
+}
+
+#[test]
+fn a_tier_has_one_name_in_flags_and_json() {
+    for tier in Tier::ALL {
+        assert_eq!(tier.name().parse(), Ok(tier));
+        assert_eq!(serde_json::to_value(tier).unwrap(), tier.name());
+    }
+    assert!("gold".parse::<Tier>().unwrap_err().contains("zones"));
+}
