@@ -170,6 +170,7 @@ def test_every_page_of_the_http_port(closed_server):
         "/readyz": (200, 200, 200, 200, 200),
         "/metrics": (401, 401, 200, 200, 200),
         "/status": (401, 401, 403, 403, 200),
+        "/check": (401, 401, 403, 403, 200),
         "/version": (401, 401, 200, 200, 200),
         "/api-keys": (401, 401, 200, 200, 200),
         "/region/status": (401, 401, 403, 403, 200),

@@ -100,9 +100,15 @@ fn ask(client: &HttpClient, address: &str, path: &str) -> std::io::Result<String
 }
 
 fn connect(client: &HttpClient, address: &str) -> std::io::Result<TcpStream> {
-    let resolved = address.to_socket_addrs()?.next();
-    let resolved = resolved.ok_or(std::io::ErrorKind::AddrNotAvailable)?;
-    let stream = TcpStream::connect_timeout(&resolved, STEP_TIMEOUT)?;
+    // A name such as `localhost` has several addresses, and the process may listen on only one.
+    let mut connected = Err(std::io::Error::from(std::io::ErrorKind::AddrNotAvailable));
+    for resolved in address.to_socket_addrs()? {
+        connected = TcpStream::connect_timeout(&resolved, STEP_TIMEOUT);
+        if connected.is_ok() {
+            break;
+        }
+    }
+    let stream = connected?;
     stream.set_read_timeout(Some(client.read_timeout))?;
     stream.set_write_timeout(Some(STEP_TIMEOUT))?;
     Ok(stream)
