@@ -22,6 +22,9 @@ use crate::{
     jobs::utc,
 };
 
+/// How a server refuses a schedule whose name a different one has.
+const NAME_IS_TAKEN: &str = "there is another schedule";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum ScheduleCommand {
     /// Add a schedule. Its first backup begins at once.
@@ -61,6 +64,10 @@ pub(crate) struct AddFlags {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     #[arg(default_value = "30d", requires = "storage_class")]
     storage_class_after: Duration,
+    /// Replace a different schedule of this name. Its backups stay, and count as those of the new
+    /// one.
+    #[arg(long)]
+    replace: bool,
     #[command(flatten)]
     create: CreateFlags,
 }
@@ -69,7 +76,19 @@ pub(crate) struct AddFlags {
 pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow::Result<String> {
     let mut client = SchedulesClient::new(remote::open(flags).await?);
     let answer = match command {
-        ScheduleCommand::Add(add) => client.add(to_wire(*add)?).await,
+        ScheduleCommand::Add(add) => {
+            let (name, replaces) = (add.name.clone(), add.replace);
+            let schedule = to_wire(*add)?;
+            match client.add(schedule.clone()).await {
+                // The server says this only of a valid schedule, so a typo removes nothing.
+                Err(refused) if replaces && refused.message().contains(NAME_IS_TAKEN) => {
+                    let removed = client.remove(pb::ScheduleName { name }).await;
+                    removed.map_err(|refused| remote::explain(flags, &refused))?;
+                    client.add(schedule).await
+                }
+                added => added,
+            }
+        }
         ScheduleCommand::List => client.list(pb::ListSchedules {}).await,
         ScheduleCommand::Remove { name } => client.remove(pb::ScheduleName { name }).await,
     };
