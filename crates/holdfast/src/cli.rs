@@ -93,6 +93,14 @@ pub(crate) enum Command {
         #[command(flatten)]
         export: crate::export::ExportFlags,
     },
+    /// Copy databases and collections from Milvus, milvus-lite or Holdfast, and verify them. Run it
+    /// again to resume.
+    Copy {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(flatten)]
+        copy: Box<crate::copy::CopyFlags>,
+    },
     /// Print the inserts, deletes and definitions of a collection in order, as JSON Lines.
     Changes {
         #[command(flatten)]

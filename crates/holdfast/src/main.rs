@@ -8,6 +8,7 @@
 //! | [`ctl`]             | commands for operators of a cluster                               |
 //! | [`backups`]         | backups and restores                                              |
 //! | [`export`]          | writes a collection to a file                                     |
+//! | [`copy`]            | copies collections from another server                            |
 //! | [`changes`]         | prints the changes of a collection                                |
 //! | [`jobs`]            | lists, shows and cancels jobs                                     |
 //! | [`region`]          | shows the sites, and changes their roles                          |
@@ -28,6 +29,7 @@ mod bootstrap;
 mod certs;
 mod changes;
 mod cli;
+mod copy;
 mod ctl;
 mod export;
 mod jobs;
@@ -112,6 +114,7 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Export { server, export } => {
             print(&runtime(None)?.block_on(export::run(&server, export))?)
         }
+        cli::Command::Copy { server, copy } => answer(copy::run(server, *copy)),
         cli::Command::Changes { server, changes } => {
             runtime(None)?.block_on(changes::run(&server, changes))
         }

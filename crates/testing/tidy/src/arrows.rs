@@ -106,6 +106,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("recovery", "*"),
     // The change stream. Not in the proxy, because it reads the log and the object store.
     ("changes", "*"),
+    // A client of the public API, which must work with servers that are not Holdfast.
+    ("copy", "proto"),
     ("admin", "*"),
     ("process", "*"),
     ("holdfast", "*"),

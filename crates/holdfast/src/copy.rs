@@ -1,0 +1,94 @@
+//! `holdfast copy`: copies collections from another server.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use holdfast_copy::{Address, Options, Server};
+use holdfast_runtime::escape;
+
+use crate::{backups::remote::ProgressLine, cli::RemoteFlags};
+
+#[derive(Debug, Args)]
+pub(crate) struct CopyFlags {
+    /// Address of the source, such as `http://milvus:19530` or unix:PATH.
+    #[arg(long, value_name = "URI")]
+    from: String,
+    /// Copy this database. Can be given several times. Without this and --collection, all are copied.
+    #[arg(long, value_name = "NAME")]
+    database: Vec<String>,
+    /// Copy this collection. Can be given several times.
+    #[arg(long, value_name = "[DATABASE.]COLLECTION")]
+    collection: Vec<String>,
+    /// Leave out this field. Can be given several times.
+    #[arg(long, value_name = "COLLECTION.FIELD")]
+    skip_field: Vec<String>,
+    /// Load collections that are not loaded in the source, one at a time, and release them again.
+    #[arg(long)]
+    load: bool,
+    /// Make earlier copies equal to the source. This overwrites and deletes rows in the target.
+    #[arg(long)]
+    update: bool,
+    /// File with `user:password` or an API key for the source.
+    #[arg(long, value_name = "FILE")]
+    from_token_file: Option<PathBuf>,
+    /// CAs of the source's certificate, in PEM, if it requires TLS.
+    #[arg(long, value_name = "FILE")]
+    from_ca_file: Option<PathBuf>,
+    /// Name in the source's certificate, if it is not the host of --from.
+    #[arg(long, value_name = "NAME", requires = "from_ca_file")]
+    from_server_name: Option<String>,
+    /// Client certificate for the source, in PEM.
+    #[arg(long, value_name = "FILE", requires_all = ["from_key_file", "from_ca_file"])]
+    from_cert_file: Option<PathBuf>,
+    /// Private key of --from-cert-file.
+    #[arg(long, value_name = "FILE", requires = "from_cert_file")]
+    from_key_file: Option<PathBuf>,
+    /// Client certificate for --server, in PEM.
+    #[arg(long, value_name = "FILE", requires_all = ["key_file", "ca_file"])]
+    cert_file: Option<PathBuf>,
+    /// Private key of --cert-file.
+    #[arg(long, value_name = "FILE", requires = "cert_file")]
+    key_file: Option<PathBuf>,
+}
+
+/// Runs `holdfast copy`. Returns its output, and whether everything is verified.
+pub(crate) async fn run(
+    server: RemoteFlags,
+    flags: CopyFlags,
+) -> anyhow::Result<(String, anyhow::Result<()>)> {
+    let source = Address {
+        uri: flags.from,
+        token_file: flags.from_token_file,
+        ca_file: flags.from_ca_file,
+        server_name: flags.from_server_name,
+        identity: flags.from_cert_file.zip(flags.from_key_file),
+        flags: "--from-",
+    };
+    let target = Address {
+        uri: server.server,
+        token_file: server.token_file,
+        ca_file: server.ca_file,
+        server_name: None,
+        identity: flags.cert_file.zip(flags.key_file),
+        flags: "--",
+    };
+    let options = Options {
+        databases: flags.database,
+        collections: flags.collection,
+        skipped_fields: flags.skip_field,
+        load: flags.load,
+        update: flags.update,
+    };
+    let source = Server::connect(&source).await?;
+    let target = Server::connect(&target).await?;
+    let mut line = ProgressLine::default();
+    let mut show = |text: &str| line.show_text(&escape::lines(text, " "));
+    let report = holdfast_copy::run(&source, &target, &options, &mut show).await;
+    line.clear();
+    let report = report?;
+    let output = match server.json {
+        true => serde_json::to_string_pretty(&report)? + "\n",
+        false => report.to_string(),
+    };
+    Ok((output, report.outcome()))
+}

@@ -1,0 +1,240 @@
+//! The steps that copy one collection, and how a later run resumes them.
+//!
+//! Two properties of the new collection hold all state (`docs/formats/copy.md`). A collection without
+//! them is never written to, and a finished copy only by an update.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use holdfast_proto::kv;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::{
+    compare,
+    databases::Options,
+    definitions::{self, Definition},
+    pages::{Pages, Rows},
+    report::{CollectionReport, Comparison},
+    rows::Key,
+    server::{Collection, Unreachable, request},
+};
+
+/// Property that identifies the collection of the source. It begins with the version of both.
+const SOURCE: &str = "copy.source";
+/// Property with a [`Checkpoint`], until the copy is finished.
+const CHECKPOINT: &str = "copy.checkpoint";
+/// Each checkpoint changes the definition, and is kept in its history.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// All rows of earlier partitions are copied, and those of this one up to a key.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Checkpoint {
+    partition: String,
+    after: Option<Key>,
+    /// Rows so far, for the progress.
+    rows: u64,
+}
+
+/// Copies and verifies a collection.
+pub(crate) async fn copy(
+    source: Collection<'_>,
+    target: Collection<'_>,
+    options: &Options,
+    report: &mut CollectionReport,
+    show: &mut dyn FnMut(&str),
+) -> anyhow::Result<()> {
+    let definition = Definition::read(source, &options.skipped_fields, &mut report.notes).await?;
+    let was_released = definitions::is_released(source).await?;
+    ensure!(
+        options.load || !was_released,
+        "it is not loaded in the source, and rows are read by queries: load it, or give --load"
+    );
+    let described = &definition.described;
+    let id = format!(
+        "v1/{}/{}",
+        described.collection_id, described.created_timestamp
+    );
+    let exists = target.server.call(request!(HasCollectionRequest, target));
+    if !exists.await?.value {
+        let start = serde_json::to_string(&Checkpoint::default())?;
+        let properties = vec![kv::pair(SOURCE, id.as_str()), kv::pair(CHECKPOINT, start)];
+        definition.create(target, properties).await?;
+    }
+    let existing = definitions::describe(target).await?;
+    ensure!(
+        kv::get(&existing.properties, SOURCE) == Some(id.as_str()),
+        "the target has a collection of this name that is not a copy of this one: rename or drop it"
+    );
+    let checkpoint = kv::get(&existing.properties, CHECKPOINT).map(serde_json::from_str);
+    let checkpoint: Option<Checkpoint> = checkpoint
+        .transpose()
+        .with_context(|| format!("the property {CHECKPOINT} is damaged: drop the copy"))?;
+    let fields = definition.fields(&existing.schema.unwrap_or_default())?;
+
+    // A new copy ends loaded if the source is. A finished one stays as it is.
+    let ends_released = match checkpoint {
+        Some(_) => was_released,
+        None => definitions::is_released(target).await?,
+    };
+    let mut steps = Steps {
+        source,
+        target,
+        definition: &definition,
+        fields: &fields,
+        report,
+        show,
+    };
+    let copied = steps.run(checkpoint, options.update).await;
+    if copied.as_ref().is_err_and(|e| e.is::<Unreachable>()) {
+        return copied;
+    }
+    for (side, releases) in [(source, was_released), (target, ends_released)] {
+        if releases && let Err(error) = definitions::release(side).await {
+            steps.report.notes.push(format!("it stays loaded: {error}"));
+        }
+    }
+    copied
+}
+
+struct Steps<'a> {
+    source: Collection<'a>,
+    target: Collection<'a>,
+    definition: &'a Definition,
+    fields: &'a [String],
+    report: &'a mut CollectionReport,
+    show: &'a mut dyn FnMut(&str),
+}
+
+impl<'a> Steps<'a> {
+    async fn run(&mut self, checkpoint: Option<Checkpoint>, updates: bool) -> anyhow::Result<()> {
+        let (definition, target) = (self.definition, self.target);
+        (self.show)("loading the source");
+        let loaded = definitions::load(self.source).await;
+        loaded.context("cannot load it in the source")?;
+        let is_unfinished = checkpoint.is_some();
+        if is_unfinished || updates {
+            definition.prepare(target, &mut self.report.notes).await?;
+        }
+        if let Some(checkpoint) = checkpoint {
+            self.copy_rows(checkpoint).await?;
+        }
+        (self.show)("loading the copy");
+        let loaded = definitions::load(target).await;
+        loaded.context("cannot load the copy to verify it")?;
+        if updates {
+            let updated = self.compare(true).await?;
+            self.report.written += updated.differences();
+        }
+        if is_unfinished || updates {
+            definition.finish(target, &mut self.report.notes).await?;
+        }
+        if is_unfinished {
+            definitions::remove_property(target, CHECKPOINT).await?;
+        }
+        let found = self.compare(false).await?;
+        let found = self.report.comparison.insert(found);
+        ensure!(
+            found.agrees(),
+            "the rows differ: the source counts {}, the target {}, and {} are equal. If the source has changed, stop its writers, and run the command with --update",
+            found.source_count,
+            found.target_count,
+            found.equal
+        );
+        Ok(())
+    }
+
+    /// A partition in the source and in the target.
+    fn sides(&self, partition: &'a str) -> (Rows<'a>, Rows<'a>) {
+        let fields = self.fields;
+        let rows = |of| Rows {
+            of,
+            partition,
+            fields,
+        };
+        (rows(self.source), rows(self.target))
+    }
+
+    async fn copy_rows(&mut self, mut reached: Checkpoint) -> anyhow::Result<()> {
+        let definition = self.definition;
+        let total = self.sides("").0.count(String::new()).await?;
+        let mut save_at = Instant::now();
+        for partition in &definition.partitions {
+            if *partition < reached.partition {
+                continue;
+            }
+            if *partition != reached.partition {
+                reached.partition.clone_from(partition);
+                reached.after = None;
+            }
+            let (source, target) = self.sides(partition);
+            let mut pages = Pages::new(source);
+            loop {
+                (self.show)(&format!("copying, {} of {total} rows", reached.rows));
+                let (page, hidden) = pages.read_all(reached.after.as_ref()).await?;
+                if page.rows == 0 {
+                    break;
+                }
+                // Smaller pages get under a limit of size, or single out a row that is refused.
+                if let Err(refused) = target.insert(&page).await? {
+                    pages.shrink(refused)?;
+                    continue;
+                }
+                self.report.written += page.rows as u64;
+                reached.rows += page.rows as u64 + hidden;
+                reached.after = page.last().cloned();
+                if Instant::now() >= save_at {
+                    self.save(&reached).await?;
+                    save_at = Instant::now() + CHECKPOINT_INTERVAL;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn save(&self, checkpoint: &Checkpoint) -> anyhow::Result<()> {
+        let text = serde_json::to_string(checkpoint)?;
+        definitions::set_property(self.target, CHECKPOINT, &text).await
+    }
+
+    async fn compare(&mut self, updates: bool) -> anyhow::Result<Comparison> {
+        let definition = self.definition;
+        let (source, target) = self.sides("");
+        let total = source.count(String::new()).await?;
+        let mut found = Comparison {
+            source_count: total,
+            ..Comparison::default()
+        };
+        let step = if updates { "updating" } else { "verifying" };
+        let mut done = 0_u64;
+        for (place, partition) in definition.partitions.iter().enumerate() {
+            let (sides, later) = (self.sides(partition), &definition.partitions[place + 1..]);
+            let show = |rows: u64| {
+                done += rows;
+                (self.show)(&format!("{step}, {done} of {total} rows"));
+            };
+            compare::partition(sides, later, updates, &mut found, show).await?;
+        }
+        found.target_count = target.count(String::new()).await?;
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_keeps_its_stored_form() {
+        let stored = r#"{"partition":"p","after":"7","rows":3}"#;
+        let checkpoint = Checkpoint {
+            partition: "p".to_owned(),
+            after: Some(Key::Text("7".to_owned())),
+            rows: 3,
+        };
+        assert_eq!(serde_json::to_string(&checkpoint).unwrap(), stored);
+        let read: Checkpoint = serde_json::from_str(stored).unwrap();
+        assert_eq!(read, checkpoint);
+    }
+}

@@ -1,0 +1,186 @@
+//! Chooses the databases and collections to copy, and creates the databases.
+
+use anyhow::ensure;
+use holdfast_proto::milvus::milvus::{
+    AlterDatabaseRequest, CreateDatabaseRequest, DescribeDatabaseRequest, ListDatabasesRequest,
+    ShowCollectionsRequest,
+};
+
+use crate::{
+    collection,
+    definitions::is_placement,
+    report::{CollectionReport, Report},
+    server::{Collection, Server, Unreachable},
+};
+
+const DEFAULT_DATABASE: &str = "default";
+
+/// What to copy, and how. Without databases and collections, everything is copied.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Databases that are copied whole.
+    pub databases: Vec<String>,
+    /// Single collections, as `[DATABASE.]COLLECTION`.
+    pub collections: Vec<String>,
+    /// Fields to leave out, as `COLLECTION.FIELD`.
+    pub skipped_fields: Vec<String>,
+    /// Load collections of the source that are not loaded, and release them afterwards.
+    pub load: bool,
+    /// Make the rows of earlier copies equal to those of the source.
+    pub update: bool,
+}
+
+/// Copies and verifies collections. One that fails is reported, and does not stop the others. `show`
+/// gets lines of progress.
+///
+/// # Errors
+/// The collections can't be listed, or one that was named does not exist. Nothing was copied then.
+pub async fn run(
+    source: &Server,
+    target: &Server,
+    options: &Options,
+    show: &mut dyn FnMut(&str),
+) -> anyhow::Result<Report> {
+    let chosen = choose(source, options).await?;
+    let existing = databases(target).await?;
+    let mut report = Report::default();
+    for (database, names) in chosen {
+        let (source, target) = (source.in_database(&database), target.in_database(&database));
+        let is_new = !existing.contains(&database);
+        if let Err(error) = create(&source, &target, is_new, &mut report.notes).await {
+            report.error = Some(format!("database {database}: {error:#}"));
+            return Ok(report);
+        }
+        for name in &names {
+            let mut done = CollectionReport {
+                database: database.clone(),
+                collection: name.clone(),
+                ..CollectionReport::default()
+            };
+            let [from, to] = [&source, &target].map(|server| Collection { server, name });
+            let mut named = |step: &str| show(&format!("{database}.{name}: {step}"));
+            let copied = Box::pin(collection::copy(from, to, options, &mut done, &mut named)).await;
+            if let Err(error) = copied {
+                done.error = Some(format!("{error:#}"));
+                if error.is::<Unreachable>() {
+                    report.error = Some(format!("{error:#}"));
+                }
+            }
+            report.collections.push(done);
+            if report.error.is_some() {
+                return Ok(report);
+            }
+        }
+    }
+    Ok(report)
+}
+
+async fn databases(server: &Server) -> anyhow::Result<Vec<String>> {
+    let listed = server.call_if_known(ListDatabasesRequest::default());
+    Ok(match listed.await? {
+        Some(listed) => listed.db_names,
+        None => vec![DEFAULT_DATABASE.to_owned()],
+    })
+}
+
+/// The databases to copy, each with its collections.
+async fn choose(source: &Server, options: &Options) -> anyhow::Result<Vec<(String, Vec<String>)>> {
+    let named = options.collections.iter();
+    let named: Vec<(&str, &str)> = named
+        .map(|name| {
+            name.split_once('.')
+                .unwrap_or((DEFAULT_DATABASE, name.as_str()))
+        })
+        .collect();
+    let mut whole = options.databases.clone();
+    if whole.is_empty() && named.is_empty() {
+        whole = databases(source).await?;
+    } else {
+        // A server without databases would answer for its only one.
+        let listed = databases(source).await?;
+        let wanted = whole.iter().map(String::as_str);
+        for database in wanted.chain(named.iter().map(|name| name.0)) {
+            ensure!(
+                listed.iter().any(|name| name == database),
+                "the source has no database {database}"
+            );
+        }
+    }
+    let mut all = whole.clone();
+    all.extend(named.iter().map(|name| name.0.to_owned()));
+    all.sort();
+    all.dedup();
+
+    let mut chosen = Vec::new();
+    for database in all {
+        let show = ShowCollectionsRequest {
+            db_name: database.clone(),
+            ..ShowCollectionsRequest::default()
+        };
+        let server = source.in_database(&database);
+        let mut names = server.call(show).await?.collection_names;
+        let wanted = named.iter().filter(|name| name.0 == database);
+        let wanted: Vec<String> = wanted.map(|name| name.1.to_owned()).collect();
+        for name in &wanted {
+            ensure!(
+                names.contains(name),
+                "the source has no collection {database}.{name}"
+            );
+        }
+        if !whole.contains(&database) {
+            names = wanted;
+        }
+        names.sort();
+        names.dedup();
+        chosen.push((database, names));
+    }
+    Ok(chosen)
+}
+
+/// Creates a database with its properties. One that exists is not changed.
+async fn create(
+    source: &Server,
+    target: &Server,
+    is_new: bool,
+    notes: &mut Vec<String>,
+) -> anyhow::Result<()> {
+    let name = &source.database;
+    if is_new {
+        let create = CreateDatabaseRequest {
+            db_name: name.clone(),
+            ..CreateDatabaseRequest::default()
+        };
+        target.call(create).await?;
+    }
+    let describe = DescribeDatabaseRequest {
+        db_name: name.clone(),
+        ..DescribeDatabaseRequest::default()
+    };
+    let properties = match source.call_if_known(describe.clone()).await {
+        Ok(described) => described.unwrap_or_default().properties,
+        Err(error) => {
+            notes.push(format!("database {name}: properties not copied: {error}"));
+            return Ok(());
+        }
+    };
+    let present = target.ask(describe).await?.unwrap_or_default().properties;
+    for property in properties.into_iter().filter(|p| !present.contains(p)) {
+        let (key, value) = (&property.key, &property.value);
+        let left_out = format!("database {name}: property {key}={value} is left out");
+        if !is_new {
+            notes.push(format!("{left_out}: the database exists already"));
+        } else if is_placement(key) {
+            notes.push(format!("{left_out}: it refers to the nodes of the source"));
+        } else {
+            let alter = AlterDatabaseRequest {
+                db_name: name.clone(),
+                properties: vec![property],
+                ..AlterDatabaseRequest::default()
+            };
+            if let Err(refused) = target.ask(alter).await? {
+                notes.push(format!("{left_out}: {refused}"));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,356 @@
+//! Copies what a collection has besides rows. Every step can be repeated.
+
+use std::ops::Range;
+
+use anyhow::{Context, bail, ensure};
+use holdfast_proto::{
+    kv,
+    milvus::{
+        common::{KeyValuePair, LoadState},
+        milvus::{DescribeCollectionResponse, IndexDescription},
+        schema::{CollectionSchema, FunctionSchema, FunctionType},
+    },
+};
+use prost::Message;
+use tokio::time::sleep;
+
+use crate::{
+    rows::DYNAMIC,
+    server::{Collection, PAUSE, request},
+};
+
+/// Property that lets rows bring their keys although the server generates them.
+const GIVEN_KEYS: &str = "allow_insert_auto_id";
+const TTL: &str = "collection.ttl.seconds";
+/// The numbers that the protocol keeps for vector types.
+const VECTOR_TYPES: Range<i32> = 100..200;
+/// The `code` and the older `error_code` for a collection without indexes.
+const NO_INDEX: (i32, i32) = (700, 25);
+
+/// A collection of the source, without the fields that are left out.
+pub(crate) struct Definition {
+    pub(crate) described: DescribeCollectionResponse,
+    schema: CollectionSchema,
+    /// Functions that are added after the rows, so that their stored output is copied, and no model
+    /// is called. The output of BM25 can't be read, so those functions stay in the schema.
+    late_functions: Vec<FunctionSchema>,
+    /// In the order in which they are copied. One empty name if rows don't choose their partition.
+    pub(crate) partitions: Vec<String>,
+    indexes: Vec<IndexDescription>,
+}
+
+impl Definition {
+    pub(crate) async fn read(
+        source: Collection<'_>,
+        skipped_fields: &[String],
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<Self> {
+        let mut described = describe(source).await?;
+        let mut schema = described.schema.take().context("it has no schema")?;
+        let is_skipped = |field: &str| skipped_fields.contains(&format!("{}.{field}", source.name));
+        for name in names(&schema).filter(|name| is_skipped(name)) {
+            notes.push(format!("field {name} is left out, as --skip-field says"));
+        }
+        schema.enable_dynamic_field |= schema.fields.iter().any(|field| field.is_dynamic);
+        schema.fields.retain(|field| {
+            let is_internal = field.field_id < 2 && matches!(&*field.name, "RowID" | "Timestamp");
+            !field.is_dynamic && !is_internal && !is_skipped(&field.name)
+        });
+        schema.struct_array_fields.retain(|f| !is_skipped(&f.name));
+        schema.do_physical_backfill = false;
+
+        let mut late_functions = Vec::new();
+        for function in std::mem::take(&mut schema.functions) {
+            let (inputs, outputs) = (&function.input_field_names, &function.output_field_names);
+            if inputs.iter().chain(outputs).any(|name| is_skipped(name)) {
+                let name = &function.name;
+                notes.push(format!("function {name} is left out with its field"));
+            } else if function.r#type == i32::from(FunctionType::Bm25) {
+                schema.functions.push(function);
+            } else {
+                late_functions.push(function);
+            }
+        }
+        for field in &mut schema.fields {
+            let mut outputs = schema.functions.iter().flat_map(|f| &f.output_field_names);
+            field.is_function_output = outputs.any(|name| *name == field.name);
+        }
+
+        let mut partitions = partitions(source).await?;
+        if schema.fields.iter().any(|field| field.is_partition_key) {
+            if described.num_partitions == 0 {
+                described.num_partitions = i64::try_from(partitions.len())?;
+            }
+            partitions.clear();
+        } else {
+            described.num_partitions = 0;
+        }
+        if partitions.is_empty() {
+            partitions.push(String::new());
+        }
+        partitions.sort();
+
+        let mut indexes = indexes(source).await?;
+        indexes.retain(|index| !is_skipped(&index.field_name));
+        let listed = source.server.ask(request!(ListAliasesRequest, source));
+        // Older servers lack this call, and name the aliases in the description.
+        let listed = listed.await?.unwrap_or_default();
+        described.aliases.extend(listed.aliases);
+        described.aliases.sort();
+        described.aliases.dedup();
+        Ok(Self {
+            described,
+            schema,
+            late_functions,
+            partitions,
+            indexes,
+        })
+    }
+
+    /// Creates the collection, with only the properties that hold the state of the copy.
+    pub(crate) async fn create(
+        &self,
+        target: Collection<'_>,
+        state: Vec<KeyValuePair>,
+    ) -> anyhow::Result<()> {
+        let create = request!(CreateCollectionRequest, target,
+            schema: self.schema.encode_to_vec().into(),
+            shards_num: self.described.shards_num,
+            consistency_level: self.described.consistency_level,
+            num_partitions: self.described.num_partitions,
+            properties: state,
+        );
+        match target.server.ask(create).await? {
+            Ok(_) => Ok(()),
+            Err(refused) if refused.to_string().contains("field") => bail!(
+                "{refused}. To copy the rest without a field, give --skip-field {}.FIELD",
+                target.name
+            ),
+            Err(refused) => Err(refused.into()),
+        }
+    }
+
+    /// The fields whose values are copied, with the primary key first.
+    pub(crate) fn fields(&self, copy: &CollectionSchema) -> anyhow::Result<Vec<String>> {
+        let key = self.schema.fields.iter().find(|field| field.is_primary_key);
+        let key = &key.context("it has no primary key")?.name;
+        let mut fields = vec![key.clone()];
+        for name in names(&self.schema).filter(|name| *name != key) {
+            ensure!(
+                names(copy).any(|other| other == name),
+                "the earlier copy lacks the field {name}: add it, or give --skip-field"
+            );
+            let mut outputs = copy.functions.iter().flat_map(|f| &f.output_field_names);
+            if !outputs.any(|output| output == name) {
+                fields.push(name.clone());
+            }
+        }
+        if self.schema.enable_dynamic_field {
+            fields.push(DYNAMIC.to_owned());
+        }
+        Ok(fields)
+    }
+
+    fn generates_keys(&self) -> bool {
+        self.schema.fields.iter().any(|field| field.auto_id)
+    }
+
+    /// Before the rows: properties, partitions and indexes.
+    pub(crate) async fn prepare(
+        &self,
+        target: Collection<'_>,
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<()> {
+        let present = describe(target).await?.properties;
+        for property in &self.described.properties {
+            let (key, value) = (property.key.as_str(), &property.value);
+            if key == TTL && value.parse::<i64>().is_ok_and(|seconds| seconds > 0) {
+                notes.push(format!("the time to live of {value} s starts again"));
+            }
+            // The schema says whether there is a dynamic field.
+            let is_own = key.starts_with("copy.") || key == "dynamicfield.enabled";
+            if is_own || present.contains(property) {
+                continue;
+            }
+            let left_out = format!("property {key}={value} is left out");
+            let alter =
+                request!(AlterCollectionRequest, target, properties: vec![property.clone()]);
+            if is_placement(key) {
+                notes.push(format!("{left_out}: it refers to the nodes of the source"));
+            } else if let Err(refused) = target.server.ask(alter).await? {
+                notes.push(format!("{left_out}: {refused}"));
+            }
+        }
+        if self.generates_keys() {
+            set_property(target, GIVEN_KEYS, "true").await?;
+        }
+        let present = partitions(target).await?;
+        for name in &self.partitions {
+            if !name.is_empty() && !present.contains(name) {
+                let create = request!(CreatePartitionRequest, target, partition_name: name.clone());
+                target.server.call(create).await?;
+            }
+        }
+        self.create_indexes(target, notes).await
+    }
+
+    async fn create_indexes(
+        &self,
+        target: Collection<'_>,
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<()> {
+        let present = indexes(target).await?;
+        for index in &self.indexes {
+            let (name, field) = (&index.index_name, &index.field_name);
+            let is_it = |i: &IndexDescription| i.index_name == *name && i.field_name == *field;
+            if present.iter().any(is_it) {
+                continue;
+            }
+            let params = index.params.iter().filter(|p| p.key != "served_by");
+            let create = request!(CreateIndexRequest, target,
+                field_name: field.clone(),
+                index_name: name.clone(),
+                extra_params: params.cloned().collect(),
+            );
+            if let Err(refused) = target.server.ask(create).await? {
+                notes.push(format!("index {name} of {field} is left out: {refused}"));
+            }
+        }
+        // The rows are verified by queries, and a load needs an index on every vector field.
+        let present = indexes(target).await?;
+        for field in &self.schema.fields {
+            let name = &field.name;
+            let is_indexed = present.iter().any(|index| index.field_name == *name);
+            if is_indexed || !VECTOR_TYPES.contains(&field.data_type) {
+                continue;
+            }
+            let original = self.indexes.iter().find(|index| index.field_name == *name);
+            let metric = original.and_then(|index| kv::get(&index.params, "metric_type"));
+            let metric = metric.or(field.is_function_output.then_some("BM25"));
+            let mut params = vec![kv::pair("index_type", "AUTOINDEX")];
+            params.extend(metric.map(|metric| kv::pair("metric_type", metric)));
+            let create = request!(CreateIndexRequest, target,
+                field_name: name.clone(),
+                extra_params: params,
+            );
+            target.server.call(create).await.with_context(|| {
+                format!("field {name} can have no index: create one in the target, and run the command again")
+            })?;
+            let metric = metric.unwrap_or("default");
+            notes.push(format!(
+                "field {name} gets an AUTOINDEX with the {metric} metric, so that it can be loaded"
+            ));
+        }
+        Ok(())
+    }
+
+    /// After the rows: functions and aliases. Keys are generated again.
+    pub(crate) async fn finish(
+        &self,
+        target: Collection<'_>,
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<()> {
+        let copy = describe(target).await?;
+        let functions = copy.schema.unwrap_or_default().functions;
+        for function in &self.late_functions {
+            let name = &function.name;
+            if functions.iter().any(|other| other.name == *name) {
+                continue;
+            }
+            let function = FunctionSchema {
+                id: 0,
+                input_field_ids: Vec::new(),
+                output_field_ids: Vec::new(),
+                ..function.clone()
+            };
+            let add =
+                request!(AddCollectionFunctionRequest, target, function_schema: Some(function));
+            if let Err(refused) = target.server.ask(add).await? {
+                notes.push(format!(
+                    "function {name} is left out, and its output is an ordinary field: {refused}"
+                ));
+            }
+        }
+        for alias in &self.described.aliases {
+            let create = request!(CreateAliasRequest, target, alias: alias.clone());
+            if !copy.aliases.contains(alias)
+                && let Err(refused) = target.server.ask(create).await?
+            {
+                notes.push(format!("alias {alias} is left out: {refused}"));
+            }
+        }
+        if self.generates_keys() {
+            match kv::get(&self.described.properties, GIVEN_KEYS) {
+                Some(value) => set_property(target, GIVEN_KEYS, value).await?,
+                None => remove_property(target, GIVEN_KEYS).await?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn names(schema: &CollectionSchema) -> impl Iterator<Item = &String> {
+    let structs = schema.struct_array_fields.iter().map(|field| &field.name);
+    schema.fields.iter().map(|field| &field.name).chain(structs)
+}
+
+/// Whether a property says on which nodes, or on how many, collections are loaded.
+pub(crate) fn is_placement(key: &str) -> bool {
+    key.ends_with(".replica.number") || key.ends_with(".resource_groups")
+}
+
+pub(crate) async fn describe(of: Collection<'_>) -> anyhow::Result<DescribeCollectionResponse> {
+    let describe = request!(DescribeCollectionRequest, of);
+    of.server.call(describe).await
+}
+
+async fn partitions(of: Collection<'_>) -> anyhow::Result<Vec<String>> {
+    let shown = of.server.call_if_known(request!(ShowPartitionsRequest, of));
+    Ok(shown.await?.unwrap_or_default().partition_names)
+}
+
+async fn indexes(of: Collection<'_>) -> anyhow::Result<Vec<IndexDescription>> {
+    match of.server.ask(request!(DescribeIndexRequest, of)).await? {
+        Err(none) if none.codes.0 == NO_INDEX.0 || none.codes.1 == NO_INDEX.1 => Ok(Vec::new()),
+        answer => Ok(answer?.index_descriptions),
+    }
+}
+
+pub(crate) async fn set_property(of: Collection<'_>, key: &str, value: &str) -> anyhow::Result<()> {
+    let alter = request!(AlterCollectionRequest, of, properties: vec![kv::pair(key, value)]);
+    of.server.call(alter).await.map(drop)
+}
+
+pub(crate) async fn remove_property(of: Collection<'_>, key: &str) -> anyhow::Result<()> {
+    let alter = request!(AlterCollectionRequest, of, delete_keys: vec![key.to_owned()]);
+    of.server.call(alter).await.map(drop)
+}
+
+/// A server that knows no loading has everything loaded.
+async fn load_state(of: Collection<'_>) -> anyhow::Result<LoadState> {
+    let answer = of.server.call_if_known(request!(GetLoadStateRequest, of));
+    Ok(answer.await?.map_or(LoadState::Loaded, |a| a.state()))
+}
+
+pub(crate) async fn is_released(of: Collection<'_>) -> anyhow::Result<bool> {
+    Ok(load_state(of).await? == LoadState::NotLoad)
+}
+
+/// Loads a collection unless it is loaded, and waits for that.
+pub(crate) async fn load(of: Collection<'_>) -> anyhow::Result<()> {
+    if is_released(of).await? {
+        of.server.call(request!(LoadCollectionRequest, of)).await?;
+    }
+    loop {
+        match load_state(of).await? {
+            LoadState::Loaded => return Ok(()),
+            LoadState::Loading => sleep(PAUSE).await,
+            LoadState::NotLoad | LoadState::NotExist => bail!("the server has given up the load"),
+        }
+    }
+}
+
+pub(crate) async fn release(of: Collection<'_>) -> anyhow::Result<()> {
+    let release = request!(ReleaseCollectionRequest, of);
+    of.server.call(release).await.map(drop)
+}

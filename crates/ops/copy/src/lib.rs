@@ -1,0 +1,29 @@
+//! Copies collections from Milvus, milvus-lite or Holdfast through the public API.
+//!
+//! Columns are passed on as they arrive, and the target decides which types it takes, so this crate
+//! has no list of data types. It stores nothing: how far a copy is, is a property of the new
+//! collection.
+//!
+//! | module        | responsibility                                              |
+//! |---------------|-------------------------------------------------------------|
+//! | `databases`   | [`run`]: chooses databases and collections                  |
+//! | `collection`  | the steps for one collection, and resuming them             |
+//! | `definitions` | schema, properties, partitions, indexes, aliases, loading   |
+//! | `compare`     | compares the rows of both sides, and updates the target     |
+//! | `pages`       | reads rows in key order, and finds keys that exist twice    |
+//! | `rows`        | the keys and hashes of rows                                 |
+//! | `server`      | a connection, its login, and retries                        |
+//! | `report`      | what was copied, and what was not                           |
+
+mod collection;
+mod compare;
+mod databases;
+mod definitions;
+mod pages;
+mod report;
+mod rows;
+mod server;
+
+pub use databases::{Options, run};
+pub use report::Report;
+pub use server::{Address, Server};
