@@ -117,7 +117,7 @@ pub struct Finding {
     pub tier: Tier,
     /// What is wrong.
     pub problem: String,
-    /// The command or the setting that mends it.
+    /// The command or the setting that repairs it.
     pub remedy: String,
 }
 

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::{FutureExt, future::BoxFuture};
 use holdfast_access::{Gate, model::ROOT, password};
 use holdfast_meta::{FormatLevel, ScheduleStep};
 use holdfast_region::SiteStatus;
@@ -46,10 +47,15 @@ impl AdminService {
     ///
     /// # Errors
     /// `Unavailable` if the metadata store does not answer.
-    pub async fn check(&self) -> Result<Check, Failure> {
+    pub fn check(&self) -> BoxFuture<'_, Result<Check, Failure>> {
+        // Boxed, here and below: the types of these futures are nested too deeply for the compiler.
+        self.collect_and_judge().boxed()
+    }
+
+    async fn collect_and_judge(&self) -> Result<Check, Failure> {
         let unknown =
             |why: String| Failure::new(Code::Unavailable, format!("the tier is unknown: {why}"));
-        let status = Box::pin(Status::read_in(self)).await;
+        let status = Status::read_in(self).boxed().await;
         let status = status.map_err(|error| unknown(format!("{error:#}")))?;
         if let Some(problem) = &status.etcd_problem {
             return Err(unknown(problem.clone()));
@@ -58,7 +64,7 @@ impl AdminService {
         let listed = timeout(METADATA_TIMEOUT, catalog.schedules()).await;
         let silent = |_| unknown("the metadata store does not answer".to_owned());
         let (stored, _) = listed.map_err(silent)??;
-        let site = Box::pin(self.region.status(false)).await?;
+        let site = self.region.status(false).boxed().await?;
         let has_default_password = has_default_password(&self.gate).await?;
 
         let mut schedules = Vec::new();

@@ -26,7 +26,7 @@ pub(super) async fn of_process(State(endpoints): State<Endpoints>, parts: Parts)
 pub(crate) async fn check(State(admin): State<AdminService>, parts: Parts) -> Response {
     let metadata = MetadataMap::from_headers(parts.headers);
     let request = Request::from_parts(metadata, parts.extensions, ());
-    let checking = Box::pin(admin.check());
+    let checking = admin.check();
     let answering = admin
         .proxy
         .answer_admin("CheckTier", request, |()| checking);
