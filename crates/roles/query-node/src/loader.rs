@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_runtime::CpuPool;
 use holdfast_scan::IndexFiles;
 use holdfast_segment::SealedSegment;
@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{
     opening::Purpose,
-    room::Share,
+    room::{Share, room_bytes},
     view::{Extent, OpenSegment},
 };
 
@@ -51,6 +51,38 @@ impl Loader {
         self.store.cache_bytes_max().is_some()
     }
 
+    /// The room that [`Self::open`] needs for a segment.
+    pub(crate) fn bytes_to_open(
+        &self,
+        entry: &SegmentEntry,
+        meta: &CollectionMeta,
+        extent: &Extent,
+    ) -> u64 {
+        let smaller = self.without_oversized_graphs(entry, meta, extent);
+        pinned_bytes(smaller.as_ref().unwrap_or(entry), meta, extent)
+    }
+
+    /// The entry without its graphs, if the cache can never hold them with their vectors. A search
+    /// then compares all vectors, which it reads by ranges.
+    fn without_oversized_graphs(
+        &self,
+        entry: &SegmentEntry,
+        meta: &CollectionMeta,
+        extent: &Extent,
+    ) -> Option<SegmentEntry> {
+        let room = room_bytes(self.store.cache_bytes_max());
+        if *extent == Extent::Whole || pinned_bytes(entry, meta, extent) <= room {
+            return None;
+        }
+        let is_graph = |id: IndexId| {
+            let mut indexes = meta.indexes.iter();
+            indexes.any(|index| index.id == id && matches!(index.kind, IndexKind::Hnsw { .. }))
+        };
+        let mut smaller = entry.clone();
+        smaller.indexes.retain(|index| !is_graph(index.index));
+        Some(smaller)
+    }
+
     /// Opens segments of a manifest, and applies the deletes that it covers. `pin` has the room for
     /// all of them.
     pub(crate) async fn open(
@@ -68,7 +100,7 @@ impl Loader {
         let mut opening = Vec::with_capacity(entries.len());
         for (entry, extent) in entries {
             let (loader, meta) = (self.clone(), Arc::clone(meta));
-            let pin = pin.split(pinned_bytes(&entry, &meta, &extent));
+            let pin = pin.split(self.bytes_to_open(&entry, &meta, &extent));
             opening.push(Box::pin(loader.open_one(
                 entry,
                 manifest.version,
@@ -166,8 +198,17 @@ impl Loader {
             }
             Extent::Ranges { columns, indexes } => {
                 let fields = indexed_fields(&meta, indexes);
+                let smaller = self.without_oversized_graphs(&entry, &meta, &extent);
+                if smaller.is_some() {
+                    tracing::warn!(
+                        collection = meta.name, segment = %entry.id,
+                        "a segment's graph and vectors are larger than the local cache, so searches \
+                         compare all its vectors; raise store.cache_bytes_max, or use an IVF index"
+                    );
+                }
+                let usable = smaller.as_ref().unwrap_or(&entry);
                 let opened =
-                    holdfast_scan::open_by_ranges(store, pool, &entry, &meta, Some(&fields));
+                    holdfast_scan::open_by_ranges(store, pool, usable, &meta, Some(&fields));
                 let segment = opened.await?;
                 if purpose == Purpose::WarmUp {
                     let [columns, indexes] =

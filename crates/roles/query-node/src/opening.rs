@@ -277,7 +277,7 @@ impl Node {
     ) -> &'w [&'e SegmentEntry] {
         let (bytes_max, mut bytes) = (self.room.batch_bytes_max(), 0);
         let beyond = wanted.iter().position(|entry| {
-            bytes += pinned_bytes(entry, meta, extent);
+            bytes += self.loader.bytes_to_open(entry, meta, extent);
             bytes > bytes_max
         });
         beyond.map_or(wanted, |beyond| &wanted[..beyond.max(1)])
@@ -341,7 +341,7 @@ impl Node {
         };
         let sizes = entries.iter();
         let bytes = sizes
-            .map(|(entry, extent)| pinned_bytes(entry, meta, extent))
+            .map(|(entry, extent)| self.loader.bytes_to_open(entry, meta, extent))
             .sum();
         let pin = self.pin(bytes, purpose).await?;
         let opened = self.loader.open(manifest, entries, meta, pin, purpose);

@@ -9,7 +9,6 @@ use holdfast_storage::SegmentEntry;
 use holdfast_types::{Failure, Timestamp};
 
 use crate::{
-    loader::pinned_bytes,
     node::Node,
     opening::Purpose,
     shard::ServedShard,
@@ -101,7 +100,8 @@ impl Reading {
             }
         }
         let entries = closed.iter().flat_map(|part| part.entries());
-        let bytes: u64 = entries.map(|e| pinned_bytes(e, meta, extent)).sum();
+        let sizes = entries.map(|entry| node.loader.bytes_to_open(entry, meta, extent));
+        let bytes: u64 = sizes.sum();
         // A read that waited for room while it holds segments could wait for itself.
         if !closed.is_empty() && bytes <= node.room.free() {
             let opened = closed.into_iter().map(|part| async move {

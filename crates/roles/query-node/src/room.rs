@@ -33,11 +33,15 @@ pub(crate) struct Share {
     bytes: u64,
 }
 
+/// The size of the room in a cache. Without one, files are mapped where they are, and everything fits.
+pub(crate) fn room_bytes(cache_bytes_max: Option<u64>) -> u64 {
+    cache_bytes_max.map_or(u64::MAX, |bytes| bytes / 10 * 9)
+}
+
 impl Room {
-    /// Without a cache, files are mapped where they are, and everything fits.
     pub(crate) fn new(cache_bytes_max: Option<u64>) -> Self {
         Self {
-            bytes_max: cache_bytes_max.map_or(u64::MAX, |bytes| bytes / 10 * 9),
+            bytes_max: room_bytes(cache_bytes_max),
             claimed: watch::Sender::new(0),
             pinned: watch::Sender::new(0),
             queue: tokio::sync::Mutex::default(),
@@ -142,7 +146,7 @@ impl Node {
                 Code::QuotaExceeded,
                 format!(
                     "a segment needs {bytes} bytes in the local cache, which has room for {}: raise \
-                     store.cache_bytes_max, or use an IVF index, which is read in parts",
+                     store.cache_bytes_max",
                     room.bytes_max
                 ),
             ));

@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use holdfast_meta::CollectionMeta;
-use holdfast_node_api::QueryNode;
+use holdfast_node_api::{QueryNode, read::Guarantee};
 use holdfast_query_node::{Components, Options, QueryNodeService};
 use holdfast_runtime::{Clock, ManualClock, Shutdown};
 use holdfast_storage::{CacheOptions, Store, testing::FaultyStore};
 use holdfast_testkit::{Rig, Settings, rows, until};
-use holdfast_types::{Code, Timestamp};
+use holdfast_types::{Code, FileRole, Timestamp};
 use tempfile::TempDir;
 
 /// A query-node with a cache of its own, which answers the reads of a rig.
@@ -135,6 +135,47 @@ async fn a_collection_that_is_larger_than_the_cache_is_read_in_batches() {
     let refused = refused.await.unwrap_err();
     assert_eq!(refused.code, Code::QuotaExceeded);
     assert!(refused.message.contains("loaded on demand"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_segment_whose_graph_is_larger_than_the_cache_is_searched_without_it() {
+    let (mut rig, expected) = indexed(1, 400).await;
+    let entry = rig.newest().await[0].segments[0].clone();
+    assert!(entry.indexes.iter().any(|i| i.field == rows::VECTOR));
+    // Everything that is read whole, except the vectors.
+    let files = entry.files.iter();
+    let files = files.filter(|file| matches!(file.role, FileRole::Keys | FileRole::Deletes));
+    let indexes = entry.indexes.iter().map(|index| index.object.size);
+    let bytes_max = files.map(|file| file.object.size).chain(indexes).sum();
+    let node = Node::start(&mut rig, bytes_max, Options::default()).await;
+    assert_eq!(rig.strong().await.1, expected);
+    assert!(bytes_in(node.cache.path()) <= bytes_max);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_a_load_nor_a_read_waits_for_an_async_warmup() {
+    let (mut rig, expected) = indexed(2, 20).await;
+    let manifest = rig.newest().await.remove(0);
+    let whole: Vec<u64> = manifest.segments.iter().map(|entry| entry.bytes).collect();
+    set(&rig, "warmup", "disable").await;
+    let node = Node::start(&mut rig, 1 << 30, Options::default()).await;
+    node.bucket.set_unavailable(true);
+    set(&rig, "warmup", "async").await;
+    let refused = rig.read(Guarantee::Strong).await.unwrap_err();
+    assert_eq!(refused.code, Code::Unavailable, "{refused}");
+    let progress = node.service.progress(rig.collection).await.unwrap();
+    assert_eq!(progress.loaded, progress.total);
+
+    // The clock stands still, so a download that has failed is not tried again yet.
+    node.bucket.set_unavailable(false);
+    assert_eq!(rig.strong().await.1, expected);
+    until("the segments are downloaded", async || {
+        node.clock.advance(Options::default().retry_max);
+        node.local_bytes(&rig).await == whole
+    })
+    .await;
+    node.bucket.set_unavailable(true);
+    assert_eq!(rig.strong().await.1, expected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
