@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_node_api::read::Guarantee;
-use holdfast_runtime::{Clock, SystemClock};
+use holdfast_runtime::{Clock, MemoryKind, SystemClock};
 use holdfast_storage::{
     gc::{Collector, Now, Pins, Policy},
     testing::Fault,
@@ -224,4 +224,20 @@ async fn a_shard_whose_imported_files_are_lost_is_refused() {
     rig.start().await;
     let refused = rig.put(&[(1, 1)], 1, false).await.unwrap_err();
     assert!(refused.message.contains("can't be served"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_do_not_appear_after_their_import_was_cancelled() {
+    let mut rig = Rig::new(Settings::default()).await;
+    let (cancelled, kept) = (rows_of(0..10, 1), rows_of(20..30, 2));
+    // The import can't get any further until it is cancelled.
+    let all_memory = rig.budget.charge(MemoryKind::Growing, rig.budget.total());
+    let outcome = tokio::time::timeout(Duration::from_millis(20), rig.import(&cancelled, 1)).await;
+    assert!(!matches!(outcome, Ok(Ok(_))));
+    drop(all_memory);
+    rig.import(&kept, 1).await.unwrap();
+    rig.flush().await.unwrap();
+    assert_eq!(rig.strong().await.1, map(&kept));
+    rig.crash().await;
+    assert_eq!(rig.strong().await.1, map(&kept));
 }

@@ -9,6 +9,7 @@ use arrow_array::RecordBatch;
 use holdfast_meta::{CollectionMeta, FormatLevel};
 use holdfast_node_api::write::{WriteAck, WriteRequest};
 use holdfast_runtime::MemoryKind;
+use holdfast_scan::Cancel;
 use holdfast_segment::SealedRows;
 use holdfast_storage::{SegmentEntry, imported};
 use holdfast_types::{Code, Failure, FileRole, Lsn, PartitionId, PkList, ShardId, Timestamp};
@@ -24,7 +25,8 @@ use crate::{
 const NO_TIMESTAMP: Timestamp = Timestamp(1);
 
 impl Flusher {
-    /// Makes rows of one shard durable and visible, without logging them.
+    /// Makes rows of one shard durable and visible, without logging them. Gives up if
+    /// `abandoned` is set before the record is appended.
     ///
     /// # Cancel safety
     /// Not cancel safe: the record could be logged after a flush that began later.
@@ -32,6 +34,7 @@ impl Flusher {
         &self,
         shard: &Shard,
         request: WriteRequest,
+        abandoned: &Cancel,
     ) -> Result<WriteAck, Failure> {
         let (channel, started) = (&self.channel, self.clock().monotonic());
         let catalog = channel.node.components.catalog.snapshot();
@@ -60,6 +63,11 @@ impl Flusher {
         for (partition, rows) in partitions {
             let storing = self.store_part(meta, (shard.id, partition), rows, after);
             parts.push(storing.await?);
+        }
+        // Storing takes seconds, and the rows of a cancelled import must not appear that much later.
+        if abandoned.is_cancelled() {
+            let problem = "the import was stopped before its rows were logged";
+            return Err(Failure::new(Code::DeadlineExceeded, problem));
         }
         let import = ImportRecord {
             ts: Timestamp::ZERO,

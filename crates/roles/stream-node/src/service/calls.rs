@@ -19,6 +19,7 @@ use holdfast_node_api::{
     },
     write::{WriteAck, WriteRequest},
 };
+use holdfast_scan::CancelOnDrop;
 use holdfast_storage::encode_manifest;
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, PartitionId, SegmentId, ShardId, Timestamp,
@@ -82,10 +83,15 @@ impl StreamNode for StreamNodeService {
         };
         let owned = self.channel_of(&meta, index)?;
         let shard = owned.channel.state.shard_of(&meta, index)?;
-        // In a task of its own, so that it goes on if the caller leaves.
+        let waiting = CancelOnDrop::new();
+        let abandoned = waiting.flag();
+        // In a task of its own, so that a record that is being logged gets its outcome before a flush.
         let writing = async move {
             let term = owned.channel.admit().await?;
-            let ack = owned.flusher.write_segments(&shard, request).await?;
+            let ack = owned
+                .flusher
+                .write_segments(&shard, request, &abandoned)
+                .await?;
             owned.channel.acknowledge(term, ack).await
         };
         let stopping = self.shutdown.token();
