@@ -1,5 +1,7 @@
 //! Channels that move between nodes while they are written and read.
 
+#[path = "take_over/lagging_catalog.rs"]
+mod lagging_catalog;
 #[path = "take_over/standby_reads.rs"]
 mod standby_reads;
 

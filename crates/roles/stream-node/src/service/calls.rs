@@ -28,15 +28,23 @@ use holdfast_types::{
 use super::StreamNodeService;
 use crate::shard::{Lifecycle, MemorySegment};
 
+/// Whether a definition has the partitions and the fields of a write. A proxy may have a newer one
+/// than this node, and values of an unknown field would be dropped.
+fn can_hold(meta: &CollectionMeta, request: &WriteRequest) -> bool {
+    request.parts.iter().all(|part| {
+        part.rows.as_ref().is_none_or(|rows| {
+            meta.partition_by_id(part.partition).is_some()
+                && rows.num_columns() <= meta.schema.fields.len()
+        })
+    })
+}
+
 impl Topology for StreamNodeService {}
 
 #[async_trait]
 impl StreamNode for StreamNodeService {
     async fn write(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
-        let known = |meta: &CollectionMeta| {
-            let mut with_rows = request.parts.iter().filter(|part| part.rows.is_some());
-            with_rows.all(|part| meta.partition_by_id(part.partition).is_some())
-        };
+        let known = |meta: &CollectionMeta| can_hold(meta, &request);
         let meta = self.meta(request.collection, known).await?;
         let Some(first) = request.parts.first() else {
             return Err(Failure::invalid("a write without any part"));
@@ -73,10 +81,7 @@ impl StreamNode for StreamNodeService {
     }
 
     async fn write_segments(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
-        let known = |meta: &CollectionMeta| {
-            let mut parts = request.parts.iter();
-            parts.all(|part| meta.partition_by_id(part.partition).is_some())
-        };
+        let known = |meta: &CollectionMeta| can_hold(meta, &request);
         let meta = self.meta(request.collection, known).await?;
         let Some(index) = request.parts.first().map(|part| part.shard) else {
             return Err(Failure::invalid("a write without any part"));
