@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 from backups import Operator, moment
 from pymilvus import DataType, MilvusClient, connections
-from server import Server, find_binary, wait_until
+from server import Server, find_binary, run_holdfast, wait_until
 from test_export import PASSWORD, create_small, create_with_all_types, repeated, row
 from test_import import completed, start
 
@@ -221,7 +221,7 @@ def test_what_the_stream_cannot_give_is_refused(source):
             copy.read(server)
 
 
-def test_a_cursor_survives_restarts_and_continues_from_the_archive(start_server):
+def test_a_cursor_survives_restarts_and_continues_from_the_archive(start_server, tmp_path):
     server = start_server(env={"HOLDFAST_CHANNELS": "1"})
     copy = Copy("archived")
     with closing(MilvusClient(server.uri)) as client:
@@ -233,7 +233,11 @@ def test_a_cursor_survives_restarts_and_continues_from_the_archive(start_server)
         client.flush("archived")
     server.stop()
     # The new log begins after the flush, like one that was trimmed.
-    shutil.rmtree(server.data_dir / "wal")
+    objects = (server.data_dir / "objects").rename(tmp_path / "objects")
+    shutil.rmtree(server.data_dir)
+    words = ("bootstrap", "--from", str(objects), "--data-dir", str(server.data_dir), "--assume-dead")
+    done = run_holdfast(*words, env=server.env, timeout=120)
+    assert done.returncode == 0, done.stderr
     server.start()
     assert not list(server.data_dir.rglob(f"{1:020}.wal"))
     with closing(MilvusClient(server.uri)) as client:
