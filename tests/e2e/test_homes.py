@@ -154,7 +154,15 @@ def test_each_database_is_written_at_its_home_and_read_everywhere_and_its_home_m
 def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_damage(regions):
     east, west = regions.sites
     copy, before = Copy("books"), moment()
-    copy.read(east)
+    # Its history lacks the creation of the collection, which that of the primary has.
+    copy.read(west)
+    assert copy.read(east) == []
+    # The standby gets this change together with a later one, and so with another timestamp.
+    west.kill9()
+    call(east, "partitions/create", collectionName="books", partitionName="missed")
+    assert len(copy.read(east)) == 1
+    call(east, "databases/create", dbName="later")
+    west.start(TIMEOUT).wait_for("standby")
     put(east, "default", [1])
     call(east, "partitions/create", collectionName="books", partitionName="new")
     call(east, "collections/flush", collectionName="books")

@@ -60,6 +60,21 @@ impl Definitions {
         })
     }
 
+    /// Skips the changes that a cursor has got from another site. This one gives them later timestamps
+    /// if they arrived together after a break.
+    pub(crate) fn skip_delivered(&mut self, cursor: &mut Cursor) {
+        let is_known = |meta: Option<&CollectionMeta>| fingerprint(meta) == cursor.fingerprint;
+        if is_known(self.current.as_deref()) {
+            return;
+        }
+        let mut later = self.later.iter();
+        if let Some(last) = later.position(|it| it.meta.is_some() && is_known(it.meta.as_deref())) {
+            for change in self.later.drain(..=last) {
+                (cursor.defined, self.current) = (change.ts.0, change.meta);
+            }
+        }
+    }
+
     /// The last one in which the collection existed.
     pub(crate) fn newest(&self) -> Option<&Arc<CollectionMeta>> {
         let mut later = self.later.iter().rev();

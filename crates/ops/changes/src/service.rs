@@ -183,7 +183,10 @@ impl ChangeStream {
             // At a standby site, a definition from just before the start may still arrive.
             cursor.defined = reply.defined;
         }
-        let definitions = Definitions::decode(reply)?;
+        let mut definitions = Definitions::decode(reply)?;
+        if !is_new {
+            definitions.skip_delivered(&mut cursor);
+        }
         let current = definitions.current.clone();
         let newest = definitions.newest().ok_or_else(not_a_cursor)?;
         if snapshot.collection(newest.id).is_none() {

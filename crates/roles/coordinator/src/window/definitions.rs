@@ -72,8 +72,10 @@ impl CoordinatorService {
         }
         let all = (past.listing).changes(Subject::Collection(id), Timestamp::ZERO);
         let defined = all.take_while(|ts| ts.0 <= request.after).last();
+        // The history of another site may go back further than this one.
+        let defined = defined.unwrap_or(past.begin.min(Timestamp(request.after)));
         Ok(DefinitionsReply {
-            defined: defined.unwrap_or_default().0,
+            defined: defined.0,
             definition: encode(versions[0]).unwrap_or_default(),
             changes: found,
             has_more,
