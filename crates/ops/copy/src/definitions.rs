@@ -151,7 +151,7 @@ impl Definition {
         Ok(fields)
     }
 
-    fn generates_keys(&self) -> bool {
+    pub(crate) fn generates_keys(&self) -> bool {
         self.schema.fields.iter().any(|field| field.auto_id)
     }
 

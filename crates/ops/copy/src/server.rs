@@ -109,7 +109,7 @@ fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
     std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
-/// A request of the public API. All that are listed may be sent again.
+/// A request of the public API. Sent twice, each does nothing more, or is refused.
 pub(crate) trait Call: Message + Clone + Send + Sync + 'static {
     type Answer: Message + Default + Send + Sync + 'static;
     const PATH: &'static str;
@@ -149,11 +149,15 @@ calls! {
     "CreateDatabase": CreateDatabaseRequest;
     "CreateIndex": CreateIndexRequest;
     "CreatePartition": CreatePartitionRequest;
+    "CreateSnapshot": CreateSnapshotRequest;
     "Delete": DeleteRequest -> MutationResult;
     "DescribeCollection": DescribeCollectionRequest -> DescribeCollectionResponse;
     "DescribeDatabase": DescribeDatabaseRequest -> DescribeDatabaseResponse;
     "DescribeIndex": DescribeIndexRequest -> DescribeIndexResponse;
+    "DropCollection": DropCollectionRequest;
+    "DropSnapshot": DropSnapshotRequest;
     "GetLoadState": GetLoadStateRequest -> GetLoadStateResponse;
+    "GetRestoreSnapshotState": GetRestoreSnapshotStateRequest -> GetRestoreSnapshotStateResponse;
     "GetVersion": GetVersionRequest -> GetVersionResponse;
     "HasCollection": HasCollectionRequest -> BoolResponse;
     "Insert": InsertRequest -> MutationResult;
@@ -162,6 +166,7 @@ calls! {
     "LoadCollection": LoadCollectionRequest;
     "Query": QueryRequest -> QueryResults;
     "ReleaseCollection": ReleaseCollectionRequest;
+    "RestoreSnapshot": RestoreSnapshotRequest -> RestoreSnapshotResponse;
     "ShowCollections": ShowCollectionsRequest -> ShowCollectionsResponse;
     "ShowPartitions": ShowPartitionsRequest -> ShowPartitionsResponse;
 }
