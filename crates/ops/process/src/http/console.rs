@@ -168,7 +168,10 @@ pub(super) async fn browsers(
     let is_console = request.headers().contains_key(CONSOLE_HEADER);
     let acts = !request.method().is_safe() && request.headers().contains_key(header::ORIGIN);
     let is_trusted = endpoints.guard.is_needed || is_for_localhost(&request);
-    if acts && !(is_console && is_trusted) {
+    // This holds even behind a proxy that allows CORS.
+    let site = request.headers().get("sec-fetch-site");
+    let is_foreign = site.is_some_and(|site| site != "same-origin");
+    if acts && (is_foreign || !is_console || !is_trusted) {
         let why = "web pages may not use this port, except for the console; without logins, \
             only at localhost\n";
         return (StatusCode::FORBIDDEN, why).into_response();
