@@ -1,0 +1,116 @@
+// One collection: its summary, its actions, and the tabs.
+
+import { pause, rest, session } from "../lib/api.js";
+import { ask, attempt, toast } from "../lib/dialogs.js";
+import { h } from "../lib/dom.js";
+import { number } from "../lib/format.js";
+import { later, load } from "../lib/loading.js";
+import { go, href, hrefOf, refresh, targetOf } from "../lib/route.js";
+import { button, card, empty, heading, stats } from "../lib/widgets.js";
+import { describe, flushedSize, loadBadge } from "./fields.js";
+import { importTab } from "./import.js";
+import { mapTab } from "./map.js";
+import { rowsTab } from "./rows.js";
+import { schemaTab } from "./schema.js";
+import { searchTab } from "./search.js";
+
+/** @typedef {(target: Target, about: Description, query: URLSearchParams) => Child} Tab */
+
+/** @type {[name: string, title: string, show: Tab, needsLoad: boolean][]} */
+const TABS = [
+  ["rows", "Rows", rowsTab, true],
+  ["search", "Search", searchTab, true],
+  ["map", "Map", mapTab, true],
+  ["schema", "Schema", schemaTab, false],
+  ["import", "Import", importTab, false],
+];
+
+/** @param {Target} target */
+function drop(target) {
+  const name = target.collectionName;
+  ask({
+    title: `Drop ${name}`,
+    content: h(
+      "p",
+      {},
+      "Its rows and indexes go with it. Within the recovery window, the time line can bring it back.",
+    ),
+    action: "Drop",
+    destroys: name,
+    run: async () => {
+      await rest("collections/drop", target);
+      toast(`Dropped ${name}.`);
+      go(href("collections", { db: target.dbName }));
+    },
+  });
+}
+
+/** @param {Target} target */
+function release(target) {
+  ask({
+    title: `Release ${target.collectionName}`,
+    content: h("p", {}, "Searches and queries fail until it is loaded again. Its rows stay."),
+    action: "Release",
+    run: () => rest("collections/release", target).then(refresh),
+  });
+}
+
+/**
+ * @param {Target} target
+ * @param {Description} about
+ * @param {() => void} reload
+ */
+function notLoaded(target, about, reload) {
+  if (about.load !== "LoadStateLoading") {
+    const start = button("Load", () => attempt(() => rest("collections/load", target).then(reload)), "primary");
+    return card("", empty("collections", "Not loaded", "Rows can be read once the collection is loaded.", start));
+  }
+  const waiting = card("", empty("collections", "Loading", "The rows appear here when it is done."));
+  pause(1000).then(() => waiting.isConnected && reload());
+  return waiting;
+}
+
+/** @type {Page} */
+export function collectionPage(query) {
+  const target = targetOf(query);
+  const [chosen, , showTab, needsLoad] = TABS.find(([name]) => name === query.get("tab")) ?? TABS[0];
+  const tabs = TABS.map(([tab, title]) =>
+    h("a", { href: hrefOf("collection", target, { tab }), "aria-current": tab === chosen && "page" }, title),
+  );
+  const title = [
+    h("a", { href: href("collections", { db: target.dbName }), class: "crumb" }, target.dbName),
+    h("span", { class: "crumb" }, " / "),
+    target.collectionName,
+  ];
+  return load(
+    () => describe(target),
+    (about, reload) => [
+      heading(
+        title,
+        about.description,
+        session.is_admin && h("a", { class: "button", href: hrefOf("timeline", target) }, "Time line"),
+        about.load === "LoadStateLoaded" && button("Release", () => release(target)),
+        button("Drop", () => drop(target), "danger"),
+      ),
+      summary(target, about),
+      h("nav", { class: "tabs", "aria-label": "Views of the collection" }, tabs),
+      needsLoad && about.load !== "LoadStateLoaded" ? notLoaded(target, about, reload) : showTab(target, about, query),
+    ],
+  );
+}
+
+/**
+ * @param {Target} target
+ * @param {Description} about
+ */
+function summary(target, about) {
+  /** @type {[string, Child][]} */
+  const size = session.is_admin ? [["Flushed", later(flushedSize(target))]] : [];
+  return stats([
+    ["Rows", later(rest("collections/get_stats", target).then((found) => number(found.rowCount)))],
+    ...size,
+    ["State", loadBadge(about)],
+    ["Shards", number(about.shardsNum)],
+    ["Consistency", about.consistencyLevel],
+  ]);
+}

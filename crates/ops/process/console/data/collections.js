@@ -1,0 +1,138 @@
+// The databases, and the collections of one of them.
+
+import { milvus, rest, session } from "../lib/api.js";
+import { ask, toast } from "../lib/dialogs.js";
+import { fill, h } from "../lib/dom.js";
+import { number } from "../lib/format.js";
+import { later, load } from "../lib/loading.js";
+import { go, href, hrefOf, remember, targetOf } from "../lib/route.js";
+import {
+  button,
+  card,
+  empty,
+  heading,
+  input,
+  labelled,
+  muted,
+  pagedTable,
+  select,
+  time,
+  toolbar,
+} from "../lib/widgets.js";
+import { createCollection } from "./create.js";
+import { describe, flushedSize, isVector, loadBadge, typeName } from "./fields.js";
+import { createSample } from "./sample.js";
+
+/**
+ * A list of the databases. For a user who may not list them, a text field.
+ * @param {string} chosen
+ * @param {(name: string) => void} onChoice
+ */
+export function databasePicker(chosen, onChoice) {
+  const field = h("div", {}, labelled("Database", select([chosen])));
+  rest("databases/list")
+    .then(
+      (names) => select([...new Set([...names, chosen])].sort(), chosen),
+      () => input({ value: chosen }),
+    )
+    .then((control) => {
+      control.addEventListener("change", () => onChoice(control.value));
+      fill(field, labelled("Database", control));
+    });
+  return field;
+}
+
+function createDatabase() {
+  const name = input({ required: true });
+  ask({
+    title: "New database",
+    content: labelled("Name", name, "Letters, digits and underscores."),
+    action: "Create",
+    run: async () => {
+      await rest("databases/create", { dbName: name.value });
+      go(href("collections", { db: name.value }));
+    },
+  });
+}
+
+/** @param {string} dbName */
+function dropDatabase(dbName) {
+  ask({
+    title: `Drop the database ${dbName}`,
+    content: h("p", {}, "It has no collections that you can see."),
+    action: "Drop",
+    destroys: dbName,
+    run: async () => {
+      await rest("databases/drop", { dbName });
+      toast(`Dropped the database ${dbName}.`);
+      go(href("collections"));
+    },
+  });
+}
+
+/** @typedef {{target: Target, created: number, about?: Promise<Description>}} Listed */
+
+/**
+ * Only the rows on the page ask for their details.
+ * @param {Listed[]} listed
+ */
+function collectionTable(listed) {
+  /** @type {(item: Listed, show: (about: Description) => Child) => Child} */
+  const detail = (item, show) => {
+    item.about ??= describe(item.target);
+    return later(item.about.then(show));
+  };
+  const rows = async (/** @type {Target} */ target) => number((await rest("collections/get_stats", target)).rowCount);
+  return pagedTable(listed, [
+    ["Name", ({ target }) => h("a", { href: hrefOf("collection", target), class: "name" }, target.collectionName)],
+    ["State", (item) => detail(item, loadBadge)],
+    ["Rows", ({ target }) => later(rows(target)), "number"],
+    session.is_admin && ["Flushed", ({ target }) => later(flushedSize(target)), "number"],
+    ["Vectors", (item) => detail(item, (about) => about.fields.filter(isVector).map(typeName).join(", ")), "wide"],
+    ["Created", ({ created }) => muted(time(created)), "wide"],
+  ]);
+}
+
+/** @type {Page} */
+export function collectionsPage(query) {
+  const { dbName } = targetOf(query);
+  const create = () => button("New collection", () => createCollection(dbName), "primary");
+  const list = h("div");
+  /** @type {Listed[]} */
+  let all = [];
+  const showList = () => {
+    const wanted = search.value.trim().toLowerCase();
+    const found = all.filter(({ target }) => target.collectionName.toLowerCase().includes(wanted));
+    fill(list, found.length ? collectionTable(found) : empty("search", "No name matches", "Try a shorter part of it."));
+  };
+  let typing = 0;
+  const oninput = () => {
+    clearTimeout(typing);
+    remember({ find: search.value });
+    typing = setTimeout(showList, 150);
+  };
+  const search = input({ type: "search", placeholder: "Part of a name", value: query.get("find") ?? "", oninput });
+  const loaded = load(
+    () => milvus("ShowCollections", { db_name: dbName }),
+    (answer) => {
+      all = answer.collection_names.map((/** @type {string} */ collectionName, /** @type {number} */ at) => ({
+        target: { dbName, collectionName },
+        created: answer.created_utc_timestamps[at],
+      }));
+      showList();
+      if (all.length) return list;
+      return empty(
+        "collections",
+        `No collections in ${dbName}`,
+        "Create one here or from any Milvus client, or look around with a sample of made-up rows.",
+        button("Create a sample", () => createSample(dbName)),
+        dbName !== "default" && button("Drop this database", () => dropDatabase(dbName), "danger"),
+      );
+    },
+  );
+  const picker = databasePicker(dbName, (db) => go(href("collections", { db })));
+  return [
+    heading("Collections", "Browse, search and map your rows.", button("New database", createDatabase), create()),
+    card("", [toolbar(showList, picker, h("div", { class: "grow" }, labelled("Find a collection", search))), loaded]),
+  ];
+}

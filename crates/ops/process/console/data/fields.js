@@ -1,0 +1,92 @@
+// What the pages about a collection need to know about its fields.
+
+import { clusterStatus, milvus, rest } from "../lib/api.js";
+import { bytes } from "../lib/format.js";
+import { badge, muted } from "../lib/widgets.js";
+
+/** @type {(target: Target) => Promise<Description>} */
+export const describe = (target) => rest("collections/describe", target);
+
+/** @type {Record<number, string>} The values of `DataType` that matter for showing rows. From 100 on they are vectors. */
+const TYPE_NAMES = { 5: "Int64", 21: "VarChar", 22: "Array", 23: "JSON" };
+
+/**
+ * The schema of `name@time`. REST's description includes the load state, which the past does not have.
+ * @param {Target} target
+ * @returns {Promise<Schema>}
+ */
+export async function pastSchema({ dbName, collectionName }) {
+  const { schema } = await milvus("DescribeCollection", { db_name: dbName, collection_name: collectionName });
+  /** @type {Row[]} */
+  const all = schema.fields;
+  const fields = all
+    .filter((it) => !it.is_dynamic)
+    .map(({ name, data_type, is_primary_key }) => ({
+      name,
+      type: TYPE_NAMES[data_type] ?? (data_type < 100 ? "Scalar" : "Vector"),
+      primaryKey: is_primary_key,
+    }));
+  return { fields, enableDynamicField: schema.enable_dynamic_field };
+}
+
+/** @type {(field: {type: string}) => boolean} */
+export const isVector = (field) => field.type.endsWith("Vector");
+
+/** @param {Schema} about */
+export const keyOf = (about) => about.fields.find((field) => field.primaryKey) ?? about.fields[0];
+
+/** @type {(field: Field, key: string) => string | undefined} */
+export const parameter = (field, key) => field.params.find((pair) => pair.key === key)?.value;
+
+/** @param {Field} field */
+export function typeName(field) {
+  const size = parameter(field, field.elementType ? "max_capacity" : isVector(field) ? "dim" : "max_length");
+  return `${field.type}${field.elementType ? `<${field.elementType}>` : ""}${size ? `(${size})` : ""}`;
+}
+
+/**
+ * All fields except vectors, and the dynamic keys.
+ * @param {Schema} about
+ */
+export function scalarOutputs(about) {
+  const names = about.fields.filter((field) => !isVector(field)).map((field) => field.name);
+  return about.enableDynamicField ? [...names, "$meta"] : names;
+}
+
+/**
+ * The number of rows that pass a filter.
+ * @param {Target} target
+ * @param {string} filter
+ */
+export async function countRows(target, filter) {
+  const [row] = await rest("entities/query", {
+    ...target,
+    filter,
+    outputFields: ["count(*)"],
+    consistencyLevel: "Strong",
+  });
+  return Number(row["count(*)"]);
+}
+
+/** @param {Description} about */
+export function loadBadge(about) {
+  if (about.load === "LoadStateLoaded") return badge("Loaded", "good");
+  return about.load === "LoadStateLoading" ? badge("Loading", "warn") : badge("Not loaded");
+}
+
+/** The status counts the rows of all collections, so sizes share one answer for this long. */
+const SIZES_MS = 30e3;
+/** @type {{asked: number, status: Promise<ClusterStatus>} | undefined} */
+let sizes;
+
+/**
+ * The size of one replica of the flushed rows. Only administrators may ask.
+ * @param {Target} target
+ */
+export async function flushedSize({ dbName, collectionName }) {
+  if (!sizes || Date.now() - sizes.asked > SIZES_MS) sizes = { asked: Date.now(), status: clusterStatus() };
+  const found = (await sizes.status).collections.find((it) => it.database === dbName && it.name === collectionName);
+  const total = found?.nodes.reduce((sum, part) => sum + part.bytes, 0);
+  if (!found || !total) return muted("–");
+  return bytes(total / Math.max(1, Math.min(found.replicas, found.nodes.length)));
+}

@@ -1,0 +1,138 @@
+// A search by a row, a vector or a text, and what the server did for it.
+
+import { parseJson, rest } from "../lib/api.js";
+import { fill, h } from "../lib/dom.js";
+import { count, duration, number } from "../lib/format.js";
+import { load } from "../lib/loading.js";
+import {
+  badge,
+  card,
+  checkbox,
+  empty,
+  input,
+  labelled,
+  muted,
+  pagedTable,
+  select,
+  submit,
+  toolbar,
+} from "../lib/widgets.js";
+import { isVector, keyOf, scalarOutputs, typeName } from "./fields.js";
+import { filterInput, rowColumns, similarColumn } from "./rows.js";
+
+const EXPLAIN = "$explain";
+
+/**
+ * The part of the request that says what to search for.
+ * @param {string} by
+ * @param {string} text
+ */
+function wanted(by, text) {
+  if (by === "Row") return { ids: [text] };
+  if (by === "Text") return { data: [text] };
+  try {
+    return { data: [JSON.parse(/^\s*[[{"]/.test(text) ? text : `[${text}]`)] };
+  } catch {
+    throw new Error('Write the vector as [0.1, 0.2, …], or a sparse one as {"7": 0.5}.');
+  }
+}
+
+/** @param {Json} explanation */
+function explained(explanation) {
+  /** @type {Row[]} */
+  const segments = typeof explanation === "string" ? parseJson(explanation) : explanation;
+  return pagedTable(segments, [
+    ["Segment", (it) => String(it.segment)],
+    ["State", (it) => badge(it.state)],
+    ["Method", (it) => it.method],
+    ["Rows", (it) => number(it.rows), "number"],
+    ["Passed the filter", (it) => number(it.rows_passed), "number"],
+    ["Distances", (it) => (it.distances === null ? muted("–") : number(it.distances)), "number"],
+    ["Time", (it) => duration(it.microseconds / 1000), "number"],
+  ]);
+}
+
+/**
+ * @param {Target} target
+ * @param {Description} about
+ * @param {{hits: Row[], took: number, metric: string}} result
+ */
+function hitCards(target, about, { hits, took, metric }) {
+  if (!hits.length) return card("", empty("search", "No hits", "Loosen the filter, or search for something else."));
+  const largest = Math.max(...hits.map((hit) => Math.abs(hit.distance))) || 1;
+  const score = (/** @type {Row} */ { distance }) => [
+    h("span", { class: "bar" }, h("i", { style: { width: `${(100 * Math.abs(distance)) / largest}%` } })),
+    Number(distance).toFixed(4),
+  ];
+  const columns = rowColumns(target, about, hits, ["distance", EXPLAIN]);
+  const hitTable = pagedTable(hits, [[metric, score, "score"], ...columns, similarColumn(target, about)]);
+  return [
+    card("Hits", hitTable, muted(`${count(hits.length, "hit")} in ${duration(took)}`)),
+    hits[0][EXPLAIN] ? card("What the server did", explained(hits[0][EXPLAIN])) : null,
+  ];
+}
+
+/** @type {import("./collection.js").Tab} */
+export function searchTab(target, about, query) {
+  const vectors = about.fields.filter(isVector);
+  const computed = vectors.filter((it) => it.isFunctionOutput);
+  // The terms of a BM25 function can only be searched by a text.
+  const stored = vectors.filter((it) => !it.isFunctionOutput || it.type !== "SparseFloatVector");
+  const ways = [...(stored.length ? ["Row", "Vector"] : []), ...(computed.length ? ["Text"] : [])];
+  const by = select(ways, computed.length && !query.has("row") ? "Text" : "Row", { onchange: () => adapt() });
+  const field = select([]);
+  const text = input({ type: "search", required: true, value: query.get("row") ?? "" });
+  const filter = filterInput(about, "");
+  const limit = input({ type: "number", min: 1, value: 10, required: true, class: "short" });
+  const explain = input({ type: "checkbox" });
+  const results = h(
+    "div",
+    {},
+    card("", empty("search", "Find the nearest rows", "Enter what to search for, and press Search.")),
+  );
+  const adapt = () => {
+    const fields = by.value === "Text" ? computed : stored;
+    fill(field, [...select(fields.map((it) => it.name)).options]);
+    /** @type {Record<string, string>} */
+    const hints = {
+      Row: `The ${keyOf(about).name} of a row`,
+      Vector: `[0.1, 0.2, …] as ${typeName(fields[0])}`,
+      Text: "Some words",
+    };
+    text.placeholder = hints[by.value];
+  };
+  const search = async () => {
+    const began = performance.now();
+    const hits = await rest("entities/search", {
+      ...target,
+      ...wanted(by.value, text.value),
+      annsField: field.value,
+      filter: filter.value,
+      limit: limit.valueAsNumber,
+      outputFields: scalarOutputs(about),
+      searchParams: { params: explain.checked ? { explain: true } : {} },
+      consistencyLevel: "Strong",
+    });
+    const metric = about.indexes.find((index) => index.fieldName === field.value)?.metricType || "Distance";
+    return { hits, took: performance.now() - began, metric };
+  };
+  const run = () =>
+    fill(
+      results,
+      load(search, (result) => hitCards(target, about, result)),
+    );
+  adapt();
+  if (text.value) run();
+  const form = toolbar(
+    run,
+    labelled("Search by", by),
+    h("div", { class: "grow" }, labelled("Search for", text)),
+    labelled("In the field", field),
+    h("div", { class: "break" }),
+    h("div", { class: "grow" }, labelled("Filter", filter)),
+    labelled("Limit", limit),
+    checkbox("Explain", explain),
+    submit("Search"),
+  );
+  return [card("", form), results];
+}

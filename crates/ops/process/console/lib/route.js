@@ -1,0 +1,45 @@
+// The address of a page, which is the part of the URL after `#`.
+
+/**
+ * @param {string} page
+ * @param {Record<string, string>} [query]
+ */
+export const href = (page, query) => `#/${page}${query ? `?${new URLSearchParams(query)}` : ""}`;
+
+/**
+ * @param {string} page
+ * @param {Target} target
+ * @param {Record<string, string>} [more]
+ */
+export const hrefOf = (page, target, more) => href(page, { db: target.dbName, name: target.collectionName, ...more });
+
+/**
+ * @param {URLSearchParams} query
+ * @returns {Target}
+ */
+export const targetOf = (query) => ({ dbName: query.get("db") || "default", collectionName: query.get("name") ?? "" });
+
+export function current() {
+  const [page, ...query] = location.hash.slice(2).split("?");
+  return { page: page || "collections", query: new URLSearchParams(query.join("?")) };
+}
+
+/** Shows the current page afresh. */
+export function refresh() {
+  dispatchEvent(new Event("hashchange"));
+}
+
+/** @param {string} address */
+export function go(address) {
+  if (location.hash === address) refresh();
+  else location.hash = address;
+}
+
+/**
+ * Notes the state of a page in its address, for a reload or a link.
+ * @param {Record<string, string>} state
+ */
+export function remember(state) {
+  const { page, query } = current();
+  history.replaceState(null, "", href(page, { ...Object.fromEntries(query), ...state }));
+}

@@ -1,0 +1,163 @@
+// The shapes of the server's answers. Only the type checker reads this file.
+
+/** A value whose shape the server or a user decides. */
+// biome-ignore lint/suspicious/noExplicitAny: answers get their types where they are used
+type Json = any;
+type Child = Node | string | number | false | null | undefined | Child[];
+/** An integer of 64 bits: a number if that is exact. */
+type Int64 = number | bigint;
+type Row = Record<string, Json>;
+type Tone = "good" | "warn" | "bad" | "plain";
+type Page = (query: URLSearchParams) => Child;
+
+interface Session {
+  user: string | null;
+  is_admin: boolean;
+  sees_status: boolean;
+  version: string;
+  now_ms: number;
+}
+
+/** A collection, as REST names it. */
+interface Target {
+  dbName: string;
+  collectionName: string;
+}
+
+interface Pair {
+  key: string;
+  value: string;
+}
+
+interface Field {
+  name: string;
+  description: string;
+  type: string;
+  elementType?: string;
+  primaryKey: boolean;
+  partitionKey: boolean;
+  clusteringKey: boolean;
+  autoId: boolean;
+  nullable: boolean;
+  isFunctionOutput?: boolean;
+  params: Pair[];
+}
+
+/** What is needed to show rows. */
+interface Schema {
+  fields: Pick<Field, "name" | "type" | "primaryKey">[];
+  enableDynamicField: boolean;
+}
+
+interface Description extends Schema {
+  description: string;
+  fields: Field[];
+  functions: { name: string; inputFieldNames: string[]; outputFieldNames: string[] }[];
+  aliases: string[];
+  indexes: { indexName: string; fieldName: string; metricType: string }[];
+  load: string;
+  shardsNum: number;
+  partitionsNum: number;
+  consistencyLevel: string;
+  properties: Pair[];
+}
+
+interface NodeStatus {
+  node: string;
+  zone: string;
+  roles: string[];
+  state: string;
+  version: string;
+  address: string;
+  problem?: string | null;
+}
+
+interface ClusterStatus {
+  nodes: NodeStatus[];
+  coordinator: string | null;
+  channels: {
+    channel: number;
+    epoch: number | null;
+    owner: string | null;
+    applied: number | null;
+    archive_lag_ms: number | null;
+    standbys: { node: string; hot: boolean; behind: number | null }[];
+  }[];
+  second_bucket?: { lag_ms: number; problems: string[] };
+  collections: {
+    name: string;
+    database: string;
+    rows: number | null;
+    replicas: number;
+    nodes: { node: string; segments: number; rows: number; bytes: number; opening: number }[];
+  }[];
+  rows_problem: string | null;
+  problems: { name: string; problem: string }[];
+  without_object_store: string[];
+  open_to_all: string[];
+  etcd_problem: string | null;
+  logs?: { log: number; under_replicated: number[] }[];
+  damaged_logs?: Json[];
+}
+
+interface GroupStatus {
+  group: string;
+  role: string;
+  phase: string;
+  primary: string;
+  term: number;
+  lag_seconds: number;
+  lag_bytes: number;
+  problem: string;
+  protection: { is_synchronous: boolean; automatic_failover: boolean; problem: string };
+}
+
+interface SiteStatus {
+  site: string;
+  address: string;
+  groups: GroupStatus[];
+  problem?: string;
+  others?: SiteStatus[];
+}
+
+interface Backup {
+  name: string;
+  timestamp: Int64;
+  bytes: number;
+  collections: { database: string; name: string; rows: number }[];
+}
+
+interface Timeline {
+  from: Int64;
+  to: Int64;
+  events: { timestamp: Int64; what: string }[];
+}
+
+/** The result of a task of `holdfast.admin.Backups`. */
+interface TaskReport {
+  backups: Backup[];
+  restored: { database: string; name: string; rows: number; previous?: string }[];
+  damage: string[];
+  notes: string[];
+  rows: { deleted: number; changed: number; unchanged: number };
+  history: Timeline;
+}
+
+interface ScheduleInfo {
+  schedule: { create: { backup: { name: string; location: string }; scopes: Json[] }; when: string; keep: string };
+  next_ms: number;
+  backup_ms?: number;
+  trial_ms?: number;
+  problems: string[];
+}
+
+interface JobInfo {
+  id: Int64;
+  kind: string;
+  subject: string;
+  state: string;
+  percent: number;
+  detail: string;
+  created_ms: number;
+  ended_ms?: number;
+}
