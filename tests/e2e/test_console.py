@@ -1,0 +1,246 @@
+"""The console, used in a browser."""
+
+import json
+import urllib.error
+import urllib.request
+
+import pytest
+from browser import button, confirm, enter, field, link, log_in, new_page, run_chromium
+from playwright.sync_api import expect
+from pymilvus import MilvusClient
+from server import Server, wait_until
+
+pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
+
+PASSWORD = "console-password"
+HTML = "<img src=x onerror=\"document.title='taken'\"><b>bold</b>"
+#: A double can't tell this key from its neighbours.
+LARGE = 2**62 + 1
+
+
+@pytest.fixture(scope="module")
+def chromium():
+    with run_chromium() as browser:
+        yield browser
+
+
+@pytest.fixture
+def page(chromium):
+    """A tab in which no script may fail."""
+    tab = new_page(chromium)
+    errors = []
+    tab.on("pageerror", lambda error: errors.append(error))
+    yield tab
+    tab.context.close()
+    assert not errors
+
+
+def serve(folder, servers, env):
+    running = Server(folder / "data", folder / "log", env=env).start(120)
+    servers.append(running)
+    yield running
+    servers.remove(running)
+    if running.running():
+        running.kill9()
+
+
+@pytest.fixture(scope="module")
+def open_server(tmp_path_factory, _servers):
+    """A server without logins. Only the first visit uses the database `default`."""
+    yield from serve(tmp_path_factory.mktemp("open"), _servers, {})
+
+
+@pytest.fixture(scope="module")
+def closed_server(tmp_path_factory, _servers):
+    """A server with logins and an audit log."""
+    folder = tmp_path_factory.mktemp("closed")
+    env = {
+        "HOLDFAST_AUTH__ENABLED": "true",
+        "HOLDFAST_AUTH__ROOT_PASSWORD": PASSWORD,
+        "HOLDFAST_AUDIT__FILE": str(folder / "audit"),
+    }
+    yield from serve(folder, _servers, env)
+
+
+def books(server, database, rows=None, **options) -> MilvusClient:
+    """A client of a new database that has the collection `books`, by default with the keys 0 to 49."""
+    client = MilvusClient(server.uri, dedicated=True, **options)
+    client.create_database(database)
+    client.use_database(database)
+    client.create_collection("books", dimension=2, metric_type="L2", consistency_level="Strong", description=HTML)
+    client.insert("books", rows or [{"id": i, "vector": [i, 0], "title": f"book {i}"} for i in range(50)])
+    return client
+
+
+def count(client) -> int:
+    return client.query("books", output_fields=["count(*)"])[0]["count(*)"]
+
+
+def test_a_first_visit(page, open_server):
+    address = f"{open_server.http}/ui/"
+    assert f" console={address}\n" in open_server.log.read_text()
+    asked = []
+    page.on("request", lambda request: asked.append(request.url))
+    page.goto(address)
+    expect(page.get_by_text("No collections in default")).to_be_visible()
+    button(page, "Create a sample").click()
+    confirm(page, "Create")
+    button(page, "Next").click()
+    expect(page.get_by_text("21\N{EN DASH}40 of 600")).to_be_visible()
+    expect(button(page, "Row 21")).to_be_visible()
+
+    link(page, "Search").click()
+    enter(page, "Search for", "galaxy")
+    expect(field(page, "Hits").get_by_role("row").filter(has_text="Galaxy")).to_have_count(10)
+
+    link(page, "Map").click()
+    expect(page.get_by_role("listitem").filter(has_text="science fiction")).to_be_visible()
+    page.get_by_role("application").press("ArrowRight")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("dialog", name="Row 1")).to_contain_text("genre")
+    page.keyboard.press("Escape")
+
+    for name, text in {
+        "Nodes": "default.sample_books",
+        "Activity": "Latency of reads",
+        "Jobs": "No jobs",
+        "Protection": "No known copy is in another region",
+        "Backups": "No backups here",
+        "Regions": "This is the only site",
+        "Roles": "(every user)",
+    }.items():
+        link(field(page, "Pages"), name).click()
+        expect(page.get_by_role("main")).to_contain_text(text)
+    assert all(url.startswith(f"{open_server.http}/") for url in asked)
+
+
+def test_searches_by_a_row_and_by_a_vector(page, open_server):
+    rows = [{"id": LARGE + i, "vector": [i * i, 0]} for i in range(30)]
+    books(open_server, "searches", rows).close()
+    page.goto(f"{open_server.http}/ui/#/collection?db=searches&name=books")
+    link(page, f"Similar to {LARGE + 4}").click()
+    keys = field(page, "Hits").get_by_role("button")
+    expect(keys.nth(1)).to_have_text(str(LARGE + 3))
+
+    field(page, "Search by").select_option("Vector")
+    field(page, "Explain").check()
+    field(page, "Filter").fill(f"id > {LARGE + 27}")
+    enter(page, "Search for", "[0, 0]")
+    expect(keys).to_have_text([str(LARGE + 28), str(LARGE + 29)])
+    expect(field(page, "What the server did")).to_contain_text("Passed the filter")
+    enter(page, "Search for", "[0, 0, 0]")
+    expect(page.get_by_role("alert")).to_contain_text("dim")
+
+
+def test_a_wrong_delete_is_undone_on_the_time_line(page, open_server):
+    client = books(open_server, "mistakes")
+    page.goto(f"{open_server.http}/ui/#/collection?db=mistakes&name=books")
+    enter(page, "Filter", "id >= 10")
+    button(page, "Delete rows").click()
+    confirm(page, "Delete", "books")
+    assert count(client) == 10
+    client.insert("books", [{"id": 100, "vector": [0, 0]}])
+
+    link(page.get_by_role("main"), "Time line").click()
+    button(page, "Just before: 40 keys deleted").click()
+    expect(page.get_by_text("50 rows then, 11 rows now")).to_be_visible()
+    expect(page.get_by_role("cell", name="book 19")).to_be_visible()
+    button(page, "Restore rows").click()
+    expect(page.get_by_role("dialog", name="Restore 40 rows")).to_be_visible()
+    confirm(page, "Restore")
+    assert count(client) == 51
+    client.close()
+
+
+def test_html_in_names_and_rows_stays_text(page, open_server):
+    books(open_server, "markup", [{"id": 1, "vector": [0, 1], HTML: HTML}]).close()
+    page.goto(f"{open_server.http}/ui/#/collection?db=markup&name=books")
+    # The description, the name of a column, and a value.
+    expect(page.get_by_text(HTML, exact=True)).to_have_count(3)
+    button(page, "Row 1").click()
+    expect(page.get_by_role("dialog").get_by_text(HTML, exact=True)).to_have_count(2)
+    expect(page.locator("main img, main b, dialog img, dialog b")).to_have_count(0)
+    # The policy would stop a mistake, too.
+    mistake = "html => { try { document.body.innerHTML = html } catch (error) { return error.name } }"
+    assert page.evaluate(mistake, HTML) == "TypeError"
+
+
+def post(server, path: str, headers: dict[str, str]) -> int:
+    body = json.dumps({"dbName": "guarded", "collectionName": "books"}).encode()
+    request = urllib.request.Request(server.http + path, body, {"Content-Type": "application/json", **headers})
+    try:
+        with urllib.request.urlopen(request, timeout=90) as answer:
+            return answer.status
+    except urllib.error.HTTPError as refusal:
+        return refusal.code
+
+
+def test_a_page_of_another_origin_cannot_act(page, open_server):
+    client = books(open_server, "guarded")
+    drop = "/ui/api/v2/vectordb/collections/drop"
+    # The public port of the same server is another origin.
+    page.goto(f"{open_server.uri}/v2/vectordb/openapi.json")
+    attempts = """async url => {
+        const request = {method: "POST", body: '{"dbName": "guarded", "collectionName": "books"}'};
+        const ways = [{mode: "no-cors"}, {headers: {"X-Holdfast-Console": "1"}}];
+        const results = await Promise.allSettled(ways.map(way => fetch(url, {...request, ...way})));
+        return results.map(result => result.status);
+    }"""
+    assert page.evaluate(attempts, open_server.http + drop) == ["fulfilled", "rejected"]
+
+    # What a page sends whose own name was pointed at this machine.
+    console = {"X-Holdfast-Console": "1"}
+    renamed = {**console, "Host": "pages.invalid", "Origin": "http://pages.invalid"}
+    assert post(open_server, "/ui/api/v2/vectordb/collections/has", console) == 200
+    assert post(open_server, drop, renamed) == 403
+    assert post(open_server, "/region/failover", renamed) == 403
+    # What a page sends if a proxy in front of the server allows CORS.
+    allowed = {**console, "Origin": open_server.uri, "Sec-Fetch-Site": "same-site"}
+    assert post(open_server, drop, allowed) == 403
+    assert count(client) == 50
+    client.close()
+
+
+def test_a_reader_who_may_not(page, closed_server):
+    root = books(closed_server, "library", token=f"root:{PASSWORD}")
+    root.create_user("reader", PASSWORD)
+    root.create_role("readers")
+    root.grant_role("reader", "readers")
+    root.grant_privilege_v2("readers", "CollectionReadOnly", "books", db_name="library")
+    page.goto(f"{closed_server.http}/ui/#/collection?db=library&name=books")
+    log_in(page, "reader", "not-the-password")
+    expect(page.get_by_role("alert")).to_be_visible()
+    log_in(page, "reader", PASSWORD)
+    expect(page.get_by_role("cell", name="book 7")).to_be_visible()
+
+    button(page, "Drop").click()
+    enter(page, "Type books to confirm", "books")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("DropCollection")
+    page.keyboard.press("Escape")
+    link(page, "Nodes").click()
+    expect(page.get_by_text("You may not see this")).to_be_visible()
+    assert count(root) == 50
+
+    def is_audited():
+        lines = (closed_server.log.parent / "audit").read_text().splitlines()
+        return any(all(word in line for word in ("DropCollection", "reader", "permission_denied")) for line in lines)
+
+    wait_until("the refusal is in the audit log", is_audited, timeout=90)
+    root.drop_user("reader")
+    link(page, "Collections").click()
+    expect(button(page, "Log in")).to_be_visible()
+    root.close()
+
+
+def test_a_server_that_goes_away(page, open_server):
+    books(open_server, "outage").close()
+    page.set_viewport_size({"width": 390, "height": 800})
+    page.goto(f"{open_server.http}/ui/#/collection?db=outage&name=books")
+    expect(button(page, "Row 0")).to_be_visible()
+    assert page.evaluate("document.documentElement.scrollWidth") <= 390
+    open_server.kill9()
+    button(page, "Next").click()
+    expect(page.get_by_text("The server does not answer. Trying again")).to_be_visible()
+    open_server.start(120)
+    expect(button(page, "Row 20")).to_be_visible()
+    expect(page.get_by_text("The server does not answer")).to_be_hidden()
