@@ -36,7 +36,7 @@ class Change:
     make: Callable[[MilvusClient], object]
     #: Returns something else after the change than before.
     read: Callable[[MilvusClient], object]
-    #: Whether the change shows only when files or a job have followed.
+    #: Whether the change shows only when files, a job or a load have followed.
     takes_time: bool = False
 
 
@@ -131,9 +131,9 @@ def changes() -> list[Change]:
         Change("DropPartition", lambda c: c.drop_partition("c", "p"), partitions),
         Change("CreateIndex", lambda c: c.create_index("c", index(c)), index_properties),
         Change("AlterIndex", lambda c: c.alter_index_properties("c", "vector", {"mmap.enabled": True}), index_properties),
-        Change("LoadPartitions", lambda c: c.load_partitions("c", ["_default"], **WAIT), load_state),
+        Change("LoadPartitions", lambda c: c.load_partitions("c", ["_default"], **WAIT), load_state, takes_time=True),
         Change("ReleasePartitions", lambda c: c.release_partitions("c", ["_default"]), load_state),
-        Change("LoadCollection", lambda c: c.load_collection("c", **WAIT), load_state),
+        Change("LoadCollection", lambda c: c.load_collection("c", **WAIT), load_state, takes_time=True),
         Change("Insert", lambda c: c.insert("c", rows(range(8))), content),
         Change("Upsert", lambda c: c.upsert("c", [{"id": 1, "text": "new"}], partial_update=True), content),
         Change("Delete", lambda c: c.delete("c", filter="id == 2"), content),

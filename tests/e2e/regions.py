@@ -52,12 +52,12 @@ class Site(Server):
         """The answer of `holdfast region`."""
         return json.loads(self.operate("region", *words, "--json"))
 
-    def ask(self, path: str, body: dict | None = None, login: str | None = None, timeout: float = TIMEOUT):
+    def ask(self, path: str, body: dict | None = None, login: str | None = None):
         """Status and text of the answer of the HTTP port. With a body, the request is a POST."""
         headers = {"Content-Type": "application/json", "Authorization": f"Bearer {login or self.login}"}
         request = urllib.request.Request(self.http + path, None if body is None else json.dumps(body).encode(), headers)
         try:
-            with urllib.request.urlopen(request, timeout=timeout) as answer:
+            with urllib.request.urlopen(request, timeout=TIMEOUT) as answer:
                 return answer.status, answer.read().decode()
         except urllib.error.HTTPError as refused:
             return refused.code, refused.read().decode()
@@ -65,7 +65,7 @@ class Site(Server):
     def state(self) -> dict:
         """The status of its first group; empty while it does not answer."""
         try:
-            status, text = self.ask("/region/status?local=true", timeout=10)
+            status, text = self.ask("/region/status?local=true")
         except OSError:
             return {}
         return json.loads(text)["groups"][0] if status == 200 else {}

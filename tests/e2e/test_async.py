@@ -306,6 +306,6 @@ async def test_snapshots(aclient, simple):
     await aclient.drop_collection(again)
 
 
-async def test_a_server_without_other_sites_has_no_replication(client):
-    assert not (await client.get_replicate_configuration()).clusters
-    assert await client.get_replicate_info("a", "channel_0") == {"checkpoint": None, "salvage_checkpoint": None}
+async def test_a_server_without_other_sites_has_no_replication(aclient):
+    assert not (await aclient.get_replicate_configuration()).clusters
+    assert await aclient.get_replicate_info("a", "channel_0") == {"checkpoint": None, "salvage_checkpoint": None}

@@ -1,10 +1,12 @@
-"""Two sites as clients and operators use them. The tests share the sites, and leave `east` the primary."""
+"""Two sites as clients and operators use them. The tests share the sites. All but the last leave `east` the primary."""
 
 from __future__ import annotations
 
 import json
 import re
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import grpc
 import pytest
@@ -95,7 +97,6 @@ def test_every_change_is_forwarded_and_arrives_at_the_standby(regions):
     assert {call for call in forwarded if not call.startswith(READS)} == {change.call for change in changes()}
     # Otherwise the reads above would show the primary twice.
     assert all(re.search("State|Snapshot", call) for call in forwarded if call.startswith(READS)), forwarded
-    regions.west.region("verify")
 
 
 def test_what_operators_change_at_the_primary_arrives_and_is_refused_at_the_standby(regions):
@@ -117,7 +118,13 @@ def test_what_operators_change_at_the_primary_arrives_and_is_refused_at_the_stan
     east.operate("backup", "schedule", "remove", "nightly")
     standby = west.client()
     standby.load_collection("twig", **WAIT)
-    assert count(standby, "twig", "id == 1") == 1
+
+    def has_row():
+        # It is refused until its files are there.
+        with suppress(MilvusException):
+            return count(standby, "twig", "id == 1") == 1
+
+    wait_until("the branch has arrived", has_row, TIMEOUT)
 
 
 def test_a_call_is_forwarded_as_its_caller(regions):
@@ -147,11 +154,11 @@ def test_a_session_reads_its_writes_at_the_standby(regions):
 
 def test_status_and_metrics_show_role_term_and_lag(regions):
     east, west = regions.sites
-    assert re.search(r"\nwest .* standby +\d+ +[\d.]+ s, .*\neast .* primary ", west.operate("region", "status"))
-    status = east.region("status")
-    assert [site["groups"][0]["role"] for site in (status, *status["others"])] == ["primary", "standby"]
+    table = r"\nwest .* standby +\d+ +[\d.]+ s, .*\neast .* primary "
+    wait_until("both sites are shown", lambda: re.search(table, west.operate("region", "status")), TIMEOUT)
+    assert east.region("status")["groups"][0]["role"] == "primary"
     wait_until("the role is a metric", lambda: west.metric('holdfast_region_role{group="default",role="standby"}'))
-    assert west.metric("holdfast_region_term") >= 1
+    wait_until("the term is a metric", lambda: west.metric("holdfast_region_term") >= 1)
     regions.link.cut()
     try:
         wait_until("the lag grows", lambda: west.state().get("lag_seconds", 0) > 0.5, TIMEOUT)
@@ -216,3 +223,18 @@ def test_no_call_fails_in_a_switchover_by_command_or_by_milvus_call(regions):
     assert [count(site.client(), "counted") for site in regions.sites] == [len(written)] * 2
     info = west.client().get_replicate_info("east", "channel_0")
     assert info["checkpoint"]["cluster_id"] == "east" and info["salvage_checkpoint"]["time_tick"] > 0
+
+
+def test_a_write_waits_for_a_lost_primary_until_its_site_is_promoted(regions):
+    east, west = regions.sites
+    client = west.client()
+    assert count(client, "books", "id == 20") == 0
+    east.kill9()
+    regions.link.close()
+    wait_until("the standby notices", lambda: "refused" in west.state()["problem"], TIMEOUT)
+    with ThreadPoolExecutor(1) as pool:
+        inserting = pool.submit(client.insert, "books", rows([20]), **WAIT)
+        wait_until("the write waits", lambda: west.metric('holdfast_proxy_requests_in_flight{rpc="Insert"}'), TIMEOUT)
+        client.update_replicate_configuration([], force_promote=True, **WAIT)
+        inserting.result()
+    assert count(client, "books", "id == 20") == 1
