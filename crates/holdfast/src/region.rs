@@ -260,7 +260,7 @@ fn salvages(list: &SalvageList) -> String {
         );
         if salvage.missing_records > 0 {
             notes.push(format!(
-                "{id}: {} records are missing from it, so {} stays fenced: export its collections there, then discard the salvage",
+                "{id}: {} records are missing from it, so {} stays fenced: read its rows there with the consistency level Eventually, then discard the salvage",
                 salvage.missing_records, salvage.site
             ));
         }

@@ -59,7 +59,7 @@ pub struct Salvage {
     /// When the next term began.
     pub forked: String,
     /// Records that its log and its archive had lost by then. While there are any, the site stays
-    /// fenced, so that the rows can be exported from it.
+    /// fenced, so that the rows can be read from it.
     pub missing_records: u64,
     /// The writes.
     pub collections: Vec<SalvagedCollection>,

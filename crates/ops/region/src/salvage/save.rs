@@ -90,7 +90,7 @@ impl Region {
                 Code::Unavailable,
                 format!(
                     "salvage {id} lacks records that are older than the archive, so this site stays fenced with its rows: \
-                     export what you need from it, then run holdfast region salvage discard {id}"
+                     read what you need from it with the consistency level Eventually, then run holdfast region salvage discard {id}"
                 ),
             ));
         }
