@@ -20,9 +20,10 @@ use crate::Region;
 
 /// Maximum size of a request. It is decoded before its sender is known.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
-/// A standby site that lacks something looks again after the first pause, and doubles it up to the
-/// second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(16));
+/// A standby site that lacks something looks again after an eighth of the time that it has waited,
+/// within these limits.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(16);
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -50,8 +51,8 @@ impl Region {
     }
 
     async fn answer_confirm(&self, request: &ConfirmRequest) -> Result<ConfirmReply, Failure> {
-        let deadline = Instant::now() + Duration::from_millis(request.wait_ms).min(DRAIN_MAX);
-        let mut pause = PAUSES.0;
+        let began = Instant::now();
+        let deadline = began + Duration::from_millis(request.wait_ms).min(DRAIN_MAX);
         loop {
             check_follows(&known_group(&self.catalog, &request.group)?.0, request)?;
             match self.lacks(request).await? {
@@ -60,9 +61,8 @@ impl Region {
                     let problem = format!("the standby site still lacks {lacks}");
                     return Err(Failure::new(Code::Unavailable, problem));
                 }
-                Some(_) => sleep(pause).await,
+                Some(_) => sleep((began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await,
             }
-            pause = (pause * 2).min(PAUSES.1);
         }
         // In a later term, the same positions have other records.
         check_follows(&self.fence.stored().await?.0, request)?;
