@@ -407,9 +407,10 @@ mod tests {
     async fn a_watch_that_nobody_polls_keeps_no_lock() {
         let lock = Arc::new(tokio::sync::Mutex::new(()));
         let held = Arc::clone(&lock);
+        let (settle, settled) = tokio::sync::oneshot::channel::<()>();
         let settling = stream::once(async move {
             let _mirror = held.lock().await;
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            settled.await.unwrap();
             let events = Vec::new();
             Ok(Changes {
                 revision: 1,
@@ -418,8 +419,12 @@ mod tests {
         });
         let mut changes = read_ahead(settling.boxed());
         assert!(changes.next().now_or_never().is_none());
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        assert!(lock.try_lock().is_ok());
+        while lock.try_lock().is_ok() {
+            tokio::task::yield_now().await;
+        }
+        settle.send(()).unwrap();
+        let freed = tokio::time::timeout(Duration::from_secs(1), lock.lock()).await;
+        assert!(freed.is_ok());
         assert_eq!(changes.next().await.unwrap().unwrap().revision, 1);
     }
 }
