@@ -40,7 +40,7 @@ def keys(site, database: str, name: str = "books") -> list[int]:
 def roles(site) -> dict[str, str]:
     """Its role in each group; empty while it does not answer."""
     try:
-        status, text = site.ask("/region/status?local=true", timeout=10)
+        status, text = site.ask("/region/status?local=true")
     except OSError:
         return {}
     groups = json.loads(text)["groups"] if status == 200 else []

@@ -14,8 +14,6 @@
 mod answers;
 mod digest;
 mod report;
-#[cfg(test)]
-mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -385,3 +383,6 @@ fn not_understood(error: &serde_json::Error) -> Failure {
     let problem = format!("the sites do not understand each other; upgrade both: {error}");
     Failure::new(Code::Unsupported, problem)
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,7 +7,7 @@ use std::{
 
 use arrow_array::{Array, RecordBatch, cast::AsArray, downcast_primitive_array};
 use arrow_buffer::ToByteSlice;
-use arrow_schema::DataType;
+use arrow_schema::DataType as Arrow;
 use holdfast_types::{Failure, PartitionId, Pk, PkList};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -74,18 +74,18 @@ fn append(out: &mut Vec<u8>, column: &dyn Array, rows: Range<usize>) -> Result<(
     };
     downcast_primitive_array!(
         column => sized(column.values()[rows].to_byte_slice()),
-        DataType::Boolean => rows.for_each(|i| sized(&[column.as_boolean().value(i).into()])),
-        DataType::Utf8 => rows.for_each(|i| sized(column.as_string::<i32>().value(i).as_bytes())),
-        DataType::Binary => rows.for_each(|i| sized(column.as_binary::<i32>().value(i))),
-        DataType::FixedSizeBinary(_) => {
+        Arrow::Boolean => rows.for_each(|i| sized(&[column.as_boolean().value(i).into()])),
+        Arrow::Utf8 => rows.for_each(|i| sized(column.as_string::<i32>().value(i).as_bytes())),
+        Arrow::Binary => rows.for_each(|i| sized(column.as_binary::<i32>().value(i))),
+        Arrow::FixedSizeBinary(_) => {
             rows.for_each(|i| sized(column.as_fixed_size_binary().value(i)));
         }
-        DataType::List(_) => {
+        Arrow::List(_) => {
             for items in rows.map(|i| column.as_list::<i32>().value(i)) {
                 append(out, &*items, 0..items.len())?;
             }
         }
-        DataType::FixedSizeList(..) => {
+        Arrow::FixedSizeList(..) => {
             for items in rows.map(|i| column.as_fixed_size_list().value(i)) {
                 append(out, &*items, 0..items.len())?;
             }
