@@ -1,0 +1,96 @@
+{{- if include "holdfast.runsEtcd" . }}
+{{- $name := print (include "holdfast.name" .) "-etcd" }}
+{{- $scheme := include "holdfast.scheme" . }}
+{{- $domain := include "holdfast.etcdDomain" . }}
+{{- $members := list }}
+{{- range until (int .Values.etcd.replicas) }}
+{{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name . $scheme $name . $domain) }}
+{{- end }}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{- include "holdfast.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "holdfast.selector" . | nindent 4 }}
+    app.kubernetes.io/component: etcd
+  ports:
+    - {name: client, port: 2379}
+    - {name: peer, port: 2380}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "holdfast.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.etcd.replicas }}
+  serviceName: {{ $name }}
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  selector:
+    matchLabels:
+      {{- include "holdfast.selector" . | nindent 6 }}
+      app.kubernetes.io/component: etcd
+  template:
+    metadata:
+      labels:
+        {{- include "holdfast.selector" . | nindent 8 }}
+        app.kubernetes.io/component: etcd
+    spec:
+      {{- include "holdfast.pod" . | nindent 6 }}
+      {{- include "holdfast.placement" (list . "etcd" .Values.etcd) | nindent 6 }}
+      containers:
+        - name: etcd
+          image: {{ .Values.etcd.image | quote }}
+          command:
+            - etcd
+            - --name=$(POD_NAME)
+            - --data-dir=/var/lib/etcd/data
+            - --listen-client-urls={{ $scheme }}://0.0.0.0:2379
+            - --advertise-client-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2379
+            - --listen-peer-urls={{ $scheme }}://0.0.0.0:2380
+            - --initial-advertise-peer-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2380
+            - --initial-cluster={{ join "," $members }}
+            - --listen-metrics-urls=http://0.0.0.0:2381
+            - --pre-vote
+            {{- if .Values.tls.enabled }}
+            - --cert-file=/etc/etcd/tls.crt
+            - --key-file=/etc/etcd/tls.key
+            - --trusted-ca-file=/etc/etcd/ca.crt
+            - --client-cert-auth
+            - --peer-cert-file=/etc/etcd/tls.crt
+            - --peer-key-file=/etc/etcd/tls.key
+            - --peer-trusted-ca-file=/etc/etcd/ca.crt
+            - --peer-client-cert-auth
+            # The CA issues only this certificate, and the reverse lookup of a new pod may fail.
+            - --experimental-peer-skip-client-san-verification
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: health, containerPort: 2381}
+          # No liveness probe: /health fails without a quorum, which a restart does not bring back.
+          readinessProbe:
+            httpGet: {path: /health, port: health}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources: {{ toJson .Values.etcd.resources }}
+          {{- include "holdfast.container" . | nindent 10 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/etcd}
+            {{- if .Values.tls.enabled }}
+            - {name: tls, mountPath: /etc/etcd, readOnly: true}
+      volumes:
+        - {name: tls, secret: {secretName: {{ include "holdfast.name" . }}-peer-tls, defaultMode: 288}}
+            {{- end }}
+  {{- include "holdfast.claim" .Values.etcd.volume | nindent 2 }}
+---
+{{ include "holdfast.disruptionBudget" (list . "etcd") }}
+{{- end }}

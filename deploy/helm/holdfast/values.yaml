@@ -1,0 +1,150 @@
+# docs/kubernetes.md explains these values, and ../tiers has a file for each tier of resilience.
+
+# standalone: one server. combined: a cluster whose nodes have all roles. separate: a cluster with
+# pods for each role. A cluster needs a bucket in `settings.store`.
+mode: standalone
+
+# Built from docker/Dockerfile, and pushed to a registry of yours.
+image:
+  repository: holdfast
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Settings of docs/configuration.md, as nested keys. Those that the chart sets itself are refused.
+settings:
+  log:
+    format: json
+
+# A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+credentialsSecret: ""
+
+auth:
+  enabled: true
+  # A Secret with the keys root-password and token (root:PASSWORD, or an API key of an admin).
+  # Empty: the chart generates one, which needs `helm install` rather than `helm template`.
+  existingSecret: ""
+
+tls:
+  # For clients, between the processes, and for the chart's etcd. Choose it at the installation.
+  enabled: false
+  # false: you provide the Secrets NAME-tls and NAME-peer-tls, with tls.crt, tls.key and ca.crt.
+  certManager: true
+  # Issues the certificate that clients see. Empty: a CA of this release.
+  issuerRef: {}
+  # Names under which clients outside of Kubernetes reach it.
+  dnsNames: []
+
+# Pods of a role are always on different machines, and each machine counts as a zone.
+zones:
+  # Also spreads them evenly over the values of topology.kubernetes.io/zone.
+  spread: false
+  # Holdfast takes its zone from the pod's label of that name, which Kubernetes sets from 1.35 on.
+  fromPodLabel: false
+
+backups:
+  # A PersistentVolumeClaim to mount at /backups; in a cluster, one with ReadWriteMany.
+  claim: ""
+  # By name, with the options of `holdfast backup schedule add`:
+  #   daily: {every: 1d, keep: daily=14, trialEvery: 7d, to: "s3://backups/holdfast"}
+  schedules: {}
+
+# See docs/regions.md. Both sites need a name, an address, and the same auth.existingSecret.
+region:
+  name: ""
+  # The URL at which clients and the other site reach this one.
+  address: ""
+  # The URL of the primary, for a new standby site.
+  standbyOf: ""
+  synchronous: "off"
+  witness: ""
+  # A Secret whose ca.crt verifies the other site. Needed for https://.
+  caSecret: ""
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+networkPolicy:
+  # Only pods of this release reach the internal ports and etcd.
+  enabled: true
+  # Peers that may reach the public port, and the HTTP port. Empty: all.
+  clients: []
+  monitoring: []
+
+monitoring:
+  # Both need the Prometheus Operator. The first opens /metrics without a login.
+  serviceMonitor: false
+  alerts: false
+  # Labels by which your Prometheus selects them.
+  labels: {}
+
+serviceAccount:
+  # Such as eks.amazonaws.com/role-arn, instead of credentialsSecret.
+  annotations: {}
+
+clusterDomain: cluster.local
+
+# For all pods of Holdfast.
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# Each kind of pod also takes nodeSelector, tolerations and volume.storageClass. The memory budget is
+# half of the limit. A volume that is not persistent is an emptyDir.
+
+# mode: standalone
+standalone:
+  resources: {requests: {cpu: "1", memory: 4Gi}, limits: {memory: 4Gi}}
+  volume: {size: 50Gi}
+
+# mode: combined
+node:
+  replicas: 3
+  resources: {requests: {cpu: "2", memory: 8Gi}, limits: {memory: 8Gi}}
+  volume: {size: 100Gi}
+
+# mode: separate
+logNode:
+  replicas: 3
+  resources: {requests: {cpu: 500m, memory: 1Gi}, limits: {memory: 1Gi}}
+  volume: {size: 50Gi}
+streamNode:
+  replicas: 2
+  resources: {requests: {cpu: "1", memory: 8Gi}, limits: {memory: 8Gi}}
+  volume: {size: 10Gi, persistent: false}
+queryNode:
+  replicas: 2
+  resources: {requests: {cpu: "2", memory: 8Gi}, limits: {memory: 8Gi}}
+  volume: {size: 100Gi, persistent: true}
+  # Between `replicas` and `maxReplicas`, by the use of the requested CPU.
+  autoscaling: {enabled: false, maxReplicas: 8, cpuPercent: 70}
+proxy:
+  replicas: 2
+  resources: {requests: {cpu: "1", memory: 2Gi}, limits: {memory: 2Gi}}
+  volume: {size: 10Gi, persistent: false}
+  autoscaling: {enabled: false, maxReplicas: 8, cpuPercent: 70}
+coordinator:
+  replicas: 2
+  resources: {requests: {cpu: 250m, memory: 2Gi}, limits: {memory: 2Gi}}
+  volume: {size: 10Gi, persistent: false}
+worker:
+  replicas: 1
+  resources: {requests: {cpu: "2", memory: 8Gi}, limits: {memory: 8Gi}}
+  volume: {size: 50Gi, persistent: false}
+
+# Time for which a restarted pod of a cluster must be ready before the next one follows. A log-node
+# gets the copies that it has missed meanwhile.
+minReadySeconds: 30
+
+# The etcd of a cluster. The chart runs none if settings.etcd.endpoints names yours.
+etcd:
+  image: quay.io/coreos/etcd:v3.5.21
+  # It can't be changed after the installation.
+  replicas: 3
+  resources: {requests: {cpu: 250m, memory: 1Gi}, limits: {memory: 1Gi}}
+  volume: {size: 10Gi}
