@@ -1,6 +1,14 @@
 //! What the tests of several routers need.
 
+use std::time::Duration;
+
 use holdfast_types::{CollectionSchema, DataType, FieldId, FieldSchema};
+use tokio::time::timeout;
+
+/// Lets the paused clock advance, and whatever waits for it run.
+pub(crate) async fn advance_clock(time: Duration) {
+    drop(timeout(time, std::future::pending::<()>()).await);
+}
 
 /// A key and a vector of two dimensions.
 pub(crate) fn schema() -> CollectionSchema {

@@ -13,7 +13,7 @@ use holdfast_types::{ChannelId, FieldId, Lsn, RowIdx, Timestamp};
 use tokio::sync::watch;
 
 use super::*;
-use crate::testing::schema;
+use crate::testing::{advance_clock, schema};
 
 const SEGMENTS: i64 = 200;
 const RETRY_TIMEOUT: RetryTimeout = RetryTimeout(Duration::from_secs(3));
@@ -60,11 +60,6 @@ impl Node {
     fn asked(&self) -> usize {
         self.asked.swap(0, Ordering::Relaxed)
     }
-}
-
-/// Lets the paused clock advance, and whatever waits for it run.
-async fn advance_clock(time: Duration) {
-    drop(timeout(time, std::future::pending::<()>()).await);
 }
 
 impl Topology for Node {}

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::*;
-use crate::testing::schema;
+use crate::testing::{advance_clock, schema};
 
 mod standbys;
 
@@ -166,7 +166,7 @@ impl fake::StreamNode for Node {
         }
         self.state.lock().counts.push(query.view.allows_standby);
         let takes = self.state.lock().counts_in;
-        tokio::time::sleep(takes).await;
+        advance_clock(takes).await;
         Ok(query.view.shards.len() as u64)
     }
 

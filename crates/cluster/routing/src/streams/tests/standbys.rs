@@ -107,7 +107,7 @@ async fn bounded_reads_of_idle_channels_continue_with_what_the_owner_has_confirm
     let world = world().await;
     let bounded = || point(&world, &[0, 1, 2], Guarantee::AtLeast(ago(5)));
     assert_eq!(bounded().await, Ok(ago(60)));
-    tokio::time::sleep(Duration::from_millis(1)).await;
+    advance_clock(Duration::from_millis(1)).await;
     world.a.state.lock().is_dead = true;
     assert_eq!(bounded().await, Ok(ago(1)));
     world.b.state.lock().last_record = Some(record(6, 61));
