@@ -118,7 +118,15 @@ fn mistakes(facts: &Facts) -> Vec<Gap> {
 }
 
 fn backups(facts: &Facts) -> Vec<Gap> {
-    let add = |name: &str, location: &str| {
+    // Another schedule, because replacing one with other rules would delete its old backups.
+    let mut name = "daily".to_owned();
+    for number in 2.. {
+        if facts.schedules.iter().all(|it| it.name != name) {
+            break;
+        }
+        name = format!("daily{number}");
+    }
+    let add = |location: &str| {
         format!(
             "holdfast backup schedule add {name} --every 1d --keep daily=14 --trial-every 7d --to {location}"
         )
@@ -126,7 +134,7 @@ fn backups(facts: &Facts) -> Vec<Gap> {
     let Some(newest) = facts.schedules.iter().max_by_key(|it| it.backup.good_ms) else {
         return vec![gap(
             "no schedule backs up everything to a location outside the server's own store",
-            add("daily", "LOCATION"),
+            add("LOCATION"),
         )];
     };
     if !runs_schedules(facts) {
@@ -150,18 +158,13 @@ fn backups(facts: &Facts) -> Vec<Gap> {
             _ if days >= days_max => format!("the newest scheduled {what} is {days} days old"),
             _ => continue,
         };
-        let name = &newest.name;
-        let again = format!(
-            "holdfast backup schedule remove {name} && {}",
-            add(name, &newest.location)
-        );
         gaps.push(match &step.problem {
             Some(why) => gap(
                 format!("{problem}; the last one failed: {why}"),
-                format!("remove the cause, then: {again}"),
+                "remove the cause, and it is retried within an hour: holdfast backup schedule list",
             ),
             None if step.job.is_some() => gap(problem, "wait for the one that runs: holdfast jobs"),
-            None => gap(problem, again),
+            None => gap(problem, add(&newest.location)),
         });
         // There is nothing to try without a backup.
         if newest.backup.good_ms == 0 {

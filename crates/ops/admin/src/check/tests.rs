@@ -144,6 +144,15 @@ fn backups_must_be_recent_tried_and_protected() {
 }
 
 #[test]
+fn a_remedy_leaves_existing_schedules_alone() {
+    let mut facts = flawless();
+    facts.schedules[0].trial.good_ms = 0;
+    let remedy = &judge(&facts).findings[0].remedy;
+    assert!(remedy.starts_with("holdfast backup schedule add daily2 "));
+    assert!(remedy.ends_with(" --to offsite"));
+}
+
+#[test]
 fn a_standby_site_does_not_judge_the_age_of_backups() {
     let mut facts = flawless();
     facts.schedules[0].backup.good_ms = 0;
