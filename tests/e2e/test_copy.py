@@ -171,6 +171,8 @@ def test_a_row_that_is_too_large_is_named_and_the_copy_resumes_or_skips_its_fiel
     assert 30 <= report["written"] <= 330 - 256
 
     target.client.drop_collection(name)
+    assert "no such field" in target.copy(name, "--skip-field", f"{name}.k", fails=True)["error"]
+    assert "COLLECTION.FIELD" in run_holdfast(*target.command("--collection", name, "--skip-field=j")).stderr
     assert "field j is left out" in target.copy(name, "--skip-field", f"{name}.j")["notes"][0]
     assert rows(target.client, name)[0] == {"id": 0, "v": [1.0, 2.0]}
 

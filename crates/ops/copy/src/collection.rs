@@ -145,9 +145,16 @@ impl<'a> Steps<'a> {
         }
         let found = self.compare(false).await?;
         let found = self.report.comparison.insert(found);
+        // Milvus does not always choose the same of the rows that share a key.
+        let duplicates = match found.duplicates.rows > 0 && found.changed.rows > 0 {
+            true => {
+                ". It also has keys with several rows, and may return another one each time: upsert the right rows there"
+            }
+            false => "",
+        };
         ensure!(
             found.agrees(),
-            "the rows differ: the source counts {}, the target {}, and {} are equal. If the source has changed, stop its writers, and run the command with --update",
+            "the rows differ: the source counts {}, the target {}, and {} are equal. If the source has changed, stop its writers, and run the command with --update{duplicates}",
             found.source_count,
             found.target_count,
             found.equal

@@ -42,6 +42,14 @@ pub async fn run(
     show: &mut dyn FnMut(&str),
 ) -> anyhow::Result<Report> {
     let chosen = choose(source, options).await?;
+    for skipped in &options.skipped_fields {
+        let collection = skipped.split_once('.').unwrap_or_default().0;
+        let mut names = chosen.iter().flat_map(|(_, names)| names);
+        ensure!(
+            names.any(|name| name == collection),
+            "--skip-field {skipped}: it takes COLLECTION.FIELD, of a collection that is copied"
+        );
+    }
     let existing = databases(target).await?;
     let mut report = Report::default();
     for (database, names) in chosen {

@@ -48,6 +48,14 @@ impl Definition {
         let mut described = describe(source).await?;
         let mut schema = described.schema.take().context("it has no schema")?;
         let is_skipped = |field: &str| skipped_fields.contains(&format!("{}.{field}", source.name));
+        for skipped in skipped_fields {
+            if let Some((collection, field)) = skipped.split_once('.')
+                && collection == source.name
+                && !names(&schema).any(|name| name == field)
+            {
+                bail!("--skip-field {skipped}: it has no such field");
+            }
+        }
         for name in names(&schema).filter(|name| is_skipped(name)) {
             notes.push(format!("field {name} is left out, as --skip-field says"));
         }
