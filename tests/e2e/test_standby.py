@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 
 import pytest
 from certificates import client_settings, write_certificates
@@ -122,6 +123,28 @@ def test_a_standby_that_is_too_far_behind_is_seeded_again(regions):
     wait_until("it is seeded again", lambda: west.log.read_text().count(" seeded ") == 2, TIMEOUT)
     west.wait_for("standby")
     assert once_loaded(lambda: keys(west.client())) == once_loaded(lambda: keys(writer))
+
+
+def test_a_standby_keeps_what_a_primary_that_went_back_in_time_lacks(tmp_path, request):
+    with run_regions(tmp_path, request.getfixturevalue("_servers")) as regions:
+        east, west = regions.sites
+        regions.add_standby()
+        east.stop()
+        shutil.copytree(east.data_dir, tmp_path / "earlier")
+        writer = east.start(TIMEOUT).client()
+        create(writer, "books", loaded=True)
+        writer.insert("books", rows(range(5)))
+        wait_until("it is defined", lambda: west.client().has_collection("books"), TIMEOUT)
+        assert once_loaded(lambda: keys(west.client())) == list(range(5))
+
+        east.kill9()
+        shutil.rmtree(east.data_dir)
+        (tmp_path / "earlier").rename(east.data_dir)
+        east.start(TIMEOUT)
+        wait_until("it refuses to follow", lambda: "the primary lacks" in west.state().get("problem", ""), TIMEOUT)
+        east.kill9()
+        west.region("failover", "--assume-dead")
+        assert once_loaded(lambda: keys(west.client())) == list(range(5))
 
 
 def test_a_server_with_data_is_refused_as_a_standby(regions, tmp_path):

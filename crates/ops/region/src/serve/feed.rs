@@ -30,6 +30,8 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 const MESSAGE_BYTES: usize = 1 << 20;
 /// Messages that wait for a slow reader.
 const MESSAGES_AHEAD: usize = 2;
+/// No log grows by this many records. One that has lost its end skips more positions than that.
+const RECORDS_MAX: u64 = 1 << 39;
 
 /// Consecutive records of a channel.
 type Batches = BoxStream<'static, Result<pb::ReplicatedRecords, Failure>>;
@@ -37,6 +39,13 @@ type Batches = BoxStream<'static, Result<pb::ReplicatedRecords, Failure>>;
 struct Feed {
     region: Region,
     out: mpsc::Sender<Result<pb::FollowMessage, Status>>,
+}
+
+/// The records that the standby site lacks.
+#[derive(Default)]
+struct Logs {
+    batches: SelectAll<Batches>,
+    open: Vec<ChannelId>,
 }
 
 /// The changes of the metadata after the base.
@@ -78,10 +87,36 @@ impl Feed {
         if request.is_seeding {
             return self.send_seed(group).await;
         }
+        let sent = Box::pin(self.send_all(group, &request.after)).await;
+        if sent
+            .as_ref()
+            .is_err_and(|failure| failure.code == Code::SnapshotTooOld)
+        {
+            // The standby site would let itself be seeded, and might discard the only copy.
+            let channels = region.channels_of(group);
+            for end in &request.after {
+                let channel = ChannelId(end.channel);
+                if channels.contains(&channel) {
+                    let ours = region.streams.point_of_channel(channel, Timestamp::ZERO);
+                    check_nothing_lost(ours.await?.lsn, end)?;
+                }
+            }
+        }
+        sent
+    }
+
+    /// Sends a base, and all that comes after these records.
+    async fn send_all(&self, group: &Group, after: &[pb::ReplicatedEnd]) -> Result<(), Failure> {
+        let region = &self.region;
+        // Before the base, which would drop collections that only the standby site still has.
+        let mut logs = Logs::default();
+        self.open_logs(group, after, &mut logs).await?;
         let revision = self.send_base().await?;
-        let logs = Vec::new();
-        self.send(Body::BaseEnd(pb::ReplicatedBaseEnd { revision, logs }))
-            .await?;
+        let end = pb::ReplicatedBaseEnd {
+            revision,
+            logs: Vec::new(),
+        };
+        self.send(Body::BaseEnd(end)).await?;
         let watch = Watch {
             changes: read_ahead(region.meta.watch("", revision).await?),
             revision,
@@ -90,7 +125,7 @@ impl Feed {
         let (closing, closed) = watch::channel(Vec::new());
         tokio::select! {
             never = self.close_timestamps(group, &closing) => match never {},
-            sent = self.send_changes(group, &request.after, watch, closed) => sent,
+            sent = self.send_changes(group, after, logs, watch, closed) => sent,
         }
     }
 
@@ -176,11 +211,11 @@ impl Feed {
         &self,
         group: &Group,
         after: &[pb::ReplicatedEnd],
+        mut logs: Logs,
         mut watch: Watch,
         mut closed: watch::Receiver<Vec<pb::ReplicatedPoint>>,
     ) -> Result<(), Failure> {
         let region = &self.region;
-        let (mut logs, mut open) = (SelectAll::new(), Vec::new());
         loop {
             let topology = region.topology()?;
             let now = topology.group(&group.name);
@@ -188,16 +223,10 @@ impl Feed {
                 self.send(Body::Topology(topology.to_bytes())).await?;
                 return Err(not_primary(&group.name, group.term));
             }
-            for channel in topology.channels_of(group, region.channels.count()) {
-                if !open.contains(&channel) {
-                    let end = after.iter().find(|end| end.channel == channel.0);
-                    logs.push(self.open_log(channel, end).await?);
-                    open.push(channel);
-                }
-            }
+            self.open_logs(group, after, &mut logs).await?;
             tokio::select! {
                 change = watch.changes.next() => self.send_change(&mut watch, change).await?,
-                Some(batch) = logs.next() => {
+                Some(batch) = logs.batches.next() => {
                     let batch = batch?;
                     self.send_definitions(&mut watch).await?;
                     self.check_term(group)?;
@@ -222,6 +251,24 @@ impl Feed {
             true => Ok(()),
             false => Err(not_primary(&group.name, group.term)),
         }
+    }
+
+    /// Adds the channels of the group that are not open yet.
+    async fn open_logs(
+        &self,
+        group: &Group,
+        after: &[pb::ReplicatedEnd],
+        logs: &mut Logs,
+    ) -> Result<(), Failure> {
+        for channel in self.region.channels_of(group) {
+            if !logs.open.contains(&channel) {
+                let end = after.iter().find(|end| end.channel == channel.0);
+                let batches = self.open_log(channel, end).await?;
+                logs.batches.push(batches);
+                logs.open.push(channel);
+            }
+        }
+        Ok(())
     }
 
     /// The records after the last one of the standby site, if that is a record of this log.
@@ -348,6 +395,18 @@ impl Region {
     }
 }
 
+/// Fails if a log that ends at `ours` has lost its end since the standby site last read it.
+fn check_nothing_lost(ours: Lsn, theirs: &pb::ReplicatedEnd) -> Result<(), Failure> {
+    if ours.0.saturating_sub(theirs.lsn) < RECORDS_MAX {
+        return Ok(());
+    }
+    let problem = format!(
+        "the primary has lost records of channel {} that the standby may have: fail over to it, or start it with empty data",
+        theirs.channel
+    );
+    Err(Failure::new(Code::Corrupt, problem))
+}
+
 /// Polls a watch in a task of its own. One that is left halfway through a change, because the reader
 /// is slow, may hold a lock of the mirror, for which changes of definitions wait.
 fn read_ahead(mut changes: WatchStream) -> WatchStream {
@@ -402,6 +461,19 @@ fn batches(channel: ChannelId, records: BoxStream<'static, Result<WalEntry, Fail
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_standby_is_seeded_again_if_it_is_behind_but_not_across_lost_records() {
+        let theirs = pb::ReplicatedEnd {
+            lsn: 5_000,
+            ..pb::ReplicatedEnd::default()
+        };
+        for ours in [0, 5_000, 10_000_000_000] {
+            assert_eq!(check_nothing_lost(Lsn(ours), &theirs), Ok(()));
+        }
+        let refused = check_nothing_lost(Lsn(4_000 + 1_000_000_000_000), &theirs);
+        assert_eq!(refused.unwrap_err().code, Code::Corrupt);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_watch_that_nobody_polls_keeps_no_lock() {
