@@ -150,6 +150,14 @@ def test_each_database_is_written_at_its_home_and_read_everywhere_and_its_home_m
     put(west, "eu", [7])
     assert keys(west, "eu") == [6, 7]
 
+    # Each site takes the group of the other, so each has to be seeded from the other.
+    west.region("failover", "--assume-dead")
+    west.kill9()
+    east.start(TIMEOUT).region("failover", "--assume-dead", "--group", "eu")
+    west.start(TIMEOUT)
+    swapped = [{"default": "standby", "eu": "primary"}, {"default": "primary", "eu": "standby"}]
+    wait_until("both follow", lambda: [roles(east), roles(west)] == swapped, 2 * TIMEOUT, interval=0.1)
+
 
 def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_damage(regions):
     east, west = regions.sites

@@ -141,7 +141,11 @@ impl Follower {
         let (group, mut pause) = (&self.copier.group, PAUSE_MIN);
         loop {
             let Err(mut failure) = self.receive().await;
-            if failure.code == Code::SnapshotTooOld {
+            if failure.code == Code::SnapshotTooOld
+                && let Err(refusal) = self.region.check_may_seed(group).await
+            {
+                failure = refusal;
+            } else if failure.code == Code::SnapshotTooOld {
                 tracing::warn!(group, error = %failure, "this site can't continue where it is, and is seeded again");
                 let seeding = self.update(|topology| {
                     if let Some(group) = topology.group_mut(group) {

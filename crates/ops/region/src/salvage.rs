@@ -257,13 +257,13 @@ impl Region {
         let salvages = self.own(id).await?;
         let summary = decode(&salvages.get(id, None).await?)?;
         let (_, group) = known_group(&self.catalog, &summary.group)?;
+        let diverged = group.failover.diverged.as_ref();
+        let is_fenced_for_it = diverged.is_some_and(|it| it.term == summary.term);
+        if is_fenced_for_it {
+            self.check_may_seed(&group.name).await?;
+        }
         salvages.delete(id).await?;
-        if group
-            .failover
-            .diverged
-            .as_ref()
-            .is_some_and(|it| it.term == summary.term)
-        {
+        if is_fenced_for_it {
             terms::store(&self.catalog, &group, salvaged(&group)).await?;
         }
         Ok(())

@@ -32,8 +32,9 @@ use holdfast_wal::{Wal, WalWriter};
 use tokio::time::sleep;
 
 use crate::{
-    Followed,
+    Followed, Region,
     copy::{Copier, Fetched, Keys, Messages, client, topology},
+    terms::{known_group, machine::HOLD_MAX},
 };
 
 /// Pause after the first failure; it doubles up to [`PAUSE_MAX`].
@@ -98,6 +99,33 @@ pub async fn until_seeding(catalog: &Catalog) -> MustSeed {
 fn seeding(topology: &Topology) -> Option<&Group> {
     let mut groups = topology.groups.iter();
     groups.find(|group| group.phase == Phase::Seeding)
+}
+
+impl Region {
+    /// Checks that this site can stop its roles to be seeded for a group. If it is the primary of
+    /// others, two sites might each wait for the other to start. So the one with the lower number goes
+    /// first, and the other once that has caught up.
+    pub(crate) async fn check_may_seed(&self, name: &str) -> Result<(), Failure> {
+        let (topology, group) = known_group(&self.catalog, name)?;
+        let asking = async {
+            for home in &topology.groups {
+                if !topology.is_home(home) {
+                    continue;
+                }
+                self.fence.exchange(&topology, group.primary).await?;
+                if group.primary < topology.me {
+                    let peer = self.fence.peer(&topology, group.primary)?;
+                    let wanted = self.everything(home).await?;
+                    peer.confirm(home, &wanted, HOLD_MAX).await?;
+                }
+            }
+            Ok::<_, Failure>(())
+        };
+        let asked = Box::pin(asking).await;
+        asked.map_err(|failure| {
+            failure.within("this site has to be seeded, and waits for the primary")
+        })
+    }
 }
 
 impl Seeder<'_> {

@@ -94,6 +94,7 @@ impl Region {
                 ),
             ));
         }
+        self.check_may_seed(&group.name).await?;
         store(&self.catalog, group, salvaged(group)).await.map(drop)
     }
 }
