@@ -177,6 +177,7 @@ def test_what_a_failover_leaves_behind_is_salvaged_and_the_old_primary_comes_bac
     del expected[3]
     assert rows(old) == rows(new) == expected
     assert call(old, "collections/get_stats", collectionName="drafts")["rowCount"] == 1
+    assert call(old, "indexes/list", collectionName="drafts") == ["vector"]
     assert apply() == {"books": (0, 0, 7), "drafts": (0, 0, 1)}
     new.region("salvage", "discard", salvage["id"])
     assert old.region("salvage", "list")["salvages"] == []

@@ -14,7 +14,7 @@ use arrow_select::filter::filter_record_batch;
 use bytes::Bytes;
 use holdfast_meta::{CollectionMeta, topology::Topology};
 use holdfast_node_api::{
-    coordinator::{CollectionName, CreateCollection},
+    coordinator::{CollectionName, CreateCollection, CreateIndexRequest, Pair},
     write::WriteRequest,
 };
 use holdfast_proto::{
@@ -155,7 +155,7 @@ impl Region {
         Ok((meta, partitions))
     }
 
-    /// The collection with the name of `old`, which is created without indexes if there is none.
+    /// The collection with the name of `old`, which is created with its indexes if there is none.
     async fn create_again(
         &self,
         database: &str,
@@ -170,11 +170,12 @@ impl Region {
             .resolve(database, &old.name)
             .is_err()
         {
+            let name = CollectionName {
+                database: database.to_owned(),
+                collection: old.name.clone(),
+            };
             let create = CreateCollection {
-                name: CollectionName {
-                    database: database.to_owned(),
-                    collection: old.name.clone(),
-                },
+                name: name.clone(),
                 schema: (*old.schema).clone(),
                 shards: u32::try_from(old.shards.len()).unwrap_or(u32::MAX),
                 consistency: old.consistency,
@@ -182,6 +183,19 @@ impl Region {
                 key_partitions: Some(old.num_partitions).filter(|count| *count > 0),
             };
             self.coordinator.create_collection(create).await?;
+            for index in &old.indexes {
+                let field = old.schema.field_by_id(index.field);
+                let request = CreateIndexRequest {
+                    name: name.clone(),
+                    field: field.map(|it| it.name.clone()).unwrap_or_default(),
+                    index: index.name.clone(),
+                    params: Pair::list(index.asked.clone()),
+                };
+                // The rows matter more.
+                if let Err(error) = self.coordinator.create_index(&request).await {
+                    tracing::warn!(collection = old.name, index = index.name, %error, "a salvaged collection lacks an index: create it again");
+                }
+            }
         }
         self.catalog
             .snapshot()
