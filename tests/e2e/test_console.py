@@ -244,3 +244,6 @@ def test_a_server_that_goes_away(page, open_server):
     open_server.start(120)
     expect(button(page, "Row 20")).to_be_visible()
     expect(page.get_by_text("The server does not answer")).to_be_hidden()
+    button(page, "Menu").click()
+    link(page, "Jobs").click()
+    expect(page.get_by_role("heading", name="Jobs", exact=True)).to_be_visible()

@@ -61,7 +61,14 @@ function revoke(roleName, { privilege, dbName, objectType, objectName }) {
     title: `Revoke ${privilege}`,
     content: h("p", {}, `Users with the role ${roleName} lose it on ${dbName}.${objectName} at once.`),
     action: "Revoke",
-    run: () => rest("roles/revoke_privilege", { roleName, privilege, dbName, objectType, objectName }).then(refresh),
+    run: async () => {
+      const granted = { roleName, privilege, dbName };
+      // Only the second version of the call knows the built-in groups, and only the first knows all kinds of object.
+      if (GROUPS.includes(privilege))
+        await rest("roles/revoke_privilege_v2", { ...granted, collectionName: objectName });
+      else await rest("roles/revoke_privilege", { ...granted, objectType, objectName });
+      refresh();
+    },
   });
 }
 

@@ -32,7 +32,7 @@ function problems(status) {
 function nodeTile(node, status) {
   const isLogNode = node.roles.includes("log-node");
   const owned = status.channels.filter((it) => !isLogNode && it.owner === node.node).length;
-  const facts = [node.address, node.version, owned > 0 && `owns ${count(owned, "channel")}`];
+  const facts = [node.address, `version ${node.version}`, owned > 0 && `owns ${count(owned, "channel")}`];
   const role = (/** @type {string} */ name) =>
     name === "coordinator" && status.coordinator === node.node ? badge("active coordinator", "good") : badge(name);
   return h(
@@ -41,10 +41,10 @@ function nodeTile(node, status) {
     h(
       "div",
       { class: "row spread" },
-      h("strong", {}, node.node || "this server"),
+      h("strong", {}, node.node),
       badge(node.state, node.state === "ok" ? "good" : "warn"),
     ),
-    h("div", {}, node.roles.map(role)),
+    h("div", {}, node.roles.filter((name) => name !== node.node).map(role)),
     h("small", {}, facts.filter(Boolean).join(" · ")),
   );
 }
@@ -78,7 +78,7 @@ function channelTable(status, place) {
     status.channels,
     [
       ["Channel", (it) => it.channel],
-      ["Owner", (it) => (it.owner === null ? badge("none", "bad") : it.owner || "this server")],
+      ["Owner", (it) => (it.owner === null ? badge("none", "bad") : it.owner)],
       ["Standby", standbys],
       !!status.logs && ["Log copies", (it) => copies(it.channel)],
       ["Epoch", (it) => it.epoch, "number"],
@@ -102,7 +102,7 @@ function replicaTable(status, place) {
   if (!loaded.length) return empty("collections", "No collection is loaded", "Load one to see which nodes serve it.");
   /** @type {(part: ClusterStatus["collections"][0]["nodes"][0]) => Child} */
   const served = ({ node, segments, bytes: size, opening }) =>
-    badge(`${node || "this server"}: ${count(segments, "segment")}, ${bytes(size)}`, opening ? "warn" : "plain");
+    badge(`${node}: ${count(segments, "segment")}, ${bytes(size)}`, opening ? "warn" : "plain");
   const link = (/** @type {string} */ dbName, /** @type {string} */ collectionName) =>
     h("a", { class: "name", href: hrefOf("collection", { dbName, collectionName }) }, `${dbName}.${collectionName}`);
   return pagedTable(
@@ -111,7 +111,7 @@ function replicaTable(status, place) {
       ["Collection", (it) => link(it.database, it.name)],
       ["Flushed rows are served by", (it) => it.nodes.map(served)],
       ["Replicas", (it) => it.replicas, "number"],
-      ["Rows", (it) => (it.rows === null ? muted("unknown") : number(it.rows)), "number"],
+      ["Stored rows", (it) => (it.rows === null ? muted("unknown") : number(it.rows)), "number"],
     ],
     place,
     10,
@@ -138,5 +138,5 @@ export function nodesPage() {
       card("Replicas", replicaTable(status, replicas)),
     ];
   };
-  return [heading("Nodes", "Who runs where, and who serves what."), load(clusterStatus, show, 5000), memoryCard()];
+  return [heading("Nodes", "Who runs where, and who serves what."), load(clusterStatus, show, 10e3), memoryCard()];
 }

@@ -7,7 +7,7 @@ import { number } from "../lib/format.js";
 import { later, load } from "../lib/loading.js";
 import { go, href, hrefOf, refresh, targetOf } from "../lib/route.js";
 import { button, card, empty, heading, stats } from "../lib/widgets.js";
-import { describe, flushedSize, loadBadge } from "./fields.js";
+import { countRows, describe, flushedSize, loadBadge } from "./fields.js";
 import { importTab } from "./import.js";
 import { mapTab } from "./map.js";
 import { rowsTab } from "./rows.js";
@@ -107,7 +107,10 @@ function summary(target, about) {
   /** @type {[string, Child][]} */
   const size = session.is_admin ? [["Flushed", later(flushedSize(target))]] : [];
   return stats([
-    ["Rows", later(rest("collections/get_stats", target).then((found) => number(found.rowCount)))],
+    // Only a query leaves out the deleted rows that are still stored.
+    about.load === "LoadStateLoaded"
+      ? ["Rows", later(countRows(target, "").then(number))]
+      : ["Stored rows", later(rest("collections/get_stats", target).then((found) => number(found.rowCount)))],
     ...size,
     ["State", loadBadge(about)],
     ["Shards", number(about.shardsNum)],

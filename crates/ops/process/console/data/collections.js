@@ -86,8 +86,8 @@ function collectionTable(listed) {
   return pagedTable(listed, [
     ["Name", ({ target }) => h("a", { href: hrefOf("collection", target), class: "name" }, target.collectionName)],
     ["State", (item) => detail(item, loadBadge)],
-    ["Rows", ({ target }) => later(rows(target)), "number"],
-    session.is_admin && ["Flushed", ({ target }) => later(flushedSize(target)), "number"],
+    ["Stored rows", ({ target }) => later(rows(target)), "number"],
+    session.is_admin && ["Flushed", ({ target }) => later(flushedSize(target)), "number wide"],
     ["Vectors", (item) => detail(item, (about) => about.fields.filter(isVector).map(typeName).join(", ")), "wide"],
     ["Created", ({ created }) => muted(time(created)), "wide"],
   ]);
@@ -120,6 +120,7 @@ export function collectionsPage(query) {
         created: answer.created_utc_timestamps[at],
       }));
       showList();
+      if (all.length) search.placeholder = `Part of a name, among ${number(all.length)}`;
       if (all.length) return list;
       return empty(
         "collections",

@@ -1,6 +1,6 @@
 // What the pages about a collection need to know about its fields.
 
-import { clusterStatus, milvus, rest } from "../lib/api.js";
+import { clusterStatus, http, milvus, rest } from "../lib/api.js";
 import { bytes } from "../lib/format.js";
 import { badge, muted } from "../lib/widgets.js";
 
@@ -31,6 +31,13 @@ export async function pastSchema({ dbName, collectionName }) {
 
 /** @type {(field: {type: string}) => boolean} */
 export const isVector = (field) => field.type.endsWith("Vector");
+
+/**
+ * The vector fields except the terms of BM25 functions, which can only be searched by a text.
+ * @param {Description} about
+ */
+export const readableVectors = (about) =>
+  about.fields.filter((it) => isVector(it) && !(it.isFunctionOutput && it.type === "SparseFloatVector"));
 
 /** @param {Schema} about */
 export const keyOf = (about) => about.fields.find((field) => field.primaryKey) ?? about.fields[0];
@@ -74,19 +81,28 @@ export function loadBadge(about) {
   return about.load === "LoadStateLoading" ? badge("Loading", "warn") : badge("Not loaded");
 }
 
-/** The status counts the rows of all collections, so sizes share one answer for this long. */
-const SIZES_MS = 30e3;
-/** @type {{asked: number, status: Promise<ClusterStatus>} | undefined} */
+/** The list of collections asks for many sizes at once, so they share one answer for this long. */
+const SIZES_MS = 10e3;
+/** @type {{asked: number, all: ReturnType<typeof readSizes>} | undefined} */
 let sizes;
 
+/** @returns {Promise<{database: string, name: string, bytes: number}[]>} */
+async function readSizes() {
+  // The status of a cluster counts the rows of all collections, so it is avoided if one process knows all.
+  const here = await http("status");
+  if (here.members.length <= 1) return here.collections;
+  return (await clusterStatus()).collections.map(({ database, name, replicas, nodes }) => {
+    const total = nodes.reduce((sum, part) => sum + part.bytes, 0);
+    return { database, name, bytes: total / Math.max(1, Math.min(replicas, nodes.length)) };
+  });
+}
+
 /**
- * The size of one replica of the flushed rows. Only administrators may ask.
+ * The size of one replica of the flushed rows, if they are loaded. Only administrators may ask.
  * @param {Target} target
  */
 export async function flushedSize({ dbName, collectionName }) {
-  if (!sizes || Date.now() - sizes.asked > SIZES_MS) sizes = { asked: Date.now(), status: clusterStatus() };
-  const found = (await sizes.status).collections.find((it) => it.database === dbName && it.name === collectionName);
-  const total = found?.nodes.reduce((sum, part) => sum + part.bytes, 0);
-  if (!found || !total) return muted("–");
-  return bytes(total / Math.max(1, Math.min(found.replicas, found.nodes.length)));
+  if (!sizes || Date.now() - sizes.asked > SIZES_MS) sizes = { asked: Date.now(), all: readSizes() };
+  const found = (await sizes.all).find((it) => it.database === dbName && it.name === collectionName);
+  return found?.bytes ? bytes(found.bytes) : muted("–");
 }

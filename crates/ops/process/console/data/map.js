@@ -5,7 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { count, number, short } from "../lib/format.js";
 import { load } from "../lib/loading.js";
 import { card, empty, labelled, muted, select, submit, toolbar } from "../lib/widgets.js";
-import { countRows, isVector, keyOf, scalarOutputs } from "./fields.js";
+import { countRows, keyOf, readableVectors, scalarOutputs } from "./fields.js";
 import { neighbourLayout, normalized, principalComponents } from "./projection.js";
 import { filterInput, showRow, textOf } from "./rows.js";
 import { scatter } from "./scatter.js";
@@ -149,7 +149,7 @@ function map(target, about, field, layout, sample) {
 
 /** @type {import("./collection.js").Tab} */
 export function mapTab(target, about) {
-  const fields = about.fields.filter((it) => isVector(it) && !(it.isFunctionOutput && it.type === "SparseFloatVector"));
+  const fields = readableVectors(about);
   if (!fields.length)
     return card("", empty("search", "Nothing to map", "The terms of a BM25 function can't be read. Try Search."));
   const shown = h("div");

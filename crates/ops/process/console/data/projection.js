@@ -7,6 +7,8 @@ const POWER_ITERATIONS = 20;
 const EPOCHS = 200;
 /** Random points that push a point away, for each neighbour that pulls it. */
 const REPULSIONS = 4;
+/** Stronger than in UMAP, so that the points of a cluster can be told apart. */
+const REPULSION = 12;
 
 /** Numbers in [0, 1) that are the same each time, so that a map looks the same each time. */
 export function seededRandom() {
@@ -88,7 +90,7 @@ export function* neighbourLayout(vectors, points) {
       const dx = point[0] - other[0];
       const dy = point[1] - other[1];
       const square = dx * dx + dy * dy;
-      const force = isPulled ? -2 / (1 + square) : 2 / ((0.001 + square) * (1 + square));
+      const force = isPulled ? -2 / (1 + square) : REPULSION / ((0.001 + square) * (1 + square));
       point[0] += rate * clip(force * dx);
       point[1] += rate * clip(force * dy);
     };

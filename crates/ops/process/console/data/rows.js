@@ -1,13 +1,13 @@
 // Rows in pages, with a filter. Pages follow the primary key, so they go on for any number of rows.
 
-import { parseJson, rest } from "../lib/api.js";
+import { rest } from "../lib/api.js";
 import { ask, attempt, inform, toast } from "../lib/dialogs.js";
 import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { load } from "../lib/loading.js";
 import { hrefOf, refresh, remember } from "../lib/route.js";
 import { button, card, code, empty, input, labelled, muted, pager, submit, table, toolbar } from "../lib/widgets.js";
-import { countRows, isVector, keyOf, scalarOutputs } from "./fields.js";
+import { countRows, isVector, keyOf, readableVectors, scalarOutputs } from "./fields.js";
 
 const PAGE_ROWS = 20;
 /** Further dynamic keys are only in the details of a row. */
@@ -38,8 +38,9 @@ export function showRow(target, about, key) {
       if (!row) return empty("search", "This row is gone", "It was deleted since the page was loaded.");
       const values = Object.entries(row).map(([name, value]) => {
         const field = about.fields.find((it) => it.name === name);
-        const isJson = field?.type === "JSON" && typeof value === "string";
-        const text = isJson ? JSON.stringify(parseJson(value), null, 2) : textOf(value, field);
+        // Indenting would round the largest integers.
+        const isJson = field?.type === "JSON" && typeof value === "string" && !/\d{16}/.test(value);
+        const text = isJson ? JSON.stringify(JSON.parse(value), null, 2) : textOf(value, field);
         return [h("dt", {}, name), h("dd", { tabindex: text.length > CELL_CHARS_MAX && 0 }, text)];
       });
       return h("dl", { class: "values" }, values);
@@ -75,10 +76,11 @@ export function rowColumns(target, about, rows, hidden = []) {
 /**
  * A column with a link to the search for the neighbours of each row.
  * @param {Target} target
- * @param {Schema} about
- * @returns {import("../lib/widgets.js").Column<Row>}
+ * @param {Description} about
+ * @returns {import("../lib/widgets.js").Column<Row> | false}
  */
 export function similarColumn(target, about) {
+  if (!readableVectors(about).length) return false;
   const link = (/** @type {string} */ row) =>
     h(
       "a",

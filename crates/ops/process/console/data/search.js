@@ -17,7 +17,7 @@ import {
   submit,
   toolbar,
 } from "../lib/widgets.js";
-import { isVector, keyOf, scalarOutputs, typeName } from "./fields.js";
+import { isVector, keyOf, readableVectors, scalarOutputs, typeName } from "./fields.js";
 import { filterInput, rowColumns, similarColumn } from "./rows.js";
 
 const EXPLAIN = "$explain";
@@ -74,10 +74,8 @@ function hitCards(target, about, { hits, took, metric }) {
 
 /** @type {import("./collection.js").Tab} */
 export function searchTab(target, about, query) {
-  const vectors = about.fields.filter(isVector);
-  const computed = vectors.filter((it) => it.isFunctionOutput);
-  // The terms of a BM25 function can only be searched by a text.
-  const stored = vectors.filter((it) => !it.isFunctionOutput || it.type !== "SparseFloatVector");
+  const computed = about.fields.filter((it) => isVector(it) && it.isFunctionOutput);
+  const stored = readableVectors(about);
   const ways = [...(stored.length ? ["Row", "Vector"] : []), ...(computed.length ? ["Text"] : [])];
   const by = select(ways, computed.length && !query.has("row") ? "Text" : "Row", { onchange: () => adapt() });
   const field = select([]);

@@ -8,13 +8,13 @@ import { href } from "../lib/route.js";
 import { badge, card, heading, muted, notice, table } from "../lib/widgets.js";
 
 /** @typedef {{loss: string, tone: Tone, why: string, link?: [text: string, page: string]}} Verdict */
-/** @typedef {{ms: number, why: string, page: string}} Copy */
+/** @typedef {{ms: number, why: string, page: string, isFolder?: boolean}} Copy */
 
 /** A loss of more than this is a warning. */
 const SMALL_LOSS_MS = 60e3;
 
 /** @param {number} ms */
-const lastOf = (ms) => (ms > 0 ? `The last ${duration(ms)}` : "Nothing");
+const lastOf = (ms) => (ms > 0 ? `The last ${duration(ms)} of writes` : "Nothing");
 
 /**
  * @param {ClusterStatus} status
@@ -43,8 +43,7 @@ function lostLog({ channels }) {
     return { loss: "Up to all unflushed writes", tone: "warn", why, link: ["Nodes", "nodes"] };
   }
   const ms = Math.max(...channels.map((it) => it.archive_lag_ms ?? 0));
-  const why =
-    "Writes are archived in the object store, from which holdfast bootstrap rebuilds the server. This holds if that store is on other disks.";
+  const why = "Writes are archived in the object store, from which holdfast bootstrap rebuilds the server.";
   return { loss: lastOf(ms), tone: ms > SMALL_LOSS_MS ? "warn" : "good", why };
 }
 
@@ -92,21 +91,26 @@ function verdicts(status, schedules, sites) {
   const copies = schedules.flatMap(({ schedule: { create }, backup_ms }) => {
     const { name, location } = create.backup;
     if (!location || create.scopes.length || backup_ms === undefined) return [];
-    return [
-      { ms: Math.max(1, now() - backup_ms), why: `The schedule ${name} has a backup in ${location}.`, page: "backups" },
-    ];
+    const isFolder = location.includes("/") && !location.includes("://");
+    const why = `The schedule ${name} has a backup in ${location}.${isFolder ? " This holds if that is another disk." : ""}`;
+    return [{ ms: Math.max(1, now() - backup_ms), why, page: "backups", isFolder }];
   });
   const second = status.second_bucket;
   if (second && !second.problems.length)
     copies.push({ ms: second.lag_ms, why: "The second bucket has the rest.", page: "nodes" });
-  const elsewhere = copies.map((copy) => ({ ...copy, why: `${copy.why} This holds if that is in another region.` }));
+  const elsewhere = copies
+    .filter((copy) => !copy.isFolder)
+    .map((copy) => ({ ...copy, why: `${copy.why} This holds if that is in another region.` }));
   const standbys = standbyCopies(sites);
   const noCopy =
     "No schedule, second bucket or standby site has a copy outside the store. Backups made by hand are not counted.";
   return [
     ["A process crashes", crash(status)],
-    ["The disks of the log are lost", lostLog(status)],
-    ["The object store is lost", best([...standbys, ...copies], noCopy, ["Schedule a backup", "backups"])],
+    ["The log is lost, and the object store is left", lostLog(status)],
+    [
+      "The object store is lost, or the disk that has it",
+      best([...standbys, ...copies], noCopy, ["Schedule a backup", "backups"]),
+    ],
     [
       "The region is lost",
       best([...standbys, ...elsewhere], "No known copy is in another region.", ["Add a standby site", "regions"]),
@@ -170,7 +174,7 @@ export function protectionPage() {
         h("div", { class: "columns two" }, all.map(tile)),
         notice(mistakes),
       ],
-      5000,
+      10e3,
     ),
     session.is_admin &&
       card(

@@ -150,16 +150,17 @@ function timeline(target, { from, to, marks, isDropped, notes }, wanted) {
   const event = ({ ms, moment, what, kind }) => {
     const label = moment < ms ? "Just before" : "Go there";
     const goThere = button(label, () => jump(moment), "quiet", `${label}: ${what}`);
-    return h("li", {}, h("i", { class: kind }), h("time", {}, exactTime(ms)), h("span", {}, what), goThere);
+    return h("li", {}, h("i", { class: kind }), h("div", {}, what, h("time", {}, exactTime(ms))), goThere);
   };
   const controls = toolbar(
     () => jump(new Date(exact.value).getTime()),
     labelled("Moment, in local time", exact),
     h("button", { type: "submit" }, "Look"),
-    h("div", { class: "grow" }),
-    labelled("Zoom", zoom),
+    h("div", { class: "last" }, labelled("Zoom", zoom)),
   );
-  const events = marks.length ? h("ul", { class: "events", "aria-label": "Events" }, marks.map(event)) : null;
+  const events = marks.length
+    ? h("ul", { class: "events" }, marks.map(event))
+    : h("p", { class: "padded muted" }, "No change, backup or delete was found.");
   const wasRestored = notes.some((note) => note.includes("was restored in place"));
   return [
     isDropped &&
@@ -168,11 +169,16 @@ function timeline(target, { from, to, marks, isDropped, notes }, wanted) {
         "warn",
       ),
     notes.map((note) => notice(note)),
-    card(
-      "Recovery window",
-      [line.element, controls, events],
-      muted(`${duration(to - from)}, from ${exactTime(from).slice(0, 19)}`),
-      wasRestored && button("Undo the restore", () => undoRestore(target)),
+    h(
+      "div",
+      { class: "window" },
+      card(
+        "Recovery window",
+        [line.element, controls],
+        muted(`${duration(to - from)}, from ${exactTime(from).slice(0, 19)}`),
+        wasRestored && button("Undo the restore", () => undoRestore(target)),
+      ),
+      card("Events", events),
     ),
     rows,
   ];

@@ -1,5 +1,5 @@
 //! Who may use the HTTP endpoints. Health and readiness are open, because probes can't log in. With
-//! authentication, everything else needs a user.
+//! authentication, everything else needs a user. The files and calls of the console do not pass here.
 
 use std::{
     net::SocketAddr,
