@@ -148,8 +148,11 @@ def test_a_new_folder_is_closed_to_other_users(holdfast, tmp_path):
 
 
 @pytest.mark.parametrize("folder", [".", "deploy/python"])
-def test_pip_is_told_how_the_package_is_built(folder, tmp_path):
+def test_pip_without_rust_is_told_how_the_package_is_built(folder, tmp_path):
     pip = (sys.executable, "-m", "pip", "wheel", "--no-build-isolation", "--no-index", "--wheel-dir", tmp_path)
-    done = subprocess.run([*pip, PROJECT / folder], capture_output=True, text=True, check=False)
+    # Without Rust, because with it pip may compile the server.
+    done = subprocess.run(
+        [*pip, PROJECT / folder], env={"PATH": str(tmp_path)}, capture_output=True, text=True, check=False
+    )
     assert done.returncode != 0
     assert "scripts/package wheel" in done.stderr and "Traceback" not in done.stderr
