@@ -40,7 +40,7 @@ class Kubelet(threading.Thread):
             )
 
     def run(self) -> None:
-        while not self.stopping.wait(0.5):
+        while not self.stopping.wait(1):
             for kind in ("secrets", "configmaps"):
                 listed = self.api.items(f"/api/v1/{kind}?labelSelector=owner!=helm")
                 self.data[kind] = {identity(it): it.get("data", {}) for it in listed}
@@ -112,6 +112,7 @@ class Kubelet(threading.Thread):
             pod.deleted.set()
             if pod.process:
                 pod.process.kill()
+            pod.join()
 
 
 def identity(manifest: dict) -> tuple[str, str]:

@@ -58,7 +58,9 @@ class Pod(threading.Thread):
     def _run_container(self) -> None:
         with self.log.open("ab") as log:
             command = self.command(self.container["command"])
-            self.process = process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+            )
         self._report("Running", False)
         probes = {kind: self.container[kind] for kind in ("readinessProbe", "livenessProbe") if kind in self.container}
         due, failures = dict.fromkeys(probes, 0.0), dict.fromkeys(probes, 0)

@@ -19,6 +19,17 @@ CHART = PROJECT / "deploy" / "helm" / "holdfast"
 #: Where pods reach the S3 server.
 S3_ADDRESS = ("10.96.0.2", 9000)
 ZONES = ("backups", "bucket", "zones")
+#: Less work and more patience, because all pods share one machine.
+BUSY_MACHINE = (
+    "minReadySeconds=3",
+    "settings.channels=2",
+    "settings.session_ttl=20s",
+    "settings.etcd.connect_timeout=3s",
+    "settings.etcd.read_timeout=3s",
+    "settings.etcd.txn_timeout=6s",
+    "settings.etcd.operation_timeout=30s",
+    "settings.etcd.watch_silence_max=5s",
+)
 
 
 def helm(*words: str, tiers: tuple[str, ...] = (), values: str = "", **options) -> subprocess.CompletedProcess:
@@ -54,7 +65,9 @@ class Release:
         stores += ["backup_places.offsite"] * ("second-bucket" in tiers)
         stores += ["backup_places.witness"] * ("synchronous" in tiers)
         own = [f"settings.store.{store}.endpoint=http://{S3_ADDRESS[0]}:{S3_ADDRESS[1]}" for store in stores]
-        values = ",".join([*own, "minReadySeconds=3", *filter(None, [values])])
+        if "zones" in tiers:
+            own += BUSY_MACHINE
+        values = ",".join([*own, *filter(None, [values])])
         words = ("upgrade", "--install", "--namespace", self.namespace, *flags, "holdfast")
         done = helm(*words, tiers=tiers, values=values, env=os.environ | {"KUBECONFIG": str(self.api.kubeconfig)})
         assert done.returncode == 0, done.stderr

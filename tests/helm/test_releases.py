@@ -38,10 +38,16 @@ def test_one_server_keeps_its_rows_and_password_through_an_upgrade(new_release):
         assert count(client) == 100
 
 
-def test_one_server_over_a_bucket(new_release):
+def test_one_server_over_a_bucket_gets_a_new_password(new_release):
     release = new_release("bucket")
     release.apply(("backups", "bucket"), "tls.enabled=true")
     release.wait()
+    release.wait_for_tier("bucket")
+    lost = release.login()
+    release.api.call("DELETE", f"{release.core}/secrets/holdfast-auth")
+    release.apply(("backups", "bucket"), "tls.enabled=true,settings.auth.reset_root_password=true")
+    release.wait()
+    assert release.login() != lost
     release.wait_for_tier("bucket")
 
 
