@@ -127,6 +127,10 @@ format:
 configs:
     UPDATE=1 cargo test -q -p holdfast-settings each_role_has_a_file
 
+# Test the Helm chart under a real Kubernetes control plane: just helm -k drill
+helm *words:
+    scripts/test helm {{words}}
+
 # Build packages in dist/ and try them: just package wheel
 package *kinds:
     scripts/package {{kinds}}
