@@ -10,11 +10,15 @@ import { memoryCard } from "./metrics.js";
 
 const PROBLEMS_MAX = 10;
 
+/** @type {(node: NodeStatus) => boolean} The state of the active coordinator has a second part. */
+const isOk = (node) => node.state.split(",")[0] === "ok";
+
 /** @param {ClusterStatus} status */
 function problems(status) {
   return [
     status.etcd_problem && `etcd does not answer: ${status.etcd_problem}`,
-    ...status.nodes.map((node) => node.problem && `${node.node}: ${node.problem}`),
+    ...status.nodes.map((node) => (node.problem || !isOk(node)) && `${node.node}: ${node.problem || node.state}`),
+    ...(status.logs ?? []).map((it) => it.under_replicated.length && `Log ${it.log} lacks a copy.`),
     ...status.without_object_store.map((node) => `${node} can't reach the object store.`),
     ...status.open_to_all.map((node) => `${node} serves other machines without a login: set auth.enabled = true.`),
     ...status.channels.map((it) => it.owner === null && `Channel ${it.channel} has no owner, so its writes wait.`),
@@ -38,12 +42,7 @@ function nodeTile(node, status) {
   return h(
     "li",
     {},
-    h(
-      "div",
-      { class: "row spread" },
-      h("strong", {}, node.node),
-      badge(node.state, node.state === "ok" ? "good" : "warn"),
-    ),
+    h("div", { class: "row spread" }, h("strong", {}, node.node), badge(node.state, isOk(node) ? "good" : "warn")),
     h("div", {}, node.roles.filter((name) => name !== node.node).map(role)),
     h("small", {}, facts.filter(Boolean).join(" · ")),
   );

@@ -120,7 +120,7 @@ export function collectionsPage(query) {
         created: answer.created_utc_timestamps[at],
       }));
       showList();
-      if (all.length) search.placeholder = `Part of a name, among ${number(all.length)}`;
+      if (all.length > 20) search.placeholder = `Part of a name, among ${number(all.length)}`;
       if (all.length) return list;
       return empty(
         "collections",
