@@ -201,6 +201,12 @@ def test_a_page_of_another_origin_cannot_act(page, open_server):
     client.close()
 
 
+def test_the_console_is_no_way_around_a_socket(start_server, tmp_path_factory):
+    socket = tmp_path_factory.mktemp("s") / "s"
+    server = start_server(env={"HOLDFAST_GRPC_SOCKET": str(socket)}, ready=False).start(120)
+    assert post(server, "/ui/api/v2/vectordb/databases/list", {"X-Holdfast-Console": "1"}) == 403
+
+
 def test_a_reader_who_may_not(page, closed_server):
     root = books(closed_server, "library", token=f"root:{PASSWORD}")
     root.create_user("reader", PASSWORD)
@@ -227,7 +233,7 @@ def test_a_reader_who_may_not(page, closed_server):
 
     wait_until("the refusal is in the audit log", is_audited, timeout=90)
     root.drop_user("reader")
-    link(page, "Collections").click()
+    page.goto(f"{closed_server.http}/ui/#/collections")
     expect(button(page, "Log in")).to_be_visible()
     root.close()
 
