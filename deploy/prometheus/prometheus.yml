@@ -6,6 +6,8 @@ global:
 rule_files: [alerts.yaml]
 scrape_configs:
   - job_name: holdfast
+    # The coordinator's metrics have a label `job` of their own, by which alerts group.
+    honor_labels: true
     static_configs:
       - targets:
           - log-node-a:9091
