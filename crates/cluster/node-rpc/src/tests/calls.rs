@@ -91,7 +91,7 @@ async fn ask_worker(worker: &dyn Worker) -> Vec<String> {
         sources: vec![SegmentId(3)],
         drop_deleted_before: Timestamp(9),
         expired_before: Some(Timestamp(8)),
-        parts: 1,
+        parts: 0,
     };
     vec![
         debug(&worker.build_index(build).await),
