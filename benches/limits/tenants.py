@@ -97,7 +97,7 @@ def idle_collections(setup: Setup) -> Iterator[Finding]:
     total = setup.collections or setup.size(300, 100_000)
     # A small run keeps the same share of them open as a full one does by default.
     active = {"query_node__active_collections_max": str(total // 24)} if total < 100_000 else {}
-    with setup.container(16_384, **active) as container:
+    with setup.container(16_384, None, **active) as container:
         client = MilvusClient(container.uri)
         empty = container.used()
         add_many(client, total, flush=True)
