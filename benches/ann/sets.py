@@ -63,23 +63,41 @@ def real(folder: Path, rows: int | None, queries: int) -> tuple[np.ndarray, np.n
     return base, asked
 
 
-def synthetic(rows: int, queries: int, dim: int = 128) -> tuple[np.ndarray, np.ndarray]:
+class Clusters:
     """Clusters of uneven size. Each spreads along 24 directions of its own, so the set is locally of low dimension,
     as embeddings are."""
+
+    SPREAD = 24
+
+    def __init__(self, random: np.random.Generator, rows: int, dim: int):
+        self.count = count = max(rows // 250, 1)
+        self.centres = random.standard_normal((count, 32), np.float32) @ random.standard_normal((32, dim), np.float32)
+        self.shared = random.standard_normal((64, dim), np.float32)
+        self.directions = np.stack([random.permutation(64)[: self.SPREAD] for _ in range(count)])
+        self._random = random
+
+    def members(self, rows: int) -> np.ndarray:
+        """The cluster of each of these rows."""
+        weights = 1 / (np.arange(self.count) + 50.0)
+        return self._random.choice(self.count, rows, p=weights / weights.sum())
+
+    def offsets(self, rows: int) -> np.ndarray:
+        """How far each of these rows lies from its centre, along the directions of its cluster."""
+        scales = np.geomspace(1, 0.2, self.SPREAD, dtype=np.float32)
+        return self._random.standard_normal((rows, self.SPREAD), np.float32) * scales
+
+
+def synthetic(rows: int, queries: int, dim: int = 128) -> tuple[np.ndarray, np.ndarray]:
+    """Rows and queries from the same `Clusters`."""
     random = np.random.default_rng(7)
-    clusters, spread = max(rows // 250, 1), 24
-    centres = random.standard_normal((clusters, 32), np.float32) @ random.standard_normal((32, dim), np.float32)
-    shared = random.standard_normal((64, dim), np.float32)
-    directions = np.stack([random.permutation(64)[:spread] for _ in range(clusters)])
-    weights = 1 / (np.arange(clusters) + 50.0)
-    scales = np.geomspace(1, 0.2, spread, dtype=np.float32)
-    members = random.choice(clusters, rows + queries, p=weights / weights.sum())
+    clusters = Clusters(random, rows, dim)
+    members = clusters.members(rows + queries)
     vectors = np.empty((rows + queries, dim), np.float32)
-    for cluster in range(clusters):
+    for cluster in range(clusters.count):
         here = np.flatnonzero(members == cluster)
-        inner = random.standard_normal((len(here), spread), np.float32) * scales
+        inner = clusters.offsets(len(here))
         noise = random.standard_normal((len(here), dim), np.float32) * np.float32(0.2)
-        vectors[here] = 0.5 * centres[cluster] + inner @ shared[directions[cluster]] + noise
+        vectors[here] = 0.5 * clusters.centres[cluster] + inner @ clusters.shared[clusters.directions[cluster]] + noise
     return vectors[:rows], vectors[rows:]
 
 

@@ -20,6 +20,7 @@ from setup import Finding, Setup, case, memory, target
 
 # isort: split
 import bulk
+import sets
 from companion import Companion
 from s3 import ACCESS_KEY, BUCKET, SECRET_KEY
 from server import free_port
@@ -35,17 +36,13 @@ CHUNK = 50_000
 def generate(rows: int, dim: int) -> Iterator[np.ndarray]:
     """The queries, then the rows in chunks. They are clusters as in `sets.synthetic`, but never all in memory."""
     random = np.random.default_rng(7)
-    clusters, spread = max(rows // 250, 1), 24
-    centres = random.standard_normal((clusters, 32), np.float32) @ random.standard_normal((32, dim), np.float32)
-    shared = random.standard_normal((64, dim), np.float32)
-    directions = np.stack([random.permutation(64)[:spread] for _ in range(clusters)])
-    weights = 1 / (np.arange(clusters) + 50.0)
-    scales = np.geomspace(1, 0.2, spread, dtype=np.float32)
+    clusters = sets.Clusters(random, rows, dim)
     for count in (QUERIES, *(min(CHUNK, rows - first) for first in range(0, rows, CHUNK))):
-        members = random.choice(clusters, count, p=weights / weights.sum())
+        members = clusters.members(count)
         inner = np.zeros((count, 64), np.float32)
-        np.put_along_axis(inner, directions[members], random.standard_normal((count, spread), np.float32) * scales, 1)
-        vectors = 0.5 * centres[members] + inner @ shared + 0.2 * random.standard_normal((count, dim), np.float32)
+        np.put_along_axis(inner, clusters.directions[members], clusters.offsets(count), 1)
+        noise = 0.2 * random.standard_normal((count, dim), np.float32)
+        vectors = 0.5 * clusters.centres[members] + inner @ clusters.shared + noise
         yield vectors / np.linalg.norm(vectors, axis=1, keepdims=True)
 
 
