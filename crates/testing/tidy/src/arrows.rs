@@ -13,6 +13,8 @@ const ALL_ABOVE: &str = "*";
 #[rustfmt::skip]
 pub const ARROWS: &[(&str, &str)] = &[
     ("types", ""),
+    // The text and the bytes of geometries. A separate crate, because it is fuzzed and needs no other.
+    ("geometry", ""),
     // A separate crate, because it replaces a published one in the build of a dependency.
     ("tonic-prost-build", ""),
     // The protocol of the quorum log: values and state machines without I/O.
