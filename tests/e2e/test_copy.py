@@ -127,7 +127,6 @@ def test_generated_keys_are_kept_and_never_generated_again(client, name, target)
     assert [row["id"] for row in rows(target.client, name)] == keys
     assert target.client.insert(name, [{"v": [0, 0]}])["ids"][0] > max(keys)
     assert "allow_insert_auto_id" not in target.client.describe_collection(name)["properties"]
-    assert not [other for other in target.client.list_collections() if other.startswith("_copy")]
 
 
 def test_a_second_run_only_compares_and_an_update_makes_equal(client, name, target):

@@ -157,6 +157,13 @@ def test_the_server_generates_string_keys_too(client, name):
     client.alter_collection_properties(name, {"allow_insert_auto_id": "true"})
     client.insert(name, {"id": "mine", "v": [9, 9]})
     assert [float(x) for x in client.get(name, "mine")[0]["v"]] == [9, 9]
+    # The keys that the server would generate next.
+    [last] = client.insert(name, {"v": [0, 0]})["ids"]
+    given = [str(int(last) + step) for step in range(1, 100)]
+    client.insert(name, [{"id": key, "v": [7, 7]} for key in given])
+    client.alter_collection_properties(name, {"auto_id.floor": "0"})
+    floor = int(client.describe_collection(name)["properties"]["auto_id.floor"])
+    assert int(client.insert(name, {"v": [0, 0]})["ids"][0]) >= floor > int(given[-1])
 
 
 @pytest.mark.parametrize("nullable", [False, True], ids=["required", "nullable"])

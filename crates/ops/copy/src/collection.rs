@@ -14,7 +14,6 @@ use crate::{
     compare,
     databases::Options,
     definitions::{self, Definition},
-    generated_keys,
     pages::{Pages, Rows},
     report::{CollectionReport, Comparison},
     rows::Key,
@@ -30,14 +29,11 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// All rows of earlier partitions are copied, and those of this one up to a key.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct Checkpoint {
     partition: String,
     after: Option<Key>,
     /// Rows so far, for the progress.
     rows: u64,
-    /// See [`generated_keys::highest`].
-    highest_key: i64,
 }
 
 /// Copies and verifies a collection.
@@ -120,24 +116,17 @@ impl<'a> Steps<'a> {
         if is_unfinished || updates {
             definition.prepare(target, &mut self.report.notes).await?;
         }
-        let mut highest_key = match checkpoint {
-            Some(checkpoint) => self.copy_rows(checkpoint).await?,
-            None => 0,
-        };
+        if let Some(checkpoint) = checkpoint {
+            self.copy_rows(checkpoint).await?;
+        }
         (self.show)("loading the copy");
         let loaded = definitions::load(target).await;
         loaded.context("cannot load the copy to verify it")?;
         if updates {
             let updated = self.compare(true).await?;
             self.report.written += updated.differences();
-            highest_key = highest_key.max(updated.highest_key);
         }
         if is_unfinished || updates {
-            if definition.generates_keys() {
-                (self.show)("moving generated keys past the copied ones");
-                let skipped = generated_keys::skip_past(target, highest_key).await;
-                skipped.context("the keys of new rows could replace copied rows")?;
-            }
             definition.finish(target, &mut self.report.notes).await?;
         }
         if is_unfinished {
@@ -173,8 +162,8 @@ impl<'a> Steps<'a> {
         (rows(self.source), rows(self.target))
     }
 
-    /// Inserts the rows after a checkpoint. Returns the `highest_key` of all rows.
-    async fn copy_rows(&mut self, mut reached: Checkpoint) -> anyhow::Result<i64> {
+    /// Inserts the rows after a checkpoint.
+    async fn copy_rows(&mut self, mut reached: Checkpoint) -> anyhow::Result<()> {
         let definition = self.definition;
         let total = self.sides("").0.count(String::new()).await?;
         let mut save_at = Instant::now();
@@ -202,14 +191,13 @@ impl<'a> Steps<'a> {
                 self.report.written += page.rows as u64;
                 reached.rows += page.rows as u64 + hidden;
                 reached.after = page.last().cloned();
-                reached.highest_key = reached.highest_key.max(generated_keys::highest(&page));
                 if Instant::now() >= save_at {
                     self.save(&reached).await?;
                     save_at = Instant::now() + CHECKPOINT_INTERVAL;
                 }
             }
         }
-        Ok(reached.highest_key)
+        Ok(())
     }
 
     async fn save(&self, checkpoint: &Checkpoint) -> anyhow::Result<()> {
@@ -246,12 +234,11 @@ mod tests {
 
     #[test]
     fn a_checkpoint_keeps_its_stored_form() {
-        let stored = r#"{"partition":"p","after":"7","rows":3,"highest_key":7}"#;
+        let stored = r#"{"partition":"p","after":"7","rows":3}"#;
         let checkpoint = Checkpoint {
             partition: "p".to_owned(),
             after: Some(Key::Text("7".to_owned())),
             rows: 3,
-            highest_key: 7,
         };
         assert_eq!(serde_json::to_string(&checkpoint).unwrap(), stored);
         let read: Checkpoint = serde_json::from_str(stored).unwrap();

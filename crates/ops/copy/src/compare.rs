@@ -1,7 +1,6 @@
 //! Compares the rows of both sides by their hashes, and can make the target equal to the source.
 
 use crate::{
-    generated_keys,
     pages::{Pages, Rows},
     report::{Comparison, KEYS_MAX},
     rows::Key,
@@ -72,7 +71,6 @@ pub(crate) async fn partition(
         found.in_several_partitions.add(moved);
         found.missing.add(missing);
         found.changed.add(changed);
-        found.highest_key = found.highest_key.max(generated_keys::highest(&page));
         found.equal += equal;
         found.hash = found.hash.wrapping_add(hash);
         show(page.rows as u64 + hidden);

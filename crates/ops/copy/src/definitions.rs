@@ -159,7 +159,7 @@ impl Definition {
         Ok(fields)
     }
 
-    pub(crate) fn generates_keys(&self) -> bool {
+    fn generates_keys(&self) -> bool {
         self.schema.fields.iter().any(|field| field.auto_id)
     }
 

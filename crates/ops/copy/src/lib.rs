@@ -10,7 +10,6 @@
 //! | `collection`  | the steps for one collection, and resuming them             |
 //! | `definitions` | schema, properties, partitions, indexes, aliases, loading   |
 //! | `compare`     | compares the rows of both sides, and updates the target     |
-//! | `generated_keys` | keeps new keys of the target away from copied ones       |
 //! | `pages`       | reads rows in key order, and finds keys that exist twice    |
 //! | `rows`        | the keys and hashes of rows                                 |
 //! | `server`      | a connection, its login, and retries                        |
@@ -20,7 +19,6 @@ mod collection;
 mod compare;
 mod databases;
 mod definitions;
-mod generated_keys;
 mod pages;
 mod report;
 mod rows;

@@ -48,9 +48,6 @@ pub(crate) struct Comparison {
     pub(crate) duplicates: Keys,
     /// Rows of the source whose key is also in a later partition.
     pub(crate) in_several_partitions: Keys,
-    /// See [`crate::generated_keys::highest`].
-    #[serde(skip)]
-    pub(crate) highest_key: i64,
 }
 
 fn hexadecimal<S: Serializer>(hash: &u64, serializer: S) -> Result<S::Ok, S::Error> {

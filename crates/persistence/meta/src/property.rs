@@ -12,6 +12,10 @@ pub const ISOLATION: &str = "partitionkey.isolation";
 /// Of a collection: whether it has a dynamic field. Clients set it, but it is not stored: the
 /// schema says it.
 pub const DYNAMIC: &str = "dynamicfield.enabled";
+/// Of a collection: generated keys are not below this number. Rows that bring their keys raise it.
+pub const KEY_FLOOR: &str = "auto_id.floor";
+/// Maximum [`KEY_FLOOR`]. It leaves as many ids again that JavaScript holds exactly.
+pub const KEY_FLOOR_MAX: i64 = 1 << 52;
 /// Of a database: maximum number of collections.
 pub const COLLECTIONS_MAX: &str = "database.max.collections";
 
@@ -23,7 +27,21 @@ pub fn is_on(value: &str) -> bool {
         .any(|yes| value.trim().eq_ignore_ascii_case(yes))
 }
 
+/// The number in a value of [`KEY_FLOOR`], if it is valid.
+#[must_use]
+pub fn parse_key_floor(value: &str) -> Option<i64> {
+    let floor = value.trim().parse().ok();
+    floor.filter(|floor| (0..=KEY_FLOOR_MAX).contains(floor))
+}
+
 impl CollectionMeta {
+    /// The value of [`KEY_FLOOR`], or 0.
+    #[must_use]
+    pub fn key_floor(&self) -> i64 {
+        let value = self.properties.get(KEY_FLOOR);
+        value.and_then(|v| parse_key_floor(v)).unwrap_or(0)
+    }
+
     /// The partition key, if each search has to name one value of it.
     #[must_use]
     pub fn isolating_key(&self) -> Option<&FieldSchema> {

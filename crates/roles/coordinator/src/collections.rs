@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_meta::{
     CollectionMeta, NewCollection,
-    property::{DYNAMIC, ISOLATION, is_on},
+    property::{DYNAMIC, ISOLATION, KEY_FLOOR, is_on},
 };
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateCollection, Pair, Params};
 use holdfast_types::{
@@ -191,6 +191,11 @@ impl CoordinatorService {
                 new.properties.remove(key);
             }
             new.properties.extend(kept.iter().cloned());
+            // Several proxies may raise it at once.
+            if new.key_floor() < old.key_floor() {
+                let floor = old.key_floor().to_string();
+                new.properties.insert(KEY_FLOOR.to_owned(), floor);
+            }
             new.consistency = consistency.unwrap_or(old.consistency);
             if let Some(description) = &description {
                 let schema = Arc::make_mut(&mut new.schema);

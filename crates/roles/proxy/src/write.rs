@@ -3,6 +3,7 @@
 //! | module       | what it knows                                                     |
 //! |--------------|-------------------------------------------------------------------|
 //! | `insert`     | new rows                                                          |
+//! | `given_keys` | keeps generated keys away from those that rows bring              |
 //! | `upsert`     | rows that replace those with the same keys                        |
 //! | `partial`    | an upsert of some fields: read, merge, write, retry on a conflict |
 //! | `delete`     | rows by key or filter                                             |
@@ -21,6 +22,7 @@ mod arrays;
 pub(crate) mod delete;
 pub(crate) mod embedding;
 pub(crate) mod functions;
+mod given_keys;
 pub(crate) mod insert;
 mod json;
 mod merge;

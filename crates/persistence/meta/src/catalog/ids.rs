@@ -6,7 +6,7 @@
 //! A restored collection may have keys that another server has generated. So ids are divided into
 //! *bands*, and no process hands out an id from a band below that of a collection's id. A restore
 //! gives its collection an id in a band above all its keys, which makes every process discard its
-//! blocks.
+//! blocks. Rows that bring their own keys do the same through the collection's `auto_id.floor`.
 //!
 //! With several regions, each site takes its blocks from its own *stripe* of every band. So sites
 //! that can't reach each other never hand out the same id.
@@ -17,11 +17,14 @@ use bytes::Bytes;
 use holdfast_types::{Code, CollectionId, Failure};
 use tokio::sync::{Mutex, watch};
 
-use super::{ATTEMPTS_MAX, Catalog, changed_too_often, outages::Outages, put};
+use super::{
+    ATTEMPTS_MAX, Catalog, changed_too_often, outages::Outages, put, snapshot::CatalogSnapshot,
+};
 use crate::{
     MetaError, Txn, TxnOutcome,
     codec::{self, NextId},
     keys,
+    property::KEY_FLOOR_MAX,
     topology::{Group, ID_CLASSES, SITES_MAX, SiteId, Topology},
 };
 
@@ -94,6 +97,18 @@ fn discard_below(blocks: &mut VecDeque<Range<i64>>, floor: i64) {
 /// The first id of the band that has this one.
 fn band_start(id: i64) -> i64 {
     id - id % BAND_IDS
+}
+
+/// No process that has this snapshot hands out a lower id.
+fn lowest_id(snapshot: &CatalogSnapshot) -> i64 {
+    band_start(snapshot.highest_id().0).max(snapshot.key_floor())
+}
+
+/// The floor that keeps generated keys away from these given ones: the start of the next band. 0 if
+/// counting reaches none of them.
+pub fn floor_above_keys(keys: impl Iterator<Item = i64>) -> i64 {
+    let reachable = keys.filter(|key| (FIRST_ID..KEY_FLOOR_MAX).contains(key));
+    reachable.max().map_or(0, |key| band_start(key) + BAND_IDS)
 }
 
 /// The first id of a band above all keys that another server has generated for its collection `id`.
@@ -198,7 +213,7 @@ impl Catalog {
             )));
         }
         let count = i64::from(count);
-        let floor = floor.max(band_start(self.snapshot().highest_id().0));
+        let floor = floor.max(lowest_id(&self.snapshot()));
         if let Some(first) = self.ids.take(count, floor) {
             return Ok(first);
         }
@@ -235,7 +250,7 @@ impl Catalog {
         let mut blocks = self.ids.blocks.subscribe();
         loop {
             let snapshot = self.snapshot();
-            let (floor, revision) = (band_start(snapshot.highest_id().0), snapshot.revision());
+            let (floor, revision) = (lowest_id(&snapshot), snapshot.revision());
             drop(snapshot);
             self.ids.blocks.send_modify(|own| discard_below(own, floor));
             // This can't fail: `self` holds the sender.
@@ -290,6 +305,15 @@ impl Catalog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_keys_that_counting_can_reach_need_a_floor() {
+        let floor = |keys: &[i64]| floor_above_keys(keys.iter().copied());
+        assert_eq!(floor(&[-1, FIRST_ID - 1, KEY_FLOOR_MAX, i64::MAX]), 0);
+        assert_eq!(floor(&[FIRST_ID, i64::MAX]), BAND_IDS);
+        assert_eq!(floor(&[BAND_IDS, 2_000]), 2 * BAND_IDS);
+        assert_eq!(floor(&[KEY_FLOOR_MAX - 1]), KEY_FLOOR_MAX);
+    }
 
     #[test]
     fn blocks_of_different_sites_never_overlap() {

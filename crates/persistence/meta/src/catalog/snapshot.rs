@@ -30,6 +30,8 @@ pub struct CatalogSnapshot {
     revisions: Buckets<CollectionId, u64>,
     /// The highest id that a collection has, or has had in an earlier snapshot.
     highest_id: CollectionId,
+    /// Likewise, the highest floor of generated keys.
+    key_floor: i64,
     /// Names and aliases of active collections.
     names: HashMap<DatabaseId, Arc<Buckets<String, Named>>>,
     /// The collections that are being dropped.
@@ -88,6 +90,10 @@ impl CatalogSnapshot {
 
     pub(super) fn highest_id(&self) -> CollectionId {
         self.highest_id
+    }
+
+    pub(super) fn key_floor(&self) -> i64 {
+        self.key_floor
     }
 
     /// The sites of several regions; `None` in a server without a standby site.
@@ -264,6 +270,7 @@ impl CatalogSnapshot {
             collections: Buckets::new(),
             revisions: Buckets::new(),
             highest_id: CollectionId(0),
+            key_floor: 0,
             names: HashMap::new(),
             dropping: Arc::default(),
             shards: BTreeMap::new(),
@@ -364,6 +371,7 @@ impl CatalogSnapshot {
     fn add(&mut self, meta: &Arc<CollectionMeta>) {
         self.collections.insert(meta.id, Arc::clone(meta));
         self.highest_id = self.highest_id.max(meta.id);
+        self.key_floor = self.key_floor.max(meta.key_floor());
         if meta.state == CollectionState::Dropping {
             Arc::make_mut(&mut self.dropping).insert(meta.id, Arc::clone(meta));
             return;

@@ -5,7 +5,9 @@
 //! are or when they are read, and change no answer. They are stored and shown. Unknown keys belong
 //! to the client.
 
-use holdfast_meta::property::{COLLECTIONS_MAX, DYNAMIC, ISOLATION};
+use holdfast_meta::property::{
+    COLLECTIONS_MAX, DYNAMIC, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, parse_key_floor,
+};
 use holdfast_types::{Code, Failure};
 
 use super::{
@@ -35,6 +37,7 @@ enum ValueKind {
     Ttl,
     Warmup,
     Consistency,
+    KeyFloor,
     Replicas,
     Groups,
     Window,
@@ -57,6 +60,7 @@ const COLLECTION: &[(&str, Support)] = &[
     (ISOLATION, Applied(ValueKind::Bool)),
     (DYNAMIC, Applied(ValueKind::Bool)),
     (INSERTED_KEYS, Applied(ValueKind::Bool)),
+    (KEY_FLOOR, Applied(ValueKind::KeyFloor)),
     (AUTO_MERGE, Applied(ValueKind::Bool)),
     (COLLECTION_REPLICAS, Applied(ValueKind::Replicas)),
     (COLLECTION_RESOURCE_GROUPS, Applied(ValueKind::Groups)),
@@ -173,6 +177,11 @@ impl ValueKind {
             Self::Ttl => check_ttl(value),
             Self::Warmup => check_warmup(key, value),
             Self::Consistency => consistency(value).map(drop),
+            Self::KeyFloor => parse_key_floor(value).map(drop).ok_or_else(|| {
+                Failure::invalid(format!(
+                    "invalid {key} value: {value}, expected: a number from 0 to {KEY_FLOOR_MAX}"
+                ))
+            }),
             Self::Replicas => replicas_of(key, value).map(drop),
             Self::Window => parse_window(value).map(drop),
             Self::Groups => groups_of(key, value).map(drop),

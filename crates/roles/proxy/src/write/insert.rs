@@ -18,7 +18,7 @@ use crate::{
     session::Caller,
     write::{
         embedding::{self, Extent, Paid},
-        functions,
+        functions, given_keys,
         request::{check_namespace, check_schema, new_keys},
         row_router::RowRouter,
         rows::{RequestColumns, field_of},
@@ -108,6 +108,9 @@ pub(crate) async fn prepare(
     let keys = given.keys(&meta.schema)?;
     if !generates_keys {
         check_stays_visible(proxy, meta, &router, &keys).await?;
+        if meta.schema.primary().auto_id {
+            given_keys::reserve(proxy, meta, &keys).await?;
+        }
     }
     let (given, vectors) =
         embedding::add_vectors(proxy, &meta.schema, given, Extent::Rows, new.effort.clone())
