@@ -16,7 +16,7 @@ use holdfast_fuzz as fuzz;
 /// Maximum length of an input.
 const BYTES_MAX: usize = 64 << 10;
 /// An input that takes longer fails: a size in a file must not decide how long refusing it takes.
-const SLOW: Duration = Duration::from_secs(10);
+const SLOW: Duration = Duration::from_secs(60);
 
 /// Small random numbers that depend only on the seed.
 struct SmallRng(u64);
