@@ -19,10 +19,90 @@ use crate::{
 /// # Errors
 /// [`Code::InvalidArgument`]: the bytes are no such message, there are no or too many queries, the
 /// type or dimension differs from the field's, or an element is NaN or infinite.
-/// [`Code::Unsupported`]: text queries and lists of vectors.
+/// [`Code::Unsupported`]: integers.
 pub fn decode(bytes: &[u8], field: &FieldSchema) -> Result<Vec<QueryVector>, Failure> {
     let (number, values) = queries(bytes)?;
     vectors(number, &values, field)
+}
+
+/// The queries of a search in the vectors of an array of structs.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ArrayQueries {
+    /// For lists, each has the vectors of its list one after the other.
+    pub queries: Vec<QueryVector>,
+    /// Whether they are lists of vectors.
+    pub are_lists: bool,
+}
+
+/// Decodes vectors or lists of them for a search in arrays of vectors. `element` describes one vector.
+///
+/// # Errors
+/// As for [`decode`]; also for a list without vectors, or with too many.
+pub fn vectors_or_lists(bytes: &[u8], element: &FieldSchema) -> Result<ArrayQueries, Failure> {
+    let (number, values) = queries(bytes)?;
+    let of_lists = list_type(number);
+    let queries = match of_lists {
+        Some(given) => lists(given, &values, element)?,
+        None => vectors(number, &values, element)?,
+    };
+    Ok(ArrayQueries {
+        queries,
+        are_lists: of_lists.is_some(),
+    })
+}
+
+fn lists(
+    given: VectorType,
+    values: &[Bytes],
+    element: &FieldSchema,
+) -> Result<Vec<QueryVector>, Failure> {
+    let wanted = stored_type(given, element)?;
+    let each = given.bytes(element.dim.unwrap_or(0)).unwrap_or(0).max(1);
+    let list = |value: &Bytes| match value.len() {
+        len if !len.is_multiple_of(each) => Err(format!(
+            "vector dimension mismatch, expected a multiple of the vector size(byte) {each}, actual {len}"
+        )),
+        len if len == 0 || len / each > MAX_NQ => Err(format!(
+            "an embedding list has 1 to {MAX_NQ} vectors, not {}",
+            len / each
+        )),
+        _ => query(value, given, wanted),
+    };
+    let lists = values.iter().enumerate().map(|(i, value)| {
+        list(value).map_err(|problem| {
+            Failure::invalid(format!("{problem}[field={}][query={i}]", element.name))
+        })
+    });
+    lists.collect()
+}
+
+/// The type of the vectors, if this is the number of a type of lists.
+fn list_type(number: i32) -> Option<VectorType> {
+    let types = [
+        (PlaceholderType::EmbListFloatVector, VectorType::Float),
+        (PlaceholderType::EmbListFloat16Vector, VectorType::Float16),
+        (PlaceholderType::EmbListBFloat16Vector, VectorType::BFloat16),
+        (PlaceholderType::EmbListInt8Vector, VectorType::Int8),
+        (PlaceholderType::EmbListBinaryVector, VectorType::Binary),
+        (
+            PlaceholderType::EmbListSparseFloatVector,
+            VectorType::Sparse,
+        ),
+    ];
+    let mut types = types.into_iter();
+    types.find_map(|(list, vector)| (i32::from(list) == number).then_some(vector))
+}
+
+/// The type of the field's vectors, if it can be searched by vectors of the given type.
+fn stored_type(given: VectorType, field: &FieldSchema) -> Result<VectorType, Failure> {
+    let wanted = field.data_type.vector();
+    let wanted = wanted.filter(|t| *t == given || (given == VectorType::Float && t.is_half()));
+    wanted.ok_or_else(|| {
+        Failure::invalid(format!(
+            "vector type must be the same, field {} - type {}, search info type {given}",
+            field.name, field.data_type
+        ))
+    })
 }
 
 /// The queries of a search in a field that takes both vectors and texts.
@@ -52,14 +132,7 @@ fn vectors(
     field: &FieldSchema,
 ) -> Result<Vec<QueryVector>, Failure> {
     let given = vector_type(number, field)?;
-    let wanted = field.data_type.vector();
-    let wanted = wanted.filter(|t| *t == given || (given == VectorType::Float && t.is_half()));
-    let Some(wanted) = wanted else {
-        return Err(Failure::invalid(format!(
-            "vector type must be the same, field {} - type {}, search info type {given}",
-            field.name, field.data_type
-        )));
-    };
+    let wanted = stored_type(given, field)?;
     let expected = given.bytes(field.dim.unwrap_or(0));
     values
         .iter()
@@ -135,11 +208,9 @@ fn queries(bytes: &[u8]) -> Result<(i32, Vec<Bytes>), Failure> {
         tag: _,
         r#type,
         values,
-        element_level,
+        // The field and the type of the queries say it too.
+        element_level: _,
     } = placeholder;
-    if element_level {
-        return Err(unsupported("search by the elements of an array of structs"));
-    }
     if values.is_empty() || values.len() > MAX_NQ {
         return Err(Failure::invalid(format!(
             "nq [{}] is invalid, it should be in range [1, {MAX_NQ}]",
@@ -186,7 +257,10 @@ fn vector_type(number: i32, field: &FieldSchema) -> Result<VectorType, Failure> 
             | PlaceholderType::EmbListBFloat16Vector
             | PlaceholderType::EmbListSparseFloatVector
             | PlaceholderType::EmbListInt8Vector,
-        ) => Err(unsupported("search by lists of vectors")),
+        ) => Err(Failure::invalid(format!(
+            "vector type must be the same, field {} - type {}, search info type embedding list: only the vectors of an array of structs are searched by lists",
+            field.name, field.data_type
+        ))),
         Ok(PlaceholderType::None) | Err(_) => Err(Failure::invalid(format!(
             "placeholder_group: {number} is not a placeholder type"
         ))),
@@ -397,13 +471,45 @@ mod tests {
             InvalidArgument,
             "searched by vectors",
         );
-        for number in [5, 300, 305] {
+        refused(
+            &group(5, vec![good()]),
+            FLOAT,
+            Code::Unsupported,
+            "not built",
+        );
+        for number in [300, 305] {
             refused(
                 &group(number, vec![good()]),
                 FLOAT,
-                Code::Unsupported,
-                "not built",
+                InvalidArgument,
+                "array of structs",
             );
+        }
+    }
+
+    #[test]
+    fn a_list_has_whole_vectors_and_at_least_one() {
+        let element = field(DataType::FLOAT16_VECTOR);
+        let read = |number, elements: usize| {
+            vectors_or_lists(
+                &group(number, vec![f32_bytes(&vec![0.5; elements])]),
+                &element,
+            )
+        };
+        let lists = read(301, 12).unwrap();
+        let vector = QueryVector::F16(vec![f16::from_f32(0.5); 4]);
+        assert!(lists.are_lists);
+        assert_eq!(lists.queries[0].split(4), vec![vector; 3]);
+        assert!(!read(101, 4).unwrap().are_lists);
+        for (number, elements, expect) in [
+            (301, 6, "dimension mismatch"),
+            (101, 8, "dimension mismatch"),
+            (301, 0, "vectors, not 0"),
+            (301, 4 * (MAX_NQ + 1), "vectors, not 16385"),
+            (305, 4, "vector type must be the same"),
+        ] {
+            let failure = read(number, elements).unwrap_err();
+            assert!(failure.message.contains(expect), "{failure}");
         }
     }
 
@@ -433,6 +539,7 @@ mod tests {
         fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), number in 0..320, each in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..3)) {
             for data_type in DataType::all() {
                 drop(decode(&bytes, &field(data_type.clone())));
+                drop(vectors_or_lists(&group(number, each.clone()), &field(data_type.clone())));
                 drop(decode(&group(number, each.clone()), &field(data_type)));
             }
         }

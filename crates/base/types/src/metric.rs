@@ -7,7 +7,7 @@ use std::{fmt, str::FromStr};
 
 use crate::VectorType;
 
-/// How two vectors are compared.
+/// How two vectors, or two lists of vectors, are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Metric {
     /// Squared Euclidean distance.
@@ -26,13 +26,52 @@ pub enum Metric {
     /// The fraction of equal values in two MinHash signatures; larger is closer. For binary
     /// vectors.
     MhJaccard,
+    /// Compares lists of vectors: the sum, over the vectors of the query, of the largest cosine with
+    /// a vector of the row.
+    MaxSimCosine,
+    /// The same with the largest inner product.
+    MaxSimIp,
+    /// The same with the smallest squared Euclidean distance.
+    MaxSimL2,
+    /// The same with the smallest Hamming distance.
+    MaxSimHamming,
+    /// The same with the smallest Jaccard distance.
+    MaxSimJaccard,
 }
 
 impl Metric {
+    /// What single vectors are compared by: for a metric of lists, that of their vectors.
+    #[must_use]
+    pub fn of_vectors(self) -> Self {
+        match self {
+            Self::MaxSimCosine => Self::Cosine,
+            Self::MaxSimIp => Self::Ip,
+            Self::MaxSimL2 => Self::L2,
+            Self::MaxSimHamming => Self::Hamming,
+            Self::MaxSimJaccard => Self::Jaccard,
+            Self::L2
+            | Self::Ip
+            | Self::Cosine
+            | Self::Hamming
+            | Self::Jaccard
+            | Self::Bm25
+            | Self::MhJaccard => self,
+        }
+    }
+
+    /// Whether it compares lists of vectors.
+    #[must_use]
+    pub fn is_max_sim(self) -> bool {
+        self.of_vectors() != self
+    }
+
     /// Whether a larger score is closer.
     #[must_use]
     pub fn larger_is_closer(self) -> bool {
-        matches!(self, Self::Ip | Self::Cosine | Self::Bm25 | Self::MhJaccard)
+        matches!(
+            self.of_vectors(),
+            Self::Ip | Self::Cosine | Self::Bm25 | Self::MhJaccard
+        )
     }
 
     /// The score a client sees for an internal distance (smaller is closer). Its own inverse.
@@ -45,7 +84,7 @@ impl Metric {
         }
     }
 
-    /// Whether vectors of this type can be compared by this metric.
+    /// Whether single vectors of this type can be compared by this metric.
     #[must_use]
     pub fn applies_to(self, vector: VectorType) -> bool {
         match vector {
@@ -68,6 +107,15 @@ impl Metric {
             }
         }
     }
+
+    /// The same for lists of vectors.
+    #[must_use]
+    pub fn default_for_lists(vector: VectorType) -> Self {
+        match Self::default_for(vector) {
+            Self::Hamming => Self::MaxSimHamming,
+            _ => Self::MaxSimCosine,
+        }
+    }
 }
 
 impl fmt::Display for Metric {
@@ -80,13 +128,20 @@ impl fmt::Display for Metric {
             Self::Jaccard => "JACCARD",
             Self::Bm25 => "BM25",
             Self::MhJaccard => "MHJACCARD",
+            Self::MaxSimCosine => "MAX_SIM_COSINE",
+            Self::MaxSimIp => "MAX_SIM_IP",
+            Self::MaxSimL2 => "MAX_SIM_L2",
+            Self::MaxSimHamming => "MAX_SIM_HAMMING",
+            Self::MaxSimJaccard => "MAX_SIM_JACCARD",
         })
     }
 }
 
 /// The text is not the name of a metric that Holdfast supports.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("metric_type: {0:?} is not one of L2, IP, COSINE, HAMMING, JACCARD, BM25, MHJACCARD")]
+#[error(
+    "metric_type: {0:?} is not one of L2, IP, COSINE, HAMMING, JACCARD, BM25, MHJACCARD, MAX_SIM, MAX_SIM_COSINE, MAX_SIM_IP, MAX_SIM_L2, MAX_SIM_HAMMING, MAX_SIM_JACCARD"
+)]
 pub struct UnknownMetric(pub String);
 
 impl FromStr for Metric {
@@ -101,6 +156,11 @@ impl FromStr for Metric {
             "JACCARD" => Ok(Self::Jaccard),
             "BM25" => Ok(Self::Bm25),
             "MHJACCARD" => Ok(Self::MhJaccard),
+            "MAX_SIM" | "MAX_SIM_COSINE" => Ok(Self::MaxSimCosine),
+            "MAX_SIM_IP" => Ok(Self::MaxSimIp),
+            "MAX_SIM_L2" => Ok(Self::MaxSimL2),
+            "MAX_SIM_HAMMING" => Ok(Self::MaxSimHamming),
+            "MAX_SIM_JACCARD" => Ok(Self::MaxSimJaccard),
             _ => Err(UnknownMetric(text.to_owned())),
         }
     }

@@ -47,4 +47,29 @@ impl QueryVector {
             Self::Sparse(_) => 0,
         }
     }
+
+    /// The vectors of `dim` dimensions that this one holds one after the other. None of a sparse one.
+    ///
+    /// # Panics
+    /// If `dim` is less than one element or byte.
+    #[must_use]
+    pub fn split(&self, dim: usize) -> Vec<Self> {
+        fn parts<T: Copy>(
+            all: &[T],
+            len: usize,
+            of: fn(Vec<T>) -> QueryVector,
+        ) -> Vec<QueryVector> {
+            all.chunks_exact(len)
+                .map(|part| of(part.to_vec()))
+                .collect()
+        }
+        match self {
+            Self::F32(v) => parts(v, dim, Self::F32),
+            Self::F16(v) => parts(v, dim, Self::F16),
+            Self::Bf16(v) => parts(v, dim, Self::Bf16),
+            Self::I8(v) => parts(v, dim, Self::I8),
+            Self::Binary(v) => parts(v, dim / 8, Self::Binary),
+            Self::Sparse(_) => Vec::new(),
+        }
+    }
 }

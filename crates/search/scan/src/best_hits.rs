@@ -65,6 +65,7 @@ mod tests {
                 row: RowIdx(0),
                 holder: Holder::QueryNode,
             },
+            element: None,
             group: None,
         }
     }

@@ -88,8 +88,8 @@ pub use sealed::{
     blocks_of_likely_hits,
 };
 pub use spec::{
-    FoundRow, GroupBy, GroupValue, Hit, Holder, IndexBuild, IndexFile, JsonCast, QuerySpec, RowRef,
-    Rows, SearchParams, SearchSpec, SegmentFile, SegmentFiles, SegmentStats,
+    FoundRow, GroupBy, GroupValue, Hit, Holder, IndexBuild, IndexFile, JsonCast, MaxSimParams,
+    QuerySpec, RowRef, Rows, SearchParams, SearchSpec, SegmentFile, SegmentFiles, SegmentStats,
 };
 pub use terms::{TermSpec, TermStatistics};
 pub use timestamps::columns_at;

@@ -75,6 +75,7 @@ pub(crate) fn hits(
                     row: RowIdx(neighbor.row),
                     holder,
                 },
+                element: None,
                 group,
             })
         })

@@ -22,7 +22,8 @@ pub struct SearchSpec {
     pub field: FieldId,
     /// How vectors are compared. Must apply to the field's type.
     pub metric: Metric,
-    /// The query vectors, all of the field's type and dimension.
+    /// The query vectors, all of the field's type and dimension. With a `MAX_SIM` metric each is a
+    /// list: its vectors one after the other.
     pub queries: Arc<[QueryVector]>,
     /// Number of hits per query, offset included. With `group_by`, the number of groups.
     pub top_k: usize,
@@ -78,6 +79,17 @@ pub struct SearchParams {
     pub scoring: SparseScoring,
     /// For the metric MHJACCARD: how signatures are divided.
     pub minhash: Option<MinHashParams>,
+    /// For the `MAX_SIM` metrics: how many candidates an index finds.
+    pub max_sim: MaxSimParams,
+}
+
+/// The effort of a search by lists of vectors in an index. `None` means the default.
+#[derive(Clone, Copy, Debug, PartialEq, Default)]
+pub struct MaxSimParams {
+    /// Each query vector finds this many times `top_k` vectors, and at least `ef`.
+    pub ann_ratio: Option<f32>,
+    /// At least this many of their rows get an exact score, if there are as many.
+    pub candidates: Option<usize>,
 }
 
 impl SearchParams {
@@ -124,6 +136,8 @@ pub struct Hit {
     pub ts: Timestamp,
     /// Where the row is: enough to fetch its fields.
     pub row: RowRef,
+    /// The position of the vector in the row's array: present iff the search is by element.
+    pub element: Option<u32>,
     /// The row's group: present iff the search has `group_by`.
     pub group: Option<GroupValue>,
 }

@@ -37,6 +37,7 @@ impl WireMessage for Vec<Vec<Hit>> {
         let mut timestamps = Vec::with_capacity(total);
         let mut rows: Vec<RowRef> = Vec::with_capacity(total);
         let mut groups = Vec::new();
+        let mut elements = Vec::new();
         let grouped = self.iter().flatten().any(|hit| hit.group.is_some());
         for hits in self {
             let length = u32::try_from(hits.len());
@@ -47,6 +48,7 @@ impl WireMessage for Vec<Vec<Hit>> {
                     pk,
                     ts,
                     row,
+                    element,
                     group,
                 } = hit;
                 distances.push(distance);
@@ -56,6 +58,7 @@ impl WireMessage for Vec<Vec<Hit>> {
                 }
                 timestamps.push(ts.0);
                 rows.push(row);
+                elements.extend(element);
                 if grouped {
                     groups.push(group_to_wire(group));
                 }
@@ -75,6 +78,7 @@ impl WireMessage for Vec<Vec<Hit>> {
             timestamps,
             rows: Some(rows.into_wire()?),
             groups,
+            elements,
             work: Vec::new(),
         })
     }
@@ -87,6 +91,7 @@ impl WireMessage for Vec<Vec<Hit>> {
             timestamps,
             rows,
             groups,
+            elements,
             work: _,
         } = wire;
         let keys: PkList = required("keys", keys)?;
@@ -112,6 +117,10 @@ impl WireMessage for Vec<Vec<Hit>> {
         if !groups.is_empty() && groups.len() != total {
             return Err(Malformed::new("groups", "not one for each hit"));
         }
+        if !elements.is_empty() && elements.len() != total {
+            return Err(Malformed::new("elements", "not one for each hit"));
+        }
+        let mut elements = elements.into_iter();
         let mut keys: Box<dyn Iterator<Item = Pk>> = match keys {
             PkList::Int(keys) => Box::new(keys.into_iter().map(Pk::Int)),
             PkList::Str(keys) => Box::new(keys.into_iter().map(Pk::Str)),
@@ -125,6 +134,7 @@ impl WireMessage for Vec<Vec<Hit>> {
                 pk: keys.next()?,
                 ts: Timestamp(ts),
                 row,
+                element: elements.next(),
                 group: groups.next().flatten(),
             })
         };

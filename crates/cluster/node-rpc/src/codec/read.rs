@@ -11,7 +11,8 @@ use holdfast_node_api::{
 };
 use holdfast_proto::{elements, internal::node as pb};
 use holdfast_segment::{
-    Explanation, GroupBy, QuerySpec, SearchParams, SearchSpec, TermSpec, TermStatistics,
+    Explanation, GroupBy, MaxSimParams, QuerySpec, SearchParams, SearchSpec, TermSpec,
+    TermStatistics,
 };
 use holdfast_types::{
     CollectionId, Failure, FieldId, Lsn, ManifestVersion, Metric, MinHashParams, PartitionId,
@@ -396,6 +397,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
                 exact,
                 scoring,
                 minhash,
+                max_sim,
             },
         within: DistanceRange { from, to },
         filter,
@@ -414,6 +416,8 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         nprobe: nprobe.map(|n| n as u64),
         drop_ratio_search: *drop_ratio_search,
         exact: *exact,
+        ann_ratio: max_sim.ann_ratio,
+        candidates: max_sim.candidates.map(|n| n as u64),
         minhash: minhash.map(|m| pb::MinHash {
             element_bits: m.element_bits,
             bands: m.bands,
@@ -458,6 +462,8 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         bm25,
         explain,
         minhash,
+        ann_ratio,
+        candidates,
     } = wire;
     // An iterator's search looks for one more hit than it returns.
     if top_k > MAX_TOP_K + 1 {
@@ -483,6 +489,10 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
             nprobe: nprobe.map(|n| size("nprobe", n)).transpose()?,
             drop_ratio_search,
             exact,
+            max_sim: MaxSimParams {
+                ann_ratio,
+                candidates: candidates.map(|n| size("candidates", n)).transpose()?,
+            },
             minhash: minhash.map(|m| MinHashParams {
                 element_bits: m.element_bits,
                 bands: m.bands,
@@ -667,6 +677,11 @@ fn metric_to_wire(metric: Metric) -> pb::Metric {
         Metric::Jaccard => pb::Metric::Jaccard,
         Metric::Bm25 => pb::Metric::Bm25,
         Metric::MhJaccard => pb::Metric::MhJaccard,
+        Metric::MaxSimCosine => pb::Metric::MaxSimCosine,
+        Metric::MaxSimIp => pb::Metric::MaxSimIp,
+        Metric::MaxSimL2 => pb::Metric::MaxSimL2,
+        Metric::MaxSimHamming => pb::Metric::MaxSimHamming,
+        Metric::MaxSimJaccard => pb::Metric::MaxSimJaccard,
     }
 }
 
@@ -679,6 +694,11 @@ fn metric_from_wire(number: i32) -> Result<Metric, Malformed> {
         Ok(pb::Metric::Jaccard) => Metric::Jaccard,
         Ok(pb::Metric::Bm25) => Metric::Bm25,
         Ok(pb::Metric::MhJaccard) => Metric::MhJaccard,
+        Ok(pb::Metric::MaxSimCosine) => Metric::MaxSimCosine,
+        Ok(pb::Metric::MaxSimIp) => Metric::MaxSimIp,
+        Ok(pb::Metric::MaxSimL2) => Metric::MaxSimL2,
+        Ok(pb::Metric::MaxSimHamming) => Metric::MaxSimHamming,
+        Ok(pb::Metric::MaxSimJaccard) => Metric::MaxSimJaccard,
         Ok(pb::Metric::Unset) | Err(_) => return Err(unknown("metric", number)),
     })
 }

@@ -190,6 +190,7 @@ pub(super) fn hits() -> HitLists {
         pk: Pk::Int(n.into()),
         ts: Timestamp(4),
         row: row(n),
+        element: None,
         group: Some(GroupValue::Int(1)),
     };
     vec![(0..10).map(hit).collect(), Vec::new()]

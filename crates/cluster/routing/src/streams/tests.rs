@@ -154,6 +154,7 @@ impl fake::StreamNode for Node {
                     false => Holder::StreamNode { shard: shard.shard },
                 },
             },
+            element: None,
             group: None,
         };
         Ok(vec![search.view.shards.iter().map(hit).collect()])

@@ -225,6 +225,11 @@ fn index_to_wire(index: &IndexMeta) -> pb::Index {
                 Metric::Jaccard => pb::Metric::Jaccard,
                 Metric::Bm25 => pb::Metric::Bm25,
                 Metric::MhJaccard => pb::Metric::MhJaccard,
+                Metric::MaxSimCosine => pb::Metric::MaxSimCosine,
+                Metric::MaxSimIp => pb::Metric::MaxSimIp,
+                Metric::MaxSimL2 => pb::Metric::MaxSimL2,
+                Metric::MaxSimHamming => pb::Metric::MaxSimHamming,
+                Metric::MaxSimJaccard => pb::Metric::MaxSimJaccard,
             })
             .into(),
         json_path: json_path.as_ref().map(|json_path| {
@@ -314,6 +319,11 @@ fn metric_from_wire(number: i32) -> Result<Option<Metric>, InvalidField> {
         Ok(pb::Metric::Jaccard) => Ok(Some(Metric::Jaccard)),
         Ok(pb::Metric::Bm25) => Ok(Some(Metric::Bm25)),
         Ok(pb::Metric::MhJaccard) => Ok(Some(Metric::MhJaccard)),
+        Ok(pb::Metric::MaxSimCosine) => Ok(Some(Metric::MaxSimCosine)),
+        Ok(pb::Metric::MaxSimIp) => Ok(Some(Metric::MaxSimIp)),
+        Ok(pb::Metric::MaxSimL2) => Ok(Some(Metric::MaxSimL2)),
+        Ok(pb::Metric::MaxSimHamming) => Ok(Some(Metric::MaxSimHamming)),
+        Ok(pb::Metric::MaxSimJaccard) => Ok(Some(Metric::MaxSimJaccard)),
         Err(_) => Err(InvalidField::new(
             "metric",
             format!("metric {number} is not known"),

@@ -338,6 +338,7 @@ fn search_params(
         drop_ratio_search,
         exact,
         scoring,
+        max_sim: holdfast_segment::MaxSimParams::default(),
         minhash: meta.indexes_on(field.id).find_map(|i| match i.kind {
             IndexKind::MinHashLsh(params) => Some(params),
             _ => None,

@@ -190,11 +190,16 @@ fn converted(metric: Metric, hit: &Hit, convert: bool) -> f32 {
 fn normalized(metric: Metric, score: f32) -> f32 {
     match metric {
         Metric::Cosine => f32::midpoint(1.0, score),
-        Metric::Ip => 0.5 + score.atan() / PI,
+        Metric::Ip | Metric::MaxSimIp | Metric::MaxSimCosine => 0.5 + score.atan() / PI,
         Metric::MhJaccard => score,
         // It is never negative.
         Metric::Bm25 => 2.0 * score.atan() / PI,
-        Metric::L2 | Metric::Hamming | Metric::Jaccard => 1.0 - 2.0 * score.atan() / PI,
+        Metric::L2
+        | Metric::Hamming
+        | Metric::Jaccard
+        | Metric::MaxSimL2
+        | Metric::MaxSimHamming
+        | Metric::MaxSimJaccard => 1.0 - 2.0 * score.atan() / PI,
     }
 }
 
@@ -216,6 +221,7 @@ mod tests {
                     row: RowIdx(0),
                     holder: Holder::QueryNode,
                 },
+                element: None,
                 group: None,
             })
             .collect()

@@ -307,6 +307,10 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
         .prop_map(|(ef, drop_ratio_search, exact, scoring)| SearchParams {
             ef: ef.map(|ef| ef as usize),
             nprobe: ef.map(|ef| ef as usize / 4),
+            max_sim: holdfast_segment::MaxSimParams {
+                ann_ratio: exact.then_some(drop_ratio_search),
+                candidates: ef.map(|ef| ef as usize / 2),
+            },
             drop_ratio_search,
             exact,
             scoring,
@@ -447,6 +451,7 @@ pub(crate) fn hits() -> impl Strategy<Value = HitLists> {
             },
             ts,
             row,
+            element: int.then_some(key as u32),
             group: grouped.then_some(group),
         });
         vec(vec(hit, 0..5), 0..4)

@@ -92,6 +92,7 @@ fn check(ops: Vec<wire::FunctionChainOp>, rows: &[(i64, f32, Option<f64>)], expe
                 row: RowIdx(0),
                 holder: Holder::QueryNode,
             },
+            element: None,
             group: None,
         };
         let price = price.map_or(Cell::Null, Cell::Float);
@@ -191,6 +192,7 @@ fn a_row_without_a_score_is_an_error() {
             row: RowIdx(0),
             holder: Holder::QueryNode,
         },
+        element: None,
         group: None,
     };
     let hits = vec![(Ranked { score: 1.0, hit }, vec![Cell::Null])];
