@@ -10,6 +10,7 @@
 //! | `rows`          | rows, keys, references to rows                            |
 //! | `filter`        | the typed filter                                          |
 //! | `read`          | searches, queries and fetches, with their view            |
+//! | `vectors`       | query vectors, metrics, and the bounds of distances       |
 //! | `hits`          | the hits of a search                                      |
 //! | `explained`     | the work of a search in each segment                      |
 //! | `backup`        | backups, and the shards in them                           |
@@ -28,6 +29,7 @@ mod rows;
 mod stream_node;
 #[cfg(test)]
 mod tests;
+mod vectors;
 mod worker;
 
 use holdfast_node_api::calls::AsIs;
