@@ -15,12 +15,15 @@ pub(crate) const ROW_BYTES_MAX: u64 = 64 << 20;
 pub(crate) const ROW_COPIES: u64 = 4;
 /// Maximum rows of a piece.
 const PIECE_ROWS_MAX: usize = 16_384;
-/// Models add a vector to each row, however short its text is. Those of a piece take up to this many bytes.
+/// Models and MinHash functions add a vector to each row, however short its text is. Those of a piece take up to this many bytes.
 const FILLED_BYTES_MAX: u64 = 16 << 20;
 
 /// Maximum rows of a piece for this collection.
 pub(crate) fn rows_max(schema: &CollectionSchema) -> usize {
-    let functions = schema.functions_of(FunctionKind::TextEmbedding);
+    let functions = schema
+        .functions
+        .iter()
+        .filter(|f| f.kind != FunctionKind::Bm25);
     let filled = functions.filter_map(|function| schema.field_by_id(function.output));
     let row_bytes: u64 = filled.map(FieldSchema::value_bytes_max).sum();
     let rows = usize::try_from(FILLED_BYTES_MAX / row_bytes.max(1));

@@ -6,7 +6,7 @@
 //! | [`time`]            | the hybrid logical [`Timestamp`], and when a row is visible  |
 //! | [`data_type`]       | the data types a field may have                              |
 //! | [`metric`]          | distance metrics and the sign convention of a distance       |
-//! | [`minhash`]   | how a binary vector is read as a MinHash signature |
+//! | [`minhash`]         | the parameters of MinHash signatures, and of their index     |
 //! | [`value`]           | one scalar value, and primary keys                           |
 //! | [`query_vector`]    | the vector that a search looks for                           |
 //! | [`schema`]          | collections and their fields                                 |
@@ -46,7 +46,7 @@ pub use ids::{
     ManifestVersion, PartitionId, RowIdx, SegmentId, ShardId,
 };
 pub use metric::Metric;
-pub use minhash::MinHashParams;
+pub use minhash::{MinHashFunction, MinHashParams};
 pub use pinned_segments::PinnedSegments;
 pub use query_vector::QueryVector;
 pub use resource_group::ResourceGroupSize;

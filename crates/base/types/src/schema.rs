@@ -133,6 +133,31 @@ pub enum FunctionKind {
     /// The vector that a model gives a text. The input is a text, the output a float vector. Only a
     /// proxy computes it, because it calls the model server.
     TextEmbedding,
+    /// The MinHash signature of a text, for searches by the MHJACCARD metric. The input is a text,
+    /// the output a binary vector.
+    MinHash,
+}
+
+impl FunctionKind {
+    /// Whether the output follows from the row alone. Any node can then compute it, also for rows
+    /// that are older than the function. Such a function comes and goes with its output field.
+    #[must_use]
+    pub fn is_local(self) -> bool {
+        match self {
+            Self::Bm25 | Self::MinHash => true,
+            Self::TextEmbedding => false,
+        }
+    }
+}
+
+impl std::fmt::Display for FunctionKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Bm25 => "BM25",
+            Self::TextEmbedding => "TextEmbedding",
+            Self::MinHash => "MinHash",
+        })
+    }
 }
 
 /// A function that the server applies to each row that is written: it computes one field from
@@ -218,6 +243,24 @@ impl CollectionSchema {
     pub fn bm25_of(&self, output: FieldId) -> Option<&FunctionSchema> {
         self.functions_of(FunctionKind::Bm25)
             .find(|f| f.output == output)
+    }
+
+    /// The MinHash function that fills this field, if it is the output of one.
+    #[must_use]
+    pub fn minhash_of(&self, output: FieldId) -> Option<&FunctionSchema> {
+        self.functions_of(FunctionKind::MinHash)
+            .find(|f| f.output == output)
+    }
+
+    /// The [local](FunctionKind::is_local) functions, in declaration order.
+    pub fn local_functions(&self) -> impl Iterator<Item = &FunctionSchema> {
+        self.functions.iter().filter(|f| f.kind.is_local())
+    }
+
+    /// Whether a [local](FunctionKind::is_local) function fills this field.
+    #[must_use]
+    pub fn is_computed(&self, field: FieldId) -> bool {
+        self.local_functions().any(|f| f.output == field)
     }
 
     /// The functions of a kind, in declaration order.

@@ -8,7 +8,7 @@ use holdfast_proto::{
     milvus::{
         common::{KeyValuePair, LoadState},
         milvus::{DescribeCollectionResponse, IndexDescription},
-        schema::{CollectionSchema, FunctionSchema, FunctionType},
+        schema::{CollectionSchema, DataType, FunctionSchema, FunctionType},
     },
 };
 use prost::Message;
@@ -32,7 +32,7 @@ pub(crate) struct Definition {
     pub(crate) described: DescribeCollectionResponse,
     schema: CollectionSchema,
     /// Functions that are added after the rows, so that their stored output is copied, and no model
-    /// is called. The output of BM25 can't be read, so those functions stay in the schema.
+    /// is called. BM25 and MinHash functions come with their output field, so they stay in the schema.
     late_functions: Vec<FunctionSchema>,
     /// In the order in which they are copied. One empty name if rows don't choose their partition.
     pub(crate) partitions: Vec<String>,
@@ -73,7 +73,7 @@ impl Definition {
             if inputs.iter().chain(outputs).any(|name| is_skipped(name)) {
                 let name = &function.name;
                 notes.push(format!("function {name} is left out with its field"));
-            } else if function.r#type == i32::from(FunctionType::Bm25) {
+            } else if [FunctionType::Bm25, FunctionType::MinHash].contains(&function.r#type()) {
                 schema.functions.push(function);
             } else {
                 late_functions.push(function);
@@ -234,7 +234,11 @@ impl Definition {
             }
             let original = self.indexes.iter().find(|index| index.field_name == *name);
             let metric = original.and_then(|index| kv::get(&index.params, "metric_type"));
-            let metric = metric.or(field.is_function_output.then_some("BM25"));
+            let of_function = match field.data_type == i32::from(DataType::BinaryVector) {
+                true => "MHJACCARD",
+                false => "BM25",
+            };
+            let metric = metric.or(field.is_function_output.then_some(of_function));
             let mut params = vec![kv::pair("index_type", "AUTOINDEX")];
             params.extend(metric.map(|metric| kv::pair("metric_type", metric)));
             let create = request!(CreateIndexRequest, target,

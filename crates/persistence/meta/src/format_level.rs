@@ -13,7 +13,7 @@ pub mod processes;
 use std::fmt;
 
 use bytes::Bytes;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, FunctionKind};
 
 use crate::{CollectionMeta, Expect, IndexKind, MetaError, MetaStore, Txn, envelope, keys};
 
@@ -52,6 +52,7 @@ impl FormatLevel {
                 "imports of .npy, .tsv, .txt and compressed files, and the option nullkey",
                 "restores of collections with more than about 60 aliases",
                 "clustered indexes, for new indexes of the IVF types, SCANN and DISKANN",
+                "MinHash functions, and the query mode large_topk",
                 "schedules of backups",
                 "adding channels",
                 "a standby site in another region",
@@ -65,6 +66,10 @@ impl FormatLevel {
     /// The lowest level at which a store may have this collection.
     #[must_use]
     pub fn needed_by(collection: &CollectionMeta) -> Self {
+        let mut functions = collection.schema.functions_of(FunctionKind::MinHash);
+        if functions.next().is_some() || collection.has_large_top_k() {
+            return Self::V2;
+        }
         let fields = collection.schema.fields.iter();
         let analyzed = fields.filter(|field| field.enables_analyzer());
         let mut params = analyzed.flat_map(|field| &field.type_params);

@@ -3,7 +3,10 @@
 //! Clients give them as text. Stored values may be older than the current checks, so a value that
 //! makes no sense counts as not set.
 
-use holdfast_types::FieldSchema;
+use holdfast_types::{
+    FieldSchema,
+    limits::{MAX_LARGE_TOP_K, MAX_TOP_K},
+};
 
 use crate::{CollectionMeta, DatabaseMeta};
 
@@ -16,6 +19,10 @@ pub const DYNAMIC: &str = "dynamicfield.enabled";
 pub const KEY_FLOOR: &str = "auto_id.floor";
 /// Maximum [`KEY_FLOOR`]. It leaves as many ids again that JavaScript holds exactly.
 pub const KEY_FLOOR_MAX: i64 = 1 << 52;
+/// Of a collection: with the value [`LARGE_TOP_K`], reads may have much larger limits.
+pub const QUERY_MODE: &str = "query_mode";
+/// The only value of [`QUERY_MODE`].
+pub const LARGE_TOP_K: &str = "large_topk";
 /// Of a database: maximum number of collections.
 pub const COLLECTIONS_MAX: &str = "database.max.collections";
 
@@ -40,6 +47,22 @@ impl CollectionMeta {
     pub fn key_floor(&self) -> i64 {
         let value = self.properties.get(KEY_FLOOR);
         value.and_then(|v| parse_key_floor(v)).unwrap_or(0)
+    }
+
+    /// Whether its query mode is [`LARGE_TOP_K`].
+    #[must_use]
+    pub fn has_large_top_k(&self) -> bool {
+        let mode = self.properties.get(QUERY_MODE);
+        mode.is_some_and(|mode| mode == LARGE_TOP_K)
+    }
+
+    /// Maximum hits of a search, or rows of a query, offset included.
+    #[must_use]
+    pub fn top_k_max(&self) -> u64 {
+        match self.has_large_top_k() {
+            true => MAX_LARGE_TOP_K,
+            false => MAX_TOP_K,
+        }
     }
 
     /// The partition key, if each search has to name one value of it.

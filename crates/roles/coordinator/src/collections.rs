@@ -12,7 +12,7 @@ use holdfast_types::{
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
 
-use crate::{CoordinatorService, properties};
+use crate::{CoordinatorService, functions, properties};
 
 /// Number of partitions of a collection with a partition key, if the client gives none.
 const KEY_PARTITIONS_DEFAULT: u32 = 16;
@@ -88,6 +88,9 @@ impl CoordinatorService {
             }
         }
         check_schema_supports(&schema, &properties)?;
+        for function in &schema.functions {
+            functions::check_level(function, self.parts.catalog.snapshot().format_level())?;
+        }
         let (num_partitions, partitions) = match (schema.partition_key(), key_partitions) {
             (None, None | Some(0)) => (0, vec![DEFAULT_PARTITION.to_owned()]),
             (None, Some(_)) => {

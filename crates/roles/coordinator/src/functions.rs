@@ -1,4 +1,4 @@
-//! DDL of functions. A BM25 function comes with the field that it fills and an index on it, and is
+//! DDL of functions. A BM25 or MinHash function comes with the field that it fills and an index on it, and is
 //! dropped with them. A function that calls a model is attached to a field that exists, and
 //! detached from it: existing vectors are unchanged.
 //!
@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CollectionMeta, FormatLevel};
 use holdfast_node_api::coordinator::{
     AddFunction, CollectionName, CreateIndexRequest, FunctionChange, Pair,
 };
@@ -40,6 +40,7 @@ impl CoordinatorService {
         let index_id = IndexId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();
         let level = self.parts.catalog.snapshot().format_level();
+        check_level(&function, level)?;
         self.change_schema(&name, |meta| {
             add_to_schema(meta, as_added(&output))?;
             define(meta, &function, &output.name)?;
@@ -93,6 +94,14 @@ impl CoordinatorService {
             remove_by_id(meta, output)
         })
         .await
+    }
+}
+
+/// Refuses a function that a store of this level can't have.
+pub(crate) fn check_level(function: &FunctionSchema, level: FormatLevel) -> Result<(), Failure> {
+    match function.kind {
+        FunctionKind::MinHash => level.require(FormatLevel::V2, "a MinHash function"),
+        FunctionKind::Bm25 | FunctionKind::TextEmbedding => Ok(()),
     }
 }
 
@@ -194,8 +203,7 @@ fn define(
 
 /// The fields that merges fill.
 pub(crate) fn outputs(schema: &CollectionSchema) -> Vec<FieldId> {
-    let functions = schema.functions_of(FunctionKind::Bm25);
-    functions.map(|f| f.output).collect()
+    schema.local_functions().map(|f| f.output).collect()
 }
 
 /// Whether the segment is older than a function, so that its rows lack the output.

@@ -6,7 +6,7 @@ use holdfast_index::{
 use holdfast_runtime::OverBudget;
 use holdfast_segment::IndexBuild;
 use holdfast_storage::SegmentEntry;
-use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, FileRole, FunctionKind};
+use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, FileRole};
 
 /// Bytes that an index over scalars takes while it is built, for each byte of its column: the values with their
 /// rows, sorted, then the parts of the file, then the file.
@@ -75,13 +75,19 @@ fn of_clustered(params: IvfParams, field: &FieldSchema, rows: u64) -> u64 {
     params.build_bytes(rows, field.dim.unwrap_or(0) as usize)
 }
 
-/// Bytes that a merge adds to a segment that is older than some functions: their outputs, which are about as large
-/// as the texts, first computed and then in their files.
+/// Bytes that a merge adds to a segment that is older than some functions: their outputs, first computed and then
+/// in their files. Terms are about as large as their texts.
 pub(crate) fn of_missing_outputs(schema: &CollectionSchema, segment: &SegmentEntry) -> u64 {
-    let functions = schema.functions_of(FunctionKind::Bm25);
-    let outputs = functions.map(|f| FileRole::Vector(f.output));
-    let missing = outputs.filter(|role| segment.files.iter().all(|file| file.role != *role));
-    2 * missing.count() as u64 * file_bytes(segment, FileRole::Columns)
+    let outputs = schema
+        .local_functions()
+        .filter_map(|f| schema.field_by_id(f.output));
+    let has = |role: FileRole| segment.files.iter().any(|file| file.role == role);
+    let missing = outputs.filter(|output| !has(FileRole::Vector(output.id)));
+    let bytes = missing.map(|output| match output.vector_bytes() {
+        Some(bytes) => segment.rows * bytes as u64,
+        None => file_bytes(segment, FileRole::Columns),
+    });
+    2 * bytes.sum::<u64>()
 }
 
 fn file_bytes(segment: &SegmentEntry, role: FileRole) -> u64 {

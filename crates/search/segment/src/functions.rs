@@ -1,14 +1,20 @@
-//! Computes the fields that BM25 functions fill.
+//! Computes the fields that BM25 and MinHash functions fill.
 //!
 //! A proxy computes them for each row that it writes. Rows from before a function was added get
 //! theirs when their segment is rewritten.
 
 use std::sync::Arc;
 
-use arrow_array::{Array, ArrayRef, StringArray, builder::BinaryBuilder, cast::AsArray};
+use arrow_array::{
+    Array, ArrayRef, StringArray,
+    builder::{BinaryBuilder, FixedSizeBinaryBuilder},
+    cast::AsArray,
+};
 use holdfast_index::Cancel;
-use holdfast_text::{FieldAnalyzer, term_frequencies};
-use holdfast_types::{CollectionSchema, FieldId, FieldSchema, FunctionKind, FunctionSchema};
+use holdfast_text::{FieldAnalyzer, MinHasher, term_frequencies};
+use holdfast_types::{
+    CollectionSchema, FieldId, FieldSchema, FunctionKind, FunctionSchema, MinHashFunction,
+};
 
 use crate::{SegmentError, cancellable, fields, vectors::VectorColumn, write::Source};
 
@@ -41,7 +47,29 @@ pub fn analyzers(
     }
 }
 
-/// The output of a BM25 function for some rows. `column` returns their other fields.
+/// What computes the output of a MinHash function, until `cancel` is set.
+///
+/// # Errors
+/// [`SegmentError::Invalid`] for wrong parameters of the function, or of the analyzer of its input.
+pub fn min_hasher(
+    function: &FunctionSchema,
+    schema: &CollectionSchema,
+    cancel: &Cancel,
+) -> Result<MinHasher, SegmentError> {
+    let field = |id| {
+        let missing =
+            || SegmentError::Internal(format!("function {} lacks a field", function.name));
+        schema.field_by_id(id).ok_or_else(missing)
+    };
+    let (input, output) = (field(function.input)?, field(function.output)?);
+    let params = MinHashFunction::of(&function.params, output).map_err(SegmentError::Invalid)?;
+    let hasher = MinHasher::new(params, input)
+        .map_err(|e| SegmentError::Invalid(format!("field {}: {e}", input.name)))?;
+    let cancel = cancel.clone();
+    Ok(hasher.until(move || cancel.is_cancelled()))
+}
+
+/// The output of a local function for some rows. `column` returns their other fields.
 ///
 /// # Errors
 /// [`SegmentError::Invalid`] if the output would take more than `bytes_max`.
@@ -54,12 +82,16 @@ pub fn function_output(
 ) -> Result<ArrayRef, SegmentError> {
     let missing = || SegmentError::Internal(format!("function {} has no input", function.name));
     let field = schema.field_by_id(function.input).ok_or_else(missing)?;
-    let (analyzers, by) = analyzers(field, schema)?;
     let text = |id: FieldId| -> Result<StringArray, SegmentError> {
         let column = column(id).ok_or_else(missing)?;
         column.as_string_opt::<i32>().cloned().ok_or_else(missing)
     };
     let texts = text(function.input)?;
+    if function.kind == FunctionKind::MinHash {
+        let hasher = min_hasher(function, schema, cancel)?;
+        return signatures(function, &hasher, &texts, bytes_max, cancel);
+    }
+    let (analyzers, by) = analyzers(field, schema)?;
     let names = by.map(text).transpose()?;
     let mut rows = BinaryBuilder::with_capacity(texts.len(), 0);
     let (mut row, mut bytes) = (Vec::new(), 0);
@@ -89,13 +121,38 @@ pub fn function_output(
     Ok(Arc::new(rows.finish()))
 }
 
+fn signatures(
+    function: &FunctionSchema,
+    hasher: &MinHasher,
+    texts: &StringArray,
+    bytes_max: usize,
+    cancel: &Cancel,
+) -> Result<ArrayRef, SegmentError> {
+    let bytes = hasher.signature_bytes();
+    if bytes.saturating_mul(texts.len()) > bytes_max {
+        return Err(SegmentError::Invalid(format!(
+            "function {}: the signatures of the texts take more than {bytes_max} bytes, send fewer rows at a time",
+            function.name
+        )));
+    }
+    let mut rows = FixedSizeBinaryBuilder::with_capacity(texts.len(), bytes as i32);
+    for text in texts {
+        // A null text is like an empty one.
+        let signature = hasher.signature(text.unwrap_or_default());
+        cancel.check()?;
+        rows.append_value(signature)
+            .map_err(|e| SegmentError::Internal(e.to_string()))?;
+    }
+    Ok(Arc::new(rows.finish()))
+}
+
 /// Computes the outputs of functions that some rows lack, because they are older than the function.
 pub(crate) fn complete(
     schema: &CollectionSchema,
     source: &mut Source,
     cancel: &Cancel,
 ) -> Result<(), SegmentError> {
-    for function in schema.functions_of(FunctionKind::Bm25) {
+    for function in schema.local_functions() {
         let place = schema.vectors().position(|f| f.id == function.output);
         let field = schema.field_by_id(function.output);
         let (Some(place), Some(field)) = (place, field) else {

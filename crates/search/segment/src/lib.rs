@@ -71,7 +71,7 @@ pub use cancel::{CancelOnDrop, cancellable};
 pub use error::{DamagedSegment, SegmentError};
 pub use explain::{Explanation, Method, SearchWork};
 pub use filter::eval;
-pub use functions::{analyzers, function_output};
+pub use functions::{analyzers, function_output, min_hasher};
 pub use gather::gather;
 pub use growing::{GrowingSegment, SealPlan, SealedRows, SegmentSize};
 pub use key_set::KeySet;

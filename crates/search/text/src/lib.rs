@@ -5,6 +5,7 @@
 //! | [`analyzer`]   | [`Analyzer`]: texts to tokens                                      |
 //! | [`field`]      | the analyzers of a field                                           |
 //! | [`terms`]      | terms as numbers, and how often a text has them: what BM25 counts  |
+//! | [`minhash`]    | the MinHash signature of a text                                    |
 //! | [`matching`]   | text queries, and whether a text satisfies one                     |
 //! | [`inverted`]   | from terms to rows and positions: the text index of a segment      |
 //! | [`highlight`]  | fragments of a text with the terms of a query marked               |
@@ -27,6 +28,7 @@ mod filters;
 pub mod highlight;
 pub mod inverted;
 pub mod matching;
+pub mod minhash;
 mod params;
 mod recent;
 mod stop;
@@ -38,6 +40,7 @@ pub mod version;
 
 pub use analyzer::Analyzer;
 pub use field::{FieldAnalyzer, MultiAnalyzer};
+pub use minhash::MinHasher;
 pub use params::InvalidAnalyzer;
 pub use terms::{term_frequencies, term_id};
 pub use token::Token;

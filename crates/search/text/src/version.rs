@@ -61,7 +61,7 @@ pub(crate) fn wrap(sent: Option<&str>) -> String {
     wrap_as(Version::NEWEST, sent)
 }
 
-fn wrap_as(version: Version, sent: Option<&str>) -> String {
+pub(crate) fn wrap_as(version: Version, sent: Option<&str>) -> String {
     let number = version as u64;
     match sent {
         Some(sent) => format!("{OPENING}{number}{DEFINITION}{sent}}}"),

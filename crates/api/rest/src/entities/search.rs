@@ -478,7 +478,7 @@ impl Queries {
             function.map(|f| f.r#type()),
             VectorType::from_wire(field.data_type),
         ) {
-            (Some(FunctionType::Bm25), _) | (_, None) => Self::Texts,
+            (Some(FunctionType::Bm25 | FunctionType::MinHash), _) | (_, None) => Self::Texts,
             (Some(FunctionType::TextEmbedding), Some(vector)) => Self::VectorsOrTexts(vector),
             (_, Some(vector)) => Self::Vectors(vector),
         }

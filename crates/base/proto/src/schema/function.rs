@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use holdfast_types::{
     Code, CollectionSchema, DataType, Failure, FieldSchema, FunctionId, FunctionKind,
-    FunctionSchema, schema::FIRST_FUNCTION,
+    FunctionSchema, MinHashFunction, schema::FIRST_FUNCTION,
 };
 
 use super::name::check_name;
@@ -124,6 +124,7 @@ fn one(
     match kind {
         FunctionKind::Bm25 => check_bm25(name, input, output, &params)?,
         FunctionKind::TextEmbedding => check_embedding(name, input, output)?,
+        FunctionKind::MinHash => check_minhash(name, input, output, &params)?,
     }
     Ok(FunctionSchema {
         id,
@@ -140,6 +141,7 @@ fn kind(name: &str, number: i32) -> Result<FunctionKind, Failure> {
     match wire::FunctionType::try_from(number) {
         Ok(wire::FunctionType::Bm25) => Ok(FunctionKind::Bm25),
         Ok(wire::FunctionType::TextEmbedding) => Ok(FunctionKind::TextEmbedding),
+        Ok(wire::FunctionType::MinHash) => Ok(FunctionKind::MinHash),
         Ok(wire::FunctionType::Unknown) | Err(_) => Err(refused(
             name,
             &format!("type: {number} is not a type of function"),
@@ -151,7 +153,7 @@ fn kind(name: &str, number: i32) -> Result<FunctionKind, Failure> {
         Ok(known) => Err(Failure::new(
             Code::Unsupported,
             format!(
-                "function {name}: functions of type {} are not built, BM25 and TextEmbedding are",
+                "function {name}: functions of type {} are not built, BM25, MinHash and TextEmbedding are",
                 known.as_str_name()
             ),
         )),
@@ -212,6 +214,29 @@ fn check_bm25(
         ));
     }
     Ok(())
+}
+
+fn check_minhash(
+    function: &str,
+    input: &FieldSchema,
+    output: &FieldSchema,
+    params: &[(String, String)],
+) -> Result<(), Failure> {
+    let refuse = |problem: String| Err(refused(function, &problem));
+    check_text(function, "MinHash", input)?;
+    if output.data_type != DataType::BINARY_VECTOR {
+        return refuse(format!(
+            "MinHash function output field must be a BinaryVector field, but got {}",
+            output.data_type
+        ));
+    }
+    if output.nullable {
+        return refuse(format!(
+            "function output field cannot be nullable: function {function}, field {}",
+            output.name
+        ));
+    }
+    MinHashFunction::of(params, output).map_or_else(refuse, |_| Ok(()))
 }
 
 fn check_embedding(
@@ -282,6 +307,7 @@ pub(super) fn to_wire(
         r#type: match kind {
             FunctionKind::Bm25 => wire::FunctionType::Bm25,
             FunctionKind::TextEmbedding => wire::FunctionType::TextEmbedding,
+            FunctionKind::MinHash => wire::FunctionType::MinHash,
         }
         .into(),
         input_field_names: names(*input).into_iter().collect(),

@@ -417,7 +417,7 @@ fn features_that_are_not_built_are_refused_by_name() {
             |s| {
                 s.functions = vec![wire::FunctionSchema {
                     name: "hashes".to_owned(),
-                    r#type: wire::FunctionType::MinHash.into(),
+                    r#type: wire::FunctionType::MolFingerprint.into(),
                     ..Default::default()
                 }];
             },

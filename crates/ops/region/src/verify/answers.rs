@@ -140,11 +140,10 @@ async fn rows(region: &Region, question: RowsQuestion) -> Result<Rows, Failure> 
     Ok(Rows::Read { redefined, digest })
 }
 
-/// All fields but the terms of texts, which may be filled in the background.
+/// All fields but the terms and signatures of texts, which may be filled in the background.
 fn stored_fields(meta: &CollectionMeta) -> Vec<FieldId> {
     let ids = meta.schema.fields.iter().map(|field| field.id);
-    ids.filter(|id| meta.schema.bm25_of(*id).is_none())
-        .collect()
+    ids.filter(|id| !meta.schema.is_computed(*id)).collect()
 }
 
 async fn add_segment(

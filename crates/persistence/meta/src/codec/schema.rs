@@ -129,6 +129,9 @@ fn function_to_wire(function: &FunctionSchema) -> pb::Function {
         kind: Some(match kind {
             // It has no parameters.
             FunctionKind::Bm25 => pb::function::Kind::Bm25(pb::Bm25 {}),
+            FunctionKind::MinHash => pb::function::Kind::MinHash(pb::MinHashFunction {
+                params: pairs_to_wire(params.iter().map(|(k, v)| (k, v))),
+            }),
             FunctionKind::TextEmbedding => pb::function::Kind::TextEmbedding(pb::TextEmbedding {
                 params: pairs_to_wire(params.iter().map(|(k, v)| (k, v))),
             }),
@@ -148,6 +151,9 @@ fn function_from_wire(wire: pb::Function) -> Result<FunctionSchema, InvalidField
     let (kind, params) = match kind {
         None => return Err(InvalidField::new("kind", "absent or not known")),
         Some(pb::function::Kind::Bm25(pb::Bm25 {})) => (FunctionKind::Bm25, Vec::new()),
+        Some(pb::function::Kind::MinHash(pb::MinHashFunction { params })) => {
+            (FunctionKind::MinHash, pairs_from_wire(params))
+        }
         Some(pb::function::Kind::TextEmbedding(pb::TextEmbedding { params })) => {
             (FunctionKind::TextEmbedding, pairs_from_wire(params))
         }
@@ -172,6 +178,7 @@ fn check_function(
     let output = match function.kind {
         FunctionKind::Bm25 => DataType::SPARSE_VECTOR,
         FunctionKind::TextEmbedding => DataType::FLOAT_VECTOR,
+        FunctionKind::MinHash => DataType::BINARY_VECTOR,
     };
     for (path, id, data_type) in [
         ("input", function.input, DataType::VarChar),

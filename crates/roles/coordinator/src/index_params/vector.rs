@@ -5,7 +5,8 @@ use std::str::FromStr;
 use holdfast_index::IvfParams;
 use holdfast_meta::{FormatLevel, IndexKind};
 use holdfast_types::{
-    Bm25Params, Code, CollectionSchema, Failure, FieldSchema, Metric, MinHashParams, VectorType,
+    Bm25Params, Code, CollectionSchema, Failure, FieldSchema, Metric, MinHashFunction,
+    MinHashParams, VectorType,
 };
 
 use super::{
@@ -82,11 +83,21 @@ pub(super) fn resolve(
             ));
         }
     }
+    let of_minhash = schema.minhash_of(field.id).is_some();
     let metric = match schema.bm25_of(field.id) {
+        None if of_minhash && [AUTOINDEX, MINHASH_LSH].contains(&index_type) => {
+            metric_of_signatures(params)?
+        }
         None => metric(vector, params)?,
         Some(_) => metric_of_texts(field, params)?,
     };
     let kind = match vector {
+        VectorType::Binary if index_type == AUTOINDEX && metric == Metric::MhJaccard => {
+            IndexKind::MinHashLsh(match of_minhash {
+                true => bands_of_function(field),
+                false => minhash_params(field, params)?,
+            })
+        }
         _ if (index_type == MINHASH_LSH) != (metric == Metric::MhJaccard) => {
             return Err(Failure::invalid(
                 "the index type MINHASH_LSH and the metric type MHJACCARD only go together: set both",
@@ -179,6 +190,30 @@ fn metric_of_texts(field: &FieldSchema, params: &ParamMap) -> Result<Metric, Fai
             )))
         }
         _ => Ok(Metric::Bm25),
+    }
+}
+
+/// The metric of the output of a MinHash function.
+fn metric_of_signatures(params: &ParamMap) -> Result<Metric, Failure> {
+    match params.get(METRIC_TYPE) {
+        Some(name) if !name.is_empty() && !name.eq_ignore_ascii_case("MHJACCARD") => {
+            let shown: String = name.chars().take(64).collect();
+            Err(Failure::invalid(format!(
+                "index metric type of MinHash function output field must be MHJACCARD, got {shown}"
+            )))
+        }
+        _ => Ok(Metric::MhJaccard),
+    }
+}
+
+/// What `AUTOINDEX` builds for the output of a MinHash function.
+fn bands_of_function(field: &FieldSchema) -> MinHashParams {
+    /// Two texts with the similarity s share a band with the probability s to this power.
+    const BAND_VALUES: u32 = 4;
+    let element_bits = MinHashFunction::VALUE_BITS;
+    MinHashParams {
+        element_bits,
+        bands: (field.dim.unwrap_or(0) / element_bits / BAND_VALUES).max(1),
     }
 }
 

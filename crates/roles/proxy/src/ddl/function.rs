@@ -1,6 +1,6 @@
 //! Functions of an existing collection.
 //!
-//! A BM25 function is added together with the field that it fills, and dropped with it. A
+//! A BM25 or MinHash function is added together with the field that it fills, and dropped with it. A
 //! TextEmbedding function is added to a field that exists, changed and dropped alone: existing
 //! vectors are kept. Each kind refuses the calls of the other, and says which call to use.
 
@@ -39,9 +39,9 @@ pub(crate) async fn add(
     );
     let (target, meta) = collection(proxy, caller, database, name, id)?;
     let function = given(request.function_schema)?;
-    if function.r#type() == FunctionType::Bm25 {
+    if let Some(kind) = local_kind(&function) {
         return Err(Failure::invalid(format!(
-            "function {}: adding a BM25 function alone is not supported, add it together with its output field (add_function_field, or AlterCollectionSchema)",
+            "function {}: adding a {kind} function alone is not supported, add it together with its output field (add_function_field, or AlterCollectionSchema)",
             function.name
         )));
     }
@@ -68,9 +68,14 @@ pub(crate) async fn alter(
     let function = given(request.function_schema)?;
     let old = find(&meta.schema, name);
     let old = old.ok_or_else(|| Failure::invalid(format!("function {name} not found")))?;
-    if old.kind == FunctionKind::Bm25 || function.r#type() == FunctionType::Bm25 {
+    if let Some(kind) = old
+        .kind
+        .is_local()
+        .then_some(old.kind)
+        .or(local_kind(&function))
+    {
         return Err(Failure::invalid(format!(
-            "function {name}: altering a BM25 function is not supported, drop it with its output field and add it again (drop_function_field, add_function_field)"
+            "function {name}: altering a {kind} function is not supported, drop it with its output field and add it again (drop_function_field, add_function_field): function type {kind} has no alterable params"
         )));
     }
     if function.name != *name {
@@ -106,9 +111,23 @@ pub(crate) async fn drop(
             proxy.coordinator.change_functions(&target, change).await?;
             Ok(status::ok())
         }
-        Some(FunctionKind::Bm25) => Err(Failure::invalid(format!(
-            "function {name}: dropping a BM25 function alone is not supported, drop it with its output field (drop_function_field, or AlterCollectionSchema with drop_function_output_fields)"
-        ))),
+        Some(kind @ (FunctionKind::Bm25 | FunctionKind::MinHash)) => {
+            Err(Failure::invalid(format!(
+                "function {name}: dropping a {kind} function alone is not supported, drop it with its output field (drop_function_field, or AlterCollectionSchema with drop_function_output_fields)"
+            )))
+        }
+    }
+}
+
+/// The kind of a function, if it comes and goes with its output field.
+fn local_kind(function: &wire::FunctionSchema) -> Option<FunctionKind> {
+    match function.r#type() {
+        FunctionType::Bm25 => Some(FunctionKind::Bm25),
+        FunctionType::MinHash => Some(FunctionKind::MinHash),
+        FunctionType::Unknown
+        | FunctionType::TextEmbedding
+        | FunctionType::Rerank
+        | FunctionType::MolFingerprint => None,
     }
 }
 
@@ -163,7 +182,7 @@ pub(super) async fn add_with_output(
     let snapshot = proxy.snapshot();
     let meta = snapshot.resolve(&target.database, &target.collection)?;
     let function = schema::function_to_add(function, &output, &meta.schema)?;
-    if function.kind != FunctionKind::Bm25 {
+    if !function.kind.is_local() {
         return Err(Failure::new(
             Code::Unsupported,
             format!(
@@ -172,7 +191,9 @@ pub(super) async fn add_with_output(
             ),
         ));
     }
-    let checked = meta.schema.clone();
+    let mut checked = CollectionSchema::clone(&meta.schema);
+    checked.fields.push(output.clone());
+    checked.functions.push(function.clone());
     // This may load dictionaries.
     proxy.pool.run(move || functions::check(&checked)).await??;
     let add = AddFunction {

@@ -253,6 +253,13 @@ fn metric(meta: &CollectionMeta, field: &FieldSchema, params: &Params) -> Result
         ),
         None => None,
     };
+    if let Some(asked) = asked.filter(|asked| *asked != Metric::MhJaccard)
+        && meta.schema.minhash_of(field.id).is_some()
+    {
+        return Err(Failure::invalid(format!(
+            "must use MHJACCARD metric type when searching against MinHash Function output field: metric type not match: invalid parameter[expected=MHJACCARD][actual={asked}]"
+        )));
+    }
     let metric = match (asked, of_index) {
         (Some(asked), Some(of_index)) if asked != of_index => {
             return Err(Failure::invalid(format!(

@@ -42,7 +42,7 @@ use crate::{
     reply::Reply,
     resolve,
     session::Caller,
-    write::{embedding, request::check_namespace},
+    write::{self, embedding, request::check_namespace},
 };
 
 /// A parsed search request.
@@ -66,13 +66,20 @@ impl Search {
         }
     }
 
-    /// Replaces texts by their vectors if a model fills the field that is searched. The reservation is
+    /// Replaces texts by their vectors if a model or a MinHash function fills the field that is searched. The reservation is
     /// for the memory of the vectors.
     pub(crate) async fn embed_texts(
         &mut self,
         proxy: &Proxy,
         meta: &CollectionMeta,
     ) -> Result<Option<Reservation>, Failure> {
+        let minhash = meta.schema.minhash_of(self.plan.field.id);
+        if let (Some(function), Input::Texts(Texts { texts, .. })) = (minhash, &self.input) {
+            let hashed = write::functions::signatures(proxy, &meta.schema, function, texts);
+            let (signatures, memory) = hashed.await?;
+            self.input = Input::Vectors(signatures);
+            return Ok(Some(memory));
+        }
         let mut functions = meta.schema.functions_of(FunctionKind::TextEmbedding);
         let function = functions.find(|f| f.output == self.plan.field.id);
         let (Some(function), Input::Texts(Texts { texts, .. })) = (function, &self.input) else {
@@ -159,7 +166,9 @@ pub(crate) fn parse(
         Some(SearchInput::PlaceholderGroup(bytes)) => {
             let (function, field) = (meta.schema.function_of(plan.field.id), &plan.field);
             let queries = match function.map(|f| f.kind) {
-                Some(FunctionKind::Bm25) => Queries::Texts(placeholder::texts(&bytes, field)?),
+                Some(FunctionKind::Bm25 | FunctionKind::MinHash) => {
+                    Queries::Texts(placeholder::texts(&bytes, field)?)
+                }
                 Some(FunctionKind::TextEmbedding) => placeholder::vectors_or_texts(&bytes, field)?,
                 None => Queries::Vectors(placeholder::decode(&bytes, field)?),
             };

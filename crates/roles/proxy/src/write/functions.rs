@@ -1,12 +1,14 @@
-//! Fills the fields that BM25 functions compute.
+//! Fills the fields that BM25 and MinHash functions compute.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use arrow_array::{Array, ArrayRef};
-use holdfast_index::Cancel;
+use holdfast_index::{Cancel, QueryVector};
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_segment::{analyzers, function_output};
-use holdfast_types::{Coded, CollectionSchema, Failure, FieldId, FunctionKind};
+use holdfast_segment::{CancelOnDrop, analyzers, function_output, min_hasher};
+use holdfast_types::{
+    Coded, CollectionSchema, Failure, FieldId, FieldSchema, FunctionKind, FunctionSchema,
+};
 
 use crate::{
     Proxy,
@@ -16,7 +18,7 @@ use crate::{
 /// A term takes 8 bytes in the output, and rarely less than 2 in its text.
 const OUTPUT_PER_TEXT: u64 = 4;
 
-/// Checks that every field with an analyzer describes one.
+/// Checks that every field with an analyzer, and every input of a MinHash function, describes one.
 ///
 /// # Errors
 /// `InvalidArgument`, with the field and the path of the parameter.
@@ -24,10 +26,13 @@ pub(crate) fn check(schema: &CollectionSchema) -> Result<(), Failure> {
     for field in schema.fields.iter().filter(|f| f.enables_analyzer()) {
         analyzers(field, schema)?;
     }
+    for function in schema.functions_of(FunctionKind::MinHash) {
+        min_hasher(function, schema, &Cancel::default())?;
+    }
     Ok(())
 }
 
-/// Reserves memory for what BM25 functions will add to these rows.
+/// Reserves memory for what local functions will add to these rows.
 ///
 /// # Errors
 /// `QuotaExceeded`.
@@ -40,6 +45,10 @@ pub(crate) fn reserve(
     let inputs = functions.map(|f| given.column(f.input));
     let texts = inputs.flatten().map(|c| c.get_array_memory_size() as u64);
     let bytes = texts.sum::<u64>().saturating_mul(OUTPUT_PER_TEXT);
+    let functions = schema.functions_of(FunctionKind::MinHash);
+    let signatures = functions.filter_map(|f| schema.field_by_id(f.output));
+    let row_bytes: u64 = signatures.map(FieldSchema::value_bytes_max).sum();
+    let bytes = bytes.saturating_add(row_bytes.saturating_mul(given.rows as u64));
     if bytes == 0 {
         return Ok(None);
     }
@@ -50,7 +59,7 @@ pub(crate) fn reserve(
     })
 }
 
-/// Adds the outputs of BM25 functions to the other columns of the same rows.
+/// Adds the outputs of local functions to the other columns of the same rows.
 ///
 /// # Errors
 /// `InvalidArgument` if they are too large.
@@ -59,10 +68,40 @@ pub(crate) fn add_outputs(
     columns: &mut HashMap<FieldId, ArrayRef>,
     cancel: &Cancel,
 ) -> Result<(), Failure> {
-    for function in schema.functions_of(FunctionKind::Bm25) {
+    for function in schema.local_functions() {
         let column = |id| columns.get(&id).cloned();
         let output = function_output(function, schema, column, ROWS_BYTES_MAX, cancel)?;
         columns.insert(function.output, output);
     }
     Ok(())
+}
+
+/// The signatures that a MinHash function gives the texts of a search, and their memory.
+///
+/// # Errors
+/// `QuotaExceeded`.
+pub(crate) async fn signatures(
+    proxy: &Proxy,
+    schema: &Arc<CollectionSchema>,
+    function: &FunctionSchema,
+    texts: &Arc<[String]>,
+) -> Result<(Arc<[QueryVector]>, Reservation), Failure> {
+    let output = schema.field_by_id(function.output);
+    let bytes = output.map_or(0, FieldSchema::value_bytes_max) * texts.len() as u64;
+    let memory = proxy.budget.try_reserve(MemoryKind::Query, bytes);
+    let memory = memory.map_err(|e| {
+        e.to_failure()
+            .within("texts: search for fewer at a time, or raise memory_budget")
+    })?;
+    let (schema, function, texts) = (Arc::clone(schema), function.clone(), Arc::clone(texts));
+    // The flag is set only when nobody is waiting for the signatures.
+    let waiting = CancelOnDrop::new();
+    let cancel = waiting.flag();
+    let hashed = move || {
+        let hasher = min_hasher(&function, &schema, &cancel)?;
+        let texts = texts.iter().take_while(|_| !cancel.is_cancelled());
+        let queries = texts.map(|text| QueryVector::Binary(hasher.signature(text)));
+        Ok::<Arc<[QueryVector]>, Failure>(queries.collect())
+    };
+    Ok((proxy.pool.run(hashed).await??, memory))
 }

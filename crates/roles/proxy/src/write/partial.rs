@@ -103,8 +103,8 @@ pub(crate) async fn upsert(
 ) -> Result<milvus::MutationResult, Failure> {
     check_all_loaded(meta)?;
     let fields = meta.schema.fields.iter().map(|f| f.id);
-    // BM25 functions recompute theirs.
-    let fields = fields.filter(|id| meta.schema.bm25_of(*id).is_none());
+    // Local functions recompute theirs.
+    let fields = fields.filter(|id| !meta.schema.is_computed(*id));
     let fields: Vec<FieldId> = fields.collect();
     let every = Output {
         fields: fields.clone(),

@@ -6,7 +6,7 @@ use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
 use holdfast_index::Cancel;
 use holdfast_proto::{field_data, milvus::schema::FieldData};
 use holdfast_types::{
-    CollectionSchema, Failure, FieldId, FieldSchema, FunctionKind, PkList, Value, columns,
+    CollectionSchema, Failure, FieldId, FieldSchema, PkList, Value, columns,
     limits::MAX_MESSAGE_BYTES, schema::DYNAMIC_FIELD,
 };
 use prost::Message;
@@ -95,7 +95,7 @@ impl RequestColumns {
     /// An upper estimate of the bytes that building and encoding whole rows writes. With a function
     /// that analyzes texts, bytes say nothing about the time, and there is no limit.
     pub(crate) fn batch_bytes(&self, schema: &CollectionSchema) -> u64 {
-        match schema.functions_of(FunctionKind::Bm25).next() {
+        match schema.local_functions().next() {
             Some(_) => u64::MAX,
             None => {
                 (self.bytes as u64).saturating_add(absent_rows_bytes(&schema.fields, self.rows))
@@ -137,7 +137,7 @@ impl RequestColumns {
         keys_of(column, primary)
     }
 
-    /// Whole rows. Fields that the request leaves out get their default, or null; BM25 functions
+    /// Whole rows. Fields that the request leaves out get their default, or null; local functions
     /// compute theirs.
     ///
     /// Call it on the CPU pool.
@@ -149,7 +149,7 @@ impl RequestColumns {
         let absent = schema
             .fields
             .iter()
-            .filter(|f| !self.columns.contains_key(&f.id) && schema.bm25_of(f.id).is_none());
+            .filter(|f| !self.columns.contains_key(&f.id) && !schema.is_computed(f.id));
         let absent: Vec<&FieldSchema> = absent.collect();
         let added = absent_rows_bytes(absent.iter().copied(), self.rows);
         if added.saturating_add(self.bytes as u64) > ROWS_BYTES_MAX as u64 {
@@ -163,14 +163,14 @@ impl RequestColumns {
     }
 }
 
-/// Whole rows from one column per field. BM25 functions compute the fields that are not asked for.
+/// Whole rows from one column per field. Local functions compute the fields that are not asked for.
 pub(crate) fn batch(
     schema: &CollectionSchema,
     cancel: &Cancel,
     mut column: impl FnMut(&FieldSchema) -> Result<ArrayRef, Failure>,
 ) -> Result<RecordBatch, Failure> {
     let given = schema.fields.iter();
-    let given = given.filter(|f| schema.bm25_of(f.id).is_none());
+    let given = given.filter(|f| !schema.is_computed(f.id));
     let mut columns = given
         .map(|field| Ok((field.id, column(field)?)))
         .collect::<Result<HashMap<_, _>, Failure>>()?;
