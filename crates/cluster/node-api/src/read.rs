@@ -8,7 +8,10 @@
 use std::sync::Arc;
 
 pub use holdfast_segment::TermStatistics;
-use holdfast_segment::{Hit, QuerySpec, RowRef, Rows, SearchSpec, TermSpec};
+use holdfast_segment::{
+    AggregateSpec, Hit, PartialGroup, QuerySpec, RowRef, Rows, SearchSpec, SortKey, SortedRow,
+    TermSpec,
+};
 use holdfast_types::{
     CollectionId, Failure, FieldId, Lsn, ManifestVersion, PartitionId, Timestamp,
 };
@@ -101,6 +104,24 @@ pub struct NodeQuery {
     pub bytes_max: Option<u64>,
 }
 
+/// The first rows of a query in the order of some fields.
+#[derive(Clone, Debug)]
+pub struct NodeSort {
+    /// The rows to sort, and how many of them to return.
+    pub query: NodeQuery,
+    /// The fields to sort by.
+    pub keys: Arc<[SortKey]>,
+}
+
+/// Aggregates of the rows of a query.
+#[derive(Clone, Debug)]
+pub struct NodeAggregate {
+    /// The rows to aggregate. Its limit has no effect.
+    pub query: NodeQuery,
+    /// What to compute.
+    pub spec: Arc<AggregateSpec>,
+}
+
 /// The statistics of terms in one node's part of a view. The timestamp is in `spec`.
 #[derive(Clone, Debug)]
 pub struct NodeTerms {
@@ -152,3 +173,9 @@ pub type HitLists = Vec<Vec<Hit>>;
 
 /// Matching rows in key order.
 pub type RowSet = Rows;
+
+/// The first rows that each node has, one list after the other.
+pub type SortedRows = Vec<SortedRow>;
+
+/// The groups that each node has, one list after the other.
+pub type PartialGroups = Vec<PartialGroup>;

@@ -13,8 +13,8 @@ pub use crate::{
     coordinator::{AddFunction, CollectionName, CreateCollection, FunctionChange, LoadState},
     query_node::{LoadProgress, LoadedSegment},
     read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
-        TermStatistics,
+        Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
+        PartialGroups, ReadPoint, RowSet, SortedRows, TermStatistics,
     },
     stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},

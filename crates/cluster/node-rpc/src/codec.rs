@@ -12,6 +12,8 @@
 //! | `read`          | searches, queries and fetches, with their view            |
 //! | `vectors`       | query vectors, metrics, and the bounds of distances       |
 //! | `hits`          | the hits of a search                                      |
+//! | `groups`        | how a search groups its hits, and the values of groups    |
+//! | `summary`       | sorted rows and aggregates                                |
 //! | `explained`     | the work of a search in each segment                      |
 //! | `backup`        | backups, and the shards in them                           |
 //! | `clock`         | the reading of a clock                                    |
@@ -22,11 +24,13 @@ mod clock;
 mod coordinator;
 mod explained;
 mod filter;
+mod groups;
 mod hits;
 mod query_node;
 mod read;
 mod rows;
 mod stream_node;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod vectors;

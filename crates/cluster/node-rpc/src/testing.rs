@@ -5,7 +5,8 @@ use holdfast_node_api::{
     coordinator::{AddFunction, CollectionName, CreateCollection, FunctionChange, LoadState},
     query_node::{LoadProgress, LoadedSegment},
     read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, TermStatistics,
+        Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
+        PartialGroups, ReadPoint, SortedRows, TermStatistics,
     },
     stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
@@ -78,4 +79,8 @@ pub const DECODERS: &[fn(&[u8]) -> bool] = &[
     read::<BackupJobRequest>,
     read::<BackupJob>,
     read::<Reading>,
+    read::<NodeSort>,
+    read::<SortedRows>,
+    read::<NodeAggregate>,
+    read::<PartialGroups>,
 ];

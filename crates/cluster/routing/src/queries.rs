@@ -26,7 +26,10 @@ use holdfast_node_api::{
     NodeClients, QueryNode, Reader, Topology,
     placement::{Candidate, Placement, SegmentFilter},
     query_node::{LoadProgress, LoadedSegment},
-    read::{HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, RowSet, TermStatistics},
+    read::{
+        HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
+        PartialGroups, RowSet, SortedRows, TermStatistics,
+    },
 };
 use holdfast_runtime::Shutdown;
 use holdfast_segment::{RowRef, merge_fetched, merge_hit_lists, merge_rows};
@@ -527,6 +530,26 @@ impl Reader for QueryRouter {
             Some(async move { node.count(query).await }.boxed())
         });
         Ok(counts.await?.into_iter().sum())
+    }
+
+    async fn sort(&self, sort: NodeSort) -> Result<SortedRows, Failure> {
+        let collection = sort.query.view.collection;
+        let found = self.0.ask(collection, |node, segment_filter| {
+            let mut sort = sort.clone();
+            sort.query.segment_filter = segment_filter;
+            Some(async move { node.sort(sort).await }.boxed())
+        });
+        Ok(found.await?.into_iter().flatten().collect())
+    }
+
+    async fn aggregate(&self, aggregate: NodeAggregate) -> Result<PartialGroups, Failure> {
+        let collection = aggregate.query.view.collection;
+        let found = self.0.ask(collection, |node, segment_filter| {
+            let mut aggregate = aggregate.clone();
+            aggregate.query.segment_filter = segment_filter;
+            Some(async move { node.aggregate(aggregate).await }.boxed())
+        });
+        Ok(found.await?.into_iter().flatten().collect())
     }
 
     async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {

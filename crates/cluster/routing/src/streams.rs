@@ -24,8 +24,8 @@ use holdfast_node_api::{
     NodeClients, Reader, StreamNode, Topology,
     calls::{Call, Idempotency, stream_node as calls},
     read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, ReadView,
-        RowSet, TermStatistics,
+        Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
+        PartialGroups, ReadPoint, ReadView, RowSet, SortedRows, TermStatistics,
     },
     stream_node::{
         ChannelPoint, ExportedShard, Flushed, FollowedEnd, FollowedRecords, FreshSegment, Shards,
@@ -546,6 +546,31 @@ impl Reader for StreamRouter {
             async move { node.count(query).await }.boxed()
         });
         Ok(answers(counts.await?).into_iter().sum())
+    }
+
+    async fn sort(&self, sort: NodeSort) -> Result<SortedRows, Failure> {
+        let found = self.read_in_view(&sort.query.view, |node, view| {
+            let mut sort = sort.clone();
+            sort.query.view = view;
+            async move { node.sort(sort).await }.boxed()
+        });
+        let found = found.await?;
+        for (rows, standby) in &found {
+            if let Some(address) = standby {
+                let segments = rows.iter().map(|sorted| sorted.row.segment);
+                self.standbys.found_in(segments, address, Instant::now());
+            }
+        }
+        Ok(answers(found).into_iter().flatten().collect())
+    }
+
+    async fn aggregate(&self, aggregate: NodeAggregate) -> Result<PartialGroups, Failure> {
+        let found = self.read_in_view(&aggregate.query.view, |node, view| {
+            let mut aggregate = aggregate.clone();
+            aggregate.query.view = view;
+            async move { node.aggregate(aggregate).await }.boxed()
+        });
+        Ok(answers(found.await?).into_iter().flatten().collect())
     }
 
     async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {

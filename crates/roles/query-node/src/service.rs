@@ -15,12 +15,13 @@ use holdfast_node_api::{
     placement::SegmentFilter,
     query_node::{LoadProgress, LoadedSegment},
     read::{
-        HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadView, RowSet, ShardView,
-        TermStatistics,
+        HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
+        PartialGroups, ReadView, RowSet, ShardView, SortedRows, TermStatistics,
     },
 };
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Shutdown};
-use holdfast_segment::{QuerySpec, RowRef, SearchSpec, TermSpec};
+use holdfast_scan::Summarizer;
+use holdfast_segment::{Groups, QuerySpec, RowRef, SearchSpec, Summary, TermSpec, TopRows};
 use holdfast_storage::{Manifests, Store};
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, FieldId, Lsn, ManifestVersion, PartitionId, SegmentId,
@@ -482,6 +483,29 @@ impl QueryNode for QueryNodeService {
     }
 }
 
+impl QueryNodeService {
+    /// What `result` makes of the summary of the rows that match a query.
+    async fn summarize<T: Summary, R: Send + 'static>(
+        &self,
+        query: NodeQuery,
+        summary: T,
+        result: fn(T) -> R,
+    ) -> Result<R, Failure> {
+        let (view, share, spec) = (&query.view, &query.segment_filter, &query.spec);
+        let (meta, components) = (self.0.meta(view.collection)?, &self.0.components);
+        let mut total = Summarizer::new(summary, &meta.schema, &components.budget);
+        let mut reading = self.0.read(view, share, spec.at, None).await?;
+        while let Some((truncated, segments)) = reading.next().await? {
+            let spec = Arc::new(QuerySpec {
+                ttl_before: later(spec.ttl_before, truncated),
+                ..QuerySpec::clone(spec)
+            });
+            total = total.with_rows(&components.pool, segments, &spec).await?;
+        }
+        total.finish(&components.pool, result).await
+    }
+}
+
 #[async_trait]
 impl Reader for QueryNodeService {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
@@ -550,6 +574,17 @@ impl Reader for QueryNodeService {
             rows += holdfast_scan::count(&self.0.components.pool, segments, &spec).await?;
         }
         Ok(rows)
+    }
+
+    async fn sort(&self, sort: NodeSort) -> Result<SortedRows, Failure> {
+        let rows = TopRows::new(sort.keys, sort.query.spec.limit.unwrap_or(usize::MAX));
+        self.summarize(sort.query, rows, TopRows::into_rows).await
+    }
+
+    async fn aggregate(&self, aggregate: NodeAggregate) -> Result<PartialGroups, Failure> {
+        let NodeAggregate { query, spec } = aggregate;
+        self.summarize(query, Groups::new(spec), Groups::into_groups)
+            .await
     }
 
     async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {

@@ -10,6 +10,7 @@
 //! | [`fan_out`]    | runs reads over many segments, and merges their results                    |
 //! | [`search`](mod@search) | searches many segments, with one exact comparison for the sealed ones |
 //! | [`query`]      | finds the rows of all segments that a query returns, then reads their fields |
+//! | [`summarize`]  | sorts or aggregates the matching rows of all segments, step by step        |
 //! | [`open`]       | opens the segment of a manifest entry, with its deletes                    |
 //! | [`ranges`]     | opens and reads segments of which the cache has only some blocks           |
 //! | [`deletes`]    | another Deletes file for a stored segment                                  |
@@ -28,6 +29,7 @@ mod ranges;
 mod readable;
 mod search;
 mod segment_size;
+mod summarize;
 
 pub use deletes::DeletesAt;
 pub use fan_out::{count, fetch, term_statistics};
@@ -44,3 +46,4 @@ pub use ranges::{open_by_ranges, prewarm, whole_file_bytes};
 pub use readable::Readable;
 pub use search::search;
 pub use segment_size::{large_size_max, segment_size_max};
+pub use summarize::Summarizer;

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use arrow_array::RecordBatch;
 use holdfast_index::{Cancel, TermStatistics};
 use holdfast_segment::{
-    FoundRow, GrowingSegment, Hit, QuerySpec, SealedSegment, SearchSpec, SearchWork, SegmentError,
-    TermSpec,
+    FoundRow, GrowingSegment, Hit, MatchingRows, QuerySpec, SealedSegment, SearchSpec, SearchWork,
+    SegmentError, TermSpec,
 };
 use holdfast_storage::Prefetcher;
 use holdfast_types::{Failure, FieldId, RowIdx};
@@ -41,6 +41,11 @@ pub trait Readable: Send + Sync + 'static {
     /// # Errors
     /// As [`Self::search`].
     fn count(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<u64, Failure>;
+    /// The numbers of the matching rows.
+    ///
+    /// # Errors
+    /// As [`Self::search`].
+    fn matching(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<MatchingRows, Failure>;
     /// The statistics of terms over the visible rows.
     ///
     /// # Errors
@@ -76,6 +81,10 @@ macro_rules! readable {
 
             fn count(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<u64, Failure> {
                 $checked(self, || <$segment>::count(self, spec, cancel))
+            }
+
+            fn matching(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<MatchingRows, Failure> {
+                $checked(self, || <$segment>::matching(self, spec, cancel))
             }
 
             fn term_statistics(

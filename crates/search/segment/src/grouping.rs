@@ -6,12 +6,85 @@ use arrow_array::{
 };
 use holdfast_expr::{FieldAccess, PathStep};
 use holdfast_index::{Cancel, Neighbor};
-use holdfast_types::DataType;
+use holdfast_types::{DataType, FieldId};
 use serde_json::Value as Json;
 
-use crate::{GroupBy, GroupValue, SegmentError, fields::downcast, filter::json::at_path};
+use crate::{
+    GroupBy, GroupValue, SegmentError, error::all, fields::downcast, filter::json::at_path,
+};
 
-/// The group of each row. `column` has the values of the grouping field for these rows.
+/// What the JSON values that hits are grouped by must be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupCast {
+    /// `Bool`, an integer type or `VarChar`. `None` accepts any value that is there.
+    pub to: Option<DataType>,
+    /// Whether other values are an error. They then form the group [`Self::failed`], and the caller
+    /// refuses hits of it. Otherwise they count as null.
+    pub is_strict: bool,
+}
+
+impl GroupCast {
+    /// The group of the rows for which a strict cast fails. No JSON value has this text.
+    #[must_use]
+    pub fn failed() -> GroupValue {
+        GroupValue::Json("".into())
+    }
+
+    fn apply(&self, value: GroupValue) -> GroupValue {
+        let is_in = |int: i64, bits: u32| matches!(int >> (bits - 1), 0 | -1);
+        let fits = match (&value, &self.to) {
+            (GroupValue::Null, _) => false,
+            (_, None) => true,
+            (GroupValue::Bool(_), Some(to)) => *to == DataType::Bool,
+            (GroupValue::Str(_), Some(to)) => to.is_text(),
+            (GroupValue::Int(int), Some(to)) => {
+                *to == DataType::Int64
+                    || (*to == DataType::Int32 && is_in(*int, 32))
+                    || (*to == DataType::Int16 && is_in(*int, 16))
+                    || (*to == DataType::Int8 && is_in(*int, 8))
+            }
+            (GroupValue::Json(_) | GroupValue::Tuple(_), Some(_)) => false,
+        };
+        match (fits, self.is_strict) {
+            (true, _) => value,
+            (false, true) => Self::failed(),
+            (false, false) => GroupValue::Null,
+        }
+    }
+}
+
+/// The value at a path of a JSON document. `None` if it is absent.
+#[must_use]
+pub fn json_at(document: &str, path: &[PathStep]) -> Option<Json> {
+    at_path(document, path)
+}
+
+/// The groups of some rows. `column_of` returns the values of a field for these rows.
+pub(crate) fn groups_of(
+    group_by: &GroupBy,
+    column_of: impl Fn(FieldId) -> Result<ArrayRef, SegmentError>,
+) -> Result<Vec<GroupValue>, SegmentError> {
+    let columns = all(group_by.accesses().map(|access| column_of(access.field)))?;
+    let mut fields = Vec::with_capacity(columns.len());
+    for (access, column) in group_by.accesses().zip(&columns) {
+        let mut values = group_values(access, column)?;
+        if let Some(cast) = &group_by.cast {
+            for (row, value) in values.iter_mut().enumerate() {
+                if column.is_valid(row) {
+                    *value = cast.apply(std::mem::replace(value, GroupValue::Null));
+                }
+            }
+        }
+        fields.push(values.into_iter());
+    }
+    if let [only] = &mut fields[..] {
+        return Ok(only.collect());
+    }
+    let tuple = |_| GroupValue::Tuple(fields.iter_mut().filter_map(Iterator::next).collect());
+    Ok((0..columns[0].len()).map(tuple).collect())
+}
+
+/// The values of one field as groups. `column` has the field for some rows.
 pub(crate) fn group_values(
     access: &FieldAccess,
     column: &ArrayRef,
@@ -48,7 +121,8 @@ pub(crate) fn group_values(
     scalar_groups(column)
 }
 
-fn scalar_groups(column: &ArrayRef) -> Result<Vec<GroupValue>, SegmentError> {
+/// The values of a scalar column as groups.
+pub(crate) fn scalar_groups(column: &ArrayRef) -> Result<Vec<GroupValue>, SegmentError> {
     macro_rules! groups {
         ($array:ty, $value:expr) => {{
             let array: &$array = downcast(&**column)?;
@@ -117,7 +191,10 @@ pub(crate) fn grouped(
         let exhausted = found.len() < k || k >= rows;
         let numbers: Vec<u32> = found.iter().map(|n| n.row).collect();
         let values = group_of(&numbers)?;
-        let best = best_groups(found.into_iter().zip(values), groups, size);
+        let only = group_by.only.as_deref();
+        let wanted = found.into_iter().zip(values);
+        let wanted = wanted.filter(|(_, group)| only.is_none_or(|only| only.contains(group)));
+        let best = best_groups(wanted, groups, size);
         let enough = best.len() >= groups
             && (!group_by.strict || best.iter().all(|group| group.len() >= size));
         if exhausted || enough {

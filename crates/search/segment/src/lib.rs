@@ -15,6 +15,8 @@
 //! | [`merge`]                    | compaction: merges several sealed segments into one       |
 //! | [`build`]                    | builds the index files of a sealed segment                |
 //! | [`merge_results`]            | merges the results of several segments                    |
+//! | [`summary`]                  | the first rows in an order, and aggregates of groups      |
+//! | `cell`                       | the value of a scalar field in one row                    |
 //! | [`gather`]                   | collects rows of several segments in one batch            |
 //! | [`key_set`]                  | the keys of a stored segment, without its rows            |
 //! | [`past_deletes`]             | the deletes of a stored segment at an earlier time        |
@@ -34,6 +36,7 @@
 
 pub mod build;
 mod cancel;
+mod cell;
 pub mod error;
 pub mod explain;
 mod fields;
@@ -58,6 +61,7 @@ mod scratch;
 pub mod sealed;
 mod sparse_column;
 pub mod spec;
+pub mod summary;
 mod table;
 pub mod terms;
 #[cfg(test)]
@@ -68,11 +72,13 @@ mod write;
 
 pub use build::{GraphOptions, MergeSource, build_index, build_merged_index};
 pub use cancel::{CancelOnDrop, cancellable};
+pub use cell::Cell;
 pub use error::{DamagedSegment, SegmentError};
 pub use explain::{Explanation, Method, SearchWork};
 pub use filter::eval;
 pub use functions::{analyzers, function_output, min_hasher};
 pub use gather::gather;
+pub use grouping::{GroupCast, json_at};
 pub use growing::{GrowingSegment, SealPlan, SealedRows, SegmentSize};
 pub use key_set::KeySet;
 pub use merge::Merge;
@@ -90,6 +96,10 @@ pub use sealed::{
 pub use spec::{
     FoundRow, GroupBy, GroupValue, Hit, Holder, IndexBuild, IndexFile, JsonCast, MaxSimParams,
     QuerySpec, RowRef, Rows, SearchParams, SearchSpec, SegmentFile, SegmentFiles, SegmentStats,
+};
+pub use summary::{
+    Accumulator, Aggregate, AggregateFunction, AggregateSpec, Direction, Groups, MAX_GROUPS,
+    MatchingRows, PartialGroup, SortKey, SortedRow, Summary, TopRows,
 };
 pub use terms::{TermSpec, TermStatistics};
 pub use timestamps::columns_at;

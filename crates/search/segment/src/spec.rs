@@ -1,6 +1,6 @@
 //! Requests to segments, and their results.
 
-use std::{ops::Bound, sync::Arc};
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use holdfast_types::{
     SegmentId, Timestamp, columns, schema::TIMESTAMP_FIELD,
 };
 
-use crate::{Explanation, table::key_at};
+use crate::{Explanation, GroupCast, table::key_at};
 
 /// A nearest-neighbour search over one vector field.
 #[derive(Clone, Debug)]
@@ -102,11 +102,37 @@ impl SearchParams {
 pub struct GroupBy {
     /// The field, or the path in a JSON field, whose values are the groups.
     pub access: FieldAccess,
+    /// More fields. If there are any, each group is a [`GroupValue::Tuple`].
+    pub others: Vec<FieldAccess>,
+    /// What the values of a JSON field must be.
+    pub cast: Option<GroupCast>,
+    /// Only rows of these groups are hits. Never empty.
+    pub only: Option<Arc<BTreeSet<GroupValue>>>,
     /// Maximum number of hits per group, at least 1.
     pub group_size: usize,
     /// Whether to continue the search until every returned group is full, as far as there are
     /// enough rows.
     pub strict: bool,
+}
+
+impl GroupBy {
+    /// By the values of one field, as they are.
+    #[must_use]
+    pub fn new(access: FieldAccess, group_size: usize, strict: bool) -> Self {
+        Self {
+            access,
+            others: Vec::new(),
+            cast: None,
+            only: None,
+            group_size,
+            strict,
+        }
+    }
+
+    /// All fields, in the order of the values of a group.
+    pub fn accesses(&self) -> impl Iterator<Item = &FieldAccess> {
+        std::iter::once(&self.access).chain(&self.others)
+    }
 }
 
 /// The value that all rows of a group have. Rows without a value form one group.
@@ -123,6 +149,30 @@ pub enum GroupValue {
     /// JSON text of any other JSON value (fractions, lists, objects), or of the value of a float
     /// field.
     Json(Box<str>),
+    /// The values of several fields.
+    Tuple(Box<[GroupValue]>),
+}
+
+impl GroupValue {
+    /// One value per field.
+    #[must_use]
+    pub fn values(&self) -> &[Self] {
+        match self {
+            Self::Tuple(values) => values,
+            single => std::slice::from_ref(single),
+        }
+    }
+
+    /// The memory that it takes.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        let held = match self {
+            Self::Null | Self::Bool(_) | Self::Int(_) => 0,
+            Self::Str(text) | Self::Json(text) => text.len() as u64,
+            Self::Tuple(values) => values.iter().map(Self::bytes).sum(),
+        };
+        size_of::<Self>() as u64 + held
+    }
 }
 
 /// A result of a search.

@@ -1,10 +1,14 @@
 //! The hits of a search, by column: a list of numbers costs a fraction of a list of messages.
 
 use holdfast_proto::internal::node as pb;
-use holdfast_segment::{Explanation, GroupValue, Hit, RowRef, SearchWork};
+use holdfast_segment::{Explanation, Hit, RowRef, SearchWork};
 use holdfast_types::{Failure, Pk, PkList, Timestamp, limits::MAX_NQ};
 
-use super::{Malformed, WireMessage, list, list_to_wire, required};
+use super::{
+    Malformed, WireMessage,
+    groups::{group_from_wire, group_to_wire},
+    list, list_to_wire, required,
+};
 
 impl WireMessage for Vec<Vec<Hit>> {
     type Wire = pb::Hits;
@@ -143,27 +147,4 @@ impl WireMessage for Vec<Vec<Hit>> {
             .map(|length| (0..length).map_while(|_| hit()).collect())
             .collect())
     }
-}
-
-fn group_to_wire(group: Option<GroupValue>) -> pb::Group {
-    use pb::group::Value;
-    let value = group.map(|group| match group {
-        GroupValue::Null => Value::Null(pb::Done {}),
-        GroupValue::Bool(truth) => Value::Bool(truth),
-        GroupValue::Int(int) => Value::Int(int),
-        GroupValue::Str(string) => Value::String(string.into_string()),
-        GroupValue::Json(json) => Value::Json(json.into_string()),
-    });
-    pb::Group { value }
-}
-
-fn group_from_wire(pb::Group { value }: pb::Group) -> Option<GroupValue> {
-    use pb::group::Value;
-    value.map(|value| match value {
-        Value::Null(pb::Done {}) => GroupValue::Null,
-        Value::Bool(truth) => GroupValue::Bool(truth),
-        Value::Int(int) => GroupValue::Int(int),
-        Value::String(string) => GroupValue::Str(string.into_boxed_str()),
-        Value::Json(json) => GroupValue::Json(json.into_boxed_str()),
-    })
 }

@@ -565,36 +565,3 @@ fn query_from_wire(wire: pb::QuerySpec) -> Result<QuerySpec, Malformed> {
         ttl_before: ttl_before.map(Timestamp),
     })
 }
-
-impl WireMessage for GroupBy {
-    type Wire = pb::GroupBy;
-
-    fn into_wire(self) -> Result<pb::GroupBy, Failure> {
-        let Self {
-            access,
-            group_size,
-            strict,
-        } = self;
-        Ok(pb::GroupBy {
-            access: Some(access.into_wire()?),
-            group_size: group_size as u64,
-            strict,
-        })
-    }
-
-    fn from_wire(wire: pb::GroupBy) -> Result<Self, Malformed> {
-        let pb::GroupBy {
-            access,
-            group_size,
-            strict,
-        } = wire;
-        if group_size == 0 {
-            return Err(Malformed::new("group_size", "0"));
-        }
-        Ok(Self {
-            access: required("access", access)?,
-            group_size: size("group_size", group_size)?,
-            strict,
-        })
-    }
-}

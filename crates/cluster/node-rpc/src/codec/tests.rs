@@ -1,6 +1,7 @@
 //! Every value arrives as it was sent, and no bytes make a decoder panic.
 
 mod samples;
+mod summaries;
 
 use std::fmt::Debug;
 
@@ -8,7 +9,10 @@ use holdfast_expr::{MAX_DEPTH, Predicate};
 use holdfast_node_api::{
     coordinator::{CollectionName, CreateCollection},
     query_node::LoadedSegment,
-    read::{HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, TermStatistics},
+    read::{
+        HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
+        PartialGroups, ReadPoint, SortedRows, TermStatistics,
+    },
     stream_node::{FreshSegment, Shards},
     worker::CompactionJob,
     write::WriteRequest,
@@ -23,6 +27,7 @@ use prost::Message;
 use super::*;
 use crate::testing::DECODERS;
 use samples::*;
+use summaries::{aggregate, partial_groups, sort, sorted_rows};
 
 /// Checks that a value arrives unchanged. Compares debug output, because not every type has an
 /// equality.
@@ -58,6 +63,10 @@ all_arrive! {
     fetches: NodeFetch = fetch();
     term_requests: NodeTerms = terms();
     statistics_of_terms: TermStatistics = term_statistics();
+    sorts: NodeSort = sort();
+    rows_that_were_sorted: SortedRows = sorted_rows();
+    aggregates: NodeAggregate = aggregate();
+    groups_with_aggregates: PartialGroups = partial_groups();
     filters: Predicate = predicate();
     hit_lists: HitLists = hits();
     writes: WriteRequest = write();

@@ -1,72 +1,15 @@
 //! Values of fields, read for the rows of hits: for functions that rank by them.
 
-use std::cmp::Ordering;
-
-use arrow_array::{
-    Array, BooleanArray, Float32Array, Float64Array, Int8Array, Int16Array, Int32Array, Int64Array,
-    RecordBatch, StringArray,
-};
-use holdfast_expr::predicate::compare_int_float;
+use arrow_array::{Array, RecordBatch};
 use holdfast_runtime::{MemoryKind, Reservation};
+pub(crate) use holdfast_segment::Cell;
 use holdfast_segment::RowRef;
-use holdfast_types::{Coded, Failure, FieldId, FieldSchema, Pk, columns};
+use holdfast_types::{Coded, Failure, FieldId, FieldSchema, columns};
 
 use crate::{Proxy, read::view::View};
 
 /// Rows that are read in one step.
 const STEP_ROWS: u64 = 4_096;
-
-/// The value of a field in a row.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Cell {
-    Null,
-    Int(i64),
-    Float(f64),
-    Text(Box<str>),
-}
-
-impl Cell {
-    /// The value as a number. `None` if it is null or a text.
-    pub(crate) fn number(&self) -> Option<f64> {
-        match self {
-            Self::Int(int) => Some(*int as f64),
-            Self::Float(float) => Some(*float),
-            Self::Null | Self::Text(_) => None,
-        }
-    }
-
-    /// The memory that it takes.
-    fn bytes(&self) -> u64 {
-        let text = match self {
-            Self::Text(text) => text.len(),
-            Self::Null | Self::Int(_) | Self::Float(_) => 0,
-        };
-        (size_of::<Self>() + text) as u64
-    }
-
-    /// The order of two values of one column. Equal if they cannot be compared.
-    pub(crate) fn compare(&self, other: &Self) -> Ordering {
-        match (self, other) {
-            (Self::Int(a), Self::Int(b)) => a.cmp(b),
-            (Self::Float(a), Self::Float(b)) => a.total_cmp(b),
-            (Self::Int(a), Self::Float(b)) => compare_int_float(*a, *b).unwrap_or(Ordering::Equal),
-            (Self::Float(a), Self::Int(b)) => {
-                compare_int_float(*b, *a).map_or(Ordering::Equal, Ordering::reverse)
-            }
-            (Self::Text(a), Self::Text(b)) => a.cmp(b),
-            (Self::Null | Self::Text(_), _) | (_, Self::Null | Self::Text(_)) => Ordering::Equal,
-        }
-    }
-}
-
-impl From<&Pk> for Cell {
-    fn from(key: &Pk) -> Self {
-        match key {
-            Pk::Int(int) => Self::Int(*int),
-            Pk::Str(text) => Self::Text(text.as_ref().into()),
-        }
-    }
-}
 
 /// The values of fields in these rows: a list per row, in the order of `fields`. The reservation is for
 /// their memory.
@@ -95,9 +38,11 @@ pub(crate) async fn cells(
 
 /// The cells of all rows, and their size in bytes.
 fn cells_of(batch: &RecordBatch, fields: &[FieldId]) -> Result<(Vec<Vec<Cell>>, u64), Failure> {
-    let columns = fields.iter().map(|field| column(batch, *field));
-    let columns: Vec<&dyn Array> = columns.collect::<Result<_, _>>()?;
-    let row = |row: usize| columns.iter().map(|column| cell(*column, row)).collect();
+    let mut columns = Vec::with_capacity(fields.len());
+    for field in fields {
+        columns.push(Cell::of_column(column(batch, *field)?)?.into_iter());
+    }
+    let row = |_| columns.iter_mut().filter_map(Iterator::next).collect();
     let cells: Vec<Vec<Cell>> = (0..batch.num_rows()).map(row).collect();
     let bytes = cells.iter().flatten().map(Cell::bytes).sum();
     Ok((cells, bytes))
@@ -157,29 +102,4 @@ pub(crate) fn column(batch: &RecordBatch, field: FieldId) -> Result<&dyn Array, 
     let column = columns::column(batch, field);
     let column = column.ok_or_else(|| Failure::internal(format!("field {field} was not read")))?;
     Ok(&**column)
-}
-
-fn cell(column: &dyn Array, row: usize) -> Cell {
-    if column.is_null(row) {
-        return Cell::Null;
-    }
-    let any = column.as_any();
-    macro_rules! read {
-        ($($array:ty => $cell:expr,)*) => {
-            $(if let Some(column) = any.downcast_ref::<$array>() {
-                return $cell(column.value(row));
-            })*
-        };
-    }
-    read! {
-        Int64Array => Cell::Int,
-        Int32Array => |int| Cell::Int(i64::from(int)),
-        Int16Array => |int| Cell::Int(i64::from(int)),
-        Int8Array => |int| Cell::Int(i64::from(int)),
-        BooleanArray => |truth| Cell::Int(i64::from(truth)),
-        Float64Array => Cell::Float,
-        Float32Array => |float| Cell::Float(f64::from(float)),
-        StringArray => |text: &str| Cell::Text(text.into()),
-    }
-    Cell::Null
 }

@@ -177,7 +177,9 @@ fn in_groups<'a>(
             GroupValue::Bool(b) => values.push(Value::Bool(*b)),
             GroupValue::Int(i) => values.push(Value::Int(*i)),
             GroupValue::Str(s) => values.push(Value::Str(s.to_string())),
-            GroupValue::Json(_) => return filter.cloned().unwrap_or(Predicate::Const(true)),
+            GroupValue::Json(_) | GroupValue::Tuple(_) => {
+                return filter.cloned().unwrap_or(Predicate::Const(true));
+            }
         }
     }
     any.push(Predicate::In {

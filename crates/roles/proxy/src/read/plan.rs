@@ -495,11 +495,9 @@ fn group_by(meta: &CollectionMeta, params: &Params) -> Result<Option<GroupBy>, F
             "not support search_group_by operation based on binary vector column",
         ));
     }
-    Ok(Some(GroupBy {
-        access,
-        group_size: usize::try_from(size).expect("at most MAX_GROUP_SIZE"),
-        strict: params.boolean("strict_group_size")?.unwrap_or(false),
-    }))
+    let size = usize::try_from(size).expect("at most MAX_GROUP_SIZE");
+    let strict = params.boolean("strict_group_size")?.unwrap_or(false);
+    Ok(Some(GroupBy::new(access, size, strict)))
 }
 
 pub(crate) fn unsupported(what: &str) -> Failure {

@@ -223,7 +223,7 @@ fn group_values<'a>(
         Some(GroupValue::Str(s) | GroupValue::Json(s)) => s.to_string(),
         Some(GroupValue::Int(i)) => i.to_string(),
         Some(GroupValue::Bool(b)) => b.to_string(),
-        Some(GroupValue::Null) | None => String::new(),
+        Some(GroupValue::Null | GroupValue::Tuple(_)) | None => String::new(),
     };
     // The groups of JSON are sent as text.
     let data_type = group_by.access.result_type().unwrap_or(&DataType::VarChar);

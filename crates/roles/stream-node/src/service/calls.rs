@@ -11,15 +11,16 @@ use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
     Reader, StreamNode, Topology,
     read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, RowSet,
-        ShardPoint, TermStatistics,
+        Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
+        PartialGroups, ReadPoint, RowSet, ShardPoint, SortedRows, TermStatistics,
     },
     stream_node::{
         ChannelPoint, ExportedShard, Flushed, FollowedEnd, FollowedRecords, FreshSegment, Shards,
     },
     write::{WriteAck, WriteRequest},
 };
-use holdfast_scan::CancelOnDrop;
+use holdfast_scan::{CancelOnDrop, Summarizer};
+use holdfast_segment::{Groups, Summary, TopRows};
 use holdfast_storage::encode_manifest;
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, PartitionId, SegmentId, ShardId, Timestamp,
@@ -317,6 +318,23 @@ impl StreamNode for StreamNodeService {
     }
 }
 
+impl StreamNodeService {
+    /// What `result` makes of the summary of the rows that match a query.
+    async fn summarize<T: Summary, R: Send + 'static>(
+        &self,
+        query: NodeQuery,
+        summary: T,
+        result: fn(T) -> R,
+    ) -> Result<R, Failure> {
+        let meta = self.meta(query.view.collection, |_| true).await?;
+        let segments = self.read(&query.view, query.spec.at).await?;
+        let components = &self.node.components;
+        let total = Summarizer::new(summary, &meta.schema, &components.budget);
+        let total = total.with_rows(&components.pool, segments, &query.spec);
+        total.await?.finish(&components.pool, result).await
+    }
+}
+
 #[async_trait]
 impl Reader for StreamNodeService {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
@@ -340,6 +358,17 @@ impl Reader for StreamNodeService {
     async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
         let segments = self.read(&query.view, query.spec.at).await?;
         holdfast_scan::count(&self.node.components.pool, segments, &query.spec).await
+    }
+
+    async fn sort(&self, sort: NodeSort) -> Result<SortedRows, Failure> {
+        let rows = TopRows::new(sort.keys, sort.query.spec.limit.unwrap_or(usize::MAX));
+        self.summarize(sort.query, rows, TopRows::into_rows).await
+    }
+
+    async fn aggregate(&self, aggregate: NodeAggregate) -> Result<PartialGroups, Failure> {
+        let NodeAggregate { query, spec } = aggregate;
+        self.summarize(query, Groups::new(spec), Groups::into_groups)
+            .await
     }
 
     async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {

@@ -9,8 +9,8 @@ use arrow_array::RecordBatch;
 use holdfast_runtime::Reservation;
 use holdfast_scan::{Cancel, Readable};
 use holdfast_segment::{
-    FoundRow, GrowingSegment, Hit, Method, QuerySpec, SearchSpec, SearchWork, TermSpec,
-    TermStatistics,
+    FoundRow, GrowingSegment, Hit, MatchingRows, Method, QuerySpec, SearchSpec, SearchWork,
+    TermSpec, TermStatistics,
 };
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{
@@ -123,6 +123,10 @@ impl Readable for MemorySegment {
 
     fn count(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<u64, Failure> {
         Readable::count(&self.rows, spec, cancel)
+    }
+
+    fn matching(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<MatchingRows, Failure> {
+        Readable::matching(&self.rows, spec, cancel)
     }
 
     fn term_statistics(&self, spec: &TermSpec, cancel: &Cancel) -> Result<TermStatistics, Failure> {

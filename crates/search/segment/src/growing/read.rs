@@ -9,7 +9,8 @@ use holdfast_types::{FieldId, Pk, PkList, RowIdx, Timestamp};
 
 use super::{GrowingSegment, chunk::Chunk, codes, locate};
 use crate::{
-    FoundRow, Hit, Holder, Method, QuerySpec, Rows, SearchSpec, SearchWork, SegmentError, TermSpec,
+    FoundRow, Hit, Holder, MatchingRows, Method, QuerySpec, Rows, SearchSpec, SearchWork,
+    SegmentError, TermSpec,
     filter::{self, TextMatches},
     grouping, rows, table,
     vectors::{self, VectorColumn},
@@ -108,9 +109,9 @@ impl GrowingSegment {
                 Some(group_by) => {
                     let found =
                         grouping::grouped(group_by, spec.top_k, total, cancel, nearest, |rows| {
-                            let column =
-                                table::gather(&chunks, &schema, group_by.access.field, rows)?;
-                            grouping::group_values(&group_by.access, &column)
+                            grouping::groups_of(group_by, |field| {
+                                table::gather(&chunks, &schema, field, rows)
+                            })
                         })?;
                     self.hits(
                         &chunks,
@@ -235,6 +236,35 @@ impl GrowingSegment {
             cancel,
         )?;
         Ok(allowed.iter().map(|(_, bits)| bits.count() as u64).sum())
+    }
+
+    /// The visible rows for which the filter is true.
+    ///
+    /// # Errors
+    /// As for [`Self::query`]. `fields`, `limit` and `after` have no effect.
+    pub fn matching(
+        &self,
+        spec: &QuerySpec,
+        cancel: &Cancel,
+    ) -> Result<MatchingRows, SegmentError> {
+        let (chunks, of_keys) = self.snapshot_of(spec.keys.as_ref());
+        let allowed = self.allowed_of(
+            &chunks,
+            of_keys.as_deref(),
+            spec.filter.as_deref(),
+            spec.at,
+            spec.ttl_before,
+            cancel,
+        )?;
+        let mut rows = BitSet::new(chunks.last().map_or(0, |last| last.base() + last.len()));
+        for (chunk, bits) in &allowed {
+            bits.ones().for_each(|i| rows.set(chunk.base() + i));
+        }
+        Ok(MatchingRows {
+            segment: self.id,
+            holder: Holder::StreamNode { shard: self.shard },
+            rows,
+        })
     }
 
     /// The fields of these rows, in the given order. Rows may occur several times, and may be

@@ -5,7 +5,10 @@ use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{FieldId, RowIdx, Timestamp};
 
 use super::{Prefetch, SealedSegment, visibility::RowSet};
-use crate::{FoundRow, QuerySpec, Rows, SegmentError, error::all, filter::TextMatches, table};
+use crate::{
+    FoundRow, Holder, MatchingRows, QuerySpec, Rows, SegmentError, error::all, filter::TextMatches,
+    table,
+};
 
 impl SealedSegment {
     /// Rows by filter or key, ordered by key, with the newest row of each key. Rows are stored in
@@ -67,6 +70,33 @@ impl SealedSegment {
             true
         })?;
         Ok(count)
+    }
+
+    /// The visible rows for which the filter is true.
+    ///
+    /// # Errors
+    /// As for [`Self::query`]. `fields` and `limit` have no effect.
+    pub fn matching(
+        &self,
+        spec: &QuerySpec,
+        cancel: &Cancel,
+    ) -> Result<MatchingRows, SegmentError> {
+        let rows = if spec.keys.is_none() && spec.after.is_none() {
+            let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
+            allowed.into_bits(self.len())
+        } else {
+            let mut rows = BitSet::new(self.len());
+            self.each_passing(spec, cancel, &mut |row| {
+                rows.set(row);
+                true
+            })?;
+            rows
+        };
+        Ok(MatchingRows {
+            segment: self.id(),
+            holder: Holder::QueryNode,
+            rows,
+        })
     }
 
     /// The fields of these rows, in the given order. Rows may occur several times, and may be

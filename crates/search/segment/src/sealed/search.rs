@@ -107,14 +107,13 @@ impl SealedSegment {
                     found.into_iter().map(|n| (n, None)).collect()
                 }
                 Some(group_by) => {
-                    let access = &group_by.access;
                     let found = grouping::grouped(
                         group_by,
                         spec.top_k,
                         search.passing,
                         cancel,
                         |k| search.nearest(query, k),
-                        |rows| grouping::group_values(access, &core.gather(access.field, rows)?),
+                        |rows| grouping::groups_of(group_by, |field| core.gather(field, rows)),
                     )?;
                     found.into_iter().map(|(n, g)| (n, Some(g))).collect()
                 }

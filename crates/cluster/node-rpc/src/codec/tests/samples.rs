@@ -24,8 +24,7 @@ use holdfast_node_api::{
     write::{EncodedRows, WritePart, WriteRequest},
 };
 use holdfast_segment::{
-    GroupBy, GroupValue, Hit, Holder, QuerySpec, RowRef, SearchParams, SearchSpec, TermSpec,
-    TermStatistics,
+    Hit, Holder, QuerySpec, RowRef, SearchParams, SearchSpec, TermSpec, TermStatistics,
 };
 use holdfast_types::{
     CollectionId, CollectionSchema, DataType, FieldId, FieldSchema, Lsn, ManifestVersion, Metric,
@@ -74,7 +73,7 @@ pub(crate) fn schema() -> CollectionSchema {
     }
 }
 
-fn access() -> impl Strategy<Value = FieldAccess> {
+pub(crate) fn access() -> impl Strategy<Value = FieldAccess> {
     let json = prop_oneof![
         any::<String>().prop_map(PathStep::Key),
         any::<u32>().prop_map(|i| PathStep::Index(i as usize)),
@@ -319,12 +318,7 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
                 bands: 3,
             }),
         });
-    let group_by =
-        (access(), 1..9_usize, any::<bool>()).prop_map(|(access, group_size, strict)| GroupBy {
-            access,
-            group_size,
-            strict,
-        });
+    let group_by = super::summaries::group_by();
     let what = (
         any::<i64>(),
         select(&[L2, Ip, Cosine, Hamming, Jaccard, Bm25]),
@@ -412,7 +406,7 @@ pub(crate) fn query() -> impl Strategy<Value = NodeQuery> {
 }
 
 /// A row that a stream-node has, if `in_memory`, or else a query-node.
-fn row_ref(in_memory: bool) -> impl Strategy<Value = RowRef> {
+pub(crate) fn row_ref(in_memory: bool) -> impl Strategy<Value = RowRef> {
     any::<(i64, u32, u32)>().prop_map(move |(segment, row, shard)| RowRef {
         segment: SegmentId(segment),
         row: RowIdx(row),
@@ -430,18 +424,15 @@ pub(crate) fn fetch() -> impl Strategy<Value = NodeFetch> {
 }
 
 pub(crate) fn hits() -> impl Strategy<Value = HitLists> {
-    let group = || {
-        prop_oneof![
-            Just(GroupValue::Null),
-            any::<bool>().prop_map(GroupValue::Bool),
-            any::<i64>().prop_map(GroupValue::Int),
-            any::<String>().prop_map(|s| GroupValue::Str(s.into())),
-            any::<String>().prop_map(|s| GroupValue::Json(s.into())),
-        ]
-    };
     any::<(bool, bool, bool)>().prop_flat_map(move |(int, grouped, in_memory)| {
         let row = row_ref(in_memory);
-        let hit = (any::<f32>(), any::<i64>(), timestamp(), row, group());
+        let hit = (
+            any::<f32>(),
+            any::<i64>(),
+            timestamp(),
+            row,
+            super::summaries::group(),
+        );
         let hit = hit.prop_map(move |(distance, key, ts, row, group)| Hit {
             distance,
             pk: if int {

@@ -290,11 +290,7 @@ fn grouping_returns_the_best_groups_with_at_most_the_requested_size() {
             if name == "doc" {
                 access.path = vec![holdfast_expr::PathStep::Key("s".to_owned())];
             }
-            let group_by = GroupBy {
-                access,
-                group_size,
-                strict,
-            };
+            let group_by = GroupBy::new(access, group_size, strict);
             let mut spec = search_spec(&vectors, Metric::L2, 5);
             spec.group_by = Some(group_by.clone());
             let hits = segment.search(&spec, &Cancel::new()).unwrap().remove(0);

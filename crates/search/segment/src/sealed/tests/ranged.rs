@@ -281,11 +281,7 @@ fn a_clustered_index_is_searched_by_its_lists() {
         ] {
             assert!(!pair.same(|s, cancel| in_steps(s, &spec, cancel))[0].is_empty());
         }
-        plain.group_by = Some(GroupBy {
-            access: FieldAccess::column(n),
-            group_size: 2,
-            strict: true,
-        });
+        plain.group_by = Some(GroupBy::new(FieldAccess::column(n), 2, true));
         pair.same(|s, cancel| s.search(&plain, cancel));
     }
 }

@@ -1,0 +1,262 @@
+//! Sorting and aggregating on a node: the requests, and the rows and groups that they return.
+
+use std::sync::Arc;
+
+use holdfast_node_api::read::{NodeAggregate, NodeSort};
+use holdfast_proto::internal::node as pb;
+use holdfast_segment::{
+    Accumulator, Aggregate, AggregateFunction, AggregateSpec, Cell, Direction, GroupValue,
+    PartialGroup, RowRef, SortKey, SortedRow,
+};
+use holdfast_types::{CollectionId, Failure, FieldId, limits::MAX_MESSAGE_BYTES};
+
+use super::{Malformed, WireMessage, list, list_to_wire, optional, required, unknown};
+
+impl WireMessage for NodeSort {
+    type Wire = pb::SortRequest;
+
+    fn into_wire(self) -> Result<pb::SortRequest, Failure> {
+        let Self { query, keys } = self;
+        let key = |&SortKey { field, direction }| pb::SortKey {
+            field: field.0,
+            descending: direction.descending,
+            nulls_first: direction.nulls_first,
+        };
+        Ok(pb::SortRequest {
+            query: Some(query.into_wire()?),
+            keys: keys.iter().map(key).collect(),
+        })
+    }
+
+    fn from_wire(pb::SortRequest { query, keys }: pb::SortRequest) -> Result<Self, Malformed> {
+        let key = |wire| {
+            let pb::SortKey {
+                field,
+                descending,
+                nulls_first,
+            } = wire;
+            SortKey {
+                field: FieldId(field),
+                direction: Direction {
+                    descending,
+                    nulls_first,
+                },
+            }
+        };
+        Ok(Self {
+            query: required("query", query)?,
+            keys: keys.into_iter().map(key).collect(),
+        })
+    }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        self.query.only_collection()
+    }
+}
+
+impl WireMessage for Vec<SortedRow> {
+    type Wire = pb::SortedRows;
+
+    fn into_wire(self) -> Result<pb::SortedRows, Failure> {
+        let rows: Vec<RowRef> = self.iter().map(|sorted| sorted.row).collect();
+        let values = self.into_iter().flat_map(|row| row.values.into_vec());
+        let wire = pb::SortedRows {
+            rows: Some(rows.into_wire()?),
+            values: list_to_wire(values)?,
+        };
+        within_limit(wire, "order_by_fields", "lower limit and offset")
+    }
+
+    fn from_wire(pb::SortedRows { rows, values }: pb::SortedRows) -> Result<Self, Malformed> {
+        let rows: Vec<RowRef> = required("rows", rows)?;
+        let width = values.len().checked_div(rows.len()).unwrap_or(0);
+        if width * rows.len() != values.len() {
+            return Err(Malformed::new("values", "not equally many for each row"));
+        }
+        let mut values = list::<Cell, Vec<Cell>>("values", values)?.into_iter();
+        let sorted = |row| SortedRow {
+            values: values.by_ref().take(width).collect(),
+            row,
+        };
+        Ok(rows.into_iter().map(sorted).collect())
+    }
+}
+
+impl WireMessage for Cell {
+    type Wire = pb::Cell;
+
+    fn into_wire(self) -> Result<pb::Cell, Failure> {
+        use pb::cell::Value;
+        let value = match self {
+            Self::Null => None,
+            Self::Int(int) => Some(Value::Int(int)),
+            Self::Float(float) => Some(Value::Float(float)),
+            Self::Text(text) => Some(Value::Text(text.into_string())),
+        };
+        Ok(pb::Cell { value })
+    }
+
+    fn from_wire(pb::Cell { value }: pb::Cell) -> Result<Self, Malformed> {
+        use pb::cell::Value;
+        Ok(match value {
+            None => Self::Null,
+            Some(Value::Int(int)) => Self::Int(int),
+            Some(Value::Float(float)) => Self::Float(float),
+            Some(Value::Text(text)) => Self::Text(text.into_boxed_str()),
+        })
+    }
+}
+
+impl WireMessage for NodeAggregate {
+    type Wire = pb::AggregateRequest;
+
+    fn into_wire(self) -> Result<pb::AggregateRequest, Failure> {
+        let Self { query, spec } = self;
+        let AggregateSpec {
+            group_by,
+            aggregates,
+        } = &*spec;
+        Ok(pb::AggregateRequest {
+            query: Some(query.into_wire()?),
+            group_by: group_by.iter().map(|field| field.0).collect(),
+            aggregates: list_to_wire(aggregates.iter().copied())?,
+        })
+    }
+
+    fn from_wire(wire: pb::AggregateRequest) -> Result<Self, Malformed> {
+        let pb::AggregateRequest {
+            query,
+            group_by,
+            aggregates,
+        } = wire;
+        Ok(Self {
+            query: required("query", query)?,
+            spec: Arc::new(AggregateSpec {
+                group_by: group_by.into_iter().map(FieldId).collect(),
+                aggregates: list("aggregates", aggregates)?,
+            }),
+        })
+    }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        self.query.only_collection()
+    }
+}
+
+impl WireMessage for Aggregate {
+    type Wire = pb::Aggregate;
+
+    fn into_wire(self) -> Result<pb::Aggregate, Failure> {
+        let Self { function, field } = self;
+        let function = match function {
+            AggregateFunction::Count => pb::AggregateFunction::Count,
+            AggregateFunction::Sum => pb::AggregateFunction::Sum,
+            AggregateFunction::Min => pb::AggregateFunction::Min,
+            AggregateFunction::Max => pb::AggregateFunction::Max,
+            AggregateFunction::Avg => pb::AggregateFunction::Avg,
+        };
+        Ok(pb::Aggregate {
+            function: function.into(),
+            field: field.map(|field| field.0),
+        })
+    }
+
+    fn from_wire(pb::Aggregate { function, field }: pb::Aggregate) -> Result<Self, Malformed> {
+        let function = match pb::AggregateFunction::try_from(function) {
+            Ok(pb::AggregateFunction::Count) => AggregateFunction::Count,
+            Ok(pb::AggregateFunction::Sum) => AggregateFunction::Sum,
+            Ok(pb::AggregateFunction::Min) => AggregateFunction::Min,
+            Ok(pb::AggregateFunction::Max) => AggregateFunction::Max,
+            Ok(pb::AggregateFunction::Avg) => AggregateFunction::Avg,
+            Ok(pb::AggregateFunction::Unset) | Err(_) => return Err(unknown("function", function)),
+        };
+        Ok(Self {
+            function,
+            field: field.map(FieldId),
+        })
+    }
+}
+
+impl WireMessage for Vec<PartialGroup> {
+    type Wire = pb::PartialGroups;
+
+    fn into_wire(self) -> Result<pb::PartialGroups, Failure> {
+        let groups = list_to_wire(self)?;
+        let remedy = "add a filter, or ask for fewer aggregates";
+        within_limit(pb::PartialGroups { groups }, "group_by_fields", remedy)
+    }
+
+    fn from_wire(pb::PartialGroups { groups }: pb::PartialGroups) -> Result<Self, Malformed> {
+        list("groups", groups)
+    }
+}
+
+impl WireMessage for PartialGroup {
+    type Wire = pb::PartialGroup;
+
+    fn into_wire(self) -> Result<pb::PartialGroup, Failure> {
+        let Self { key, accumulators } = self;
+        Ok(pb::PartialGroup {
+            key: list_to_wire(key.into_vec())?,
+            accumulators: list_to_wire(accumulators.into_vec())?,
+        })
+    }
+
+    fn from_wire(wire: pb::PartialGroup) -> Result<Self, Malformed> {
+        let pb::PartialGroup { key, accumulators } = wire;
+        Ok(Self {
+            key: list::<GroupValue, _>("key", key)?,
+            accumulators: list::<Accumulator, _>("accumulators", accumulators)?,
+        })
+    }
+}
+
+impl WireMessage for Accumulator {
+    type Wire = pb::Accumulator;
+
+    fn into_wire(self) -> Result<pb::Accumulator, Failure> {
+        let Self {
+            count,
+            int_sum,
+            float_sum,
+            compensation,
+            extreme,
+        } = self;
+        Ok(pb::Accumulator {
+            count,
+            int_sum_high: (int_sum >> 64) as i64,
+            int_sum_low: int_sum as u64,
+            float_sum,
+            compensation,
+            extreme: Some(extreme.into_wire()?),
+        })
+    }
+
+    fn from_wire(wire: pb::Accumulator) -> Result<Self, Malformed> {
+        let pb::Accumulator {
+            count,
+            int_sum_high,
+            int_sum_low,
+            float_sum,
+            compensation,
+            extreme,
+        } = wire;
+        Ok(Self {
+            count,
+            int_sum: (i128::from(int_sum_high) << 64) | i128::from(int_sum_low),
+            float_sum,
+            compensation,
+            extreme: optional::<Cell>("extreme", extreme)?.unwrap_or_default(),
+        })
+    }
+}
+
+/// Refuses an answer that is too large to be sent. Otherwise the caller would take the node for failed.
+fn within_limit<M: prost::Message>(wire: M, key: &str, remedy: &str) -> Result<M, Failure> {
+    match wire.encoded_len() > MAX_MESSAGE_BYTES {
+        true => Err(Failure::invalid(format!(
+            "{key}: the values of one node take more than {MAX_MESSAGE_BYTES} bytes: {remedy}"
+        ))),
+        false => Ok(wire),
+    }
+}

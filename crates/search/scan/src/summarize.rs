@@ -1,0 +1,208 @@
+//! Summaries of the matching rows of many segments: the first rows in an order, or aggregates.
+//!
+//! The segments are divided among as many summaries as the pool has threads. Each reads the fields of
+//! its rows in steps for which there is memory, and at the end they are merged.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use holdfast_index::BitSet;
+use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind, Reservation};
+use holdfast_segment::{MatchingRows, QuerySpec, RowRef, SealedSegment, Summary};
+use holdfast_types::{Coded, CollectionSchema, Failure, FieldId, RowIdx};
+
+use crate::{Readable, fan_out::read_each, ranges};
+
+/// Maximum rows of one step.
+const STEP_ROWS: u64 = 8_192;
+/// Memory that one step may need if all its values are as large as the schema allows.
+const STEP_BYTES: u64 = 32 << 20;
+/// What a value takes in a step besides its bytes.
+const VALUE_BYTES: u64 = 32;
+
+/// A summary, with the memory that it takes.
+struct Counted<T> {
+    summary: T,
+    memory: Reservation,
+}
+
+impl<T: Summary> Counted<T> {
+    fn new(summary: T, budget: &Arc<MemoryBudget>) -> Self {
+        let memory = budget.charge(MemoryKind::Query, 0);
+        Self { summary, memory }
+    }
+
+    /// Brings the reservation up to date after the summary has changed.
+    fn recount(&mut self, budget: &Arc<MemoryBudget>) -> Result<(), Failure> {
+        let bytes = self.summary.bytes();
+        if bytes <= self.memory.bytes() {
+            self.memory.resize(bytes);
+            return Ok(());
+        }
+        let more = budget.try_reserve(MemoryKind::Query, bytes - self.memory.bytes());
+        self.memory
+            .merge(more.map_err(|over| over.to_failure().within(T::REMEDY))?);
+        Ok(())
+    }
+}
+
+/// Builds a summary from segments, which may come in several batches.
+pub struct Summarizer<T> {
+    total: Counted<T>,
+    steps: Steps,
+}
+
+/// How the fields of rows are read.
+struct Steps {
+    budget: Arc<MemoryBudget>,
+    fields: Arc<[FieldId]>,
+    /// Maximum memory for one row of a step.
+    row_bytes: u64,
+}
+
+impl<T: Summary> Summarizer<T> {
+    /// Begins with `summary`.
+    #[must_use]
+    pub fn new(summary: T, schema: &CollectionSchema, budget: &Arc<MemoryBudget>) -> Self {
+        let fields: Arc<[FieldId]> = summary.fields().into();
+        let definitions = fields.iter().filter_map(|id| schema.field_by_id(*id));
+        // Each value is in its column, and in a copy by itself.
+        let values = definitions.map(|field| 2 * field.value_bytes_max() + VALUE_BYTES);
+        let row_bytes = values.sum::<u64>() + VALUE_BYTES;
+        Self {
+            total: Counted::new(summary, budget),
+            steps: Steps {
+                budget: Arc::clone(budget),
+                fields,
+                row_bytes,
+            },
+        }
+    }
+
+    /// Adds the rows of these segments that match `spec`.
+    ///
+    /// # Errors
+    /// The first failure of a segment or of the summary. `QuotaExceeded` if there is no memory.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the work soon.
+    pub async fn with_rows<S: Readable>(
+        self,
+        pool: &CpuPool,
+        segments: Vec<Arc<S>>,
+        spec: &Arc<QuerySpec>,
+    ) -> Result<Self, Failure> {
+        let Self { mut total, steps } = self;
+        let count = pool.threads().clamp(1, segments.len().max(1));
+        let mut shares: Vec<Vec<Arc<S>>> = vec![Vec::new(); count];
+        for (i, segment) in segments.into_iter().enumerate() {
+            shares[i % count].push(segment);
+        }
+        let mut parts = Vec::with_capacity(count);
+        for share in shares {
+            let part = Counted::new(total.summary.empty(), &steps.budget);
+            parts.push(steps.read(pool, share, spec, part));
+        }
+        let parts = try_join_all(parts).await?;
+        let budget = Arc::clone(&steps.budget);
+        let merge = move || {
+            for part in parts {
+                total.memory.merge(part.memory);
+                total.summary.merge(part.summary)?;
+            }
+            total.recount(&budget)?;
+            Ok::<_, Failure>(total)
+        };
+        let total = pool.run(merge).await??;
+        Ok(Self { total, steps })
+    }
+
+    /// What `result` makes of the summary. It runs on the pool.
+    ///
+    /// # Errors
+    /// It panicked.
+    pub async fn finish<R: Send + 'static>(
+        self,
+        pool: &CpuPool,
+        result: fn(T) -> R,
+    ) -> Result<R, Failure> {
+        let Counted { summary, memory } = self.total;
+        let finished = pool.run_sized(memory.bytes(), move || result(summary));
+        Ok(finished.await?)
+    }
+}
+
+impl Steps {
+    /// Adds the matching rows of segments to `part`, one segment after the other.
+    async fn read<S: Readable, T: Summary>(
+        &self,
+        pool: &CpuPool,
+        segments: Vec<Arc<S>>,
+        spec: &Arc<QuerySpec>,
+        mut part: Counted<T>,
+    ) -> Result<Counted<T>, Failure> {
+        for segment in segments {
+            let own = vec![Arc::clone(&segment)];
+            let found = read_each(pool, own, spec, S::matching, SealedSegment::matching);
+            for matching in found.await? {
+                part = self.read_segment(pool, &segment, &matching, part).await?;
+            }
+        }
+        Ok(part)
+    }
+
+    async fn read_segment<S: Readable, T: Summary>(
+        &self,
+        pool: &CpuPool,
+        segment: &Arc<S>,
+        matching: &MatchingRows,
+        mut part: Counted<T>,
+    ) -> Result<Counted<T>, Failure> {
+        let ranged = ranges::if_any(std::iter::once(segment)).and_then(|mut only| only.pop());
+        let (id, holder) = (matching.segment, matching.holder);
+        let mut left = matching.rows.count() as u64;
+        let mut first = 0;
+        while left > 0 {
+            let count = left.min(STEP_ROWS).min(STEP_BYTES / self.row_bytes);
+            let (count, _memory) = self
+                .budget
+                .try_reserve_items(MemoryKind::Query, count, self.row_bytes)
+                .map_err(|over| over.to_failure().within(T::REMEDY))?;
+            left -= count;
+            let rows = rows_from(&matching.rows, first, count as usize);
+            first = rows.last().map_or(first, |last| last.0 as usize + 1);
+            let fetched = match &ranged {
+                None => None,
+                Some(ranged) => {
+                    let (ranged, fields) = (Arc::clone(ranged), self.fields.to_vec());
+                    let fetch = ranges::fetch(pool, ranged, rows.clone(), Vec::new(), fields);
+                    Some(Box::pin(fetch).await?)
+                }
+            };
+            let (segment, fields) = (Arc::clone(segment), Arc::clone(&self.fields));
+            let step = move || {
+                let batch = match fetched {
+                    Some(batch) => batch,
+                    None => segment.fetch(&rows, &fields)?,
+                };
+                let row_ref = |row| RowRef {
+                    segment: id,
+                    row,
+                    holder,
+                };
+                let rows: Vec<RowRef> = rows.into_iter().map(row_ref).collect();
+                part.summary.add(&batch, &rows)?;
+                Ok::<_, Failure>(part)
+            };
+            part = pool.run(step).await??;
+            part.recount(&self.budget)?;
+        }
+        Ok(part)
+    }
+}
+
+/// The next `count` rows of a set, from `first` on.
+fn rows_from(rows: &BitSet, first: usize, count: usize) -> Vec<RowIdx> {
+    let next = (first..rows.len()).filter(|row| rows.get(*row)).take(count);
+    next.map(|row| RowIdx(row as u32)).collect()
+}

@@ -1,0 +1,284 @@
+//! Aggregates of groups of rows: `count`, `sum`, `min`, `max` and `avg`.
+
+use std::{cmp::Ordering, sync::Arc};
+
+use ahash::AHashMap;
+use arrow_array::{Array, RecordBatch};
+use holdfast_types::{FieldId, columns};
+
+use super::{Summary, distinct};
+use crate::{Cell, GroupValue, RowRef, SegmentError, grouping::scalar_groups};
+
+/// Maximum groups of a query, whatever its limit.
+pub const MAX_GROUPS: usize = 100_000;
+
+/// What an aggregate computes. Nulls are left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AggregateFunction {
+    /// The number of values.
+    Count,
+    /// The sum of numbers.
+    Sum,
+    /// The smallest value.
+    Min,
+    /// The largest value.
+    Max,
+    /// The mean of numbers.
+    Avg,
+}
+
+/// One aggregate of a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Aggregate {
+    /// What is computed.
+    pub function: AggregateFunction,
+    /// The field that is read. `None` for `count(*)`.
+    pub field: Option<FieldId>,
+}
+
+/// How rows are grouped, and what is computed for each group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AggregateSpec {
+    /// Rows with the same values in these fields form a group. Without any, all rows do.
+    pub group_by: Vec<FieldId>,
+    /// What is computed.
+    pub aggregates: Vec<Aggregate>,
+}
+
+/// The state of one aggregate over some values. Only the parts that its function needs are used.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Accumulator {
+    /// Number of values.
+    pub count: u64,
+    /// Sum of the integers. It is wide enough for any number of rows.
+    pub int_sum: i128,
+    /// Sum of the floats.
+    pub float_sum: f64,
+    /// What rounding has taken from `float_sum`.
+    pub compensation: f64,
+    /// The minimum or the maximum.
+    pub extreme: Cell,
+}
+
+impl Accumulator {
+    /// Adds a value.
+    pub fn add(&mut self, function: AggregateFunction, value: &Cell) {
+        use AggregateFunction::{Avg, Count, Max, Min, Sum};
+        match (function, value) {
+            (_, Cell::Null) => return,
+            (Count, _) | (Sum | Avg, Cell::Text(_)) => {}
+            (Sum | Avg, Cell::Int(int)) => self.int_sum += i128::from(*int),
+            (Sum | Avg, Cell::Float(float)) => self.add_float(*float),
+            (Min | Max, _) => self.add_extreme(function, value),
+        }
+        self.count += 1;
+    }
+
+    /// Adds the values of another accumulator.
+    pub fn merge(&mut self, function: AggregateFunction, other: &Self) {
+        self.count = self.count.saturating_add(other.count);
+        self.int_sum = self.int_sum.saturating_add(other.int_sum);
+        self.add_float(other.float_sum);
+        self.compensation += other.compensation;
+        if other.extreme != Cell::Null {
+            self.add_extreme(function, &other.extreme);
+        }
+    }
+
+    /// The result: null if there was no value, except for a count. `None` if it is out of the range
+    /// of its type, which for a sum is `Double` if the values are floats, and otherwise `Int64`.
+    #[must_use]
+    pub fn finish(&self, function: AggregateFunction, of_floats: bool) -> Option<Cell> {
+        let float = |float: f64| float.is_finite().then_some(Cell::Float(float));
+        let sum = self.int_sum as f64 + (self.float_sum + self.compensation);
+        match function {
+            AggregateFunction::Count => i64::try_from(self.count).ok().map(Cell::Int),
+            _ if self.count == 0 => Some(Cell::Null),
+            AggregateFunction::Sum if of_floats => float(sum),
+            AggregateFunction::Sum => i64::try_from(self.int_sum).ok().map(Cell::Int),
+            AggregateFunction::Avg => float(sum / self.count as f64),
+            AggregateFunction::Min | AggregateFunction::Max => Some(self.extreme.clone()),
+        }
+    }
+
+    /// Neumaier's summation, so that the result hardly depends on how rows are divided among segments.
+    fn add_float(&mut self, float: f64) {
+        let sum = self.float_sum + float;
+        self.compensation += match self.float_sum.abs() >= float.abs() {
+            true => (self.float_sum - sum) + float,
+            false => (float - sum) + self.float_sum,
+        };
+        self.float_sum = sum;
+    }
+
+    fn add_extreme(&mut self, function: AggregateFunction, value: &Cell) {
+        let better = match function == AggregateFunction::Min {
+            true => Ordering::Less,
+            false => Ordering::Greater,
+        };
+        if self.extreme == Cell::Null || value.compare(&self.extreme) == better {
+            self.extreme = value.clone();
+        }
+    }
+
+    fn bytes(&self) -> u64 {
+        (size_of::<Self>() - size_of::<Cell>()) as u64 + self.extreme.bytes()
+    }
+}
+
+/// The aggregates of some rows of a group.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PartialGroup {
+    /// One value per field of [`AggregateSpec::group_by`].
+    pub key: Box<[GroupValue]>,
+    /// One per aggregate.
+    pub accumulators: Box<[Accumulator]>,
+}
+
+impl PartialGroup {
+    /// The memory that it takes, in a table that may be half empty.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        let key: u64 = self.key.iter().map(GroupValue::bytes).sum();
+        let accumulators: u64 = self.accumulators.iter().map(Accumulator::bytes).sum();
+        2 * size_of::<Self>() as u64 + key + accumulators
+    }
+}
+
+/// The groups of some rows, with their aggregates.
+#[derive(Debug)]
+pub struct Groups {
+    spec: Arc<AggregateSpec>,
+    /// The index of each key in `accumulators`.
+    places: AHashMap<Box<[GroupValue]>, usize>,
+    accumulators: Vec<Box<[Accumulator]>>,
+    bytes: u64,
+}
+
+impl Groups {
+    /// No groups, yet.
+    #[must_use]
+    pub fn new(spec: Arc<AggregateSpec>) -> Self {
+        Self {
+            spec,
+            places: AHashMap::new(),
+            accumulators: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Adds groups that were aggregated elsewhere. A key may occur several times.
+    ///
+    /// # Errors
+    /// [`SegmentError::Invalid`] beyond [`MAX_GROUPS`]; [`SegmentError::Internal`] if they have other
+    /// fields or aggregates.
+    pub fn add_groups(&mut self, groups: Vec<PartialGroup>) -> Result<(), SegmentError> {
+        let spec = Arc::clone(&self.spec);
+        for PartialGroup { key, accumulators } in groups {
+            if (key.len(), accumulators.len()) != (spec.group_by.len(), spec.aggregates.len()) {
+                return Err(SegmentError::Internal(
+                    "groups have other fields or aggregates".to_owned(),
+                ));
+            }
+            let place = self.place_of(&key)?;
+            for (at, (other, aggregate)) in accumulators.iter().zip(&spec.aggregates).enumerate() {
+                self.update(place, at, |own| own.merge(aggregate.function, other));
+            }
+        }
+        Ok(())
+    }
+
+    /// The groups, in no order.
+    #[must_use]
+    pub fn into_groups(self) -> Vec<PartialGroup> {
+        let mut accumulators = self.accumulators;
+        let groups = self.places.into_iter().map(|(key, place)| PartialGroup {
+            key,
+            accumulators: std::mem::take(&mut accumulators[place]),
+        });
+        groups.collect()
+    }
+
+    /// The index of a group, which is added if it is new.
+    fn place_of(&mut self, key: &[GroupValue]) -> Result<usize, SegmentError> {
+        if let Some(place) = self.places.get(key) {
+            return Ok(*place);
+        }
+        let place = self.accumulators.len();
+        if place == MAX_GROUPS {
+            return Err(SegmentError::Invalid(format!(
+                "GROUP BY produced too many groups (more than {MAX_GROUPS}): add a filter, or group by fewer fields"
+            )));
+        }
+        let group = PartialGroup {
+            key: key.into(),
+            accumulators: vec![Accumulator::default(); self.spec.aggregates.len()].into(),
+        };
+        self.bytes += group.bytes();
+        self.places.insert(group.key, place);
+        self.accumulators.push(group.accumulators);
+        Ok(place)
+    }
+
+    /// Changes one accumulator of a group. It may then hold a text of another length.
+    fn update(&mut self, place: usize, aggregate: usize, change: impl FnOnce(&mut Accumulator)) {
+        let accumulator = &mut self.accumulators[place][aggregate];
+        self.bytes -= accumulator.bytes();
+        change(accumulator);
+        self.bytes += accumulator.bytes();
+    }
+}
+
+impl Summary for Groups {
+    const REMEDY: &'static str =
+        "group_by_fields: add a filter, ask for fewer aggregates, or raise memory_budget";
+
+    fn empty(&self) -> Self {
+        Self::new(Arc::clone(&self.spec))
+    }
+
+    fn fields(&self) -> Vec<FieldId> {
+        let aggregated = self.spec.aggregates.iter().filter_map(|a| a.field);
+        distinct(self.spec.group_by.iter().copied().chain(aggregated))
+    }
+
+    fn add(&mut self, batch: &RecordBatch, rows: &[RowRef]) -> Result<(), SegmentError> {
+        let spec = Arc::clone(&self.spec);
+        let column = |id: FieldId| columns::column(batch, id).ok_or(SegmentError::UnknownField(id));
+        let mut keys = Vec::with_capacity(spec.group_by.len());
+        for field in &spec.group_by {
+            keys.push(scalar_groups(column(*field)?)?.into_iter());
+        }
+        let (mut key, mut places) = (Vec::new(), Vec::with_capacity(rows.len()));
+        for _ in rows {
+            key.clear();
+            key.extend(keys.iter_mut().filter_map(Iterator::next));
+            places.push(self.place_of(&key)?);
+        }
+        for (at, aggregate) in spec.aggregates.iter().enumerate() {
+            match aggregate.field.map(column).transpose()? {
+                Some(values) if aggregate.function != AggregateFunction::Count => {
+                    for (place, value) in places.iter().zip(Cell::of_column(&**values)?) {
+                        self.update(*place, at, |own| own.add(aggregate.function, &value));
+                    }
+                }
+                // A count needs only the nulls, so its field may have any type.
+                counted => {
+                    for (row, place) in places.iter().enumerate() {
+                        let is_counted = counted.is_none_or(|values| values.is_valid(row));
+                        self.accumulators[*place][at].count += u64::from(is_counted);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn merge(&mut self, other: Self) -> Result<(), SegmentError> {
+        self.add_groups(other.into_groups())
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
