@@ -63,6 +63,7 @@ fn schema() -> CollectionSchema {
             FieldSchema::dynamic(FieldId(105)),
         ],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: true,
         version: 0,
     }

@@ -55,6 +55,7 @@ fn schema_of(fields: Vec<FieldSchema>) -> Arc<CollectionSchema> {
         description: String::new(),
         fields,
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: true,
         version: 1,
     })

@@ -48,7 +48,7 @@ fn check(names: &[&str], targets: &[Target], schema: &CollectionSchema) -> Resul
     let mut others = columns().filter(|(_, target)| **target == Target::DynamicKey);
     let wire = to_wire(schema, "");
     for (name, _) in others.clone() {
-        let field = resembling(&wire, name).map(|field| &*field.name);
+        let field = resembling(&wire, name);
         if let Some(field) = field.filter(|field| !given.contains(field)) {
             return Err(format!(
                 "column {}: the field is called {field}, so give the column exactly that name",

@@ -39,6 +39,7 @@ pub(crate) fn schema() -> CollectionSchema {
             nullable(tags),
         ],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: false,
         version: 0,
     }

@@ -6,6 +6,7 @@
 //! | `presence` | which rows have a value, and where it is   |
 //! | `scalar`   | scalars, text, JSON and arrays in requests |
 //! | `vector`   | vectors in requests                        |
+//! | `structs`  | arrays of structs in requests              |
 //! | `output`   | all types in responses                     |
 //! | `encoded`  | responses as bytes, piece by piece         |
 //!
@@ -17,6 +18,7 @@ mod output;
 pub mod payload;
 mod presence;
 mod scalar;
+mod structs;
 mod vector;
 
 use std::collections::HashSet;
@@ -28,9 +30,10 @@ use holdfast_types::{
 };
 
 use crate::milvus::schema::{FieldData, field_data::Field};
-pub use encoded::{EncodedColumn, nested};
+pub use encoded::{EncodedColumn, nested, struct_field};
 pub use output::from_column;
 use presence::Presence;
+pub use structs::struct_to_columns;
 
 /// Maximum size in bytes of a column from one request. Rows without a value take no bytes in the
 /// request but take memory in the column. Without a limit, a small request could allocate any
@@ -63,7 +66,7 @@ pub fn dynamic_to_column(
             data.field_name
         )));
     };
-    let declared = schema.fields.iter().map(|f| f.name.as_str()).collect();
+    let declared = schema.fields.iter().map(FieldSchema::top_name).collect();
     convert(data, field, rows, &declared)
 }
 
@@ -73,13 +76,20 @@ pub fn dynamic_to_column(
 /// [`holdfast_types::Code::InvalidArgument`]: the field has no default and can't be null, or there
 /// are too many rows.
 pub fn absent_column(field: &FieldSchema, rows: usize) -> Result<ArrayRef, Failure> {
+    if field.parent.is_some() && !field.nullable {
+        return Err(Failure::invalid(format!(
+            "required struct array field '{}' is missing in insert data",
+            field.top_name()
+        )));
+    }
     if field.default.is_none() && !field.nullable {
         return Err(Failure::invalid(format!(
             "field {} is required, but the request has no data for it",
             field.name
         )));
     }
-    check_size(field, rows, field.dim.map_or(8, vector_bytes_max))?;
+    let dim = field.dim.filter(|_| field.data_type.is_vector());
+    check_size(field, rows, dim.map_or(8, vector_bytes_max))?;
     if field.default.is_none() {
         return Ok(new_null_array(&arrow_type(field), rows));
     }
@@ -98,6 +108,9 @@ fn convert(
     declared: &HashSet<&str>,
 ) -> Result<ArrayRef, Failure> {
     check_type(&data, field)?;
+    if let Some(kind) = field.data_type.element().and_then(DataType::vector) {
+        return structs::vector_arrays(kind, data, field, rows);
+    }
     match (field.data_type.vector(), data.field) {
         (None, Some(Field::Scalars(scalars))) => {
             let valid = valid_data(field, &data.valid_data, &scalars.valid_data)?;

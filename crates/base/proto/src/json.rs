@@ -6,12 +6,14 @@
 //! | [`scalar`] | numbers, truth values and text          |
 //! | [`vector`] | vectors                                 |
 //! | `column`   | the values of one field                 |
+//! | `structs`  | the values of an array of structs       |
 //! | [`rows`]   | rows as columns                         |
 
 mod column;
 pub mod read;
 pub mod rows;
 pub mod scalar;
+mod structs;
 pub mod vector;
 
 /// The end of an error message.

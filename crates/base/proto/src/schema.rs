@@ -6,11 +6,13 @@
 //! | `default_value` | the default of a field            |
 //! | `function`      | the functions that fill fields    |
 //! | `name`          | names of collections and fields   |
+//! | `structs`       | arrays of structs                 |
 
 mod default_value;
 mod field;
 mod function;
 mod name;
+mod structs;
 
 use std::collections::HashSet;
 
@@ -25,6 +27,7 @@ use crate::milvus::schema as wire;
 pub use field::{field_to_domain, field_to_wire};
 pub use function::{to_add as function_to_add, to_attach as function_to_attach};
 pub use name::check_name;
+pub use structs::struct_to_domain;
 
 /// Decodes the schema in a request, where it is a field of serialized bytes. The caller handles its
 /// name, properties and database; [`to_domain`] reads the rest.
@@ -37,7 +40,7 @@ pub fn decode(bytes: &[u8]) -> Result<wire::CollectionSchema, Failure> {
 }
 
 /// Converts and checks a schema. Field ids count up from [`FIRST_USER_FIELD`] in declaration order;
-/// ids in the message are ignored. The dynamic field is the last.
+/// ids in the message are ignored. Structs follow the plain fields, and the dynamic field is the last.
 ///
 /// # Errors
 /// [`Code::InvalidArgument`] for an invalid schema, [`Code::Unsupported`] for features that
@@ -61,12 +64,6 @@ pub fn to_domain(schema: &wire::CollectionSchema) -> Result<CollectionSchema, Fa
         file_resource_ids,
         enable_namespace,
     } = schema;
-    if let Some(field) = struct_array_fields.first() {
-        return Err(unsupported(
-            format_args!("field {}", field.name),
-            "arrays of structs",
-        ));
-    }
     for (requested, what) in [
         (
             !external_source.is_empty() || !external_spec.is_empty(),
@@ -80,10 +77,11 @@ pub fn to_domain(schema: &wire::CollectionSchema) -> Result<CollectionSchema, Fa
             return Err(unsupported("schema", what));
         }
     }
-    if fields.len() > MAX_FIELDS {
+    let nested = struct_array_fields.iter().map(|s| s.fields.len() + 1);
+    let count = fields.len() + nested.sum::<usize>();
+    if count > MAX_FIELDS {
         return Err(Failure::invalid(format!(
-            "maximum field's number should be limited to {MAX_FIELDS}, got {}",
-            fields.len()
+            "maximum field's number should be limited to {MAX_FIELDS}, got {count}"
         )));
     }
 
@@ -93,6 +91,13 @@ pub fn to_domain(schema: &wire::CollectionSchema) -> Result<CollectionSchema, Fa
         checked.push(field_to_domain(field, FieldId(next))?);
         next += 1;
     }
+    let mut structs = Vec::with_capacity(struct_array_fields.len());
+    for given in struct_array_fields {
+        let (parent, fields) = struct_to_domain(given, FieldId(next))?;
+        next = fields.last().map_or(next, |last| last.id.0) + 1;
+        structs.push(parent);
+        checked.extend(fields);
+    }
     if *enable_dynamic_field {
         checked.push(FieldSchema::dynamic(FieldId(next)));
     }
@@ -100,6 +105,7 @@ pub fn to_domain(schema: &wire::CollectionSchema) -> Result<CollectionSchema, Fa
         description: description.clone(),
         functions: function::to_domain(functions, &checked)?,
         fields: checked,
+        structs,
         enable_dynamic_field: *enable_dynamic_field,
         version: 0,
     };
@@ -114,15 +120,13 @@ pub fn to_domain(schema: &wire::CollectionSchema) -> Result<CollectionSchema, Fa
 /// [`Code::InvalidArgument`], with the fields.
 pub fn check_fields(schema: &CollectionSchema) -> Result<(), Failure> {
     let mut names = HashSet::new();
-    for field in &schema.fields {
-        if !names.insert(field.name.as_str()) {
-            return Err(Failure::invalid(format!(
-                "duplicated field name {}",
-                field.name
-            )));
+    let structs = schema.structs.iter().map(|s| &s.name);
+    for name in structs.chain(schema.fields.iter().map(|f| &f.name)) {
+        if !names.insert(name) {
+            return Err(Failure::invalid(format!("duplicated field name {name}")));
         }
     }
-    let declared = schema.fields.iter().filter(|f| !f.is_dynamic).count();
+    let declared = schema.declared_count();
     if declared > MAX_FIELDS {
         return Err(Failure::invalid(format!(
             "maximum field's number should be limited to {MAX_FIELDS}, got {declared}"
@@ -166,7 +170,7 @@ pub fn to_wire(schema: &CollectionSchema, name: &str) -> wire::CollectionSchema 
         fields: schema
             .fields
             .iter()
-            .filter(|f| !f.is_dynamic)
+            .filter(|f| !f.is_dynamic && f.parent.is_none())
             .map(|f| wire::FieldSchema {
                 is_function_output: schema.function_of(f.id).is_some(),
                 ..field_to_wire(f)
@@ -176,6 +180,11 @@ pub fn to_wire(schema: &CollectionSchema, name: &str) -> wire::CollectionSchema 
             .functions
             .iter()
             .map(|f| function::to_wire(f, schema))
+            .collect(),
+        struct_array_fields: schema
+            .structs
+            .iter()
+            .map(|s| structs::to_wire(s, schema))
             .collect(),
         enable_dynamic_field: schema.enable_dynamic_field,
         version: schema.version,

@@ -4,7 +4,7 @@
 //! |---------------------|----------------------------------------------------------------|
 //! | Bool, Int8 … Double | the Arrow primitive of that width                              |
 //! | VarChar, JSON       | `Utf8`                                                         |
-//! | Array of E          | `List<E>`, elements not null                                   |
+//! | Array of E          | `List<E>`, elements not null. E may be a dense vector          |
 //! | FloatVector         | `FixedSizeList<Float32; dim>`                                  |
 //! | Float16Vector       | `FixedSizeList<Float16; dim>`                                  |
 //! | BFloat16Vector      | `FixedSizeBinary(2 * dim)`, little-endian (Arrow has no bf16)  |

@@ -28,7 +28,7 @@ pub enum DataType {
     VarChar,
     /// A JSON document as UTF-8 text.
     Json,
-    /// A list of elements of this type.
+    /// A list of elements of this type. Only in a struct may they be dense vectors.
     Array(Box<DataType>),
     /// A vector, dense or sparse.
     Vector(VectorType),
@@ -87,7 +87,8 @@ impl DataType {
         Self::Array(Box::new(element))
     }
 
-    /// One type for each [`Self::wire_number`], in their order. The array holds `Int64`.
+    /// One type for each [`Self::wire_number`], in their order. The array holds `Int64`. Arrays of
+    /// vectors are left out, because only structs have them.
     #[must_use]
     pub fn all() -> [Self; 16] {
         [
@@ -110,7 +111,8 @@ impl DataType {
         ]
     }
 
-    /// The type's number in the protobuf messages of the public API. All arrays have the same.
+    /// The type's number in the protobuf messages of the public API. All arrays of scalars have the
+    /// same, and so have all arrays of vectors.
     #[must_use]
     pub fn wire_number(&self) -> i32 {
         self.identity().0
@@ -121,10 +123,12 @@ impl DataType {
     #[must_use]
     pub fn from_wire(number: i32, element: i32) -> Option<Self> {
         let found = Self::find(number)?;
+        let fits = |element: &Self| match found.is_vector_array() {
+            true => element.is_dense_vector(),
+            false => element.is_primitive(),
+        };
         match found.is_array() {
-            true => Self::find(element)
-                .filter(Self::is_primitive)
-                .map(Self::array),
+            true => Self::find(element).filter(fits).map(Self::array),
             false => Some(found),
         }
     }
@@ -185,6 +189,18 @@ impl DataType {
         self.category() == Category::Vector
     }
 
+    /// Whether the type is an array of vectors.
+    #[must_use]
+    pub fn is_vector_array(&self) -> bool {
+        self.element().is_some_and(Self::is_vector)
+    }
+
+    /// Whether the type is a vector or an array of vectors. Such a field has a file of its own.
+    #[must_use]
+    pub fn has_vectors(&self) -> bool {
+        self.element_or_self().is_vector()
+    }
+
     /// Whether the type is a vector with a fixed `dim`.
     #[must_use]
     pub fn is_dense_vector(&self) -> bool {
@@ -225,7 +241,9 @@ impl DataType {
     }
 
     fn find(number: i32) -> Option<Self> {
-        Self::all().into_iter().find(|t| t.wire_number() == number)
+        let vector_array = std::iter::once_with(|| Self::array(Self::FLOAT_VECTOR));
+        let mut known = Self::all().into_iter().chain(vector_array);
+        known.find(|t| t.wire_number() == number)
     }
 
     /// The number and the name in the public API.
@@ -239,6 +257,7 @@ impl DataType {
             Self::Float => (10, "Float"),
             Self::Double => (11, "Double"),
             Self::VarChar => (21, "VarChar"),
+            Self::Array(element) if element.is_vector() => (106, "ArrayOfVector"),
             Self::Array(_) => (22, "Array"),
             Self::Json => (23, "JSON"),
             Self::Vector(VectorType::Binary) => (100, "BinaryVector"),

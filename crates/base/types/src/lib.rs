@@ -50,6 +50,6 @@ pub use minhash::{MinHashFunction, MinHashParams};
 pub use pinned_segments::PinnedSegments;
 pub use query_vector::QueryVector;
 pub use resource_group::ResourceGroupSize;
-pub use schema::{CollectionSchema, FieldSchema, FunctionKind, FunctionSchema};
+pub use schema::{CollectionSchema, FieldSchema, FunctionKind, FunctionSchema, StructSchema};
 pub use time::Timestamp;
 pub use value::{Pk, PkList, Value};

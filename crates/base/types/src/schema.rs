@@ -15,19 +15,23 @@ pub const FIRST_FUNCTION: FunctionId = FunctionId(100);
 pub const TIMESTAMP_FIELD: FieldId = FieldId(1);
 /// Name of the column of a segment that holds the rows' timestamps.
 pub const TIMESTAMP_COLUMN: &str = "$ts";
+/// Arrays of vectors are planned with at most this many bytes.
+const VECTOR_ARRAY_BYTES: u64 = 2 << 20;
 
-/// A field of a collection.
+/// A field of a collection, or of one of its structs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FieldSchema {
     /// Unique within the collection, never reused.
     pub id: FieldId,
-    /// Unique within the collection.
+    /// Unique within the collection. That of a field of a struct is a [`struct_field_name`].
     pub name: String,
+    /// The struct that it belongs to. Then it is an array, with one element for each of the struct.
+    pub parent: Option<FieldId>,
     /// Free text.
     pub description: String,
     /// Type of the field.
     pub data_type: DataType,
-    /// Dimensions: present iff `data_type` is a dense vector.
+    /// Dimensions: present iff the field, or its element, is a dense vector.
     pub dim: Option<u32>,
     /// Maximum length of the text, in bytes: present iff the field, or its element, is `VarChar`.
     pub max_length: Option<u32>,
@@ -59,6 +63,7 @@ impl FieldSchema {
         Self {
             id,
             name: name.to_owned(),
+            parent: None,
             description: String::new(),
             data_type,
             dim: None,
@@ -86,6 +91,29 @@ impl FieldSchema {
         }
     }
 
+    /// The name within its struct; that of any other field as it is.
+    #[must_use]
+    pub fn short_name(&self) -> &str {
+        split_struct_field_name(&self.name).map_or(&self.name, |(_, short)| short)
+    }
+
+    /// The key under which a row has the value: the name of its struct, or its own.
+    #[must_use]
+    pub fn top_name(&self) -> &str {
+        split_struct_field_name(&self.name).map_or(&self.name, |(parent, _)| parent)
+    }
+
+    /// A field that holds one element of this array, for code that treats elements like rows.
+    #[must_use]
+    pub fn element(&self) -> Self {
+        let data_type = self.data_type.element_or_self().clone();
+        Self {
+            dim: self.dim,
+            max_length: self.max_length,
+            ..Self::plain(self.id, &self.name, data_type)
+        }
+    }
+
     /// Whether the field's texts are split into terms, for full-text search and text matches.
     #[must_use]
     pub fn enables_analyzer(&self) -> bool {
@@ -104,9 +132,14 @@ impl FieldSchema {
     }
 
     /// Maximum size of a value in bytes, as far as it matters for planning: arrays and sparse vectors
-    /// are hardly ever as large as their limits allow, and count as the largest text.
+    /// are hardly ever as large as their limits allow, and count as the largest text. Arrays of
+    /// vectors count as up to 2 MiB.
     #[must_use]
     pub fn value_bytes_max(&self) -> u64 {
+        if let Some(kind) = self.data_type.element().and_then(DataType::vector) {
+            let each = kind.bytes(self.dim.unwrap_or(0)).unwrap_or(0) as u64;
+            return VECTOR_ARRAY_BYTES.min(each * u64::from(self.max_capacity.unwrap_or(1)));
+        }
         match self.data_type.category() {
             Category::Bool | Category::Integer | Category::Floating => 8,
             Category::Text => self.max_length.unwrap_or(MAX_VARCHAR_LENGTH).into(),
@@ -122,6 +155,34 @@ impl FieldSchema {
     pub fn vector_bytes(&self) -> Option<usize> {
         self.data_type.vector()?.bytes(self.dim.unwrap_or(0))
     }
+}
+
+/// An array of structs. It has no column: each of its fields is an array among the fields of the
+/// collection. In a row they all have the same length, or are all null.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StructSchema {
+    /// No field has the same.
+    pub id: FieldId,
+    /// Unique among fields and structs.
+    pub name: String,
+    /// Free text.
+    pub description: String,
+    /// Whether a row may have null in place of the array. Its fields say the same.
+    pub nullable: bool,
+    /// The type parameters as the client sent them.
+    pub type_params: Vec<(String, String)>,
+}
+
+/// The name of a field of a struct: `parent[child]`.
+#[must_use]
+pub fn struct_field_name(parent: &str, child: &str) -> String {
+    format!("{parent}[{child}]")
+}
+
+/// The two parts of a name that has the form of a [`struct_field_name`].
+#[must_use]
+pub fn split_struct_field_name(name: &str) -> Option<(&str, &str)> {
+    name.strip_suffix(']')?.split_once('[')
 }
 
 /// What a function of a collection computes.
@@ -185,8 +246,11 @@ pub struct FunctionSchema {
 pub struct CollectionSchema {
     /// Free text.
     pub description: String,
-    /// All fields in declaration order. The dynamic field, if there is one, is last.
+    /// All fields in declaration order, those of structs included. The dynamic field, if there is
+    /// one, is last.
     pub fields: Vec<FieldSchema>,
+    /// The arrays of structs, in declaration order.
+    pub structs: Vec<StructSchema>,
     /// The functions that fill some of the fields, in declaration order.
     pub functions: Vec<FunctionSchema>,
     /// Whether rows may have keys that the schema does not declare.
@@ -206,6 +270,38 @@ impl CollectionSchema {
     #[must_use]
     pub fn field_by_id(&self, id: FieldId) -> Option<&FieldSchema> {
         self.fields.iter().find(|f| f.id == id)
+    }
+
+    /// The struct of this name.
+    #[must_use]
+    pub fn struct_named(&self, name: &str) -> Option<&StructSchema> {
+        self.structs.iter().find(|s| s.name == name)
+    }
+
+    /// The struct of this id.
+    #[must_use]
+    pub fn struct_by_id(&self, id: FieldId) -> Option<&StructSchema> {
+        self.structs.iter().find(|s| s.id == id)
+    }
+
+    /// The fields of a struct, in declaration order. There is at least one.
+    pub fn fields_of(&self, parent: FieldId) -> impl Iterator<Item = &FieldSchema> + Clone {
+        self.fields.iter().filter(move |f| f.parent == Some(parent))
+    }
+
+    /// The field of this name, or all fields of the struct of this name. Empty if there is neither.
+    #[must_use]
+    pub fn fields_named(&self, name: &str) -> Vec<&FieldSchema> {
+        let fields = self.fields.iter();
+        fields
+            .filter(|f| f.name == name || f.top_name() == name)
+            .collect()
+    }
+
+    /// The number of fields that limits apply to: all but the dynamic one, and the structs.
+    #[must_use]
+    pub fn declared_count(&self) -> usize {
+        self.fields.iter().filter(|f| !f.is_dynamic).count() + self.structs.len()
     }
 
     /// The primary key.
@@ -268,8 +364,8 @@ impl CollectionSchema {
         self.functions.iter().filter(move |f| f.kind == kind)
     }
 
-    /// The vector fields in declaration order.
+    /// The vector fields and the arrays of vectors, in declaration order.
     pub fn vectors(&self) -> impl Iterator<Item = &FieldSchema> {
-        self.fields.iter().filter(|f| f.data_type.is_vector())
+        self.fields.iter().filter(|f| f.data_type.has_vectors())
     }
 }

@@ -4,7 +4,7 @@
 pub use holdfast_proto::internal::node::{
     Done, Pair, change_groups_request::Change as GroupChange, merge_plan::State as MergeState,
 };
-use holdfast_types::{CollectionSchema, FieldSchema, FunctionSchema};
+use holdfast_types::{CollectionSchema, FieldSchema, FunctionSchema, StructSchema};
 
 include!(concat!(env!("OUT_DIR"), "/coordinator.rs"));
 
@@ -26,6 +26,17 @@ pub struct CreateCollection {
     pub properties: Params,
     /// Number of partitions to create; set if and only if the schema has a partition key.
     pub key_partitions: Option<u32>,
+}
+
+/// An array of structs for an existing collection. The coordinator assigns other ids.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AddStruct {
+    /// The collection.
+    pub name: CollectionName,
+    /// Already checked.
+    pub parent: StructSchema,
+    /// Its fields, already checked.
+    pub fields: Vec<FieldSchema>,
 }
 
 /// A function for an existing collection. It comes with the field that it fills, and an index on it.

@@ -10,7 +10,9 @@ pub use holdfast_types::{
 };
 
 pub use crate::{
-    coordinator::{AddFunction, CollectionName, CreateCollection, FunctionChange, LoadState},
+    coordinator::{
+        AddFunction, AddStruct, CollectionName, CreateCollection, FunctionChange, LoadState,
+    },
     query_node::{LoadProgress, LoadedSegment},
     read::{
         Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,

@@ -24,6 +24,7 @@ pub(crate) fn schema() -> CollectionSchema {
             field(101, "vector", DataType::FLOAT_VECTOR),
         ],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: false,
         version: 1,
     }

@@ -15,7 +15,7 @@ mod topology;
 pub(crate) use job::{report_from_bytes, report_to_bytes};
 pub use schema::{
     field_from_bytes, field_to_bytes, function_from_bytes, function_to_bytes, schema_from_bytes,
-    schema_to_bytes,
+    schema_to_bytes, struct_from_bytes, struct_to_bytes,
 };
 pub(crate) use topology::topology_to_bytes;
 

@@ -53,6 +53,7 @@ impl FormatLevel {
                 "restores of collections with more than about 60 aliases",
                 "clustered indexes, for new indexes of the IVF types, SCANN and DISKANN",
                 "MinHash functions, and the query mode large_topk",
+                "arrays of structs",
                 "schedules of backups",
                 "adding channels",
                 "a standby site in another region",
@@ -66,6 +67,9 @@ impl FormatLevel {
     /// The lowest level at which a store may have this collection.
     #[must_use]
     pub fn needed_by(collection: &CollectionMeta) -> Self {
+        if !collection.schema.structs.is_empty() {
+            return Self::V2;
+        }
         let mut functions = collection.schema.functions_of(FunctionKind::MinHash);
         if functions.next().is_some() || collection.has_large_top_k() {
             return Self::V2;

@@ -55,7 +55,7 @@ pub use channels::Channels;
 pub use codec::{
     EpochClaim, collection_from_bytes, collection_to_bytes, database_from_bytes, database_to_bytes,
     field_from_bytes, field_to_bytes, function_from_bytes, function_to_bytes, schema_from_bytes,
-    schema_to_bytes,
+    schema_to_bytes, struct_from_bytes, struct_to_bytes,
 };
 pub use epoch::{ClaimedEpoch, claim, claim_epoch, claim_from, claim_value, current_epoch};
 pub use format_level::FormatLevel;
@@ -67,7 +67,7 @@ pub use model::{
     DatabaseMeta, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, Moment, NewCollection,
     PartitionMeta, SegmentIndex,
 };
-pub use names::{NameOf, check_name};
+pub use names::{NameOf, check_field_name, check_name};
 pub use schedule::{Retention, Schedule, ScheduleStatus, ScheduleStep, Tiering, Timing};
 pub use store::{
     Changes, Compare, Event, Expect, MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned,

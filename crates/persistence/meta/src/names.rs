@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use holdfast_types::{Failure, limits::MAX_NAME_LENGTH, name as letters};
+use holdfast_types::{
+    Failure, limits::MAX_NAME_LENGTH, name as letters, schema::split_struct_field_name,
+};
 
 /// What a name is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +81,18 @@ pub fn check_name(of: NameOf, name: &str) -> Result<(), Failure> {
         ));
     }
     Ok(())
+}
+
+/// Refuses a name that refers neither to a field nor, as `struct[field]`, to a field of a struct.
+///
+/// # Errors
+/// `InvalidArgument`.
+pub fn check_field_name(name: &str) -> Result<(), Failure> {
+    let is_good = |part: &str| check_name(NameOf::Field, part).is_ok();
+    match split_struct_field_name(name) {
+        Some((parent, child)) if is_good(parent) && is_good(child) => Ok(()),
+        _ => check_name(NameOf::Field, name),
+    }
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ pub fn new_collection(name: &str) -> NewCollection {
             description: String::new(),
             fields: vec![key],
             functions: Vec::new(),
+            structs: Vec::new(),
             enable_dynamic_field: false,
             version: 1,
         }),

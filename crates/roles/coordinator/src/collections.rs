@@ -76,7 +76,8 @@ impl CoordinatorService {
         for (key, value) in &properties {
             properties::check_collection(key, value)?;
         }
-        for (key, value) in schema.fields.iter().flat_map(|f| &f.type_params) {
+        let of_fields = schema.fields.iter().flat_map(|f| &f.type_params);
+        for (key, value) in of_fields.chain(schema.structs.iter().flat_map(|s| &s.type_params)) {
             properties::check_field(key, value)?;
         }
         // These properties are stored as fields of the collection, not as properties.

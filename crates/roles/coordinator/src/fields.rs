@@ -14,10 +14,11 @@ use crate::{
     CoordinatorService,
     collections::{alter, with_client_name},
     properties::{MMAP, WARMUP, check_field},
+    structs,
 };
 
 const MAX_LENGTH: &str = "max_length";
-const MAX_CAPACITY: &str = "max_capacity";
+pub(crate) const MAX_CAPACITY: &str = "max_capacity";
 const DESCRIPTION: &str = "field.description";
 /// Another name for [`MMAP`], which old and new clients send.
 const MMAP_ALIAS: &str = "mmap_enabled";
@@ -31,6 +32,9 @@ impl CoordinatorService {
     ) -> Result<(), Failure> {
         self.change_schema(name, |meta| {
             let schema = Arc::make_mut(&mut meta.schema);
+            if let Some(at) = schema.structs.iter().position(|s| s.name == field) {
+                return structs::alter_struct(schema, at, change);
+            }
             let found = schema.fields.iter_mut().find(|f| f.name == field);
             let found = found.filter(|f| !f.is_dynamic).ok_or_else(|| {
                 let collection = &name.collection;
@@ -38,6 +42,12 @@ impl CoordinatorService {
                     "field {field} does not exist in collection {collection}"
                 ))
             })?;
+            if found.parent.is_some() && change.set.iter().any(|pair| pair.key == MAX_CAPACITY) {
+                return Err(Failure::invalid(format!(
+                    "all sub-fields in struct array field must have the same max_capacity: alter it for {}",
+                    found.top_name()
+                )));
+            }
             alter_params(found, change)
         })
         .await
@@ -102,7 +112,7 @@ impl CoordinatorService {
 }
 
 /// Changes a field's type parameters.
-fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Result<(), Failure> {
+pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Result<(), Failure> {
     let mut change = change.clone();
     let keys = change.set.iter_mut().map(|pair| &mut pair.key);
     for key in keys.chain(&mut change.remove) {
@@ -177,11 +187,14 @@ fn parse_raised_limit(key: &str, value: &str, now: Option<u32>, max: u32) -> Res
     Ok(new)
 }
 
-pub(crate) fn add_to_schema(
-    meta: &mut CollectionMeta,
-    mut field: FieldSchema,
-) -> Result<(), Failure> {
+pub(crate) fn add_to_schema(meta: &mut CollectionMeta, field: FieldSchema) -> Result<(), Failure> {
     check_addition(&meta.schema, &field)?;
+    insert(meta, field)?;
+    next_version(Arc::make_mut(&mut meta.schema))
+}
+
+/// Gives a field the next id, and its place in the schema.
+pub(crate) fn insert(meta: &mut CollectionMeta, mut field: FieldSchema) -> Result<(), Failure> {
     field.id = next_id(meta)?;
     // An index on a dynamic key of the same name stays on that key.
     for path in meta.indexes.iter_mut().filter_map(|i| i.json_path.as_mut()) {
@@ -193,7 +206,7 @@ pub(crate) fn add_to_schema(
     schema
         .fields
         .insert(at.unwrap_or(schema.fields.len()), field);
-    next_version(schema)
+    Ok(())
 }
 
 fn add_dynamic_field(meta: &mut CollectionMeta) -> Result<(), Failure> {
@@ -205,7 +218,7 @@ fn add_dynamic_field(meta: &mut CollectionMeta) -> Result<(), Failure> {
 }
 
 /// Allocates the next field id. It is never used again.
-fn next_id(meta: &mut CollectionMeta) -> Result<FieldId, Failure> {
+pub(crate) fn next_id(meta: &mut CollectionMeta) -> Result<FieldId, Failure> {
     let id = meta.next_field_id;
     let after = id.0.checked_add(1);
     meta.next_field_id =
@@ -220,7 +233,7 @@ fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), 
         check_field(key, value)?;
     }
     let refuse = |why: String| Err(Failure::invalid(why));
-    if schema.field(name).is_some() {
+    if !schema.fields_named(name).is_empty() {
         return refuse(format!("duplicate field name: {name}"));
     }
     if field.is_primary {
@@ -251,7 +264,7 @@ fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), 
             "added field must be nullable, please check it, field name = {name}"
         ));
     }
-    if schema.fields.iter().filter(|f| !f.is_dynamic).count() >= MAX_FIELDS {
+    if schema.declared_count() >= MAX_FIELDS {
         return refuse(format!(
             "The number of fields has reached the maximum value {MAX_FIELDS}"
         ));
@@ -304,11 +317,20 @@ fn remove_from_schema(
     collection: &str,
 ) -> Result<(), Failure> {
     let refuse = |why: String| Err(Failure::invalid(why));
+    if let Some(parent) = meta.schema.struct_named(name).cloned() {
+        return structs::remove(meta, &parent);
+    }
     let Some(field) = meta.schema.field(name).filter(|f| !f.is_dynamic) else {
         return refuse(format!(
             "field {name} does not exist in collection {collection}"
         ));
     };
+    if field.parent.is_some() {
+        return refuse(format!(
+            "cannot drop sub-field of struct array field: {0}.{name}, drop {0} as a whole",
+            field.top_name()
+        ));
+    }
     if field.is_primary {
         return refuse(format!("cannot drop primary key field: {name}"));
     }

@@ -13,6 +13,7 @@
 //! | `collections`  | DDL of databases, collections and aliases; the phases of a drop   |
 //! | `properties`   | which properties are accepted, and what they mean                 |
 //! | `fields`       | DDL of fields                                                     |
+//! | `structs`      | DDL of arrays of structs                                          |
 //! | `functions`    | DDL of functions                                                  |
 //! | `partitions`   | DDL of partitions                                                 |
 //! | `indexes`      | DDL of indexes                                                    |
@@ -68,6 +69,7 @@ mod reconcile;
 mod relocate;
 pub mod service;
 mod sites;
+mod structs;
 #[cfg(test)]
 mod tests;
 mod window;

@@ -211,13 +211,14 @@ fn fields(meta: &CollectionMeta, names: &[String]) -> Result<Vec<FieldId>, Failu
     let schema = &meta.schema;
     let mut ids = Vec::with_capacity(names.len());
     for name in names {
-        let field = schema.field(name).ok_or_else(|| {
-            Failure::invalid(format!(
+        let named = schema.fields_named(name);
+        if named.is_empty() {
+            return Err(Failure::invalid(format!(
                 "field {name} not found in collection {}",
                 meta.name
-            ))
-        })?;
-        ids.push(field.id);
+            )));
+        }
+        ids.extend(named.iter().map(|field| field.id));
     }
     ids.sort_unstable();
     ids.dedup();

@@ -322,7 +322,7 @@ impl CoordinatorService {
             return Some(Goal::Ranges { rows_max });
         }
         let dense = meta.schema.vectors();
-        let dense = dense.filter(|f| f.data_type.is_dense_vector());
+        let dense = dense.filter(|f| f.data_type.element_or_self().is_dense_vector());
         let is_approximate = |index: &IndexMeta| {
             matches!(index.kind, IndexKind::Hnsw { .. } | IndexKind::Ivf { .. })
         };

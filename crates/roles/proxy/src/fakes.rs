@@ -148,6 +148,7 @@ pub(crate) fn schema() -> CollectionSchema {
             FieldSchema::dynamic(FieldId(first + 3)),
         ],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: true,
         version: 0,
     }

@@ -214,6 +214,8 @@ service! {
             -> milvus::TruncateCollectionResponse = ddl::collection::truncate;
         AddCollectionField add_collection_field(milvus::AddCollectionFieldRequest)
             -> common::Status = ddl::field::add;
+        AddCollectionStructField add_collection_struct_field(milvus::AddCollectionStructFieldRequest)
+            -> common::Status = ddl::field::add_struct;
         RenameCollection rename_collection(milvus::RenameCollectionRequest)
             -> common::Status = ddl::collection::rename;
         AlterCollectionSchema alter_collection_schema(milvus::AlterCollectionSchemaRequest)
@@ -395,7 +397,6 @@ service! {
     }
     unbuilt {
         RegisterLink register_link(milvus::RegisterLinkRequest) -> milvus::RegisterLinkResponse;
-        AddCollectionStructField add_collection_struct_field(milvus::AddCollectionStructFieldRequest) -> common::Status;
         CreateNamespace create_namespace(milvus::CreateNamespaceRequest) -> milvus::CreateNamespaceResponse;
         DescribeNamespace describe_namespace(milvus::DescribeNamespaceRequest) -> milvus::DescribeNamespaceResponse;
         ListNamespaces list_namespaces(milvus::ListNamespacesRequest) -> milvus::ListNamespacesResponse;

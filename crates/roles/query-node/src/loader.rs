@@ -260,7 +260,7 @@ pub(crate) fn cached_bytes(entry: &SegmentEntry, meta: &CollectionMeta, extent: 
         .schema
         .fields
         .iter()
-        .filter(|f| !f.data_type.is_vector());
+        .filter(|f| !f.data_type.has_vectors());
     let files = entry.files.iter().filter(|file| match file.role {
         FileRole::Vector(field) => columns.contains(&field),
         FileRole::Columns => scalars.clone().any(|field| columns.contains(&field.id)),
@@ -274,7 +274,7 @@ pub(crate) fn cached_bytes(entry: &SegmentEntry, meta: &CollectionMeta, extent: 
 /// These fields, and all scalar ones: a filter may need any of their indexes.
 fn indexed_fields(meta: &CollectionMeta, vectors: &BTreeSet<FieldId>) -> Vec<FieldId> {
     let fields = meta.schema.fields.iter();
-    let fields = fields.filter(|f| !f.data_type.is_vector() || vectors.contains(&f.id));
+    let fields = fields.filter(|f| !f.data_type.has_vectors() || vectors.contains(&f.id));
     fields.map(|field| field.id).collect()
 }
 

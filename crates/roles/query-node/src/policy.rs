@@ -67,11 +67,12 @@ impl Policy {
                     is_whole = false;
                 }
             };
-            let (of_fields, of_indexes) = match field.data_type.is_vector() {
+            let (of_fields, of_indexes) = match field.data_type.has_vectors() {
                 true => ("warmup.vectorField", "warmup.vectorIndex"),
                 false => ("warmup.scalarField", "warmup.scalarIndex"),
             };
-            let own = among(&field.type_params);
+            let parent = field.parent.and_then(|id| meta.schema.struct_by_id(id));
+            let own = among(&field.type_params).or_else(|| among(&parent?.type_params));
             add(&mut columns, own.or_else(|| of_collection(meta, of_fields)));
             for index in meta.indexes_on(field.id) {
                 let stated = of_index(index).or_else(|| of_collection(meta, of_indexes));

@@ -52,6 +52,7 @@ fn schema() -> CollectionSchema {
         description: String::new(),
         fields: vec![id],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: false,
         version: 1,
     }

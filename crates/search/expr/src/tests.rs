@@ -62,6 +62,7 @@ fn schema() -> CollectionSchema {
             body(),
         ],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: false,
         version: 0,
     }

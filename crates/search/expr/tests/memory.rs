@@ -23,6 +23,7 @@ fn parsing_takes_no_more_memory_than_is_announced() {
             FieldSchema::dynamic(FieldId(101)),
         ],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: true,
         version: 0,
     };

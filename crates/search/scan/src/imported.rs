@@ -25,7 +25,7 @@ pub async fn imported_rows(
         let entry = imported::decode(encoded)?;
         let has_file = |id| entry.files.iter().any(|f| f.role == FileRole::Vector(id));
         let fields = meta.schema.fields.iter();
-        let fields = fields.filter(|field| !field.data_type.is_vector() || has_file(field.id));
+        let fields = fields.filter(|field| !field.data_type.has_vectors() || has_file(field.id));
         let fields: Vec<FieldId> = fields.map(|field| field.id).collect();
         let segment = open_segment(store, pool, &entry, meta, IndexFiles::default()).await?;
         let reading = pool.run(move || {

@@ -129,13 +129,14 @@ async fn map_noting(
 }
 
 /// Whether the code that reads the file checks every number that it follows. Texts and lists are
-/// Arrow arrays, which trust the offsets that were checked when the file was opened.
+/// Arrow arrays, which trust the offsets that were checked when the file was opened. Those of arrays of
+/// vectors are copied then.
 fn is_checked_while_read(role: FileRole, meta: &CollectionMeta) -> bool {
     match role {
         FileRole::Keys | FileRole::Deletes => true,
         FileRole::Vector(field) => {
             let field = meta.schema.field_by_id(field);
-            field.is_some_and(|field| field.data_type.is_dense_vector())
+            field.is_some_and(|field| field.data_type.element_or_self().is_dense_vector())
         }
         FileRole::Columns => false,
     }

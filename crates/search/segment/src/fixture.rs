@@ -62,6 +62,7 @@ pub(crate) fn schema_of(fields: Vec<FieldSchema>) -> Arc<CollectionSchema> {
         description: String::new(),
         fields,
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: true,
         version: 1,
     })

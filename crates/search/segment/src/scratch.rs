@@ -63,7 +63,7 @@ pub(crate) fn vectors(
 }
 
 /// The rows, one after the other, aligned for any element type.
-fn joined<'a>(
+pub(crate) fn joined<'a>(
     scratch: Scratch<'_>,
     mut rows: impl Iterator<Item = &'a [u8]>,
     cancel: &Cancel,
@@ -83,7 +83,7 @@ fn joined<'a>(
 }
 
 /// A column of dense vectors over the bytes of their elements.
-fn dense(field: &FieldSchema, values: Buffer) -> Result<ArrayRef, SegmentError> {
+pub(crate) fn dense(field: &FieldSchema, values: Buffer) -> Result<ArrayRef, SegmentError> {
     let unknown = || SegmentError::Internal(format!("{} has no dense vectors", field.name));
     match columns::arrow_type(field) {
         Arrow::FixedSizeBinary(width) => {

@@ -311,7 +311,7 @@ impl Core {
         let schema = self.read_schema.get();
         match schema
             .field_by_id(field)
-            .filter(|f| f.data_type.is_vector())
+            .filter(|f| f.data_type.has_vectors())
         {
             // The keys are at hand, unlike their column.
             None if field == schema.primary().id && matches!(self.scalars, Scalars::Ranged(_)) => {

@@ -1,5 +1,6 @@
 //! The vectors of one field: a column without nulls, and the numbers of its rows.
 
+pub(crate) mod lists;
 mod ranged;
 
 use std::{borrow::Cow, ops::Range, sync::Arc};
@@ -19,11 +20,15 @@ use holdfast_index::{
 use holdfast_types::{FieldSchema, VectorType, columns};
 use roaring::RoaringBitmap;
 
+pub(crate) use self::lists::Lists;
 use self::ranged::RangedVectors;
 use crate::{SearchSpec, SegmentError, fields::downcast, minhash::Signatures, sparse_column};
 
 /// The vectors of consecutive rows of a segment. A *position* is the number of a vector, not
 /// counting nulls. A *row* is the number of a row, counting nulls.
+///
+/// For an array of vectors, positions and rows are both the numbers of the elements of all arrays,
+/// and [`Self::lists`] has the rows of the segment.
 #[derive(Clone, Debug)]
 pub(crate) struct VectorColumn {
     data_type: VectorType,
@@ -38,11 +43,16 @@ pub(crate) struct VectorColumn {
     bits: Option<ScalarBuffer<u16>>,
     /// Number of rows, null ones included.
     len: usize,
+    /// Present for an array of vectors.
+    lists: Option<Lists>,
 }
 
 impl VectorColumn {
     /// From a column with a value or null for each row. Copies only if there are nulls.
     pub(crate) fn from_rows(field: &FieldSchema, column: &ArrayRef) -> Result<Self, SegmentError> {
+        if field.data_type.is_vector_array() {
+            return lists::from_rows(field, column);
+        }
         let len = column.len();
         if column.null_count() == 0 {
             return Self::new(field, column.clone(), None, len);
@@ -58,6 +68,9 @@ impl VectorColumn {
 
     /// A column of `len` rows that are all null.
     pub(crate) fn all_null(field: &FieldSchema, len: usize) -> Result<Self, SegmentError> {
+        if field.data_type.is_vector_array() {
+            return lists::from_rows(field, &new_null_array(&columns::arrow_type(field), len));
+        }
         let values = new_null_array(&columns::arrow_type(field), 0);
         Self::new(
             field,
@@ -99,6 +112,7 @@ impl VectorColumn {
             values,
             ranged: None,
             len,
+            lists: None,
         };
         // If this fails, it should fail here, not in each search.
         if let VectorData::Sparse(rows) = column.data()? {
@@ -111,6 +125,11 @@ impl VectorColumn {
     /// Number of rows, null ones included.
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    /// For an array of vectors, the elements of each row of the segment.
+    pub(crate) fn lists(&self) -> Option<&Lists> {
+        self.lists.as_ref()
     }
 
     /// Number of vectors.
@@ -146,8 +165,11 @@ impl VectorColumn {
         }
     }
 
-    /// The rows without a vector.
+    /// The rows of the segment that are null.
     pub(crate) fn null_rows(&self) -> RoaringBitmap {
+        if let Some(lists) = self.lists() {
+            return lists.null_rows();
+        }
         let mut null = RoaringBitmap::new();
         if let Some(rows) = self.rows() {
             null.insert_range(0..self.len as u32);
@@ -156,9 +178,12 @@ impl VectorColumn {
         null
     }
 
-    /// A column that is null for those of `rows` that have no vector. Its other values have no
-    /// meaning.
+    /// A column that is null where these rows of the segment are. For an array of vectors it has
+    /// lists of the same lengths. Its values have no meaning.
     pub(crate) fn presence(&self, rows: Range<usize>) -> ArrayRef {
+        if let Some(lists) = self.lists() {
+            return lists.presence(rows);
+        }
         let len = rows.len();
         let nulls = self.rows().map(|own| {
             let first = own.partition_point(|row| (*row as usize) < rows.start);
@@ -301,7 +326,7 @@ impl VectorColumn {
     /// Memory that the vectors take, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let rows = self.rows.as_ref().map_or(0, |rows| rows.len() * 4);
-        rows + array_bytes(&*self.values)
+        rows + self.lists().map_or(0, Lists::bytes) + array_bytes(&*self.values)
     }
 }
 
@@ -356,6 +381,15 @@ pub(crate) fn gather(
     let arrow_type = columns::arrow_type(field);
     if rows.is_empty() {
         return Ok(new_null_array(&arrow_type, 0));
+    }
+    if field.data_type.is_vector_array() {
+        let from: Vec<&VectorColumn> = parts.iter().map(|(_, column)| *column).collect();
+        let places = rows.iter().map(|row| {
+            let next = parts.partition_point(|(base, _)| *base <= *row as usize);
+            let part = next.checked_sub(1)?;
+            Some((part, *row as usize - parts[part].0))
+        });
+        return lists::gather(None, field, &from, places, &Cancel::default());
     }
     if let [(0, column)] = parts
         && let Some(ranged) = &column.ranged

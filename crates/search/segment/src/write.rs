@@ -18,7 +18,7 @@ use crate::{
     SegmentError, SegmentFile, SegmentFiles, SegmentStats, fields, file,
     scratch::{self, Scratch},
     sparse_column, table,
-    vectors::{VectorColumn, array_bytes},
+    vectors::{VectorColumn, array_bytes, lists},
 };
 
 /// Maximum rows of a record batch in the Columns file.
@@ -82,8 +82,7 @@ pub(crate) fn write_with(
         name: FileRole::Columns.to_string(),
         bytes: scalars.file(scratch, schema, cancel)?,
     }];
-    let vectors = schema.fields.iter().filter(|f| f.data_type.is_vector());
-    for (place, field) in vectors.enumerate() {
+    for (place, field) in schema.vectors().enumerate() {
         cancel.check()?;
         let role = FileRole::Vector(field.id);
         files.push(SegmentFile {
@@ -171,7 +170,7 @@ impl Scalars {
         sources: &[Source],
         source_rows: &[SourceRow],
     ) -> Result<Self, SegmentError> {
-        let scalars = schema.fields.iter().filter(|f| !f.data_type.is_vector());
+        let scalars = schema.fields.iter().filter(|f| !f.data_type.has_vectors());
         let mut columns: Vec<(Field, Vec<ArrayRef>)> = Vec::new();
         for id in std::iter::once(TIMESTAMP_FIELD).chain(scalars.map(|f| f.id)) {
             let arrays = column_parts(schema, sources, id)?;
@@ -310,7 +309,7 @@ fn text_len(column: &StringArray, row: usize) -> usize {
 }
 
 /// Writes the vectors of a field as one column. If some rows have no vector, a second column has
-/// the row numbers.
+/// the row numbers. The column of an array of vectors has a list, or null, for every row.
 fn vector_file(
     scratch: Option<Scratch<'_>>,
     field: &FieldSchema,
@@ -328,17 +327,25 @@ fn vector_file(
                 .map(move |(base, column)| (i, *base, column))
         })
         .collect();
-    let mut addresses = Vec::with_capacity(source_rows.len());
-    let mut rows = Vec::new();
-    for (row, source_row) in (0_u32..).zip(source_rows) {
+    let from: Vec<&VectorColumn> = columns.iter().map(|(_, _, c)| *c).collect();
+    let places = source_rows.iter().map(|source_row| {
         let (source, at) = (source_row.source as usize, source_row.row as usize);
         let part = columns
             .partition_point(|(s, base, _)| (*s, *base) <= (source, at))
             .checked_sub(1)
-            .filter(|part| columns[*part].0 == source);
-        let position = part.and_then(|part| {
-            let (_, base, column) = columns[part];
-            let position = column.position((at - base) as u32)? as usize;
+            .filter(|part| columns[*part].0 == source)?;
+        Some((part, at - columns[part].1))
+    });
+    if field.data_type.is_vector_array() {
+        let column = lists::gather(scratch, field, &from, places, cancel)?;
+        return one_batch(scratch, vec![columns::arrow_field(field)], vec![column]);
+    }
+    let mut addresses = Vec::with_capacity(source_rows.len());
+    let mut rows = Vec::new();
+    for (row, place) in (0_u32..).zip(places) {
+        let position = place.and_then(|(part, at)| {
+            let column = from[part];
+            let position = column.position(at as u32)? as usize;
             (position < column.positions()).then_some((part, position))
         });
         if let Some(address) = position {
@@ -349,10 +356,7 @@ fn vector_file(
     let arrays: Vec<&dyn Array> = columns.iter().map(|(_, _, c)| &**c.values()).collect();
     let values = match (scratch, field.data_type.is_dense_vector()) {
         _ if addresses.is_empty() => arrow_array::new_empty_array(&columns::arrow_type(field)),
-        (Some(scratch), _) => {
-            let from: Vec<&VectorColumn> = columns.iter().map(|(_, _, c)| *c).collect();
-            scratch::vectors(scratch, field, &from, &addresses, cancel)?
-        }
+        (Some(scratch), _) => scratch::vectors(scratch, field, &from, &addresses, cancel)?,
         (None, false) => sparse_column::gather(&arrays, &addresses)?,
         (None, true) => interleave(&arrays, &addresses)?,
     };
@@ -363,6 +367,15 @@ fn vector_file(
         fields.push(Field::new(ROW_COLUMN, Arrow::UInt32, false));
         arrays.push(Arc::new(UInt32Array::from(rows)));
     }
+    one_batch(scratch, fields, arrays)
+}
+
+/// A file with these columns in one record batch.
+fn one_batch(
+    scratch: Option<Scratch<'_>>,
+    fields: Vec<Field>,
+    arrays: Vec<ArrayRef>,
+) -> Result<Bytes, SegmentError> {
     let schema = Arc::new(Schema::new(fields));
     let batch = RecordBatch::try_new(schema.clone(), arrays)?;
     match scratch {

@@ -65,6 +65,7 @@ pub fn schema(text_keys: bool) -> CollectionSchema {
             field(VECTOR, "vector", DataType::FLOAT_VECTOR),
         ],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: false,
         version: 1,
     }

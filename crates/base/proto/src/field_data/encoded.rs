@@ -10,14 +10,14 @@
 //! ```
 
 use bytes::Bytes;
-use holdfast_types::Failure;
+use holdfast_types::{Failure, StructSchema, schema::split_struct_field_name};
 use prost::{
     Message,
     encoding::{WireType, encode_key, encode_varint},
 };
 
 use crate::milvus::schema::{
-    FieldData, ScalarField, SparseFloatArray, VectorField, field_data::Field,
+    DataType, FieldData, ScalarField, SparseFloatArray, VectorField, field_data::Field,
     scalar_field::Data as Scalars, vector_field::Data as Vectors,
 };
 
@@ -25,6 +25,9 @@ use crate::milvus::schema::{
 mod number {
     pub(super) const SCALARS: u32 = 3;
     pub(super) const VECTORS: u32 = 4;
+    pub(super) const STRUCT_ARRAYS: u32 = 8;
+    /// Of `StructArrayField`.
+    pub(super) const FIELDS: u32 = 1;
 }
 
 /// One column of an answer.
@@ -146,13 +149,32 @@ impl EncodedColumn {
                         message(6, &SparseFloatArray { contents, dim: 0 })
                     }
                     Vectors::Int8Vector(values) => (7, values),
-                    Vectors::VectorArray(_) => return None,
+                    Vectors::VectorArray(values) => message(8, &values),
                 };
                 Some(((number::VECTORS, inner), bytes))
             }
             Field::StructArrays(_) => None,
         }
     }
+}
+
+/// Columns of a struct together, as the field with this number of a message.
+#[must_use]
+pub fn struct_field(number: u32, parent: &StructSchema, columns: Vec<EncodedColumn>) -> Vec<Bytes> {
+    let fields = columns.into_iter().flat_map(|mut column| {
+        if let Some((_, short)) = split_struct_field_name(&column.head.field_name) {
+            column.head.field_name = short.to_owned();
+        }
+        column.into_field(number::FIELDS)
+    });
+    let head = FieldData {
+        r#type: DataType::ArrayOfStruct.into(),
+        field_name: parent.name.clone(),
+        field_id: parent.id.0,
+        ..FieldData::default()
+    };
+    let fields = nested(number::STRUCT_ARRAYS, Vec::new(), fields.collect());
+    nested(number, head.encode_to_vec(), fields)
 }
 
 /// A message as the field with this number of another one: `head`, then `rest`, which are parts of

@@ -10,7 +10,7 @@ use holdfast_types::{DataType, Failure, FieldSchema, VectorType};
 
 use crate::milvus::schema::{
     ArrayArray, BoolArray, DoubleArray, FieldData, FloatArray, IntArray, JsonArray, LongArray,
-    ScalarField, SparseFloatArray, StringArray, VectorField, field_data::Field,
+    ScalarField, SparseFloatArray, StringArray, VectorArray, VectorField, field_data::Field,
     scalar_field::Data as Scalars, vector_field::Data as Vectors,
 };
 
@@ -28,6 +28,8 @@ const NO_KEYS: &str = "{}";
 pub fn from_column(column: &ArrayRef, field: &FieldSchema) -> Result<FieldData, Failure> {
     let data = if let Some(kind) = field.data_type.vector() {
         vectors(column.as_ref(), kind, field).map(Field::Vectors)
+    } else if let Some(kind) = field.data_type.element().and_then(DataType::vector) {
+        vector_arrays(column.as_ref(), kind, field).map(Field::Vectors)
     } else {
         scalars(column.as_ref(), &field.data_type, field.is_dynamic).map(|data| {
             Field::Scalars(ScalarField {
@@ -136,6 +138,25 @@ fn arrays(column: &dyn Array, element: &DataType) -> Option<ArrayArray> {
     Some(ArrayArray {
         data,
         element_type: element.wire_number(),
+    })
+}
+
+/// The vectors of each row. Like scalars, a null row has a placeholder: it has no vectors.
+fn vector_arrays(column: &dyn Array, kind: VectorType, field: &FieldSchema) -> Option<VectorField> {
+    let lists = column.as_list_opt::<i32>()?;
+    let none = vectors(lists.values().slice(0, 0).as_ref(), kind, field)?;
+    let rows = lists.iter().map(|list| match list {
+        Some(list) => vectors(list.as_ref(), kind, field),
+        None => Some(none.clone()),
+    });
+    let arrays = VectorArray {
+        dim: none.dim,
+        data: rows.collect::<Option<_>>()?,
+        element_type: DataType::Vector(kind).wire_number(),
+    };
+    Some(VectorField {
+        data: Some(Vectors::VectorArray(arrays)),
+        ..none
     })
 }
 

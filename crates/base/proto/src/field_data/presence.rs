@@ -10,6 +10,8 @@ pub(super) struct Presence<'a> {
     pub(super) rows: usize,
     /// One flag per row. Empty if every row has a value.
     valid: &'a [bool],
+    /// If the rows are the elements of arrays: the offsets of those. Otherwise empty.
+    offsets: &'a [i32],
 }
 
 /// The positions of the values in a payload of known length.
@@ -39,7 +41,30 @@ impl<'a> Presence<'a> {
         {
             return Err(super::bad_row(field, row, "null value is not allowed"));
         }
-        Ok(Self { field, rows, valid })
+        Ok(Self {
+            field,
+            rows,
+            valid,
+            offsets: &[],
+        })
+    }
+
+    /// The elements of arrays with these offsets, as the rows of `field`.
+    pub(super) fn of_elements(field: &'a FieldSchema, offsets: &'a [i32]) -> Self {
+        let rows = offsets.last().and_then(|end| usize::try_from(*end).ok());
+        Self {
+            field,
+            rows: rows.unwrap_or(0),
+            valid: &[],
+            offsets,
+        }
+    }
+
+    /// The row of the request that has this row, or this element.
+    pub(super) fn request_row(&self, at: usize) -> usize {
+        let starts_before = |start: &i32| usize::try_from(*start).is_ok_and(|start| start <= at);
+        let next = self.offsets.partition_point(starts_before);
+        next.checked_sub(1).unwrap_or(at)
     }
 
     /// Assigns a payload of `values` values to the rows.

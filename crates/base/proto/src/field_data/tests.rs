@@ -577,6 +577,7 @@ fn the_dynamic_field_holds_objects_whose_keys_are_free() {
         description: String::new(),
         fields: vec![field(DataType::Int64), FieldSchema::dynamic(FieldId(101))],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: true,
         version: 0,
     };

@@ -150,7 +150,7 @@ impl Dense<'_> {
                 .chunks(per_row)
                 .position(|vector| read(vector).is_err());
             match bad_vector.and_then(|position| self.row_of(position, values.len() / per_row)) {
-                Some(row) => bad_row(field, row, problem),
+                Some(row) => bad_row(field, self.presence.request_row(row), problem),
                 None => Failure::invalid(format!("{problem}[field={}]", field.name)),
             }
         })

@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use holdfast_types::schema::DYNAMIC_FIELD;
+use holdfast_types::schema::{DYNAMIC_FIELD, split_struct_field_name};
 
-use super::{Problem, column::Column, read, scalar};
+use super::{Problem, column::Column, read, scalar, structs::StructColumn};
 use crate::milvus::schema::{
-    CollectionSchema, DataType, FieldData, FieldSchema, JsonArray, ScalarField, field_data::Field,
+    CollectionSchema, DataType, FieldData, JsonArray, ScalarField, field_data::Field,
     scalar_field::Data,
 };
 
@@ -34,6 +34,7 @@ pub struct JsonRows<'s> {
     checked_key: Option<&'s str>,
     /// Those that some row has, by name.
     columns: HashMap<&'s str, Column<'s>>,
+    structs: HashMap<&'s str, StructColumn<'s>>,
     /// The dynamic keys of each row, for the rows that have any.
     dynamic: Vec<Bytes>,
     /// About how much memory the values take.
@@ -51,6 +52,7 @@ impl<'s> JsonRows<'s> {
             form,
             checked_key: key.map(|field| &*field.name),
             columns: HashMap::new(),
+            structs: HashMap::new(),
             dynamic: Vec::new(),
             bytes: 0,
         }
@@ -81,7 +83,7 @@ impl<'s> JsonRows<'s> {
                 if self.form == RowForm::File
                     && let Some(field) = resembling(self.schema, &key)
                 {
-                    resembled.insert(&*field.name, key.to_string());
+                    resembled.insert(field, key.to_string());
                 }
                 self.check_dynamic().map_err(within)?;
                 add_member(&mut dynamic, &key, value);
@@ -119,13 +121,36 @@ impl<'s> JsonRows<'s> {
     fn push(&mut self, name: &str, row: usize, value: &str) -> Option<Result<usize, String>> {
         if !self.columns.contains_key(name) {
             let mut fields = self.schema.fields.iter();
-            let field = fields.find(|field| field.name == name && !field.is_dynamic)?;
+            let Some(field) = fields.find(|field| field.name == name && !field.is_dynamic) else {
+                return self.push_struct(name, row, value);
+            };
             match Column::new(field, self.form == RowForm::Partial) {
                 Ok(column) => self.columns.insert(&field.name, column),
                 Err(problem) => return Some(Err(problem)),
             };
         }
         Some(self.columns.get_mut(name)?.push(row, value))
+    }
+
+    /// Like [`Self::push`], for a struct.
+    fn push_struct(
+        &mut self,
+        name: &str,
+        row: usize,
+        value: &str,
+    ) -> Option<Result<usize, String>> {
+        let top = split_struct_field_name(name).map_or(name, |(parent, _)| parent);
+        let mut structs = self.schema.struct_array_fields.iter();
+        let parent = structs.find(|parent| parent.name == top)?;
+        if top != name {
+            return Some(Err(format!(
+                "struct field '{top}' must be provided as a struct array; flat sub-field '{name}' is not supported"
+            )));
+        }
+        let is_partial = self.form == RowForm::Partial;
+        let column = self.structs.entry(&parent.name);
+        let column = column.or_insert_with(|| StructColumn::new(parent, is_partial));
+        Some(column.push(row, value))
     }
 
     fn check_dynamic(&self) -> Result<(), String> {
@@ -147,6 +172,12 @@ impl<'s> JsonRows<'s> {
                 columns.push(column.map_err(|problem| format!("{}: {problem}", field.name))?);
             }
         }
+        for parent in &self.schema.struct_array_fields {
+            if let Some(column) = self.structs.remove(&*parent.name) {
+                let column = column.finish(rows);
+                columns.push(column.map_err(|problem| format!("{}: {problem}", parent.name))?);
+            }
+        }
         if !self.dynamic.is_empty() {
             self.dynamic.resize(rows, NO_KEYS);
             columns.push(FieldData {
@@ -163,14 +194,15 @@ impl<'s> JsonRows<'s> {
     }
 }
 
-/// The field that rows fill whose name differs from `name` at most in letter case and in spaces around
-/// it.
+/// The name of a field or struct that rows fill, if it differs from `name` at most in letter case and
+/// in spaces around it.
 #[must_use]
-pub fn resembling<'s>(schema: &'s CollectionSchema, name: &str) -> Option<&'s FieldSchema> {
-    let mut filled = schema.fields.iter();
-    filled.find(|field| {
-        !field.auto_id && !field.is_function_output && field.name.eq_ignore_ascii_case(name.trim())
-    })
+pub fn resembling<'s>(schema: &'s CollectionSchema, name: &str) -> Option<&'s str> {
+    let filled = schema.fields.iter();
+    let filled = filled.filter(|field| !field.auto_id && !field.is_function_output);
+    let structs = schema.struct_array_fields.iter().map(|s| &*s.name);
+    let mut names = filled.map(|field| &*field.name).chain(structs);
+    names.find(|known| known.eq_ignore_ascii_case(name.trim()))
 }
 
 /// Refuses a row that leaves out a field and has a dynamic key with nearly the same name.

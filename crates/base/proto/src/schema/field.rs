@@ -18,6 +18,22 @@ use crate::{
 /// # Errors
 /// [`Code::InvalidArgument`] or [`Code::Unsupported`], with the field.
 pub fn field_to_domain(field: &wire::FieldSchema, id: FieldId) -> Result<FieldSchema, Failure> {
+    let name = &field.name;
+    if field.data_type() == Wire::ArrayOfVector {
+        return Err(Failure::invalid(format!(
+            "array of vector can only be in the struct array field, field name: {name}"
+        )));
+    }
+    if field.data_type() == Wire::ArrayOfStruct {
+        return Err(Failure::invalid(format!(
+            "Invalid field type, type:ArrayOfStruct, name:{name}: list it in struct_array_fields, or add it with AddCollectionStructField"
+        )));
+    }
+    read_field(field, id)
+}
+
+/// Converts and checks a field of a collection or of a struct.
+pub(super) fn read_field(field: &wire::FieldSchema, id: FieldId) -> Result<FieldSchema, Failure> {
     // Destructured, so that a new protobuf field does not compile until it is handled.
     let wire::FieldSchema {
         field_id: _, // the server assigns it
@@ -59,8 +75,9 @@ pub fn field_to_domain(field: &wire::FieldSchema, id: FieldId) -> Result<FieldSc
     let mut domain = FieldSchema {
         id,
         name: name.clone(),
+        parent: None,
         description: description.clone(),
-        dim: read_dim(name, &data_type, type_params)?,
+        dim: read_dim(name, data_type.element_or_self(), type_params)?,
         max_length: (*data_type.element_or_self() == DataType::VarChar)
             .then(|| read_max_length(name, type_params))
             .transpose()?,
@@ -276,7 +293,7 @@ fn bounded(
         })
 }
 
-fn check_distinct_keys(name: &str, params: &[KeyValuePair]) -> Result<(), Failure> {
+pub(super) fn check_distinct_keys(name: &str, params: &[KeyValuePair]) -> Result<(), Failure> {
     let mut seen = HashSet::new();
     for param in params {
         if !seen.insert(param.key.as_str()) {

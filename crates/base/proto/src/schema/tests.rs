@@ -396,7 +396,6 @@ fn features_that_are_not_built_are_refused_by_name() {
         (24, "Geometry"),
         (25, "Text"),
         (26, "Timestamptz"),
-        (106, "ArrayOfVector"),
         (201, "Struct"),
     ] {
         not_built(
@@ -412,7 +411,7 @@ fn features_that_are_not_built_are_refused_by_name() {
         "field x",
     );
     type Change = fn(&mut wire::CollectionSchema);
-    let changes: [(Change, &str); 6] = [
+    let changes: [(Change, &str); 5] = [
         (
             |s| {
                 s.functions = vec![wire::FunctionSchema {
@@ -422,15 +421,6 @@ fn features_that_are_not_built_are_refused_by_name() {
                 }];
             },
             "function hashes",
-        ),
-        (
-            |s| {
-                s.struct_array_fields = vec![wire::StructArrayFieldSchema {
-                    name: "clips".to_owned(),
-                    ..Default::default()
-                }];
-            },
-            "field clips",
         ),
         (
             |s| s.external_source = "s3".to_owned(),

@@ -2,10 +2,10 @@
 
 use holdfast_meta::{
     field_from_bytes, field_to_bytes, function_from_bytes, function_to_bytes, schema_from_bytes,
-    schema_to_bytes,
+    schema_to_bytes, struct_from_bytes, struct_to_bytes,
 };
 use holdfast_node_api::coordinator::{
-    AddFunction, CollectionName, CreateCollection, FunctionChange, LoadState,
+    AddFunction, AddStruct, CollectionName, CreateCollection, FunctionChange, LoadState,
 };
 use holdfast_proto::internal::node as pb;
 use holdfast_types::{Failure, FieldId, FieldSchema, schema::FIRST_USER_FIELD};
@@ -91,6 +91,28 @@ impl WireMessage for (CollectionName, FieldSchema) {
             ..stored
         };
         Ok((name, field))
+    }
+}
+
+impl WireMessage for AddStruct {
+    type Wire = pb::AddStructRequest;
+
+    fn into_wire(self) -> Result<pb::AddStructRequest, Failure> {
+        Ok(pb::AddStructRequest {
+            definition: struct_to_bytes(&self.parent, &self.fields),
+            name: self.name,
+        })
+    }
+
+    fn from_wire(wire: pb::AddStructRequest) -> Result<Self, Malformed> {
+        let pb::AddStructRequest { name, definition } = wire;
+        let (parent, fields) =
+            struct_from_bytes(&definition).map_err(|e| Malformed::new("definition", e.message))?;
+        Ok(Self {
+            name,
+            parent,
+            fields,
+        })
     }
 }
 

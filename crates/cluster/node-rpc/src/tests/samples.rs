@@ -34,6 +34,7 @@ pub(super) fn schema() -> CollectionSchema {
         description: "books".to_owned(),
         fields: vec![key_field()],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: false,
         version: 1,
     }

@@ -23,6 +23,7 @@ fn sample() -> Backup {
             description: String::new(),
             fields: vec![key],
             functions: Vec::new(),
+            structs: Vec::new(),
             enable_dynamic_field: false,
             version: 1,
         }),

@@ -28,6 +28,7 @@ fn schema(description: &str) -> Arc<CollectionSchema> {
         description: String::new(),
         fields: vec![key],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: false,
         version: 1,
     })

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use holdfast_proto::persisted::catalog as pb;
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, FunctionId, FunctionKind,
-    FunctionSchema, Value,
+    FunctionSchema, StructSchema, Value,
 };
 use prost::Message;
 
@@ -40,6 +40,31 @@ pub fn field_from_bytes(bytes: &[u8]) -> Result<FieldSchema, Failure> {
     field_from_wire(wire).map_err(|e| Failure::invalid(e.to_string()))
 }
 
+/// Encodes a struct and its fields as the catalog stores them, for messages that contain one.
+#[must_use]
+pub fn struct_to_bytes(parent: &StructSchema, fields: &[FieldSchema]) -> Bytes {
+    let wire = pb::Schema {
+        fields: fields.iter().map(field_to_wire).collect(),
+        structs: vec![struct_to_wire(parent)],
+        ..pb::Schema::default()
+    };
+    wire.encode_to_vec().into()
+}
+
+/// Decodes the result of [`struct_to_bytes`].
+///
+/// # Errors
+/// `InvalidArgument` with the path of the field that can't be understood.
+pub fn struct_from_bytes(bytes: &[u8]) -> Result<(StructSchema, Vec<FieldSchema>), Failure> {
+    let wire = pb::Schema::decode(bytes).map_err(|e| Failure::invalid(e.to_string()))?;
+    let read = fields_from_wire(wire.fields, wire.structs);
+    let (fields, structs) = read.map_err(|e| Failure::invalid(e.to_string()))?;
+    match <[StructSchema; 1]>::try_from(structs) {
+        Ok([parent]) if fields.iter().all(|f| f.parent.is_some()) => Ok((parent, fields)),
+        _ => Err(Failure::invalid("it is not one struct with its fields")),
+    }
+}
+
 /// Encodes a function as the catalog stores it, for messages that contain one.
 #[must_use]
 pub fn function_to_bytes(function: &FunctionSchema) -> Bytes {
@@ -59,6 +84,7 @@ pub(super) fn to_wire(schema: &CollectionSchema) -> pb::Schema {
     let CollectionSchema {
         description,
         fields,
+        structs,
         functions,
         enable_dynamic_field,
         version,
@@ -66,6 +92,7 @@ pub(super) fn to_wire(schema: &CollectionSchema) -> pb::Schema {
     pb::Schema {
         description: description.clone(),
         fields: fields.iter().map(field_to_wire).collect(),
+        structs: structs.iter().map(struct_to_wire).collect(),
         functions: functions.iter().map(function_to_wire).collect(),
         enable_dynamic_field: *enable_dynamic_field,
         version: *version,
@@ -79,12 +106,9 @@ pub(super) fn from_wire(wire: pb::Schema) -> Result<CollectionSchema, InvalidFie
         enable_dynamic_field,
         version,
         functions,
+        structs,
     } = wire;
-    let fields = fields
-        .into_iter()
-        .enumerate()
-        .map(|(i, f)| field_from_wire(f).map_err(|e| e.within_item("fields", i)))
-        .collect::<Result<Vec<_>, _>>()?;
+    let (fields, structs) = fields_from_wire(fields, structs)?;
     // `CollectionSchema::primary` relies on it.
     let primaries = fields.iter().filter(|f| f.is_primary).count();
     if primaries != 1 {
@@ -104,9 +128,79 @@ pub(super) fn from_wire(wire: pb::Schema) -> Result<CollectionSchema, InvalidFie
     Ok(CollectionSchema {
         description,
         fields,
+        structs,
         functions,
         enable_dynamic_field,
         version,
+    })
+}
+
+/// Fields, and the structs that some of them belong to.
+fn fields_from_wire(
+    fields: Vec<pb::Field>,
+    structs: Vec<pb::Struct>,
+) -> Result<(Vec<FieldSchema>, Vec<StructSchema>), InvalidField> {
+    let fields = fields
+        .into_iter()
+        .enumerate()
+        .map(|(i, f)| field_from_wire(f).map_err(|e| e.within_item("fields", i)))
+        .collect::<Result<Vec<_>, _>>()?;
+    let structs = structs
+        .into_iter()
+        .enumerate()
+        .map(|(i, s)| struct_from_wire(s, &fields).map_err(|e| e.within_item("structs", i)))
+        .collect::<Result<Vec<_>, _>>()?;
+    let fits = |field: &FieldSchema| match field.parent {
+        Some(parent) => field.data_type.is_array() && structs.iter().any(|s| s.id == parent),
+        None => !field.data_type.is_vector_array(),
+    };
+    match fields.iter().position(|field| !fits(field)) {
+        None => Ok((fields, structs)),
+        Some(i) => {
+            let problem = "it is no struct, or does not fit the type";
+            Err(InvalidField::new("parent", problem).within_item("fields", i))
+        }
+    }
+}
+
+fn struct_to_wire(parent: &StructSchema) -> pb::Struct {
+    let StructSchema {
+        id,
+        name,
+        description,
+        nullable,
+        type_params,
+    } = parent;
+    pb::Struct {
+        id: id.0,
+        name: name.clone(),
+        description: description.clone(),
+        nullable: *nullable,
+        type_params: pairs_to_wire(type_params.iter().map(|(k, v)| (k, v))),
+    }
+}
+
+fn struct_from_wire(
+    wire: pb::Struct,
+    fields: &[FieldSchema],
+) -> Result<StructSchema, InvalidField> {
+    let pb::Struct {
+        id,
+        name,
+        description,
+        nullable,
+        type_params,
+    } = wire;
+    let id = FieldId(positive("id", id)?);
+    if fields.iter().all(|field| field.parent != Some(id)) {
+        return Err(InvalidField::new("id", "no field belongs to it"));
+    }
+    Ok(StructSchema {
+        id,
+        name,
+        description,
+        nullable,
+        type_params: pairs_from_wire(type_params),
     })
 }
 
@@ -197,6 +291,7 @@ fn field_to_wire(field: &FieldSchema) -> pb::Field {
     let FieldSchema {
         id,
         name,
+        parent,
         description,
         data_type,
         dim,
@@ -214,6 +309,7 @@ fn field_to_wire(field: &FieldSchema) -> pb::Field {
     pb::Field {
         id: id.0,
         name: name.clone(),
+        parent: parent.map(|parent| parent.0),
         description: description.clone(),
         data_type: data_type.wire_number(),
         element_type: data_type.element().map(DataType::wire_number),
@@ -235,6 +331,7 @@ fn field_from_wire(wire: pb::Field) -> Result<FieldSchema, InvalidField> {
     let pb::Field {
         id,
         name,
+        parent,
         description,
         data_type,
         element_type,
@@ -252,7 +349,7 @@ fn field_from_wire(wire: pb::Field) -> Result<FieldSchema, InvalidField> {
     } = wire;
     // The column layout relies on these checks.
     let data_type = data_type_from_wire("data_type", data_type, element_type)?;
-    let dim_fits = match (dim, data_type.is_dense_vector()) {
+    let dim_fits = match (dim, data_type.element_or_self().is_dense_vector()) {
         (Some(dim), true) => (1..=holdfast_types::limits::MAX_BINARY_DIM).contains(&dim),
         (dim, is_dense) => dim.is_some() == is_dense,
     };
@@ -265,6 +362,7 @@ fn field_from_wire(wire: pb::Field) -> Result<FieldSchema, InvalidField> {
     Ok(FieldSchema {
         id: FieldId(positive("id", id)?),
         name,
+        parent: parent.map(FieldId),
         description,
         data_type,
         dim,

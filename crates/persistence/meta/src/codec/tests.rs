@@ -102,6 +102,7 @@ pub(crate) fn full_collection() -> CollectionMeta {
             description: "what is read".to_owned(),
             fields,
             functions: Vec::new(),
+            structs: Vec::new(),
             enable_dynamic_field: true,
             version: 3,
         }),

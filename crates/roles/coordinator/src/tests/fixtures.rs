@@ -35,6 +35,7 @@ pub(crate) fn schema() -> CollectionSchema {
         description: String::new(),
         fields,
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: true,
         version: 0,
     }

@@ -127,6 +127,7 @@ needs! {
         AlterCollectionFieldRequest: CreateCollection collection;
         AlterCollectionSchemaRequest: AlterCollectionSchema collection_or_id;
         AddCollectionFieldRequest: AddCollectionField collection_or_id;
+        AddCollectionStructFieldRequest: AddCollectionField collection_or_id;
         AddCollectionFunctionRequest: CreateCollection collection_or_id;
         AlterCollectionFunctionRequest: CreateCollection collection_or_id;
         DropCollectionFunctionRequest: CreateCollection collection_or_id;
@@ -189,7 +190,6 @@ needs! {
         ListFileResourcesRequest: ListFileResources cluster;
     }
     Definition {
-        AddCollectionStructFieldRequest: AddCollectionField collection_or_id;
         AddFileResourceRequest: AddFileResource cluster;
         RemoveFileResourceRequest: RemoveFileResource cluster;
     }

@@ -44,6 +44,9 @@ pub(crate) async fn create(
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     let sent = schema::to_domain(&schema::decode(&request.schema)?)?;
+    if !sent.structs.is_empty() {
+        super::field::require_structs(proxy)?;
+    }
     let mut schema = sent.clone();
     let creating = async {
         for field in &mut schema.fields {

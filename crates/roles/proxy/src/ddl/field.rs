@@ -1,7 +1,7 @@
 //! Fields of an existing collection: add, alter, drop.
 
-use holdfast_meta::{NameOf, check_name};
-use holdfast_node_api::coordinator::CollectionName;
+use holdfast_meta::{FormatLevel, check_field_name};
+use holdfast_node_api::coordinator::{AddStruct, CollectionName};
 use holdfast_proto::{
     milvus::{
         common::Status,
@@ -15,7 +15,7 @@ use holdfast_proto::{
     },
     schema, status,
 };
-use holdfast_types::{Code, CollectionSchema, Failure, FieldId};
+use holdfast_types::{Code, CollectionSchema, Failure, FieldId, schema::FIRST_USER_FIELD};
 use prost::Message;
 
 use super::{analyzer_versions, change::change, function};
@@ -59,14 +59,42 @@ async fn add_field(
     proxy.coordinator.add_field(name, field).await
 }
 
-/// Changes a field's type parameters.
+/// Adds an array of structs.
+pub(crate) async fn add_struct(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::AddCollectionStructFieldRequest,
+) -> Result<Status, Failure> {
+    let (database, name) = (&request.db_name, &request.collection_name);
+    let name = resolve::target_or_id(proxy, caller, database, name, request.collection_id)?;
+    let given = request.struct_array_field_schema.as_ref();
+    let given = given.ok_or_else(|| Failure::invalid("struct array field schema is nil"))?;
+    let (parent, fields) = schema::struct_to_domain(given, FIRST_USER_FIELD)?;
+    require_structs(proxy)?;
+    let add = AddStruct {
+        name,
+        parent,
+        fields,
+    };
+    proxy.coordinator.add_struct(add).await?;
+    Ok(status::ok())
+}
+
+/// Refuses structs while a coordinator of the release before may get the call: it would take their
+/// fields for plain arrays.
+pub(super) fn require_structs(proxy: &Proxy) -> Result<(), Failure> {
+    let snapshot = proxy.snapshot();
+    snapshot.require_level(FormatLevel::V2, "an array of structs")
+}
+
+/// Changes the type parameters of a field or a struct.
 pub(crate) async fn alter(
     proxy: &Proxy,
     caller: &Caller,
     request: milvus::AlterCollectionFieldRequest,
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    check_name(NameOf::Field, &request.field_name)?;
+    check_field_name(&request.field_name)?;
     let change = change("properties", &request.properties, request.delete_keys)?;
     proxy
         .coordinator
@@ -189,12 +217,15 @@ fn field_to_drop(
         )),
         Some(Identifier::FunctionName(_)) => Err(Failure::internal("a function is no field")),
         Some(Identifier::FieldName(name)) => {
-            check_name(NameOf::Field, &name)?;
+            check_field_name(&name)?;
             Ok(name)
         }
         Some(Identifier::FieldId(id)) => {
             let snapshot = proxy.snapshot();
             let meta = snapshot.resolve(&target.database, &target.collection)?;
+            if let Some(parent) = meta.schema.struct_by_id(FieldId(id)) {
+                return Ok(parent.name.clone());
+            }
             let field = meta
                 .schema
                 .field_by_id(FieldId(id))
@@ -285,6 +316,7 @@ mod tests {
                 },
             ],
             functions: Vec::new(),
+            structs: Vec::new(),
             enable_dynamic_field: false,
             version: 0,
         };

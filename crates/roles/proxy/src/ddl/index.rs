@@ -53,7 +53,7 @@ pub(crate) async fn create(
 fn check_field(name: &str) -> Result<(), Failure> {
     match name {
         DYNAMIC_FIELD => Ok(()),
-        _ => check_name(NameOf::Field, name),
+        _ => holdfast_meta::check_field_name(name),
     }
 }
 

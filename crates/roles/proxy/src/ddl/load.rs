@@ -84,7 +84,7 @@ pub(super) fn load(
         check_name(NameOf::ResourceGroup, group)?;
     }
     for field in &fields {
-        check_name(NameOf::Field, field)?;
+        holdfast_meta::check_field_name(field)?;
     }
     let replicas = u32::try_from(replicas)
         .map_err(|_| Failure::invalid(format!("replica_number: {replicas} is less than 0")))?;

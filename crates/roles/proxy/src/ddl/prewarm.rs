@@ -84,7 +84,10 @@ pub(crate) async fn start(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     let mut fields = Vec::new();
     for name in &load.fields {
-        fields.push(resolve::field(&meta, name)?.id);
+        match meta.schema.struct_named(name) {
+            Some(parent) => fields.extend(meta.schema.fields_of(parent.id).map(|f| f.id)),
+            None => fields.push(resolve::field(&meta, name)?.id),
+        }
     }
     if !fields.is_empty() && !request.skip_load_dynamic_field {
         fields.extend(meta.schema.dynamic().map(|field| field.id));

@@ -1,12 +1,12 @@
 //! The output fields of an answer, encoded piece by piece while they are read.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use holdfast_proto::field_data::EncodedColumn;
+use holdfast_proto::field_data::{EncodedColumn, struct_field};
 use holdfast_runtime::{MemoryKind, OverBudget, Reservation};
-use holdfast_types::{Coded, CollectionSchema, Failure};
+use holdfast_types::{Coded, CollectionSchema, Failure, FieldId};
 
 use crate::{Proxy, read::output::Output, reply};
 
@@ -77,10 +77,22 @@ impl<'a> AnswerColumns<'a> {
         }
     }
 
-    /// The columns, each as the field with this number of a message, and the memory they take.
+    /// The columns, each as the field with this number of a message, and the memory they take. Those
+    /// of a struct are one field together.
     pub(crate) fn finish(mut self, number: u32) -> (Vec<Bytes>, Reservation) {
-        let columns = self.columns.into_iter();
-        let encoded: Vec<Bytes> = columns.flat_map(|c| c.into_field(number)).collect();
+        let mut encoded: Vec<Bytes> = Vec::new();
+        let mut of_structs: HashMap<FieldId, Vec<EncodedColumn>> = HashMap::new();
+        for (id, column) in self.output.fields.iter().zip(self.columns) {
+            match self.schema.field_by_id(*id).and_then(|field| field.parent) {
+                Some(parent) => of_structs.entry(parent).or_default().push(column),
+                None => encoded.extend(column.into_field(number)),
+            }
+        }
+        for parent in &self.schema.structs {
+            if let Some(columns) = of_structs.remove(&parent.id) {
+                encoded.extend(struct_field(number, parent, columns));
+            }
+        }
         self.memory
             .resize(encoded.iter().map(|piece| piece.len() as u64).sum());
         (encoded, self.memory)

@@ -6,7 +6,10 @@ use arrow_array::RecordBatch;
 use holdfast_expr::PathStep;
 use holdfast_meta::CollectionMeta;
 use holdfast_proto::{field_data, milvus::schema::FieldData};
-use holdfast_types::{CollectionSchema, DataType, Failure, FieldId, FieldSchema, columns};
+use holdfast_types::{
+    CollectionSchema, DataType, Failure, FieldId, FieldSchema, columns,
+    schema::split_struct_field_name,
+};
 
 /// Maximum number of names that a request may list.
 const NAMES_MAX: usize = 1_024;
@@ -22,6 +25,7 @@ pub(crate) struct Output {
 
 impl Output {
     /// Resolves the names. `*` means every field that no BM25 function fills; an undeclared name is a key of the dynamic field.
+    /// The name of a struct means all its fields.
     pub(crate) fn resolve(meta: &CollectionMeta, wanted: &[String]) -> Result<Self, Failure> {
         if wanted.len() > NAMES_MAX {
             return Err(Failure::invalid(format!(
@@ -40,7 +44,7 @@ impl Output {
             if name == "*" {
                 let readable = schema.fields.iter();
                 for field in readable.filter(|f| schema.bm25_of(f.id).is_none()) {
-                    output.add(field.id, &field.name, &mut seen);
+                    output.add(field.id, field.top_name(), &mut seen);
                 }
             } else if let Some(field) = schema.field(name) {
                 if let Some(function) = schema.bm25_of(field.id) {
@@ -49,7 +53,11 @@ impl Output {
                         function.name
                     )));
                 }
-                output.add(field.id, name, &mut seen);
+                output.add(field.id, field.top_name(), &mut seen);
+            } else if let Some(parent) = schema.struct_named(name) {
+                for field in schema.fields_of(parent.id) {
+                    output.add(field.id, name, &mut seen);
+                }
             } else if let Some(dynamic) = schema.dynamic() {
                 let key = dynamic_key(name, schema, dynamic.id)?;
                 output.add(dynamic.id, &key, &mut seen);
@@ -139,6 +147,13 @@ impl Output {
 fn dynamic_key(name: &str, schema: &CollectionSchema, dynamic: FieldId) -> Result<String, Failure> {
     if !name.contains('[') {
         return Ok(name.to_owned());
+    }
+    let parent = split_struct_field_name(name).and_then(|(parent, _)| schema.struct_named(parent));
+    if let Some(parent) = parent {
+        return Err(Failure::invalid(format!(
+            "parse output field name failed: {name}: struct {} has no such field",
+            parent.name
+        )));
     }
     let refused = |why: &str| {
         Err(Failure::invalid(format!(

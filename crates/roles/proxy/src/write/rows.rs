@@ -6,7 +6,7 @@ use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
 use holdfast_index::Cancel;
 use holdfast_proto::{field_data, milvus::schema::FieldData};
 use holdfast_types::{
-    CollectionSchema, Failure, FieldId, FieldSchema, PkList, Value, columns,
+    CollectionSchema, Failure, FieldId, FieldSchema, PkList, StructSchema, Value, columns,
     limits::MAX_MESSAGE_BYTES, schema::DYNAMIC_FIELD,
 };
 use prost::Message;
@@ -63,6 +63,10 @@ impl RequestColumns {
             bytes: 0,
         };
         for data in data {
+            if let Some(parent) = schema.struct_named(&data.field_name) {
+                given.add_struct(data, parent, schema)?;
+                continue;
+            }
             let field = field_of(&data, schema)?;
             if let Some(function) = schema.function_of(field.id) {
                 return Err(Failure::invalid(format!(
@@ -84,6 +88,24 @@ impl RequestColumns {
             given.add(field.id, column)?;
         }
         Ok(given)
+    }
+
+    fn add_struct(
+        &mut self,
+        data: FieldData,
+        parent: &StructSchema,
+        schema: &CollectionSchema,
+    ) -> Result<(), Failure> {
+        for (field, column) in field_data::struct_to_columns(data, parent, schema, self.rows)? {
+            if self.columns.contains_key(&field) {
+                return Err(Failure::invalid(format!(
+                    "field {}: duplicated field data",
+                    parent.name
+                )));
+            }
+            self.add(field, column)?;
+        }
+        Ok(())
     }
 
     /// An upper estimate of the bytes that [`Self::read`] writes.
@@ -199,7 +221,7 @@ pub(crate) fn keys_in(rows: &RecordBatch, schema: &CollectionSchema) -> Result<P
     keys_of(column, primary)
 }
 
-/// The field that `data` belongs to.
+/// The field that `data` belongs to. For a struct, that is its first one.
 pub(crate) fn field_of<'a>(
     data: &FieldData,
     schema: &'a CollectionSchema,
@@ -211,12 +233,22 @@ pub(crate) fn field_of<'a>(
             ))
         });
     }
-    schema.field(&data.field_name).ok_or_else(|| {
-        Failure::invalid(format!(
-            "field {} not exist: the collection has no field of this name",
-            data.field_name
-        ))
+    let name = &data.field_name;
+    let mut fields = schema.fields.iter();
+    fields.find(|f| f.top_name() == name).ok_or_else(|| {
+        Failure::invalid(match schema.field(name) {
+            Some(field) => part_of_struct(field),
+            None => format!("field {name} not exist: the collection has no field of this name"),
+        })
     })
+}
+
+/// Why a field of a struct can't be written on its own.
+pub(crate) fn part_of_struct(field: &FieldSchema) -> String {
+    format!(
+        "partial struct update is not supported for struct sub-field '{}'; use the whole struct field instead",
+        field.name
+    )
 }
 
 /// Approximate size of a row's value if the request leaves out the field.

@@ -28,7 +28,7 @@ use crate::{
         partial::{self, PartialUpsert},
         request::{check_namespace, check_schema, new_keys},
         row_router::{RowRouter, channels, delete_parts},
-        rows::{RequestColumns, field_of},
+        rows::{RequestColumns, field_of, part_of_struct},
         send::send,
         visibility::check_stays_visible,
     },
@@ -163,15 +163,20 @@ fn array_ops(
     for op in ops {
         let name = &op.field_name;
         let bad = |problem: &str| Failure::invalid(format!("field_ops: field {name}: {problem}"));
-        let field = meta
-            .schema
-            .field(name)
-            .ok_or_else(|| bad("field not exist"))?;
+        let fields = meta.schema.fields_named(name);
+        let field = *fields.first().ok_or_else(|| bad("field not exist"))?;
         if !named.insert(field.id) {
             return Err(bad("it is listed twice"));
         }
         let op = match OpType::try_from(op.op) {
-            Ok(OpType::Replace) => continue,
+            Ok(OpType::Replace) if field.top_name() == name => continue,
+            Ok(OpType::Replace) => return Err(Failure::invalid(part_of_struct(field))),
+            Ok(op) if field.parent.is_some() => {
+                return Err(Failure::invalid(format!(
+                    "op {} is not supported for struct field {name:?}: replace the whole struct",
+                    op.as_str_name()
+                )));
+            }
             Ok(OpType::ArrayAppend) => ArrayOp::Append,
             Ok(OpType::ArrayRemove) => ArrayOp::Remove,
             Err(_) => return Err(bad(&format!("{} is no operation", op.op))),

@@ -51,7 +51,8 @@ impl<'a> Division<'a> {
                     };
                     // Graphs and inverted lists read vectors one by one, as they find them.
                     let is_walked = division.whole_indexes.iter().any(|i| i.field == id);
-                    match is_walked || (is_wanted(id) && !field.data_type.is_dense_vector()) {
+                    let is_dense = field.data_type.element_or_self().is_dense_vector();
+                    match is_walked || (is_wanted(id) && !is_dense) {
                         true => division.whole_files.push(file),
                         false => division.vectors.push((id, &file.object)),
                     }

@@ -11,7 +11,9 @@ use std::{
 };
 
 use arrow_array::{ArrayRef, make_array};
-use arrow_buffer::{BooleanBuffer, BooleanBufferBuilder, Buffer, MutableBuffer, NullBuffer};
+use arrow_buffer::{
+    BooleanBuffer, BooleanBufferBuilder, Buffer, MutableBuffer, NullBuffer, ScalarBuffer,
+};
 use arrow_data::{ArrayData, ArrayDataBuilder};
 use arrow_ipc::root_as_message;
 use arrow_schema::{DataType as Arrow, SchemaRef};
@@ -30,6 +32,9 @@ use crate::{
 const SCHEMA_BYTES: usize = 16 << 10;
 /// The continuation marker and the length before the metadata of a message.
 const MESSAGE_PREFIX: usize = 8;
+
+/// The offsets of lists, and which of them are not null.
+pub(crate) type ListRows = (ScalarBuffer<i32>, Option<NullBuffer>);
 
 /// An Arrow file that is read by ranges.
 #[derive(Debug)]
@@ -119,6 +124,18 @@ impl RangedArrow {
         runs: &[Range<usize>],
     ) -> Result<ArrayRef, SegmentError> {
         self.read_data(array, runs).map(make_array)
+    }
+
+    /// The offsets, counted from the first, and the nulls of an array of lists. `None` for other arrays.
+    pub(crate) fn lists(&self, array: &ArrayLayout) -> Result<Option<ListRows>, SegmentError> {
+        let Values::List(offsets, _) = &array.values else {
+            return Ok(None);
+        };
+        let all = 0..array.len;
+        let all = std::slice::from_ref(&all);
+        let nulls = array.validity.as_ref().map(|bits| self.bits(bits, all));
+        let (nulls, (offsets, _)) = both(nulls.transpose(), self.offsets(offsets, false, all))?;
+        Ok(Some((offsets.into(), nulls.map(NullBuffer::new))))
     }
 
     /// All blocks of an array.
@@ -396,6 +413,14 @@ impl ArrayLayout {
 
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    /// The elements, if this is an array of lists of varying length.
+    pub(crate) fn elements(&self) -> Option<&Self> {
+        let Values::List(_, elements) = &self.values else {
+            return None;
+        };
+        Some(elements)
     }
 
     pub(crate) fn has_nulls(&self) -> bool {

@@ -71,7 +71,7 @@ impl Chunk {
                     column.data_type()
                 )));
             }
-            if field.data_type.is_vector() {
+            if field.data_type.has_vectors() {
                 vectors.push((field.id, VectorColumn::from_rows(field, &column)?));
             } else {
                 scalars.push((field.id, column));
@@ -120,7 +120,16 @@ impl Chunk {
         let mut vector_columns = Vec::new();
         let ids = std::iter::once(TIMESTAMP_FIELD).chain(schema.fields.iter().map(|f| f.id));
         for id in ids {
-            match schema.field_by_id(id).filter(|f| f.data_type.is_vector()) {
+            match schema.field_by_id(id).filter(|f| f.data_type.has_vectors()) {
+                Some(field) if field.data_type.is_vector_array() => {
+                    let columns = chunks.iter().map(|chunk| {
+                        let column = chunk.vectors(id).ok_or(SegmentError::UnknownField(id))?;
+                        let lists = column.lists().ok_or(SegmentError::UnknownField(id))?;
+                        lists.column(field, column.values().clone())
+                    });
+                    let all = concat_all(&columns.collect::<Result<Vec<_>, _>>()?)?;
+                    vector_columns.push((id, VectorColumn::from_rows(field, &all)?));
+                }
                 Some(field) => {
                     let mut rows: Option<Vec<u32>> = None;
                     let mut values = Vec::new();
@@ -186,10 +195,11 @@ impl Chunk {
             match self.vectors(field) {
                 Some(vectors) => Ok(vectors.presence(0..self.len())),
                 // The field was added after these rows, so none of them has a vector.
-                None => Ok(arrow_array::new_null_array(
-                    &arrow_schema::DataType::Boolean,
-                    self.len(),
-                )),
+                None => {
+                    let added = schema.field_by_id(field);
+                    let added = added.ok_or(SegmentError::UnknownField(field))?;
+                    Ok(VectorColumn::all_null(added, self.len())?.presence(0..self.len()))
+                }
             }
         })
     }

@@ -410,7 +410,7 @@ impl GrowingSegment {
         let schema = self.read_schema.get();
         match schema
             .field_by_id(field)
-            .filter(|f| f.data_type.is_vector())
+            .filter(|f| f.data_type.has_vectors())
         {
             None => table::gather(chunks, &schema, field, rows),
             Some(definition) => {

@@ -213,7 +213,7 @@ fn open_columns(
     check_batches(batches.iter().map(RecordBatch::num_rows)).map_err(bad)?;
     for batch in batches {
         let rows = batch.num_rows();
-        for field in schema.fields.iter().filter(|f| !f.data_type.is_vector()) {
+        for field in schema.fields.iter().filter(|f| !f.data_type.has_vectors()) {
             let column = columns::column(&batch, field.id);
             check_column(field, column.map(|c| (c.data_type(), c.null_count() > 0)))
                 .map_err(bad)?;
@@ -331,6 +331,12 @@ fn open_vectors(
     };
     let column = columns::column(batch, field.id)
         .ok_or_else(|| bad(format!("field {} has no column", field.name)))?;
+    if field.data_type.is_vector_array() {
+        if column.len() != rows {
+            return Err(bad(format!("{} arrays for {rows} rows", column.len())));
+        }
+        return VectorColumn::from_rows(field, column).map_err(|e| bad(e.to_string()));
+    }
     let row_column = match schema.column_with_name(ROW_COLUMN) {
         None => None,
         Some((i, f)) if *f.data_type() == Arrow::UInt32 => batch

@@ -108,7 +108,7 @@ impl SealedSegment {
             let vectors = core.vectors(field).ok();
             for row in rows {
                 blocks.add(match vectors {
-                    Some(column) => column.blocks_of_row(row.0),
+                    Some(column) => column.blocks_of_value(row.0),
                     None => core.scalars.blocks_of_row(field, row.0),
                 });
             }

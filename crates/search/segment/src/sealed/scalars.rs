@@ -272,7 +272,7 @@ pub(super) fn check_ranged(schema: &CollectionSchema, file: &RangedArrow) -> Res
         let has_nulls = file.batches.iter().any(|b| b.columns[at].has_nulls());
         Some((file.schema.field(at).data_type(), has_nulls))
     };
-    for field in schema.fields.iter().filter(|f| !f.data_type.is_vector()) {
+    for field in schema.fields.iter().filter(|f| !f.data_type.has_vectors()) {
         super::open::check_column(field, arrays(field.id))?;
     }
     match arrays(TIMESTAMP_FIELD) {

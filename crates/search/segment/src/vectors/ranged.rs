@@ -11,7 +11,7 @@ use holdfast_index::{
 };
 use holdfast_types::{FieldSchema, Metric, columns};
 
-use super::VectorColumn;
+use super::{Lists, VectorColumn};
 use crate::{
     SearchSpec, SegmentError,
     error::all,
@@ -31,6 +31,7 @@ pub(super) struct RangedVectors {
     file: RangedArrow,
     /// The position of the vectors among the columns of its only record batch.
     column: usize,
+    /// For an array of vectors, that of its elements.
     field: FieldSchema,
 }
 
@@ -40,7 +41,13 @@ impl RangedVectors {
     }
 
     fn layout(&self) -> &ArrayLayout {
-        &self.file.batches[0].columns[self.column]
+        let column = &self.file.batches[0].columns[self.column];
+        column.elements().unwrap_or(column)
+    }
+
+    /// These runs of vectors, one after the other.
+    pub(super) fn read_runs(&self, runs: &[Range<usize>]) -> Result<ArrayRef, SegmentError> {
+        self.file.read(self.layout(), runs)
     }
 
     /// The number of vectors that take about this many bytes.
@@ -57,7 +64,7 @@ impl RangedVectors {
         len: usize,
     ) -> Result<VectorColumn, SegmentError> {
         let runs = runs_of(positions.iter().map(|at| *at as usize));
-        let values = self.file.read(self.layout(), &runs)?;
+        let values = self.read_runs(&runs)?;
         let column = VectorColumn::new(&self.field, values, rows, len);
         column.map_err(|e| damaged(self.file.name(), 0, e.to_string()).into())
     }
@@ -115,7 +122,7 @@ impl RangedVectors {
 
 impl VectorColumn {
     /// Opens the file of a field, for a segment with `len` rows. Only the row numbers of a nullable
-    /// field are kept in memory.
+    /// field, or the offsets of arrays, are kept in memory.
     pub(crate) fn open_by_ranges(
         field: &FieldSchema,
         file: &Arc<dyn RangedFile>,
@@ -137,12 +144,26 @@ impl VectorColumn {
                 Some(rows.ok_or_else(|| bad(format!("{ROW_COLUMN} is not UInt32")))?)
             }
         };
+        let layout = &batch.columns[column];
         // Without vectors at first, to have the type checked.
-        let none = new_empty_array(batch.columns[column].data_type());
+        let none = new_empty_array(layout.data_type());
         let empty = super::check_rows(rows.as_ref(), batch.rows, len)
-            .and_then(|()| Self::new(field, none, None, 0))
+            .and_then(|()| Self::from_rows(field, &none))
             .map_err(|e| bad(e.to_string()))?;
-        let field = field.clone();
+        let lists = match (file.lists(layout)?, layout.elements()) {
+            (Some((offsets, nulls)), Some(elements)) => {
+                let lists = Lists::new(&offsets, nulls.as_ref()).map_err(|e| bad(e.to_string()))?;
+                if rows.is_some() || lists.element_count() != elements.len() {
+                    return Err(bad("the rows do not have exactly the vectors".to_owned()));
+                }
+                Some(lists)
+            }
+            _ => None,
+        };
+        let (field, len) = match &lists {
+            Some(lists) => (field.element(), lists.element_count()),
+            None => (field.clone(), len),
+        };
         let ranged = RangedVectors {
             file,
             column,
@@ -152,6 +173,7 @@ impl VectorColumn {
             rows,
             len,
             ranged: Some(Arc::new(ranged)),
+            lists,
             ..empty
         })
     }
@@ -195,6 +217,18 @@ impl VectorColumn {
         match (&self.ranged, self.position(row).map(|at| at as usize)) {
             (Some(ranged), Some(at)) => ranged.file.blocks_of_rows(ranged.layout(), at..at + 1),
             _ => MissingBlocks::default(),
+        }
+    }
+
+    /// The blocks with the vector or the vectors of a row of the segment. None unless the column is
+    /// read by ranges.
+    pub(crate) fn blocks_of_value(&self, row: u32) -> MissingBlocks {
+        match (&self.ranged, self.lists()) {
+            (Some(ranged), Some(lists)) => {
+                let elements = lists.get(row as usize).unwrap_or_default();
+                ranged.file.blocks_of_rows(ranged.layout(), elements)
+            }
+            _ => self.blocks_of_row(row),
         }
     }
 

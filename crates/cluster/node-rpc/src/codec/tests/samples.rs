@@ -68,6 +68,7 @@ pub(crate) fn schema() -> CollectionSchema {
             field(102, "vector", DataType::FLOAT_VECTOR),
         ],
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: false,
         version: 3,
     }

@@ -91,6 +91,7 @@ pub(super) fn schema(fields: Vec<FieldSchema>, dynamic: bool) -> CollectionSchem
         description: String::new(),
         fields,
         functions: Vec::new(),
+        structs: Vec::new(),
         enable_dynamic_field: dynamic,
         version: 0,
     }

@@ -1,0 +1,181 @@
+//! An array of structs in rows that are written as JSON: a list of objects in each row.
+
+use holdfast_types::limits::MAX_ARRAY_CAPACITY;
+
+use super::{Problem, column::Column, read};
+use crate::milvus::schema::{
+    ArrayArray, DataType, FieldData, FieldSchema, ScalarField, StructArrayField,
+    StructArrayFieldSchema, VectorArray, VectorField, field_data::Field, scalar_field,
+    vector_field,
+};
+
+/// The overhead of the elements that a row has in one field.
+const LIST_BYTES: usize = 128;
+
+/// The values of one struct.
+pub(super) struct StructColumn<'s> {
+    schema: &'s StructArrayFieldSchema,
+    /// For each of its fields, one that holds a single element.
+    elements: Vec<FieldSchema>,
+    /// For each of its fields, the elements of the rows that are not null.
+    lists: Vec<Lists>,
+    /// Which of the rows so far have a value.
+    valid: Vec<bool>,
+    /// Whether a row may leave the struct out.
+    is_optional: bool,
+}
+
+/// One of the two is empty.
+#[derive(Clone, Default)]
+struct Lists {
+    scalars: Vec<ScalarField>,
+    vectors: Vec<VectorField>,
+}
+
+impl<'s> StructColumn<'s> {
+    /// A column without rows. As [`Column::new`].
+    pub(super) fn new(schema: &'s StructArrayFieldSchema, is_partial: bool) -> Self {
+        let elements = schema.fields.iter().map(|field| FieldSchema {
+            name: field.name.clone(),
+            data_type: field.element_type,
+            type_params: field.type_params.clone(),
+            ..FieldSchema::default()
+        });
+        Self {
+            schema,
+            elements: elements.collect(),
+            lists: vec![Lists::default(); schema.fields.len()],
+            valid: Vec::new(),
+            is_optional: !is_partial && schema.nullable,
+        }
+    }
+
+    /// Adds the value of a row. Returns the memory that it takes, or the end of an error message.
+    pub(super) fn push(&mut self, row: usize, value: &str) -> Result<usize, String> {
+        if self.valid.len() > row {
+            return Err("it is given twice".to_owned());
+        }
+        let skipped = self.skip_to(row)?;
+        let is_null = value == "null";
+        if is_null && !self.schema.nullable {
+            return Err("it can't be null".to_owned());
+        }
+        self.valid.push(!is_null);
+        let added = if is_null { 0 } else { self.add(value)? };
+        Ok(skipped + 1 + added)
+    }
+
+    /// Leaves out the rows before `row`. Returns the memory that they take.
+    fn skip_to(&mut self, row: usize) -> Result<usize, String> {
+        let rows = self.valid.len();
+        if rows < row && !self.is_optional {
+            return Err(format!("row {rows} leaves it out, and others have it"));
+        }
+        self.valid.resize(row, false);
+        Ok(row - rows)
+    }
+
+    fn add(&mut self, value: &str) -> Result<usize, String> {
+        let columns = self.elements.iter().map(|field| Column::new(field, true));
+        let mut columns = columns.collect::<Result<Vec<_>, _>>()?;
+        let (mut count, mut bytes) = (0, LIST_BYTES * columns.len());
+        read::each_item::<Problem>(value, |at, element| {
+            if at == MAX_ARRAY_CAPACITY as usize {
+                return Err(Problem(format!(
+                    "the length of array exceeds max capacity, which is at most {MAX_ARRAY_CAPACITY}"
+                )));
+            }
+            let added = add_element(&self.elements, &mut columns, at, element);
+            bytes += added.map_err(|problem| format!("element {at}: {problem}"))?;
+            count += 1;
+            Ok(())
+        })
+        .map_err(|Problem(text)| text)?;
+        for (column, lists) in columns.into_iter().zip(&mut self.lists) {
+            match column.finish(count)?.field {
+                Some(Field::Scalars(list)) => lists.scalars.push(list),
+                Some(Field::Vectors(list)) => lists.vectors.push(list),
+                Some(Field::StructArrays(_)) | None => {
+                    return Err("its type is not built".to_owned());
+                }
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// The column of this many rows, or the end of an error message.
+    pub(super) fn finish(mut self, rows: usize) -> Result<FieldData, String> {
+        self.skip_to(rows)?;
+        let has_nulls = self.valid.contains(&false);
+        let valid = if has_nulls { self.valid } else { Vec::new() };
+        let fields = self.schema.fields.iter().zip(self.lists);
+        let fields = fields.map(|(field, lists)| FieldData {
+            r#type: field.data_type,
+            field_name: field.name.clone(),
+            field_id: field.field_id,
+            is_dynamic: false,
+            valid_data: valid.clone(),
+            field: Some(lists.into_payload(field)),
+        });
+        Ok(FieldData {
+            r#type: DataType::ArrayOfStruct.into(),
+            field_name: self.schema.name.clone(),
+            field_id: self.schema.field_id,
+            field: Some(Field::StructArrays(StructArrayField {
+                fields: fields.collect(),
+            })),
+            ..FieldData::default()
+        })
+    }
+}
+
+/// Adds an object, which must have exactly the `fields`, to their columns. Returns the memory that it
+/// takes.
+fn add_element(
+    fields: &[FieldSchema],
+    columns: &mut [Column<'_>],
+    at: usize,
+    element: &str,
+) -> Result<usize, String> {
+    let (mut bytes, mut is_given) = (0, vec![false; fields.len()]);
+    read::each_member::<Problem>(element, |key, value| {
+        let found = fields.iter().position(|field| field.name == key);
+        let found = found.ok_or_else(|| format!("the struct has no field {key}"))?;
+        let added = columns[found].push(at, value);
+        bytes += added.map_err(|problem| format!("{key}: {problem}"))?;
+        is_given[found] = true;
+        Ok(())
+    })
+    .map_err(|Problem(text)| text)?;
+    match is_given.iter().position(|is_given| !is_given) {
+        None => Ok(bytes),
+        Some(missing) => Err(format!("field {} is missing", fields[missing].name)),
+    }
+}
+
+impl Lists {
+    fn into_payload(self, field: &FieldSchema) -> Field {
+        let element_type = field.element_type;
+        if field.data_type() != DataType::ArrayOfVector {
+            let arrays = ArrayArray {
+                data: self.scalars,
+                element_type,
+            };
+            return Field::Scalars(ScalarField {
+                data: Some(scalar_field::Data::ArrayData(arrays)),
+                valid_data: Vec::new(),
+            });
+        }
+        let dim = self.vectors.first().map_or(0, |first| first.dim);
+        let arrays = VectorArray {
+            dim,
+            data: self.vectors,
+            element_type,
+        };
+        Field::Vectors(VectorField {
+            dim,
+            data: Some(vector_field::Data::VectorArray(arrays)),
+            valid_data: Vec::new(),
+        })
+    }
+}
