@@ -2,7 +2,10 @@
 
 use holdfast_types::Value;
 
-use crate::predicate::{ArithOp, CompareOp, ContainsMode, PathStep};
+use crate::predicate::{ArithOp, CompareOp, ContainsMode, PathStep, Quantifier};
+
+/// The name of the element in a condition on elements.
+pub(crate) const ELEMENT: &str = "$";
 
 /// A filter or a part of it. Trees are nested at most [`crate::MAX_DEPTH`] levels, which limits
 /// every recursion over them, including that of `drop`.
@@ -48,6 +51,7 @@ pub(crate) enum Kind<'a> {
         negated: bool,
     },
     Exists(Box<Expr<'a>>),
+    Elements(Box<Elements<'a>>),
     Contains(ContainsMode, Box<[Expr<'a>; 2]>),
     ArrayLength(Box<Expr<'a>>),
     TextMatch(Box<TextMatch<'a>>),
@@ -62,12 +66,31 @@ pub(crate) struct TextMatch<'a> {
     pub(crate) option: Option<Expr<'a>>,
 }
 
+/// `element_filter(name, condition)`, or `match_…(name, condition, threshold=threshold)`
+#[derive(Debug)]
+pub(crate) struct Elements<'a> {
+    pub(crate) function: Function,
+    pub(crate) name_at: usize,
+    pub(crate) name: &'a str,
+    pub(crate) condition: Expr<'a>,
+    pub(crate) threshold: Option<Expr<'a>>,
+}
+
+/// A function over the elements of an array of structs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Function {
+    Plain(Quantifier),
+    WithThreshold(fn(u64) -> Quantifier),
+}
+
 /// A name and the path steps after it, not yet resolved against the schema.
 #[derive(Debug)]
 pub(crate) struct UnresolvedAccess<'a> {
     pub(crate) at: usize,
     pub(crate) name: &'a str,
     pub(crate) steps: Vec<PathStep>,
+    /// The field of a struct that ends the path, as in `name[0][member]`.
+    pub(crate) member: Option<&'a str>,
 }
 
 /// `first first_op access last_op last`; both operators point the same way.

@@ -7,17 +7,20 @@
 mod chain;
 mod compare;
 mod constant;
+mod elements;
 mod literal;
 pub(crate) mod logic;
 mod name;
 mod text_match;
 
-use holdfast_types::{CollectionSchema, DataType, Value};
+use holdfast_types::{CollectionSchema, DataType, StructSchema, Value};
 
 use crate::{
     ast::{Expr, Kind, UnresolvedAccess},
     error::ExprError,
-    predicate::{ArithOp, ContainsMode, FieldAccess, InList, LikePattern, Operand, Predicate},
+    predicate::{
+        ArithOp, ContainsMode, FieldAccess, InList, LikePattern, Operand, Predicate, Quantifier,
+    },
 };
 
 pub(crate) use name::resolve;
@@ -27,7 +30,9 @@ pub(crate) fn check(expr: Expr<'_>, schema: &CollectionSchema) -> Result<Predica
     if let Kind::FieldAccess(access) = &expr.kind {
         name::refuse_lone_key(access, schema)?;
     }
-    Checker { schema }.condition(expr)
+    elements::check_placement(&expr, None)?;
+    let within = None;
+    Checker { schema, within }.condition(expr)
 }
 
 /// A part of a filter whose type is known.
@@ -42,6 +47,8 @@ enum Typed {
 
 struct Checker<'s> {
     schema: &'s CollectionSchema,
+    /// Inside a condition on elements: their struct, and the function.
+    within: Option<(&'s StructSchema, Quantifier)>,
 }
 
 impl Checker<'_> {
@@ -105,6 +112,7 @@ impl Checker<'_> {
             Kind::Like(sides) => self.like(sides),
             Kind::IsNull { access, negated } => self.is_null(access, negated),
             Kind::Exists(inner) => self.exists(inner),
+            Kind::Elements(call) => self.elements(at, call),
             Kind::Contains(mode, sides) => self.contains(mode, sides),
             Kind::TextMatch(call) => self.text_match(call),
             Kind::And(_) | Kind::Or(_) | Kind::Not(_) => unreachable!("taken by the caller"),
@@ -245,7 +253,15 @@ impl Checker<'_> {
     }
 
     fn array_length(&self, inner: Box<Expr<'_>>) -> Result<Typed, ExprError> {
-        let access = self.array_access(*inner, "array_length")?;
+        let access = match *inner {
+            Expr {
+                kind: Kind::FieldAccess(raw),
+                ..
+            } if self.is_whole_struct_column(&raw) => {
+                self.access_among(*raw, name::AllowedFields::Any)?
+            }
+            other => self.array_access(other, "array_length")?,
+        };
         Ok(Typed::Operand(Operand::ArrayLength(access)))
     }
 

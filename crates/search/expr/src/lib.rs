@@ -30,5 +30,5 @@ pub use error::ExprError;
 pub use memory::parse_bytes;
 pub use predicate::{
     ArithOp, CompareOp, ContainsMode, FieldAccess, InList, LikePattern, MatchMode, Operand,
-    PathStep, Predicate,
+    PathStep, Predicate, Quantifier,
 };

@@ -5,11 +5,12 @@
 //! that is nested too deep causes an error, not a stack overflow. A chain of `and` or of `or` is
 //! one node with many children.
 
+mod elements;
 mod operand;
 
 use std::collections::HashMap;
 
-use holdfast_types::Value;
+use holdfast_types::{Value, schema::struct_field_name};
 
 use crate::{
     MAX_DEPTH, MAX_LIST_VALUES, MAX_OPERANDS,
@@ -154,9 +155,10 @@ pub(crate) fn parse_path(text: &str) -> Result<(String, Vec<PathStep>), ExprErro
         return Err(parser.expected("the name of a field"));
     };
     parser.advance()?;
-    let steps = parser.steps()?;
+    let (steps, member) = parser.steps()?;
+    let name = member.map_or_else(|| name.to_owned(), |m| struct_field_name(name, m));
     match parser.token {
-        Token::End => Ok((name.to_owned(), steps)),
+        Token::End => Ok((name, steps)),
         _ => Err(parser.expected("`[` or the end of the path")),
     }
 }

@@ -7,6 +7,7 @@
 //! while every other comparison, `in` and `like` are false.
 
 mod complement;
+mod elements;
 mod in_list;
 mod like;
 mod number;
@@ -15,6 +16,7 @@ mod text;
 
 use holdfast_types::{Category, DataType, FieldId, Value};
 
+pub use elements::Quantifier;
 pub use in_list::InList;
 pub use like::LikePattern;
 pub use number::{compare_int_float, exact_float, exact_int};
@@ -39,6 +41,19 @@ pub enum Predicate {
     Or(Vec<Predicate>),
     /// True if the child is false.
     Not(Box<Predicate>),
+    /// Enough elements of an array of structs satisfy a condition. Unknown if the array is null.
+    Elements {
+        /// The struct.
+        parent: FieldId,
+        /// The whole column of one of its fields, which tells the elements of each row.
+        array: FieldAccess,
+        /// How many elements must satisfy the condition. A filter has at most one
+        /// [`Quantifier::Filter`], which is one of its [conjuncts](Self::conjuncts).
+        quantifier: Quantifier,
+        /// A condition on one element. It reads only scalar fields of the struct, each with the
+        /// type of one element, and contains no other `Elements`.
+        predicate: Box<Predicate>,
+    },
     /// Compares two operands. A literal is always on the right, and the two are never both
     /// literals.
     ///

@@ -182,6 +182,16 @@ impl ScalarIndex {
         self.array
     }
 
+    /// An index over arrays as one that takes every question: it finds the rows in which some element
+    /// has such a value. The file is shared.
+    #[must_use]
+    pub fn by_any_element(&self) -> Self {
+        Self {
+            array: false,
+            ..self.clone()
+        }
+    }
+
     /// Rows whose value equals `value`. Numbers are compared by value: 3 equals 3.0. The values of
     /// a `Float` column are f32 converted to f64. So to find the f32 nearest to `0.1`, the caller
     /// has to round it first.

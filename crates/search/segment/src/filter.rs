@@ -14,10 +14,12 @@
 //! | [`operand`] | reads the value of an operand in a row               |
 //! | [`leaf`]    | evaluates conditions on one or two operands          |
 //! | [`members`] | looks for many values in arrays                      |
+//! | `elements`  | evaluates conditions on the elements of structs      |
 //! | [`ranges`]  | rules out all rows by the ranges of their values     |
 //! | [`json`]    | extracts paths from JSON text                        |
 //! | [`text`]    | looks for terms in texts                             |
 
+pub(crate) mod elements;
 pub(crate) mod json;
 mod leaf;
 mod members;
@@ -38,6 +40,7 @@ use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::Cancel;
 use holdfast_types::{Category, CollectionSchema, DataType, FieldId};
 
+pub use self::elements::passing_offsets;
 use self::json::JsonColumn;
 pub(crate) use self::text::TextMatches;
 pub use self::truth::Truth;
@@ -124,7 +127,7 @@ pub(crate) fn with_presence<'b>(
 ) -> Result<Cow<'b, RecordBatch>, SegmentError> {
     let mut vectors: Vec<FieldId> = Vec::new();
     predicate.visit_accesses(&mut |access| {
-        if access.data_type.is_vector() {
+        if access.data_type.has_vectors() {
             vectors.push(access.field);
         }
     });
@@ -153,6 +156,8 @@ pub(crate) fn passing(
 
 /// The evaluation of one predicate over one slice of rows.
 struct Evaluation<'a> {
+    batch: &'a RecordBatch,
+    schema: &'a CollectionSchema,
     rows: usize,
     first_row: usize,
     columns: HashMap<FieldId, ArrayRef>,
@@ -185,6 +190,8 @@ impl<'a> Evaluation<'a> {
             }
         }
         Ok(Self {
+            batch,
+            schema,
             rows: batch.num_rows(),
             first_row,
             columns,
@@ -292,6 +299,8 @@ pub(crate) fn cost(predicate: &Predicate) -> u32 {
             children.iter().map(cost).fold(0, u32::saturating_add)
         }
         Predicate::Not(child) => cost(child),
+        // For arrays of about ten elements.
+        Predicate::Elements { predicate, .. } => cost(predicate).saturating_mul(10).max(10),
         leaf => {
             let mut sum = match leaf {
                 Predicate::Like { .. } => 10_u32,

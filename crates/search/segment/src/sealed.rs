@@ -12,6 +12,7 @@
 //! | `visibility` | the deleted rows, and which rows are visible at a timestamp |
 //! | `indexes`    | opens index files, and evaluates conditions with them       |
 //! | `filtering`  | finds the rows that pass a filter                           |
+//! | `elements`   | finds the elements of structs that pass a filter            |
 //! | `filter_cache` | the rows that passed recent filters                       |
 //! | `pruning`    | leaves the segment out by the ranges of its values          |
 //! | `search`     | plans and runs vector searches                              |
@@ -21,6 +22,7 @@
 
 mod beam;
 mod candidates;
+mod elements;
 mod filter_cache;
 mod filtering;
 mod indexes;

@@ -5,7 +5,7 @@ use std::vec;
 
 use holdfast_expr::{
     ArithOp, CompareOp, ContainsMode, FieldAccess, InList, LikePattern, MAX_DEPTH,
-    MAX_MINIMUM_MATCH, MatchMode, Operand, PathStep, Predicate,
+    MAX_MINIMUM_MATCH, MatchMode, Operand, PathStep, Predicate, Quantifier,
 };
 use holdfast_proto::internal::node::{self as pb, filter_node::Node, text_match::Mode};
 use holdfast_runtime::blocking::run_in_place;
@@ -53,6 +53,7 @@ fn terms(predicate: &Predicate) -> usize {
     match predicate {
         Predicate::And(children) | Predicate::Or(children) => children.iter().map(terms).sum(),
         Predicate::Not(child) => terms(child),
+        Predicate::Elements { predicate, .. } => terms(predicate),
         Predicate::In { values, .. } => values.len(),
         _ => 1,
     }
@@ -73,6 +74,16 @@ fn condition_to_wire(predicate: &Predicate, nodes: &mut Vec<pb::FilterNode>) {
         Predicate::And(children) => Node::And(length(children)),
         Predicate::Or(children) => Node::Or(length(children)),
         Predicate::Not(_) => Node::Not(pb::Done {}),
+        Predicate::Elements {
+            parent,
+            array,
+            quantifier,
+            ..
+        } => Node::Elements(pb::Elements {
+            parent: parent.0,
+            array: Some(access_to_wire(array)),
+            quantifier: Some(quantifier_to_wire(*quantifier)),
+        }),
         Predicate::Compare { op, .. } => Node::Compare(compare_to_wire(*op).into()),
         Predicate::In { values, .. } => Node::In(in_to_wire(values)),
         Predicate::Like { pattern, .. } => Node::Like(pattern.to_pattern()),
@@ -105,6 +116,7 @@ fn condition_to_wire(predicate: &Predicate, nodes: &mut Vec<pb::FilterNode>) {
             }
         }
         Predicate::Not(child) => condition_to_wire(child, nodes),
+        Predicate::Elements { predicate, .. } => condition_to_wire(predicate, nodes),
         Predicate::Compare { left, right, .. } => {
             operand_to_wire(left, nodes);
             operand_to_wire(right, nodes);
@@ -169,6 +181,7 @@ impl NodeReader {
                 }
                 child => Predicate::Not(Box::new(child)),
             },
+            Node::Elements(wire) => self.elements(wire, levels)?,
             Node::Compare(op) => {
                 let op = compare_from_wire(op)?;
                 Predicate::Compare {
@@ -210,6 +223,27 @@ impl NodeReader {
             Node::Literal(_) | Node::Column(_) | Node::Arith(_) | Node::ArrayLength(_) => {
                 return Err(Malformed::new("node", "an operand in place of a condition"));
             }
+        })
+    }
+
+    fn elements(&mut self, wire: pb::Elements, levels: usize) -> Result<Predicate, Malformed> {
+        let array = present("elements.array", wire.array)?;
+        let array = access_from_wire(array, AllowedFields::AnyField)?;
+        if !array.data_type.is_array() || !array.path.is_empty() {
+            return Err(Malformed::new("elements.array", "not an array"));
+        }
+        let quantifier = quantifier_from_wire(present("elements.quantifier", wire.quantifier)?);
+        let predicate = self.condition(levels)?;
+        let mut is_flat = true;
+        predicate.visit_accesses(&mut |access| is_flat &= access.data_type.is_primitive());
+        if !is_flat {
+            return Err(Malformed::new("elements", "reads more than an element"));
+        }
+        Ok(Predicate::Elements {
+            parent: FieldId(wire.parent),
+            array,
+            quantifier,
+            predicate: Box::new(predicate),
         })
     }
 
@@ -271,6 +305,7 @@ impl NodeReader {
             | Node::And(_)
             | Node::Or(_)
             | Node::Not(_)
+            | Node::Elements(_)
             | Node::Compare(_)
             | Node::In(_)
             | Node::Like(_)
@@ -461,6 +496,30 @@ fn step_from_wire(pb::PathStep { step }: pb::PathStep) -> Result<PathStep, Malfo
         Step::Key(key) => PathStep::Key(key),
         Step::Index(index) => PathStep::Index(size("access.path.index", index)?),
     })
+}
+
+fn quantifier_to_wire(quantifier: Quantifier) -> pb::elements::Quantifier {
+    use pb::elements::Quantifier as Wire;
+    match quantifier {
+        Quantifier::Filter => Wire::Filter(pb::Done {}),
+        Quantifier::Any => Wire::Any(pb::Done {}),
+        Quantifier::All => Wire::All(pb::Done {}),
+        Quantifier::AtLeast(threshold) => Wire::AtLeast(threshold),
+        Quantifier::AtMost(threshold) => Wire::AtMost(threshold),
+        Quantifier::Exactly(threshold) => Wire::Exactly(threshold),
+    }
+}
+
+fn quantifier_from_wire(wire: pb::elements::Quantifier) -> Quantifier {
+    use pb::elements::Quantifier as Wire;
+    match wire {
+        Wire::Filter(pb::Done {}) => Quantifier::Filter,
+        Wire::Any(pb::Done {}) => Quantifier::Any,
+        Wire::All(pb::Done {}) => Quantifier::All,
+        Wire::AtLeast(threshold) => Quantifier::AtLeast(threshold),
+        Wire::AtMost(threshold) => Quantifier::AtMost(threshold),
+        Wire::Exactly(threshold) => Quantifier::Exactly(threshold),
+    }
 }
 
 fn compare_to_wire(op: CompareOp) -> pb::CompareOp {

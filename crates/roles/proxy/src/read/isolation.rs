@@ -77,6 +77,7 @@ fn way(condition: &Predicate, key: FieldId) -> &'static str {
         Predicate::Like { .. } => "LIKE",
         Predicate::IsNull { .. } => "IS NULL",
         Predicate::And(_)
+        | Predicate::Elements { .. }
         | Predicate::Const(_)
         | Predicate::Exists { .. }
         | Predicate::Contains { .. }

@@ -1,8 +1,8 @@
 //! Resolves the names in a filter to fields and dynamic keys.
 
-use holdfast_types::{CollectionSchema, DataType, FieldSchema};
+use holdfast_types::{CollectionSchema, DataType, FieldSchema, schema::struct_field_name};
 
-use super::Checker;
+use super::{Checker, elements};
 use crate::{
     ast::UnresolvedAccess,
     error::{ExprError, excerpt},
@@ -17,7 +17,7 @@ const LISTED_FIELDS: usize = 8;
 pub(super) enum AllowedFields {
     /// Scalar fields only.
     Scalar,
-    /// Also vector fields, for testing whether they are null.
+    /// Also vector fields and whole arrays of structs, for their nulls and lengths.
     Any,
 }
 
@@ -39,7 +39,27 @@ fn resolve_among(
     steps: Vec<PathStep>,
     allowed: AllowedFields,
 ) -> Result<FieldAccess, ExprError> {
+    if let Some(parent) = schema.struct_named(name) {
+        let is_whole = steps.is_empty() && allowed == AllowedFields::Any;
+        let column = elements::column_of(schema, parent).filter(|_| is_whole);
+        return column.ok_or_else(|| {
+            let problem = format!(
+                "{} is an array of structs; name one of its fields without quotes, as in `chunks[page]` or `chunks[0][page]`",
+                excerpt(name)
+            );
+            ExprError::new(at, problem)
+        });
+    }
     let declared = schema.field(name);
+    if declared.is_none() && name.contains('[') {
+        return Err(ExprError::new(
+            at,
+            format!(
+                "struct field not found: {}; a JSON key has quotes",
+                excerpt(name)
+            ),
+        ));
+    }
     // `null` is not treated as a dynamic key: `field == null` is usually a mistake.
     if declared.is_none() && name.eq_ignore_ascii_case("null") {
         return Err(ExprError::new(
@@ -50,7 +70,7 @@ fn resolve_among(
     let Some(field) = declared.or_else(|| schema.dynamic()) else {
         return Err(ExprError::new(at, unknown(schema, name)));
     };
-    if field.data_type.is_vector() && allowed == AllowedFields::Scalar {
+    if field.data_type.has_vectors() && allowed == AllowedFields::Scalar {
         return Err(ExprError::new(
             at,
             format!(
@@ -76,8 +96,10 @@ pub(super) fn refuse_lone_key(
     access: &UnresolvedAccess<'_>,
     schema: &CollectionSchema,
 ) -> Result<(), ExprError> {
-    let is_key = schema.field(access.name).is_none() && schema.dynamic().is_some();
-    if !is_key || !access.steps.is_empty() {
+    let is_declared =
+        schema.field(access.name).is_some() || schema.struct_named(access.name).is_some();
+    let is_key = !is_declared && schema.dynamic().is_some();
+    if !is_key || !access.steps.is_empty() || access.member.is_some() {
         return Ok(());
     }
     let name = excerpt(access.name);
@@ -119,7 +141,7 @@ fn type_name(access: &FieldAccess) -> String {
 }
 
 fn unknown(schema: &CollectionSchema, name: &str) -> String {
-    let mut scalars = schema.fields.iter().filter(|f| !f.data_type.is_vector());
+    let mut scalars = schema.fields.iter().filter(|f| !f.data_type.has_vectors());
     let listed: Vec<&str> = scalars
         .by_ref()
         .take(LISTED_FIELDS)
@@ -147,7 +169,17 @@ impl Checker<'_> {
         raw: UnresolvedAccess<'_>,
         allowed: AllowedFields,
     ) -> Result<FieldAccess, ExprError> {
-        resolve_among(self.schema, raw.at, raw.name, raw.steps, allowed)
+        if let Some(access) = self.element_access(&raw)? {
+            return Ok(access);
+        }
+        let member = raw.member.map(|member| struct_field_name(raw.name, member));
+        let name = member.as_deref().unwrap_or(raw.name);
+        resolve_among(self.schema, raw.at, name, raw.steps, allowed)
+    }
+
+    /// Whether this names an array of structs, or one field of all its elements.
+    pub(super) fn is_whole_struct_column(&self, raw: &UnresolvedAccess<'_>) -> bool {
+        raw.steps.is_empty() && self.schema.struct_named(raw.name).is_some()
     }
 
     /// The operand as error messages show it, with its type.

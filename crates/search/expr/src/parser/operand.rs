@@ -3,10 +3,10 @@
 
 use holdfast_types::Value;
 
-use super::{Parser, Precedence};
+use super::{Parser, Precedence, elements};
 use crate::{
     MAX_DEPTH, MAX_LIST_VALUES,
-    ast::{Expr, Kind, TextMatch, UnresolvedAccess},
+    ast::{ELEMENT, Expr, Kind, TextMatch, UnresolvedAccess},
     error::{ExprError, excerpt},
     lexer::{Symbol, Token},
     predicate::{ContainsMode, PathStep},
@@ -78,10 +78,10 @@ impl<'a> Parser<'a> {
             Symbol::Plus => self.prefix(at, Precedence::Unary, Kind::Plus),
             Symbol::Minus => self.negation(at),
             Symbol::Tilde => Err(ExprError::unsupported(at, "the operator `~`")),
-            Symbol::Dollar => Err(ExprError::unsupported(
-                at,
-                "the element `$` of a struct array",
-            )),
+            Symbol::Dollar => {
+                self.advance()?;
+                self.access(at, ELEMENT)
+            }
             _ => Err(self.expected("a value or a field")),
         }
     }
@@ -187,6 +187,9 @@ impl<'a> Parser<'a> {
     }
 
     fn call(&mut self, at: usize, name: &str) -> Result<Expr<'a>, ExprError> {
+        if let Some(function) = elements::function(name) {
+            return self.elements(at, function);
+        }
         let mode = match name {
             "json_contains" | "JSON_CONTAINS" | "array_contains" | "ARRAY_CONTAINS" => {
                 Some(ContainsMode::One)
@@ -209,7 +212,7 @@ impl<'a> Parser<'a> {
                     at,
                     format!(
                         "there is no function {}; functions are json_contains, array_contains (each also with \
-                         _all and _any), array_length, text_match and phrase_match",
+                         _all and _any), array_length, element_filter, match_any (_all, _least, _most, _exact), text_match and phrase_match",
                         excerpt(name)
                     ),
                 ));
@@ -263,8 +266,13 @@ impl<'a> Parser<'a> {
     }
 
     fn access(&mut self, at: usize, name: &'a str) -> Result<Expr<'a>, ExprError> {
-        let steps = self.steps()?;
-        let access = Box::new(UnresolvedAccess { at, name, steps });
+        let (steps, member) = self.steps()?;
+        let access = Box::new(UnresolvedAccess {
+            at,
+            name,
+            steps,
+            member,
+        });
         if !self.at_word("is") {
             return self.leaf(at, Kind::FieldAccess(access));
         }
@@ -282,8 +290,9 @@ impl<'a> Parser<'a> {
         Ok(leaf)
     }
 
-    /// The path steps after a name, such as `["key"]` and `[0]`.
-    pub(super) fn steps(&mut self) -> Result<Vec<PathStep>, ExprError> {
+    /// The path steps after a name, such as `["key"]` and `[0]`, and the field of a struct that may
+    /// end them, such as `[page]`.
+    pub(super) fn steps(&mut self) -> Result<(Vec<PathStep>, Option<&'a str>), ExprError> {
         let mut steps = Vec::new();
         while self.token == Token::Symbol(Symbol::BracketOpen) {
             self.advance()?;
@@ -299,14 +308,15 @@ impl<'a> Parser<'a> {
                     .push(PathStep::Index(usize::try_from(index).map_err(|_| {
                         self.wrong(format!("the index {index} is too large"))
                     })?)),
-                Token::Word(word) => {
-                    return Err(ExprError::unsupported(
-                        self.at,
-                        format_args!(
-                            "a struct field ({} has no quotes; a JSON key has them)",
-                            excerpt(word)
-                        ),
-                    ));
+                Token::Word(member) => {
+                    self.advance()?;
+                    self.take(Symbol::BracketClose)?;
+                    if self.token == Token::Symbol(Symbol::BracketOpen) {
+                        return Err(self.wrong(
+                            "the field of a struct ends a path, as in `chunks[0][page]`; a JSON key has quotes",
+                        ));
+                    }
+                    return Ok((steps, Some(member)));
                 }
                 other => {
                     self.token = other;
@@ -316,15 +326,15 @@ impl<'a> Parser<'a> {
             self.advance()?;
             self.take(Symbol::BracketClose)?;
         }
-        Ok(steps)
+        Ok((steps, None))
     }
 
-    fn at_word(&self, lower_case: &str) -> bool {
+    pub(super) fn at_word(&self, lower_case: &str) -> bool {
         matches!(self.token, Token::Word(word) if word.eq_ignore_ascii_case(lower_case))
     }
 
     /// Runs `inner` one level of nesting deeper.
-    fn nested(
+    pub(super) fn nested(
         &mut self,
         at: usize,
         inner: impl FnOnce(&mut Self) -> Result<Expr<'a>, ExprError>,
@@ -342,7 +352,5 @@ impl<'a> Parser<'a> {
 /// Whether Milvus has a function of this name that Holdfast does not support.
 fn is_milvus_function(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    name.starts_with("st_")
-        || name.starts_with("match_")
-        || matches!(name.as_str(), "random_sample" | "element_filter")
+    name.starts_with("st_") || name == "random_sample"
 }

@@ -23,6 +23,7 @@ impl Predicate {
             Self::And(children) | Self::Or(children) => return and(each(children)),
             Self::Not(child) => return child.is_not(!truth),
             Self::Const(_) | Self::IsNull { .. } | Self::Exists { .. } => {}
+            Self::Elements { array, .. } => missing(array, &mut cases),
             Self::Compare { left, right, .. } => {
                 unknown(left, &mut cases);
                 unknown(right, &mut cases);

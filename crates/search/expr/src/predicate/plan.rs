@@ -48,6 +48,12 @@ impl Predicate {
                 }
             }
             Self::Not(child) => child.visit_accesses(visit),
+            Self::Elements {
+                array, predicate, ..
+            } => {
+                visit(array);
+                predicate.visit_accesses(visit);
+            }
             Self::Compare { left, right, .. } => {
                 left.visit_accesses(visit);
                 right.visit_accesses(visit);
@@ -139,6 +145,7 @@ impl Predicate {
             }
             Self::Const(true)
             | Self::Not(_)
+            | Self::Elements { .. }
             | Self::Compare { .. }
             | Self::In { .. }
             | Self::Like { .. }

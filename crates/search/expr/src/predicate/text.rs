@@ -90,6 +90,23 @@ impl Printer<'_> {
                 self.predicate(child, f)?;
                 f.write_char(')')
             }
+            Predicate::Elements {
+                parent,
+                quantifier,
+                predicate,
+                ..
+            } => {
+                write!(f, "{}(", quantifier.function())?;
+                match self.0.and_then(|schema| schema.struct_by_id(*parent)) {
+                    Some(parent) => write!(f, "{}, ", parent.name)?,
+                    None => write!(f, "#{parent}, ")?,
+                }
+                self.predicate(predicate, f)?;
+                if let Some(threshold) = quantifier.threshold() {
+                    write!(f, ", threshold={threshold}")?;
+                }
+                f.write_char(')')
+            }
             Predicate::Compare { left, op, right } => {
                 self.operand(left, f)?;
                 write!(f, " {op} ")?;
@@ -195,7 +212,17 @@ impl Printer<'_> {
     }
 
     fn access(&self, access: &FieldAccess, f: &mut Formatter<'_>) -> fmt::Result {
-        match self.0.and_then(|schema| schema.field_by_id(access.field)) {
+        let field = self.0.and_then(|schema| schema.field_by_id(access.field));
+        let parent = field.and_then(|field| self.0?.struct_by_id(field.parent?));
+        if let Some((field, parent)) = field.zip(parent) {
+            if !access.data_type.is_array() {
+                return write!(f, "$[{}]", field.short_name());
+            }
+            if let [PathStep::Index(index)] = access.path[..] {
+                return write!(f, "{}[{index}][{}]", parent.name, field.short_name());
+            }
+        }
+        match field {
             Some(field) => f.write_str(&field.name)?,
             None => write!(f, "#{}", access.field)?,
         }

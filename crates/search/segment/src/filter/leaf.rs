@@ -24,6 +24,7 @@ const SPARSE_SELECTION: usize = 16;
 impl Evaluation<'_> {
     pub(super) fn leaf(&self, leaf: &Predicate, selected: &[u64]) -> Result<Truth, SegmentError> {
         match leaf {
+            Predicate::Elements { quantifier, .. } => self.elements(leaf, *quantifier, selected),
             Predicate::Compare { left, op, right } => self.compare(left, *op, right, selected),
             Predicate::In { operand, values } => self.is_in(operand, values, selected),
             Predicate::Like { operand, pattern } => self.like(operand, pattern, selected),

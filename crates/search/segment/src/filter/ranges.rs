@@ -96,6 +96,7 @@ impl Judge<'_> {
                 })
             }),
             Predicate::Compare { .. }
+            | Predicate::Elements { .. }
             | Predicate::In { .. }
             | Predicate::Like { .. }
             | Predicate::Exists { .. }

@@ -124,6 +124,7 @@ fn collect<'p>(predicate: &'p Predicate, found: &mut Vec<&'p Predicate>) {
         }
         Predicate::Not(child) => collect(child, found),
         Predicate::Const(_)
+        | Predicate::Elements { .. }
         | Predicate::Compare { .. }
         | Predicate::In { .. }
         | Predicate::Like { .. }

@@ -11,7 +11,7 @@ use std::{
 use arrow_array::{ArrayRef, RecordBatch, UInt64Array};
 use arrow_select::concat::concat;
 use holdfast_expr::Predicate;
-use holdfast_index::FlatCodes;
+use holdfast_index::{BitSet, Cancel, FlatCodes};
 use holdfast_types::{
     CollectionSchema, FieldId, Pk, Timestamp, columns, schema::TIMESTAMP_FIELD, time::visible,
 };
@@ -202,6 +202,24 @@ impl Chunk {
                 }
             }
         })
+    }
+
+    /// The elements of `rows` that pass the filter's `element_filter`, numbered through all rows of
+    /// the chunk. `None` if the filter has none.
+    pub(super) fn passing_elements(
+        &self,
+        schema: &CollectionSchema,
+        filter: &Predicate,
+        rows: &BitSet,
+        cancel: &Cancel,
+    ) -> Result<Option<BitSet>, SegmentError> {
+        let Some((_, condition)) = filter.element_filter() else {
+            return Ok(None);
+        };
+        let batch = self.to_filter(schema, condition)?;
+        let elements =
+            filter::elements::Elements::eval(condition, &batch, schema, rows.words(), cancel)?;
+        Ok(Some(elements.into_passing()))
     }
 
     pub(super) fn len(&self) -> usize {

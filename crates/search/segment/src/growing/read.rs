@@ -214,18 +214,12 @@ impl GrowingSegment {
         Ok(newest.into_iter().map(|(_, row)| row).collect())
     }
 
-    /// Number of visible rows for which the filter is true.
+    /// Number of visible rows for which the filter is true. With an `element_filter`, the number of
+    /// their elements that pass it.
     ///
     /// # Errors
     /// As for [`Self::query`]. `fields` and `limit` have no effect.
     pub fn count(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<u64, SegmentError> {
-        if spec.after.is_some() {
-            let all = QuerySpec {
-                limit: None,
-                ..spec.clone()
-            };
-            return Ok(self.find(&all, cancel)?.len() as u64);
-        }
         let (chunks, of_keys) = self.snapshot_of(spec.keys.as_ref());
         let allowed = self.allowed_of(
             &chunks,
@@ -235,7 +229,23 @@ impl GrowingSegment {
             spec.ttl_before,
             cancel,
         )?;
-        Ok(allowed.iter().map(|(_, bits)| bits.count() as u64).sum())
+        let schema = self.read_schema.get();
+        let mut count = 0;
+        for (chunk, mut rows) in allowed {
+            if let Some(after) = &spec.after {
+                for row in 0..chunk.len() {
+                    if chunk.key(row)? <= *after {
+                        rows.clear(row);
+                    }
+                }
+            }
+            let elements = match &spec.filter {
+                Some(filter) => chunk.passing_elements(&schema, filter, &rows, cancel)?,
+                None => None,
+            };
+            count += elements.unwrap_or(rows).count() as u64;
+        }
+        Ok(count)
     }
 
     /// The visible rows for which the filter is true.

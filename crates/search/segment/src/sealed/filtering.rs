@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use arrow_array::RecordBatch;
 use holdfast_expr::Predicate;
 use holdfast_index::{BitSet, Cancel};
-use holdfast_types::{PkList, Timestamp};
+use holdfast_types::{CollectionSchema, PkList, Timestamp};
 
 use super::{Core, FilterCache, SealedSegment, visibility::RowSet};
 use crate::{
@@ -105,6 +106,9 @@ impl SealedSegment {
                 bits.and(&BitSet::from_rows(&passing, rows));
                 answered
             } else {
+                if let Some(candidates) = self.element_candidates(condition, cancel) {
+                    bits.and(&BitSet::from_rows(&candidates, rows));
+                }
                 rest.push(condition.clone());
                 1
             };
@@ -150,14 +154,8 @@ impl Core {
         if truth::count(selected) == 0 {
             return Ok(None);
         }
-        let batch = self.scalars.batch(chunk, filter)?;
         let schema = self.read_schema.get();
-        let batch = filter::with_presence(filter, &batch, &schema, |field| {
-            let field = schema
-                .field_by_id(field)
-                .ok_or(SegmentError::UnknownField(field))?;
-            Ok(self.vectors_or_null(field)?.presence(rows.clone()))
-        })?;
+        let batch = self.batch_to_filter(chunk, filter, &schema)?;
         let rows = filter::Slice {
             batch: &batch,
             schema: &schema,
@@ -165,6 +163,26 @@ impl Core {
             texts,
         };
         filter::passing(filter, rows, selected, cancel).map(Some)
+    }
+
+    /// A chunk with the columns that the filter reads.
+    pub(super) fn batch_to_filter(
+        &self,
+        chunk: usize,
+        filter: &Predicate,
+        schema: &CollectionSchema,
+    ) -> Result<RecordBatch, SegmentError> {
+        let (rows, batch) = (
+            self.scalars.rows_of(chunk),
+            self.scalars.batch(chunk, filter)?,
+        );
+        let batch = filter::with_presence(filter, &batch, schema, |field| {
+            let field = schema
+                .field_by_id(field)
+                .ok_or(SegmentError::UnknownField(field))?;
+            Ok(self.vectors_or_null(field)?.presence(rows.clone()))
+        })?;
+        Ok(batch.into_owned())
     }
 }
 

@@ -238,6 +238,11 @@ impl SealedSegment {
                 Some(any)
             }
             Predicate::Not(child) => self.eval_not_by_index(child, cancel),
+            Predicate::Elements {
+                quantifier,
+                predicate,
+                ..
+            } => self.elements_by_index(*quantifier, predicate, cancel),
             Predicate::Compare { left, op, right } => match (left, right) {
                 (Operand::Column(access), Operand::Literal(literal)) => {
                     self.ask_indexes(access, |index, cast| {
@@ -274,7 +279,7 @@ impl SealedSegment {
                         .filter(|_| !cancel.is_cancelled()),
                 }
             }),
-            Predicate::IsNull { access } if access.data_type.is_vector() => {
+            Predicate::IsNull { access } if access.data_type.has_vectors() => {
                 let schema = self.core.read_schema.get();
                 let field = schema.field_by_id(access.field)?;
                 Some(self.core.vectors_or_null(field).ok()?.null_rows())
@@ -373,6 +378,7 @@ impl SealedSegment {
                 operand: Operand::Column(access),
                 ..
             }
+            | Predicate::Elements { array: access, .. }
             | Predicate::Contains { access, .. }
             | Predicate::BoolColumn(access) => access,
             _ => return None,
@@ -394,7 +400,13 @@ impl SealedSegment {
         self.indexes
             .iter()
             .filter_map(|index| index.scalar_index(access))
-            .find_map(|(index, cast)| ask(index, cast))
+            .find_map(|(index, cast)| {
+                // Inside a condition on elements, a field has the type of one element.
+                match index.is_over_arrays() && access.data_type.is_primitive() {
+                    true => ask(&index.by_any_element(), cast),
+                    false => ask(index, cast),
+                }
+            })
     }
 
     fn every_row(&self) -> RoaringBitmap {

@@ -55,11 +55,26 @@ impl SealedSegment {
         Ok(found)
     }
 
-    /// Number of visible rows for which the filter is true.
+    /// Number of visible rows for which the filter is true. With an `element_filter`, the number of
+    /// their elements that pass it.
     ///
     /// # Errors
     /// As for [`Self::query`]. `fields` and `limit` have no effect.
     pub fn count(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<u64, SegmentError> {
+        if let Some(filter) = &spec.filter
+            && filter.element_filter().is_some()
+        {
+            let mut rows = BitSet::new(self.len());
+            self.each_passing(spec, cancel, &mut |row| {
+                rows.set(row);
+                true
+            })?;
+            if rows.count() == 0 {
+                return Ok(0);
+            }
+            let elements = self.passing_elements(filter, &rows, cancel)?;
+            return Ok(elements.map_or(0, |elements| elements.count() as u64));
+        }
         if spec.keys.is_none() && spec.after.is_none() {
             let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
             return Ok(allowed.count(self.len()) as u64);
