@@ -28,12 +28,14 @@
 //! | `cells`       | fields of hits, read for the functions above                       |
 //! | `highlight`   | fragments of the texts of hits                                     |
 //! | `query`       | rows by filter or key, counts                                      |
+//! | `elements`    | queries by element of an array of structs                          |
 
 pub(crate) mod boost;
 pub(crate) mod cells;
 pub(crate) mod chain;
 pub(crate) mod columns;
 pub(crate) mod decay;
+pub(crate) mod elements;
 mod explain;
 pub(crate) mod filter;
 pub(crate) mod guarantee;

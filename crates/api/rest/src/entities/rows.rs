@@ -30,6 +30,8 @@ use crate::{
 const DISTANCE: &str = "distance";
 /// The key of the marked texts of a hit.
 const HIGHLIGHT: &str = "highlight";
+/// The key of an element's position in its array.
+const OFFSET: &str = "offset";
 /// The primary key of a hit, if the answer does not name it.
 const PRIMARY: &str = "id";
 /// Text is sent in pieces of about this many bytes.
@@ -53,7 +55,14 @@ impl RowsReply {
         found: milvus::QueryResults,
         memory: Reservation,
     ) -> Result<Self, Refusal> {
-        let rows = Rows::new(call, found.fields_data, &found.output_fields, memory);
+        let mut rows = Rows::new(call, found.fields_data, &found.output_fields, memory);
+        if !found.element_indices.is_empty() {
+            // The position replaces a field with this name.
+            let offset = key(OFFSET);
+            rows.columns.retain(|(name, _)| *name != offset);
+            rows.names.insert(OFFSET.to_owned());
+            rows.by_element = Some(ByElement::new(found.element_indices));
+        }
         Self::new(call, rows).await
     }
 
@@ -130,7 +139,7 @@ impl Reply for RowsReply {
                 "data": {
                     "type": "array",
                     "items": { "type": "object" },
-                    "description": "One object per row, with its output fields. Hits of a search also have `distance`, and `highlight` if the search has a highlighter.",
+                    "description": "One object per row, with its output fields. A query with an `element_filter` has one per element, with its `offset`. Hits of a search also have `distance`, and `highlight` if the search has a highlighter.",
                 },
                 "topks": {
                     "type": "array",
@@ -153,6 +162,7 @@ struct Rows {
     names: HashSet<String>,
     ids: Option<(String, IDs)>,
     scores: Vec<f32>,
+    by_element: Option<ByElement>,
     /// One for each field, with a part for each row.
     highlights: Vec<HighlightResult>,
     int64: Int64,
@@ -160,6 +170,26 @@ struct Rows {
     tail: String,
     budget: Arc<MemoryBudget>,
     memory: Reservation,
+}
+
+/// The rows of a query by element. Each is written once for each of its elements.
+struct ByElement {
+    /// The elements of the rows after the current one.
+    rows: std::vec::IntoIter<milvus::ElementIndices>,
+    /// The current row as an object, without its closing brace.
+    row: Vec<u8>,
+    /// Its elements that are not written yet.
+    offsets: std::vec::IntoIter<i64>,
+}
+
+impl ByElement {
+    fn new(rows: Vec<milvus::ElementIndices>) -> Self {
+        Self {
+            rows: rows.into_iter(),
+            row: Vec::new(),
+            offsets: Vec::new().into_iter(),
+        }
+    }
 }
 
 /// The dynamic field.
@@ -204,6 +234,7 @@ impl Rows {
             names,
             ids: None,
             scores: Vec::new(),
+            by_element: None,
             highlights: Vec::new(),
             int64: call.caller.int64,
             tail: "]}".to_owned(),
@@ -215,15 +246,23 @@ impl Rows {
     /// Writes the next piece of text. Returns it with the rows that are left.
     fn piece(mut self) -> (Bytes, Option<Self>) {
         let mut text = Vec::new();
-        if self.next == 0 {
+        let mut is_first =
+            self.next == 0 && self.by_element.as_ref().is_none_or(|e| e.row.is_empty());
+        if is_first {
             text.extend(br#"{"code":0,"cost":0,"data":["#);
         }
         while self.next < self.count && text.len() < PIECE_BYTES {
-            if self.next > 0 {
+            if !std::mem::take(&mut is_first) {
                 text.push(b',');
             }
-            self.write_row(&mut text);
-            self.next += 1;
+            let is_written = match self.by_element.take() {
+                Some(elements) => self.write_element(elements, &mut text),
+                None => {
+                    self.write_row(&mut text);
+                    true
+                }
+            };
+            self.next += usize::from(is_written);
         }
         let is_last = self.next == self.count;
         if is_last {
@@ -263,6 +302,26 @@ impl Rows {
             self.write_highlights(out);
         }
         out.push(b'}');
+    }
+
+    /// Writes the next row with the offset of its next element. Returns whether that was its last.
+    fn write_element(&mut self, mut elements: ByElement, out: &mut Vec<u8>) -> bool {
+        if elements.offsets.len() == 0 {
+            let offsets = elements.rows.next().and_then(|row| row.indices);
+            elements.offsets = offsets.unwrap_or_default().data.into_iter();
+            elements.row.clear();
+            self.write_row(&mut elements.row);
+            elements.row.pop();
+        }
+        let begin = out.len() + 1;
+        out.extend(&elements.row);
+        separate(out, begin);
+        out.extend(key(OFFSET).as_bytes());
+        put(out, &elements.offsets.next());
+        out.push(b'}');
+        let is_last = elements.offsets.len() == 0;
+        self.by_element = Some(elements);
+        is_last
     }
 
     /// Writes the fragments of the next row: an object with a member for each field.

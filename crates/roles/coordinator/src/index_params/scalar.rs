@@ -83,6 +83,10 @@ fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
             Ok(IndexKind::Bitmap)
         }
         "STL_SORT" => {
+            let data_type = match field.parent {
+                Some(_) => data_type.element_or_self(),
+                None => data_type,
+            };
             if !data_type.is_numeric() && !data_type.is_text() {
                 return refuse("STL_SORT are only supported on numeric or varchar field");
             }

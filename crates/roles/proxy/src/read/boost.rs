@@ -317,6 +317,13 @@ impl Boost {
         let text = params.text("filter").unwrap_or("");
         let filter = filter::parse(text, HashMap::new(), schema, memory)
             .map_err(|f| f.within("function_score.filter"))?;
+        if filter
+            .as_ref()
+            .is_some_and(|f| f.element_filter().is_some())
+        {
+            let problem = "a boost applies to rows, so write MATCH_ANY in place of element_filter";
+            return Err(params.invalid("filter", problem));
+        }
         let seed = match params.text("random_score") {
             None => None,
             Some(text) => {

@@ -19,6 +19,7 @@ use crate::{
     Proxy, past,
     read::{
         columns::AnswerColumns,
+        elements::{ElementPage, ElementQuery},
         filter,
         guarantee::{ConsistencyRequest, guarantee},
         memory::ReadMemory,
@@ -50,6 +51,8 @@ const COUNT: &str = "count(*)";
 /// What a query asks for.
 struct QueryPlan {
     filter: Option<Arc<Predicate>>,
+    /// If the filter has an `element_filter`. Limit and offset then count elements.
+    elements: Option<ElementQuery>,
     limit: Option<usize>,
     offset: usize,
     is_iterator: bool,
@@ -80,7 +83,10 @@ pub(crate) async fn query(
             "output_fields: aggregate {aggregate}"
         )));
     }
-    let plan = plan(&params, filter, &request.expr, counts)?;
+    let plan = QueryPlan {
+        elements: ElementQuery::of(filter.as_deref(), &params, &meta.schema)?,
+        ..plan(&params, filter, &request.expr, counts)?
+    };
     let output = if counts {
         if request.output_fields.len() > 1 {
             return Err(Failure::invalid(
@@ -163,6 +169,7 @@ fn plan(
     let size = |n: u64| usize::try_from(n).expect("at most MAX_TOP_K");
     Ok(QueryPlan {
         filter,
+        elements: None,
         limit: limit.map(size),
         offset: size(offset),
         is_iterator,
@@ -246,7 +253,10 @@ async fn rows(
         Some(_) => wanted as u64,
         // The rows are counted first, so that memory is reserved before they are read.
         None => {
-            let spec = plan.spec(proxy, view, Vec::new(), None);
+            let mut spec = plan.spec(proxy, view, Vec::new(), None);
+            if plan.elements.is_some() {
+                spec.filter = spec.filter.map(|filter| Arc::new(filter.by_rows()));
+            }
             let rows = view.count(proxy, spec, plan.ignore_growing).await?;
             if rows > rows_max as u64 {
                 return Err(too_large(&view.meta, proxy));
@@ -258,8 +268,15 @@ async fn rows(
     let mut columns = AnswerColumns::new(proxy, output, schema, expected, REMEDY)?;
     let bytes_max = output.row_bytes_max(schema).saturating_mul(expected);
     let (mut left, mut skipped, mut after) = (wanted, plan.offset, None);
+    let mut fields = output.fields.clone();
+    let elements = plan.elements.as_ref();
+    let mut page = elements.map(|elements| elements.page(proxy, plan.offset, plan.limit));
+    if let Some(page) = &page {
+        page.add_fields(&mut fields);
+        (left, skipped) = (left + page.spare_rows(), 0);
+    }
     loop {
-        let mut spec = plan.spec(proxy, view, output.fields.clone(), Some(left));
+        let mut spec = plan.spec(proxy, view, fields.clone(), Some(left));
         spec.after = after;
         let (piece_bytes, _on_its_way) = next_piece(&proxy.budget, bytes_max);
         let found = view.query_piece(proxy, spec, plan.ignore_growing, Some(piece_bytes));
@@ -269,17 +286,23 @@ async fn rows(
         if plan.limit.is_none() && left == 0 {
             return Err(too_large(&view.meta, proxy));
         }
-        let rows = found.batch.slice(skip, found.len() - skip);
+        let mut rows = found.batch.slice(skip, found.len() - skip);
         (skipped, after) = (skipped - skip, found.last_key()?);
         let is_cut = found.is_cut;
         drop(found);
+        if let Some(page) = &mut page {
+            rows = page.take(proxy, schema, rows).await?;
+        }
         columns.push(rows).await?;
-        if !is_cut || left == 0 {
+        if !is_cut || left == 0 || page.as_ref().is_some_and(ElementPage::is_full) {
             break;
         }
     }
     Ok(Reply {
-        message: results(view, plan, Vec::new(), output.names.clone()),
+        message: milvus::QueryResults {
+            element_indices: page.map_or_else(Vec::new, ElementPage::into_indices),
+            ..results(view, plan, Vec::new(), output.names.clone())
+        },
         encoded: Some(columns.finish(FIELDS_DATA)),
     })
 }

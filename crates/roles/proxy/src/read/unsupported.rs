@@ -26,14 +26,10 @@ const OF_HYBRID_SEARCH: [Parameter; 2] = [
     ("group_by_fields", "grouping in a hybrid search"),
 ];
 
-const OF_QUERY: [Parameter; 4] = [
+const OF_QUERY: [Parameter; 3] = [
     ("order_by_fields", "ordering query results by fields"),
     ("group_by_fields", "grouping query results"),
     ("group_by_field", "grouping query results"),
-    (
-        "query_iter_last_element_offset",
-        "iterating over the elements of an array of structs",
-    ),
 ];
 
 /// Refuses parameters of a search that would otherwise be ignored.
