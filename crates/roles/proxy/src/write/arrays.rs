@@ -14,6 +14,10 @@ use arrow_array::{
 use arrow_buffer::{NullBuffer, OffsetBuffer};
 use arrow_schema::DataType as Arrow;
 use arrow_select::{concat::concat, take::take};
+use holdfast_proto::{
+    field_data::payload,
+    milvus::schema::{FieldData, field_data::Field, scalar_field::Data},
+};
 use holdfast_types::{DataType, Failure, FieldSchema, columns::arrow_type};
 
 /// What the given elements do to the stored ones.
@@ -23,6 +27,37 @@ pub(crate) enum ArrayOp {
     Append,
     /// All stored elements that are equal to one of them are removed.
     Remove,
+}
+
+/// Refuses to append more elements to a row than even an empty array takes.
+///
+/// # Errors
+/// `InvalidArgument`.
+pub(crate) fn check_appended(field: &FieldSchema, given: &FieldData) -> Result<(), Failure> {
+    let Some(Field::Scalars(scalars)) = &given.field else {
+        return Ok(());
+    };
+    let capacity = field.max_capacity.unwrap_or(0) as usize;
+    let rows = scalars.data.as_ref().and_then(payload::lists);
+    for (row, list) in rows.unwrap_or_default().iter().enumerate() {
+        let length = match &list.data {
+            Some(Data::BoolData(values)) => values.data.len(),
+            Some(Data::IntData(values)) => values.data.len(),
+            Some(Data::LongData(values)) => values.data.len(),
+            Some(Data::FloatData(values)) => values.data.len(),
+            Some(Data::DoubleData(values)) => values.data.len(),
+            Some(Data::StringData(values)) => values.data.len(),
+            // Other payloads are refused when the column is read.
+            _ => 0,
+        };
+        if length > capacity {
+            return Err(Failure::invalid(format!(
+                "ARRAY_APPEND payload for field \"{}\" row {row} has length {length} exceeding max_capacity {capacity}",
+                field.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The arrays after the operation. `old` has the stored row for each given one. A row that gives no
@@ -81,7 +116,7 @@ pub(crate) fn apply(
         let length = taken.len() - start;
         if length > capacity {
             return Err(Failure::invalid(format!(
-                "the length ({length}) of array exceeds max capacity ({capacity})[field={}][row number={row}]",
+                "array length {length} exceeds max_capacity {capacity}: remove elements first, or raise the field's capacity ({capacity})[field={}][row number={row}]",
                 field.name
             )));
         }

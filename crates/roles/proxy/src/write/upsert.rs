@@ -21,7 +21,7 @@ use crate::{
     resolve,
     session::Caller,
     write::{
-        arrays::ArrayOp,
+        arrays::{self, ArrayOp},
         embedding::{self, Extent},
         functions,
         insert::{Effort, mutation_result, read_columns},
@@ -164,11 +164,17 @@ fn array_ops(
         let name = &op.field_name;
         let bad = |problem: &str| Failure::invalid(format!("field_ops: field {name}: {problem}"));
         let fields = meta.schema.fields_named(name);
-        let field = *fields.first().ok_or_else(|| bad("field not exist"))?;
+        let field = *fields.first().ok_or_else(|| {
+            Failure::invalid(format!(
+                "field_ops: field \"{name}\" not found in collection schema"
+            ))
+        })?;
         if !named.insert(field.id) {
-            return Err(bad("it is listed twice"));
+            return Err(Failure::invalid(format!(
+                "field_ops: duplicate partial-update op for field \"{name}\": it is listed twice"
+            )));
         }
-        let op = match OpType::try_from(op.op) {
+        let (op, op_name) = match OpType::try_from(op.op) {
             Ok(OpType::Replace) if field.top_name() == name => continue,
             Ok(OpType::Replace) => return Err(Failure::invalid(part_of_struct(field))),
             Ok(op) if field.parent.is_some() => {
@@ -177,22 +183,34 @@ fn array_ops(
                     op.as_str_name()
                 )));
             }
-            Ok(OpType::ArrayAppend) => ArrayOp::Append,
-            Ok(OpType::ArrayRemove) => ArrayOp::Remove,
+            Ok(OpType::ArrayAppend) => (ArrayOp::Append, "ARRAY_APPEND"),
+            Ok(OpType::ArrayRemove) => (ArrayOp::Remove, "ARRAY_REMOVE"),
             Err(_) => return Err(bad(&format!("{} is no operation", op.op))),
         };
+        if field.is_primary {
+            return Err(Failure::invalid(format!(
+                "field_ops: field \"{name}\" is the primary key and cannot carry a partial-update op"
+            )));
+        }
         if !field.data_type.is_array() {
-            return Err(bad(&format!(
-                "it is {}, but only the elements of an Array can be added and removed",
+            return Err(Failure::invalid(format!(
+                "field_ops: op {op_name} requires Array field, but field \"{name}\" is {}",
                 field.data_type
             )));
         }
-        let mut is_given = false;
+        let mut given = None;
         for data in data {
-            is_given |= field_of(data, &meta.schema)?.id == field.id;
+            if field_of(data, &meta.schema)?.id == field.id {
+                given = Some(data);
+            }
         }
-        if !is_given {
-            return Err(bad("the request has no data for it"));
+        let Some(given) = given else {
+            return Err(Failure::invalid(format!(
+                "field_ops: partial-update op targets field \"{name}\" not present in fields_data: the request has no data for it"
+            )));
+        };
+        if op == ArrayOp::Append {
+            arrays::check_appended(field, given)?;
         }
         found.insert(field.id, op);
     }
