@@ -2,6 +2,7 @@
 //! gives.
 
 mod accepted;
+mod elements;
 mod hostile;
 mod planning;
 mod refused;

@@ -22,6 +22,7 @@ use crate::{
 };
 
 mod candidates;
+mod elements;
 mod planned;
 mod pruning;
 mod ranged;

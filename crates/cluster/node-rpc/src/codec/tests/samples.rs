@@ -135,6 +135,19 @@ fn match_mode() -> impl Strategy<Value = MatchMode> {
     ]
 }
 
+fn elements() -> impl Strategy<Value = Predicate> {
+    use holdfast_expr::Quantifier::{All, Any, AtLeast, AtMost, Exactly, Filter};
+    any::<(i64, i64, u64, usize)>().prop_map(|(parent, id, n, kind)| {
+        let lists = FieldSchema::plain(FieldId(id), "s[b]", DataType::array(DataType::Bool));
+        Predicate::Elements {
+            parent: FieldId(parent),
+            array: FieldAccess::column(&lists),
+            quantifier: [Filter, Any, All, AtLeast(n), AtMost(n), Exactly(n)][kind % 6],
+            predicate: Box::new(Predicate::BoolColumn(FieldAccess::column(&lists.element()))),
+        }
+    })
+}
+
 /// Filters with the invariants that the parser guarantees.
 pub(crate) fn predicate() -> impl Strategy<Value = Predicate> {
     use CompareOp::{Eq, Ge, Gt, Le, Lt, Ne};
@@ -160,7 +173,7 @@ pub(crate) fn predicate() -> impl Strategy<Value = Predicate> {
                 values
             }
         ),
-        access().prop_map(Predicate::BoolColumn),
+        prop_oneof![access().prop_map(Predicate::BoolColumn), elements()],
         (any::<(i64, String)>(), match_mode()).prop_map(|((field, text), mode)| {
             let field = FieldSchema::plain(FieldId(field), "text", DataType::VarChar);
             let access = FieldAccess::column(&field);
