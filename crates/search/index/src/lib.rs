@@ -10,6 +10,7 @@
 //! | `kernel`    | distance functions, chosen once per search   |
 //! | `rotation`  | the random rotation before 1-bit codes       |
 //! | [`flat`]    | exact search                                 |
+//! | [`max_sim`] | exact distances between lists of vectors     |
 //! | [`hnsw`]    | the graph index over dense vectors           |
 //! | [`ivf`]     | the clustered index over dense vectors       |
 //! | [`sparse`]  | inverted lists over sparse vectors           |
@@ -30,6 +31,7 @@ mod golden;
 pub mod hnsw;
 pub mod ivf;
 mod kernel;
+pub mod max_sim;
 pub mod ranges;
 mod rotation;
 mod rows;
@@ -47,6 +49,7 @@ pub use hnsw::{
     build_bytes, build_hnsw, lay_out_fast,
 };
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf};
+pub use max_sim::ListQuery;
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use scalar::{ScalarIndex, ScalarIndexKind, build_scalar};
 pub use search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats};

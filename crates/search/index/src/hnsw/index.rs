@@ -71,6 +71,7 @@ enum Wanted<'a> {
     /// See [`HnswIndex::search_reading_ahead`] for the function.
     Hits(&'a DistanceRange, Option<&'a dyn Fn(u32)>),
     Estimates,
+    Beam,
 }
 
 /// The 8-bit codes of the nodes.
@@ -466,6 +467,29 @@ impl HnswIndex {
         self.run(data, query, k, ef, allow, wanted, cancel)
     }
 
+    /// Allowed rows near the query, with estimated distances: what one walk with beam width `ef` ends
+    /// with, and at least half of that. Unlike [`Self::estimate`] it takes no care to have the nearest.
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set.
+    ///
+    /// # Panics
+    /// Like [`Self::search`].
+    pub fn beam(
+        &self,
+        data: &VectorData<'_>,
+        query: &QueryVector,
+        ef: usize,
+        allow: AllowedRows<'_>,
+        cancel: &Cancel,
+    ) -> Result<(Estimates, SearchStats), Cancelled> {
+        let wanted = match self.codes {
+            Some(_) => Wanted::Beam,
+            None => Wanted::Hits(&DistanceRange::ALL, None),
+        };
+        self.run(data, query, ef.div_ceil(2), ef, allow, wanted, cancel)
+    }
+
     /// The smallest `ef` that finds about 95 % of `k` hits, judging by searches for a sample of the
     /// rows. `data` must be the vectors of the index.
     #[must_use]
@@ -496,7 +520,7 @@ impl HnswIndex {
         let (blind_spots, tuning) = self.prepared(data);
         let (within, read_ahead) = match wanted {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
-            Wanted::Estimates => (&DistanceRange::ALL, None),
+            Wanted::Estimates | Wanted::Beam => (&DistanceRange::ALL, None),
         };
         let search = Search {
             index: self,
@@ -509,7 +533,8 @@ impl HnswIndex {
             allow,
             within,
             read_ahead,
-            only_estimates: matches!(wanted, Wanted::Estimates),
+            only_estimates: matches!(wanted, Wanted::Estimates | Wanted::Beam),
+            only_beam: matches!(wanted, Wanted::Beam),
             cancel,
             distances: Cell::new(0),
             detours: RefCell::default(),

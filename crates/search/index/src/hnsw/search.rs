@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     allow::{AllowedRows, BitSet},
-    estimates::Estimates,
+    estimates::{Estimate, Estimates},
     kernel::Scan,
     rows::float_query,
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats, TopK},
@@ -62,6 +62,8 @@ pub(super) struct Search<'a> {
     pub(super) within: &'a DistanceRange,
     /// Whether the caller compares the candidates with their vectors.
     pub(super) only_estimates: bool,
+    /// Whether the nodes of the first walk will do as candidates.
+    pub(super) only_beam: bool,
     /// Is told the data rows that are compared soon, if they may have to come from disk.
     pub(super) read_ahead: Option<&'a dyn Fn(u32)>,
     pub(super) cancel: &'a Cancel,
@@ -146,6 +148,9 @@ impl Search<'_> {
         while !self.scan_is_as_cheap(self.ef + extra)
             && let Some(found) = walk(extra)?
         {
+            if self.only_beam {
+                return Ok(Some(self.listed(&found)));
+            }
             let is_far = |first: &Candidate| self.tuning.is_far(query, first.distance);
             if extra == 0 && (found.first().is_some_and(is_far) || self.mostly_in_groups(&found)) {
                 extra = EXTRA_PER_PLACE * self.ef;
@@ -161,6 +166,19 @@ impl Search<'_> {
             extra = (2 * extra).max(unclear + unclear / 4).max(self.spare());
         }
         Ok(None)
+    }
+
+    /// Nodes as estimates, of whose errors nothing is known.
+    fn listed(&self, found: &[Candidate]) -> Estimates {
+        let estimate = |candidate: &Candidate| Estimate {
+            row: self.row(candidate.node),
+            distance: candidate.distance,
+            margin: f32::INFINITY,
+        };
+        Estimates {
+            estimated: found.iter().map(estimate).collect(),
+            ..Estimates::default()
+        }
     }
 
     /// The hits in a range with a lower bound. The walk compares distances with the bound, so they must

@@ -114,7 +114,7 @@ pub(crate) struct CosineQuery<'q> {
 
 /// For squared norms in this range, f32 is precise enough. Others take a slower path in f64: in f32
 /// they would lose digits, or become 0 or infinity.
-const SAFE_NORMS: std::ops::RangeInclusive<f32> = 1e-20..=1e30;
+pub(crate) const SAFE_NORMS: std::ops::RangeInclusive<f32> = 1e-20..=1e30;
 
 impl<'q> CosineQuery<'q> {
     pub(crate) fn new(query: &'q [f32]) -> Self {

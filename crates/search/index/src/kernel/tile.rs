@@ -1,0 +1,96 @@
+//! Compares 6 rows with 16 query vectors at a time, as the inner loop of a matrix product does.
+//!
+//! The 96 sums fill twelve AVX2 registers, so each number that is loaded is used many times. That
+//! is several times as fast as one distance after the other.
+
+/// Number of query vectors in a tile.
+pub(crate) const LANES: usize = 16;
+/// Number of rows in a tile.
+pub(crate) const ROWS: usize = 6;
+
+/// One number for each query vector of a tile.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[repr(C, align(64))]
+pub(crate) struct Lanes(pub(crate) [f32; LANES]);
+
+/// For each row, its inner products with the query vectors, or with `L2` its squared distances from
+/// them. `panel` has one element of all query vectors after the other.
+///
+/// # Panics
+/// If a row has another length than the panel.
+pub(crate) fn sums<const L2: bool>(panel: &[Lanes], rows: [&[f32]; ROWS]) -> [Lanes; ROWS] {
+    assert!(
+        rows.iter().all(|row| row.len() == panel.len()),
+        "rows and queries of different dimensions"
+    );
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("fma") {
+        // SAFETY: AVX2 and FMA are present, and the lengths are equal (asserted).
+        return unsafe { avx2::<L2>(panel, rows) };
+    }
+    plain::<L2>(panel, rows)
+}
+
+fn plain<const L2: bool>(panel: &[Lanes], rows: [&[f32]; ROWS]) -> [Lanes; ROWS] {
+    rows.map(|row| {
+        let mut sums = [0.0; LANES];
+        for (queries, x) in panel.iter().zip(row) {
+            for (sum, q) in sums.iter_mut().zip(queries.0) {
+                *sum += if L2 { (q - x) * (q - x) } else { q * x };
+            }
+        }
+        Lanes(sums)
+    })
+}
+
+/// # Safety
+/// The processor has AVX2 and FMA, and no row is shorter than the panel.
+#[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx2,fma")]
+unsafe fn avx2<const L2: bool>(panel: &[Lanes], rows: [&[f32]; ROWS]) -> [Lanes; ROWS] {
+    use std::{
+        arch::x86_64::{__m256, _mm256_fmadd_ps, _mm256_set1_ps, _mm256_setzero_ps, _mm256_sub_ps},
+        mem::transmute,
+    };
+    let mut sums = [[_mm256_setzero_ps(); 2]; ROWS];
+    for (at, queries) in panel.iter().enumerate() {
+        // SAFETY: both types are 16 f32, and any bits are valid for them.
+        let halves = unsafe { transmute::<Lanes, [__m256; 2]>(*queries) };
+        for row in 0..ROWS {
+            // SAFETY: `at` is below the length of the panel, and so below that of the row.
+            let x = _mm256_set1_ps(unsafe { *rows[row].get_unchecked(at) });
+            for (sum, q) in sums[row].iter_mut().zip(halves) {
+                *sum = if L2 {
+                    let difference = _mm256_sub_ps(q, x);
+                    _mm256_fmadd_ps(difference, difference, *sum)
+                } else {
+                    _mm256_fmadd_ps(q, x, *sum)
+                };
+            }
+        }
+    }
+    // SAFETY: as above.
+    unsafe { transmute::<[[__m256; 2]; ROWS], [Lanes; ROWS]>(sums) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::array::from_fn;
+
+    use super::*;
+
+    #[test]
+    fn the_processor_s_kernel_gives_the_sums_of_plain_loops() {
+        // Small integers, whose sums are exact however they are rounded.
+        let number = |a: usize, b: usize| ((a * 7 + b * b * 3) % 11) as f32 - 5.0;
+        for dim in [1, 7, 128] {
+            let panel = (0..dim).map(|at| Lanes(from_fn(|lane| number(at, lane))));
+            let panel: Vec<Lanes> = panel.collect();
+            let rows: [Vec<f32>; ROWS] =
+                from_fn(|row| (0..dim).map(|at| number(row, at)).collect());
+            let rows = rows.each_ref().map(Vec::as_slice);
+            assert_eq!(sums::<false>(&panel, rows), plain::<false>(&panel, rows));
+            assert_eq!(sums::<true>(&panel, rows), plain::<true>(&panel, rows));
+        }
+    }
+}
