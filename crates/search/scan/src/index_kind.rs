@@ -47,13 +47,15 @@ pub fn index_build(
             layout: HnswLayout::of(fast),
             metric: index
                 .metric
-                .ok_or_else(|| defect("a graph without a metric"))?,
+                .ok_or_else(|| defect("a graph without a metric"))?
+                .of_vectors(),
             params: HnswParams::nearest(m, ef_construction),
         })),
         IndexKind::Ivf { nlist, refine } => Ok(Some(IndexBuild::Ivf {
             metric: index
                 .metric
-                .ok_or_else(|| defect("a clustered index without a metric"))?,
+                .ok_or_else(|| defect("a clustered index without a metric"))?
+                .of_vectors(),
             params: IvfParams { nlist, refine },
         })),
         IndexKind::SparseInverted => Ok(Some(IndexBuild::Sparse)),

@@ -45,5 +45,5 @@ pub use query::Query;
 pub use ranges::{open_by_ranges, prewarm, whole_file_bytes};
 pub use readable::Readable;
 pub use search::search;
-pub use segment_size::{large_size_max, segment_size_max};
+pub use segment_size::{element_bytes, indexed_vectors, large_size_max, segment_size_max};
 pub use summarize::Summarizer;

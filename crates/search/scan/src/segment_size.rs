@@ -3,7 +3,8 @@
 use holdfast_index::{GraphBuilder, HnswLayout, HnswParams, IvfParams, build_bytes};
 use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_segment::SegmentSize;
-use holdfast_types::FieldSchema;
+use holdfast_storage::SegmentEntry;
+use holdfast_types::{FieldSchema, FileRole};
 
 /// An index build, or the files of a segment, may take the memory budget divided by this. So there
 /// is room for them alongside writes and reads.
@@ -23,27 +24,54 @@ const LIKELY: HnswParams = HnswParams {
 /// The maximum, for workers with this memory budget and this builder.
 #[must_use]
 pub fn segment_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilder) -> SegmentSize {
-    let fields = meta.schema.vectors();
-    let fields = fields.filter(|field| field.data_type.vector().is_some_and(HnswParams::supports));
-    let rows = fields.map(|field| {
-        let bytes = index_bytes(meta, field, builder).max(SAMPLE);
-        budget / BUDGET_DIVISOR / (bytes / SAMPLE)
-    });
-    SegmentSize {
-        rows: rows.min().unwrap_or(u64::MAX),
-        bytes: budget / BUDGET_DIVISOR,
+    let memory = budget / BUDGET_DIVISOR;
+    let mut size = SegmentSize {
+        rows: u64::MAX,
+        bytes: memory,
+    };
+    for field in meta.schema.vectors() {
+        let vector = field.data_type.element_or_self().vector();
+        if !vector.is_some_and(HnswParams::supports) {
+            continue;
+        }
+        let vectors = memory / (index_bytes(meta, field, builder).max(SAMPLE) / SAMPLE);
+        match element_bytes(field) {
+            None => size.rows = size.rows.min(vectors),
+            // The number of rows says nothing about that of the vectors in their arrays.
+            Some(each) => size.bytes = size.bytes.min(vectors.saturating_mul(each)),
+        }
     }
+    size
+}
+
+/// How many vectors an index over this field of a segment has, at most. For other fields than arrays of
+/// vectors, the number of rows.
+#[must_use]
+pub fn indexed_vectors(field: &FieldSchema, segment: &SegmentEntry) -> u64 {
+    let Some(each) = element_bytes(field) else {
+        return segment.rows;
+    };
+    let files = segment.files.iter();
+    let files = files.filter(|file| file.role == FileRole::Vector(field.id));
+    files.map(|file| file.object.size).sum::<u64>() / each
+}
+
+/// The size of one vector, if the field has arrays of them.
+#[must_use]
+pub fn element_bytes(field: &FieldSchema) -> Option<u64> {
+    let bytes = field.data_type.element()?.vector()?.bytes(field.dim?)?;
+    Some(bytes.max(1) as u64)
 }
 
 /// The maximum for a merge of full segments. Only one runs at a time, so each of its index builds may take
-/// half of the budget. `bytes` does not count dense vectors.
+/// half of the budget. `bytes` does not count dense vectors, except those in arrays.
 #[must_use]
 pub fn large_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilder) -> SegmentSize {
     let build = (budget / 2).min(LARGE_BUILD_BYTES_MAX);
     let indexed = segment_size_max(meta, build * BUDGET_DIVISOR, builder);
     SegmentSize {
         rows: indexed.rows,
-        bytes: build / SCALAR_INDEX_COPIES,
+        bytes: indexed.bytes.min(build / SCALAR_INDEX_COPIES),
     }
 }
 

@@ -18,6 +18,7 @@ use crate::{
     fields::{column, downcast},
     filter::{json::at_path, text},
     minhash::Signatures,
+    vectors::{Lists, VectorColumn},
 };
 
 /// Documents read between two checks of the cancel flag.
@@ -71,14 +72,26 @@ pub fn build_merged_index(
     sources: &[MergeSource<'_>],
     cancel: &Cancel,
 ) -> Result<Bytes, BuildError> {
+    let new_lists = segment.vectors(field).ok().and_then(VectorColumn::lists);
     let graphs = sources.iter().filter_map(|source| {
-        Some(MergedIndex {
-            index: source.segment.graph(index)?,
-            rows: source.new_rows.to_vec(),
-        })
+        let index = source.segment.graph(index)?;
+        let rows = match source.segment.vectors(field).ok()?.lists().zip(new_lists) {
+            None => source.new_rows.to_vec(),
+            Some((old, new)) => new_elements(old, new, source.new_rows),
+        };
+        Some(MergedIndex { index, rows })
     });
     let graphs: Vec<_> = graphs.collect();
     build_from(segment, field, build, (options, &graphs), cancel)
+}
+
+/// The number that each element of a source has in the merged segment.
+fn new_elements(old: &Lists, new: &Lists, new_rows: &[Option<u32>]) -> Vec<Option<u32>> {
+    let of_row = |(row, new_row): (usize, &Option<u32>)| {
+        let first = new_row.map(|row| new.elements(row as usize).start);
+        (0..old.elements(row).len()).map(move |at| Some((first? + at) as u32))
+    };
+    new_rows.iter().enumerate().flat_map(of_row).collect()
 }
 
 fn build_from(

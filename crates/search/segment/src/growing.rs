@@ -15,6 +15,7 @@
 mod chunk;
 mod codes;
 mod keys;
+mod max_sim;
 mod read;
 mod seal;
 #[cfg(test)]

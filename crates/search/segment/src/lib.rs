@@ -27,6 +27,8 @@
 //! | `scratch`                    | builds files and columns in temporary files               |
 //! | `timestamps`                 | gives stored rows their timestamp                         |
 //! | `grouping`                   | grouping searches                                         |
+//! | `by_element`                 | searches whose hits are the vectors in arrays             |
+//! | `max_sim`                    | exact searches by lists of vectors                        |
 //! | `minhash`                    | searches over MinHash signatures                          |
 //! | `rows`                       | makes hits and ordered rows from row numbers              |
 //! | [`functions`]                | computes the fields that functions fill                   |
@@ -35,6 +37,7 @@
 //! | `sparse_column`              | the columns of sparse vectors                             |
 
 pub mod build;
+mod by_element;
 mod cancel;
 mod cell;
 pub mod error;
@@ -49,6 +52,7 @@ pub mod gather;
 mod grouping;
 pub mod growing;
 pub mod key_set;
+mod max_sim;
 pub mod merge;
 pub mod merge_results;
 mod minhash;

@@ -1,7 +1,5 @@
 //! Merges the results of several segments.
 
-use std::collections::HashSet;
-
 use arrow_array::{Array, RecordBatch, RecordBatchOptions, UInt32Array, UInt64Array};
 use arrow_select::{concat::concat_batches, interleave::interleave, take::take_record_batch};
 use holdfast_types::{Pk, schema::TIMESTAMP_FIELD};
@@ -12,9 +10,9 @@ use crate::{
     table::{key_at, timestamps},
 };
 
-/// The best `top_k` hits of one query over all segments, ordered by distance, then key. Of several
-/// hits with the same key, only the newest is kept, even if it is not the nearest. With `group_by`,
-/// the best `top_k` groups, with the rows of a group adjacent.
+/// The best `top_k` hits of one query over all segments, ordered by distance, key and element. Of
+/// several rows with the same key, only the newest is kept, even if it is not the nearest. With
+/// `group_by`, the best `top_k` groups, with the rows of a group adjacent.
 #[must_use]
 pub fn merge_hits(parts: Vec<Vec<Hit>>, top_k: usize, group_by: Option<&GroupBy>) -> Vec<Hit> {
     let mut hits: Vec<Hit> = parts.into_iter().flatten().collect();
@@ -22,10 +20,11 @@ pub fn merge_hits(parts: Vec<Vec<Hit>>, top_k: usize, group_by: Option<&GroupBy>
     hits.sort_by(|a, b| {
         a.pk.cmp(&b.pk)
             .then(b.ts.cmp(&a.ts))
-            .then(a.row.cmp(&b.row))
+            .then((a.element, a.row).cmp(&(b.element, b.row)))
     });
-    let mut seen: HashSet<Pk> = HashSet::with_capacity(hits.len());
-    hits.retain(|hit| seen.insert(hit.pk.clone()));
+    hits.dedup_by(|next, kept| {
+        next.pk == kept.pk && (next.ts != kept.ts || next.element == kept.element)
+    });
     hits.sort_by(|a, b| a.distance.total_cmp(&b.distance).then(a.pk.cmp(&b.pk)));
     match group_by {
         None => {

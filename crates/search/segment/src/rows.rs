@@ -1,6 +1,6 @@
 //! Builds the results of reads, for growing and sealed segments.
 
-use holdfast_index::{Neighbor, SparseScoring};
+use holdfast_index::{DistanceRange, Neighbor, SparseScoring};
 use holdfast_types::{CollectionSchema, FieldSchema, Metric, Pk, RowIdx, SegmentId, Timestamp};
 
 use crate::{FoundRow, GroupValue, Hit, Holder, RowRef, SearchSpec, SegmentError};
@@ -14,8 +14,11 @@ pub(crate) fn check_search<'s>(
     let field = schema
         .field_by_id(spec.field)
         .ok_or(SegmentError::UnknownField(spec.field))?;
-    let vector = field.data_type.vector();
-    if !vector.is_some_and(|vector| spec.metric.applies_to(vector)) {
+    let vector = field.data_type.element_or_self().vector();
+    let is_max_sim = spec.metric.is_max_sim();
+    if !vector.is_some_and(|vector| spec.metric.of_vectors().applies_to(vector))
+        || (is_max_sim && !field.data_type.is_vector_array())
+    {
         return Err(SegmentError::Invalid(format!(
             "metric_type: {} does not apply to field {}, a {}",
             spec.metric, field.name, field.data_type
@@ -32,7 +35,11 @@ pub(crate) fn check_search<'s>(
     }
     let dim = field.dim.unwrap_or(0) as usize;
     for query in spec.queries.iter() {
-        if Some(query.data_type()) != vector || query.dim() != dim {
+        let fits = match is_max_sim {
+            true => query.dim() > 0 && query.dim().is_multiple_of(dim),
+            false => query.dim() == dim,
+        };
+        if Some(query.data_type()) != vector || !fits {
             return Err(SegmentError::Invalid(format!(
                 "query vector is a {} of {} dimensions, field {} is a {} of {dim}",
                 query.data_type(),
@@ -41,6 +48,24 @@ pub(crate) fn check_search<'s>(
                 field.data_type
             )));
         }
+    }
+    if is_max_sim && (spec.group_by.is_some() || spec.within != DistanceRange::ALL) {
+        return Err(SegmentError::Invalid(format!(
+            "metric_type: a search by {} has neither groups nor a range",
+            spec.metric
+        )));
+    }
+    let of_elements = spec
+        .filter
+        .as_ref()
+        .and_then(|filter| filter.element_filter());
+    if field.data_type.is_vector_array()
+        && of_elements.is_some_and(|(parent, _)| Some(parent) != field.parent)
+    {
+        return Err(SegmentError::Invalid(format!(
+            "element_filter: field {} is in another struct",
+            field.name
+        )));
     }
     if let Some(group_by) = &spec.group_by {
         let grouped = schema

@@ -16,6 +16,7 @@
 //! | `filter_cache` | the rows that passed recent filters                       |
 //! | `pruning`    | leaves the segment out by the ranges of its values          |
 //! | `search`     | plans and runs vector searches                              |
+//! | `max_sim`    | searches by lists of vectors                                |
 //! | `beam`       | divides the beam of a search among its segments             |
 //! | `candidates` | one exact comparison for all segments of a search           |
 //! | `query`      | query, count and fetch                                      |
@@ -26,6 +27,7 @@ mod elements;
 mod filter_cache;
 mod filtering;
 mod indexes;
+mod max_sim;
 mod open;
 mod pruning;
 mod query;

@@ -51,7 +51,8 @@ impl SearchSpec {
         const PER_ROW: u64 = 32;
         /// What a hit costs.
         const PER_HIT: u64 = 1_024;
-        let dim = schema.field_by_id(self.field)?.dim.filter(|dim| *dim > 0)?;
+        let field = schema.field_by_id(self.field)?;
+        let dim = field.dim.filter(|_| field.data_type.is_dense_vector())?;
         let per_query = rows as u64 * (u64::from(dim) + PER_ROW) + self.top_k as u64 * PER_HIT;
         let is_plain = self.group_by.is_none()
             && self.params.minhash.is_none()
@@ -88,7 +89,7 @@ pub struct SearchParams {
 pub struct MaxSimParams {
     /// Each query vector finds this many times `top_k` vectors, and at least `ef`.
     pub ann_ratio: Option<f32>,
-    /// At least this many of their rows get an exact score, if there are as many.
+    /// This many of their rows get an exact score. By default, as many as it takes.
     pub candidates: Option<usize>,
 }
 
@@ -190,6 +191,14 @@ pub struct Hit {
     pub element: Option<u32>,
     /// The row's group: present iff the search has `group_by`.
     pub group: Option<GroupValue>,
+}
+
+impl Hit {
+    /// What tells it from the other hits of a query, and orders those with equal scores.
+    #[must_use]
+    pub fn identity(&self) -> (&Pk, Option<u32>) {
+        (&self.pk, self.element)
+    }
 }
 
 /// The address of a row. Valid as long as the segment exists, because row numbers never change.

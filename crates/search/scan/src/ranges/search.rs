@@ -135,7 +135,7 @@ fn compare(
     let mut parts: Vec<_> = segments.zip(&mut own).collect();
     let mut hits = best_of_candidates(&mut parts, spec, &prefetch, cancel).map_err(|error| {
         let found = found.iter().map(|(segment, all)| (&**segment, all));
-        error.with_blocks(|missing| missing.add(blocks_of_likely_hits(found, query, spec.top_k)))
+        error.with_blocks(|missing| missing.add(blocks_of_likely_hits(found, query, spec)))
     })?;
     explain(spec, own.iter().map(|candidates| candidates.work), started);
     Ok(hits.pop().unwrap_or_default())

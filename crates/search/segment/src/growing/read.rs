@@ -11,6 +11,7 @@ use super::{GrowingSegment, chunk::Chunk, codes, locate};
 use crate::{
     FoundRow, Hit, Holder, MatchingRows, Method, QuerySpec, Rows, SearchSpec, SearchWork,
     SegmentError, TermSpec,
+    by_element::{Numbering, elements_of},
     filter::{self, TextMatches},
     grouping, rows, table,
     vectors::{self, VectorColumn},
@@ -43,7 +44,10 @@ impl GrowingSegment {
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
         let schema = self.read_schema.get();
-        rows::check_search(&schema, spec)?;
+        let field = rows::check_search(&schema, spec)?;
+        if spec.metric.is_max_sim() {
+            return self.search_lists(spec, field, cancel);
+        }
         let chunks = self.snapshot();
         let allowed = self.allowed(
             &chunks,
@@ -52,22 +56,30 @@ impl GrowingSegment {
             spec.ttl_before,
             cancel,
         )?;
-        let total: usize = allowed.iter().map(|(_, bits)| bits.count()).sum();
+        let (mut total, mut numbering) = (0, Numbering::default());
         let mut searched = Vec::with_capacity(allowed.len());
         for (chunk, bits) in &allowed {
             // If the field was added after these rows, none of them has a vector.
             let Some(column) = chunk.vectors(spec.field) else {
                 continue;
             };
-            let codes = (bits.count() >= codes::ROWS_MIN)
+            let positions = match column.lists() {
+                None => column.allowed_positions(bits),
+                Some(lists) => {
+                    let passing = match &spec.filter {
+                        Some(filter) => chunk.passing_elements(&schema, filter, bits, cancel)?,
+                        None => None,
+                    };
+                    Cow::Owned(passing.unwrap_or_else(|| elements_of(lists, bits)))
+                }
+            };
+            let passing = column.lists().map_or(bits, |_| &*positions).count();
+            total += passing;
+            let codes = (passing >= codes::ROWS_MIN)
                 .then(|| chunk.codes(spec))
                 .flatten();
-            searched.push((
-                chunk.base() as u32,
-                column,
-                column.allowed_positions(bits),
-                codes,
-            ));
+            let base = numbering.add(chunk.base() as u32, column);
+            searched.push((base, column, positions, codes));
         }
         let scans = Cell::new(0);
         let mut answers = Vec::with_capacity(spec.queries.len());
@@ -101,24 +113,24 @@ impl GrowingSegment {
                 found.truncate(k);
                 Ok(found)
             };
-            answers.push(match &spec.group_by {
-                None => {
-                    let found = nearest(spec.top_k)?;
-                    self.hits(&chunks, found.into_iter().map(|n| (n, None)).collect())?
-                }
+            let found = match &spec.group_by {
+                None => nearest(spec.top_k)?
+                    .into_iter()
+                    .map(|n| (n, None))
+                    .collect(),
                 Some(group_by) => {
+                    let groups = |numbers: &[u32]| {
+                        let rows = numbering.rows(numbers);
+                        grouping::groups_of(group_by, |field| {
+                            table::gather(&chunks, &schema, field, &rows)
+                        })
+                    };
                     let found =
-                        grouping::grouped(group_by, spec.top_k, total, cancel, nearest, |rows| {
-                            grouping::groups_of(group_by, |field| {
-                                table::gather(&chunks, &schema, field, rows)
-                            })
-                        })?;
-                    self.hits(
-                        &chunks,
-                        found.into_iter().map(|(n, g)| (n, Some(g))).collect(),
-                    )?
+                        grouping::grouped(group_by, spec.top_k, total, cancel, nearest, groups)?;
+                    found.into_iter().map(|(n, g)| (n, Some(g))).collect()
                 }
-            });
+            };
+            answers.push(numbering.hits(found, |rows| self.hits(&chunks, rows))?);
         }
         let work = SearchWork {
             segment: self.id,
@@ -331,7 +343,7 @@ impl GrowingSegment {
         (state.chunks.clone(), rows)
     }
 
-    fn allowed(
+    pub(super) fn allowed(
         &self,
         chunks: &[Arc<Chunk>],
         filter: Option<&Predicate>,
@@ -399,7 +411,7 @@ impl GrowingSegment {
         Ok(allowed)
     }
 
-    fn hits(
+    pub(super) fn hits(
         &self,
         chunks: &[Arc<Chunk>],
         found: Vec<(Neighbor, Option<crate::GroupValue>)>,

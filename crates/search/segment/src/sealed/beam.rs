@@ -41,17 +41,19 @@ impl Beam {
             return None;
         }
         let share = rows as f64 / rows_searched as f64;
-        let part = |whole: usize| {
-            let mean = whole as f64 * share;
-            (mean + DEVIATIONS * (mean * (1.0 - share)).sqrt()).ceil() as usize
-        };
         let whole = SearchParams::EF_DEFAULT.max(spec.top_k);
-        let hits = part(spec.top_k);
-        let ef = part(whole)
+        let hits = part(spec.top_k, share);
+        let ef = part(whole, share)
             .max(2 * hits)
             .max(ef_min(hits.min(spec.top_k)))
             .max(EF_MIN);
         let hits_max = hits + 1;
         (ef < whole).then_some(Self { ef, hits_max })
     }
+}
+
+/// How many of `whole` things a segment with this share of the rows has, allowing for chance.
+pub(super) fn part(whole: usize, share: f64) -> usize {
+    let mean = whole as f64 * share;
+    (mean + DEVIATIONS * (mean * (1.0 - share)).sqrt()).ceil() as usize
 }

@@ -9,7 +9,8 @@ use holdfast_index::{Cancel, Estimate, Estimates, Neighbor, QueryVector};
 
 use super::SealedSegment;
 use crate::{
-    Hit, SearchSpec, SearchWork, SegmentError, error::all, merge_hits, vectors::VectorColumn,
+    Hit, SearchSpec, SearchWork, SegmentError, by_element::Numbering, error::all, merge_hits,
+    vectors::VectorColumn,
 };
 
 /// Minimum number of vectors in the first round. They show how far estimates are off.
@@ -43,6 +44,16 @@ impl Candidates {
     #[must_use]
     pub fn count(&self) -> usize {
         self.lists.iter().map(Estimates::len).sum()
+    }
+}
+
+impl SealedSegment {
+    /// What the numbers in the candidates of a search mean.
+    pub(super) fn numbering(&self, spec: &SearchSpec) -> Numbering<'_> {
+        match self.core.vectors(spec.field) {
+            Ok(column) if !spec.metric.is_max_sim() => Numbering::of(column),
+            _ => Numbering::default(),
+        }
     }
 }
 
@@ -90,7 +101,8 @@ pub fn best_of_candidates(
                 parts.extend(hits);
             } else if !outcome.hits.is_empty() {
                 let found = outcome.hits.into_iter().map(|hit| (hit, None)).collect();
-                parts.push(segment.core.hits(found)?);
+                let numbering = segment.numbering(spec);
+                parts.push(numbering.hits(found, |rows| segment.core.hits(rows))?);
             }
             Ok(())
         }))?;

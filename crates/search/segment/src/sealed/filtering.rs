@@ -9,8 +9,10 @@ use holdfast_types::{CollectionSchema, PkList, Timestamp};
 
 use super::{Core, FilterCache, SealedSegment, visibility::RowSet};
 use crate::{
-    SegmentError,
+    SearchSpec, SegmentError,
+    by_element::elements_of,
     filter::{self, TextMatches, truth},
+    vectors::VectorColumn,
 };
 
 impl SealedSegment {
@@ -45,6 +47,27 @@ impl SealedSegment {
             Arc::make_mut(&mut passing).and(visible);
         }
         Ok(RowSet::Some(passing))
+    }
+
+    /// What a search of this column may find: the allowed rows, or in arrays those of their elements
+    /// that pass the filter.
+    pub(super) fn allowed_vectors(
+        &self,
+        spec: &SearchSpec,
+        column: &VectorColumn,
+        cancel: &Cancel,
+    ) -> Result<RowSet, SegmentError> {
+        let filter = spec.filter.as_deref();
+        let rows = self.allowed(filter, spec.at, spec.ttl_before, cancel)?;
+        let (Some(lists), Some(bits)) = (column.lists(), rows.some()) else {
+            return Ok(rows);
+        };
+        let passing = match filter {
+            Some(filter) if column.len() > 0 => self.passing_elements(filter, bits, cancel)?,
+            _ => None,
+        };
+        let elements = passing.unwrap_or_else(|| elements_of(lists, bits));
+        Ok(RowSet::Some(Arc::new(elements)))
     }
 
     /// Those of `rows` for which the filter is true.

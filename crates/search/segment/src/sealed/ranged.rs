@@ -91,7 +91,8 @@ impl SealedSegment {
     /// this many bytes, for [`Self::search_part`]. Otherwise none.
     #[must_use]
     pub fn parts_of_search(&self, spec: &SearchSpec, bytes: usize) -> Vec<Range<usize>> {
-        let is_usable = |index: &Arc<OpenIndex>| index.vectors(spec.field, spec.metric).is_some();
+        let metric = spec.metric.of_vectors();
+        let is_usable = |index: &Arc<OpenIndex>| index.vectors(spec.field, metric).is_some();
         let is_exact = spec.params.exact || !self.indexes.iter().any(is_usable);
         match self.core.vectors(spec.field) {
             Ok(column) if is_exact && spec.group_by.is_none() => column.parts(bytes),
@@ -174,7 +175,7 @@ impl Candidates {
 pub fn blocks_of_likely_hits<'a>(
     segments: impl Iterator<Item = (&'a SealedSegment, &'a Candidates)>,
     query: usize,
-    top_k: usize,
+    spec: &SearchSpec,
 ) -> MissingBlocks {
     let mut rows: Vec<(f32, &SealedSegment, u32)> = Vec::new();
     for (segment, candidates) in segments {
@@ -184,7 +185,8 @@ pub fn blocks_of_likely_hits<'a>(
     }
     rows.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     let mut blocks = MissingBlocks::default();
-    for (_, segment, row) in rows.into_iter().take(top_k.saturating_mul(3)) {
+    for (_, segment, number) in rows.into_iter().take(spec.top_k.saturating_mul(3)) {
+        let (row, _) = segment.numbering(spec).place(number);
         blocks.add(segment.core.scalars.blocks_of_row(TIMESTAMP_FIELD, row));
     }
     blocks

@@ -14,11 +14,11 @@ use holdfast_types::Metric;
 
 use super::{
     Candidates, Prefetch, SealedSegment, beam::Beam, candidates::Comparison, indexes::VectorIndex,
-    visibility::RowSet,
+    max_sim::Scope, visibility::RowSet,
 };
 use crate::{
     GroupValue, Hit, Method, SearchParams, SearchSpec, SearchWork, SegmentError, TermSpec,
-    error::all, grouping, minhash::Signatures, rows, vectors::VectorColumn,
+    by_element::Numbering, error::all, grouping, minhash::Signatures, rows, vectors::VectorColumn,
 };
 
 /// A segment with fewer vectors than this is searched exactly, unless the search is large.
@@ -91,15 +91,19 @@ impl SealedSegment {
         prefetch: Prefetch<'_>,
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
+        if spec.metric.is_max_sim() {
+            return self.search_lists(spec, prefetch, cancel);
+        }
         let core = &*self.core;
         let schema = core.read_schema.get();
         let field = rows::check_search(&schema, spec)?;
-        let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
         let column = core.vectors_or_null(field)?;
+        let allowed = self.allowed_vectors(spec, &column, cancel)?;
         let plan = self.plan(spec, &column, &allowed);
         let mut search = VectorSearch::new(spec, &column, allowed, plan, cancel);
         search.prefetch = if_needed(prefetch);
         search.prefetch_passing(prefetch);
+        let numbering = Numbering::of(&column);
         let answers = all(spec.queries.iter().map(|query| {
             let found: Vec<(Neighbor, Option<GroupValue>)> = match &spec.group_by {
                 None => {
@@ -113,12 +117,15 @@ impl SealedSegment {
                         search.passing,
                         cancel,
                         |k| search.nearest(query, k),
-                        |rows| grouping::groups_of(group_by, |field| core.gather(field, rows)),
+                        |numbers| {
+                            let rows = numbering.rows(numbers);
+                            grouping::groups_of(group_by, |field| core.gather(field, &rows))
+                        },
                     )?;
                     found.into_iter().map(|(n, g)| (n, Some(g))).collect()
                 }
             };
-            core.hits(found)
+            numbering.hits(found, |rows| core.hits(rows))
         }))?;
         Ok((answers, self.work_of(&search)))
     }
@@ -133,12 +140,15 @@ impl SealedSegment {
         part: Range<usize>,
         cancel: &Cancel,
     ) -> Result<Candidates, SegmentError> {
+        if spec.metric.is_max_sim() {
+            return self.list_candidates(spec, Scope::Part(part), &|_| {}, cancel);
+        }
         let schema = self.schema();
         let field = rows::check_search(&schema, spec)?;
-        let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
         let column = self.core.vectors_or_null(field)?;
+        let allowed = self.allowed_vectors(spec, &column, cancel)?;
         let passed = passing_vectors(&column, &allowed) as u64;
-        let mut bits = BitSet::new(self.len());
+        let mut bits = BitSet::new(column.len());
         part.for_each(|row| bits.set(row));
         if let Some(allowed) = allowed.some() {
             bits.and(allowed);
@@ -171,10 +181,14 @@ impl SealedSegment {
         prefetch: Prefetch<'_>,
         cancel: &Cancel,
     ) -> Result<Candidates, SegmentError> {
+        if spec.metric.is_max_sim() {
+            let share = self.len() as f64 / rows_searched.max(self.len()).max(1) as f64;
+            return self.list_candidates(spec, Scope::Share(share), prefetch, cancel);
+        }
         let schema = self.schema();
         let field = rows::check_search(&schema, spec)?;
-        let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
         let column = self.core.vectors_or_null(field)?;
+        let allowed = self.allowed_vectors(spec, &column, cancel)?;
         let passing = passing_vectors(&column, &allowed);
         let is_small = column.positions() < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS;
         let plan = self.plan_for(spec, column.positions(), passing, is_small);
@@ -205,7 +219,7 @@ impl SealedSegment {
             segment: self.core.id,
             is_growing: false,
             method,
-            rows: self.len() as u64,
+            rows: search.column.len() as u64,
             passed: search.passing as u64,
             distances,
             time: Duration::ZERO,
@@ -332,7 +346,7 @@ impl SealedSegment {
 }
 
 /// The number of lists that a search asks for, by name or by a beam that is wider than the default.
-fn nprobe(index: &IvfIndex, spec: &SearchSpec) -> Option<usize> {
+pub(super) fn nprobe(index: &IvfIndex, spec: &SearchSpec) -> Option<usize> {
     let wider = spec.params.ef.filter(|&ef| ef > SearchParams::EF_DEFAULT);
     let widen = |ef| index.nprobe_default().saturating_mul(ef) / SearchParams::EF_DEFAULT;
     spec.params.nprobe.or(wider.map(widen))

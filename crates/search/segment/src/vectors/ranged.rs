@@ -7,7 +7,8 @@ use std::{ops::Range, sync::Arc};
 
 use arrow_array::{ArrayRef, UInt32Array, cast::AsArray, new_empty_array, types::UInt32Type};
 use holdfast_index::{
-    AllowedRows, Cancel, MissingBlocks, Neighbor, QueryVector, RangedFile, exact_distances,
+    AllowedRows, Cancel, ListQuery, MissingBlocks, Neighbor, QueryVector, RangedFile,
+    exact_distances,
 };
 use holdfast_types::{FieldSchema, Metric, columns};
 
@@ -203,6 +204,24 @@ impl VectorColumn {
             let each: Vec<u32> = (0..window.len() as u32).collect();
             vectors.distances(query, metric, &each)
         });
+        Ok(distances?.concat())
+    }
+
+    /// The exact distances of lists, each of which is a range of positions.
+    pub(crate) fn list_distances(
+        &self,
+        query: &ListQuery,
+        lists: &[Range<usize>],
+        cancel: &Cancel,
+    ) -> Result<Vec<f32>, SegmentError> {
+        let Some(ranged) = &self.ranged else {
+            return Ok(query.distances(&self.data()?, lists, cancel)?);
+        };
+        let distances = all(lists.iter().map(|list| {
+            let positions: Vec<u32> = list.clone().map(|at| at as u32).collect();
+            let vectors = ranged.read(&positions, None, list.len())?;
+            vectors.list_distances(query, std::slice::from_ref(&(0..list.len())), cancel)
+        }));
         Ok(distances?.concat())
     }
 

@@ -1,0 +1,303 @@
+//! Searches by lists of vectors: an index over all vectors names rows, which get exact scores.
+//!
+//! Each query vector finds its neighbours. Where a row has none among them, its nearest vector is
+//! taken to be as far as the last neighbour: the imputation of Lee et al., *Rethinking the Role of Token
+//! Retrieval in Multi-Vector Retrieval*, arXiv:2304.01982. That orders the rows without reading a
+//! vector, and they are scored in this order for as long as that still changes the hits.
+
+use std::{cell::Cell, ops::Range, time::Duration};
+
+use ahash::AHashMap;
+use holdfast_index::{
+    AllowedRows, Cancel, DistanceRange, Estimates, IvfSearch, ListQuery, Neighbor, QueryVector,
+};
+
+use super::{
+    Candidates, Prefetch, SealedSegment, beam, indexes::VectorIndex, search::nprobe,
+    visibility::RowSet,
+};
+use crate::{
+    Hit, Method, SearchParams, SearchSpec, SearchWork, SegmentError,
+    by_element::elements_of,
+    error::all,
+    max_sim::{ListColumn, nearest_of},
+    rows,
+};
+
+/// Neighbours of a query vector for each hit, if the client does not say.
+const ANN_RATIO_DEFAULT: f32 = 3.0;
+/// The least that is left of them in a segment with a small share of the rows.
+const NEIGHBOURS_MIN: usize = 16;
+/// Rows that are scored first, for each neighbour of a query vector.
+const CANDIDATES_PER_NEIGHBOUR: usize = 4;
+/// The hits must be among the first of the rows that were scored: one in this many.
+const SETTLED_DIVISOR: usize = 2;
+/// If the rows run out before that, each query vector finds this many times as many neighbours.
+const WIDENING: usize = 4;
+/// Finding a neighbour takes about as long as this many distances of a scan.
+const NEIGHBOUR_COST: f64 = 600.0;
+/// An exact answer is worth this many times the time.
+const EXACT_WORTH: f64 = 2.0;
+
+/// Which rows a search looks at.
+pub(super) enum Scope {
+    /// All, which are this share of those in all segments of the search.
+    Share(f64),
+    /// Those whose first vector is among these, without an index.
+    Part(Range<usize>),
+}
+
+impl SealedSegment {
+    /// Like [`Self::search_prefetching`], for a `MAX_SIM` metric.
+    pub(super) fn search_lists(
+        &self,
+        spec: &SearchSpec,
+        prefetch: Prefetch<'_>,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
+        let found = self.list_candidates(spec, Scope::Share(1.0), prefetch, cancel)?;
+        let hits = found.lists.into_iter().map(|list| {
+            let rows = list.exact.into_iter().map(|row| (row, None));
+            self.core.hits(rows.collect())
+        });
+        Ok((all(hits)?, found.work))
+    }
+
+    /// The nearest rows for each list of a search with a `MAX_SIM` metric, with exact distances.
+    pub(super) fn list_candidates(
+        &self,
+        spec: &SearchSpec,
+        scope: Scope,
+        prefetch: Prefetch<'_>,
+        cancel: &Cancel,
+    ) -> Result<Candidates, SegmentError> {
+        let schema = self.schema();
+        let field = rows::check_search(&schema, spec)?;
+        let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
+        let vectors = self.core.vectors_or_null(field)?;
+        let column = ListColumn::of(&vectors)?;
+        let mut rows = match allowed.some() {
+            None => column.filled(0..self.len()),
+            Some(bits) => column.filled(bits.ones()),
+        };
+        let passed = rows.len() as u64;
+        let (metric, mut indexes) = (spec.metric.of_vectors(), self.indexes.iter());
+        let index = indexes.find_map(|index| index.vectors(spec.field, metric));
+        let (index, share) = match scope {
+            // The passing rows of the other segments are not known.
+            Scope::Share(_) if spec.filter.is_some() => (index, 1.0),
+            Scope::Share(share) => (index, share),
+            Scope::Part(part) => {
+                rows.retain(|row| part.contains(&column.lists.elements(*row as usize).start));
+                (None, 1.0)
+            }
+        };
+        let index = index.filter(|_| !spec.params.exact && !rows.is_empty() && spec.top_k > 0);
+        let search = ListSearch {
+            spec,
+            column,
+            passing: column.count(&rows),
+            rows,
+            elements: match (index, allowed.some()) {
+                (Some(_), Some(bits)) => RowSet::Some(elements_of(column.lists, bits).into()),
+                _ => RowSet::All,
+            },
+            index,
+            share,
+            prefetch,
+            cancel,
+            work: Cell::new((Method::Skipped, 0)),
+        };
+        let dim = field.dim.unwrap_or(0) as usize;
+        let queries = spec.queries.iter();
+        let lists = all(queries.map(|list| search.nearest(&ListQuery::new(list, dim, metric))))?;
+        let (method, distances) = search.work.get();
+        let is_divided = share < 1.0 && method != Method::ExactScan;
+        Ok(Candidates {
+            lists: lists.into_iter().map(Estimates::from).collect(),
+            hits_max: match is_divided {
+                true => beam::part(spec.top_k, share) + 1,
+                false => usize::MAX,
+            },
+            work: SearchWork {
+                segment: self.core.id,
+                is_growing: false,
+                method,
+                rows: self.len() as u64,
+                passed,
+                distances,
+                time: Duration::ZERO,
+            },
+        })
+    }
+}
+
+/// One search over the allowed rows.
+struct ListSearch<'a> {
+    spec: &'a SearchSpec,
+    column: ListColumn<'a>,
+    /// The allowed rows that have a vector.
+    rows: Vec<u32>,
+    /// The number of their vectors.
+    passing: usize,
+    /// Their vectors, if there is an index.
+    elements: RowSet,
+    index: Option<&'a VectorIndex>,
+    /// The segment's share of the effort.
+    share: f64,
+    prefetch: Prefetch<'a>,
+    cancel: &'a Cancel,
+    /// The most expensive method so far, and the number of distances.
+    work: Cell<(Method, u64)>,
+}
+
+impl ListSearch<'_> {
+    /// The nearest rows for one list.
+    fn nearest(&self, query: &ListQuery) -> Result<Vec<Neighbor>, SegmentError> {
+        if self.rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (k, params) = (self.spec.top_k, &self.spec.params);
+        let by_ratio = params.max_sim.ann_ratio.unwrap_or(ANN_RATIO_DEFAULT) * k as f32;
+        let whole = (by_ratio as usize).max(params.ef.unwrap_or(SearchParams::EF_DEFAULT));
+        let mut neighbours = beam::part(whole, self.share).max(NEIGHBOURS_MIN).min(whole);
+        let fixed = params.max_sim.candidates;
+        let fixed = fixed.map(|whole| beam::part(whole, self.share).min(whole));
+        while let Some(index) = self.index {
+            let first = fixed.unwrap_or(neighbours.saturating_mul(CANDIDATES_PER_NEIGHBOUR));
+            let first = first.max(k);
+            if !self.index_pays(query, neighbours, first) {
+                break;
+            }
+            let ranked = self.ranked_rows(index, query, neighbours)?;
+            let hits = match fixed {
+                _ if ranked.len() < k => None,
+                Some(_) => Some(self.scored(query, &ranked[..first.min(ranked.len())])?),
+                None => self.settled(query, &ranked, first)?,
+            };
+            if let Some(hits) = hits {
+                return Ok(hits);
+            }
+            neighbours = neighbours.max(1).saturating_mul(WIDENING);
+        }
+        self.count(Method::ExactScan, self.passing * query.vectors().len());
+        self.column.nearest(query, &self.rows, k, self.cancel)
+    }
+
+    /// Whether finding so many neighbours, and scoring so many rows, is much faster than a scan.
+    fn index_pays(&self, query: &ListQuery, neighbours: usize, candidates: usize) -> bool {
+        let (passing, cost) = (self.passing as f64, query.cost() as f64);
+        // A filter makes an index look farther.
+        let each = NEIGHBOUR_COST * self.column.vectors.len() as f64 / passing;
+        let finding = query.vectors().len() as f64 * neighbours as f64 * each;
+        let scoring = candidates as f64 * passing / self.rows.len() as f64 * cost;
+        EXACT_WORTH * (finding + scoring) < passing * cost
+    }
+
+    /// The rows of the neighbours of all query vectors, the most promising first.
+    fn ranked_rows(
+        &self,
+        index: &VectorIndex,
+        query: &ListQuery,
+        neighbours: usize,
+    ) -> Result<Vec<u32>, SegmentError> {
+        // For each row: by how much it is nearer than one without any neighbour, and the last query
+        // vector that has added to that.
+        let mut gains: AHashMap<u32, (f32, Option<usize>)> = AHashMap::new();
+        all(query.vectors().iter().enumerate().map(|(at, vector)| {
+            let found = self.neighbours(index, vector, neighbours)?;
+            let last = found.last().map_or(0.0, |last| last.distance);
+            for neighbour in found {
+                let row = self.column.lists.row_of(neighbour.row as usize);
+                let (gain, added) = gains.entry(row as u32).or_default();
+                let more = last - neighbour.distance;
+                if added.replace(at) != Some(at) && more.is_finite() {
+                    *gain += more;
+                }
+            }
+            Ok(())
+        }))?;
+        let mut ranked: Vec<(u32, f32)> = gains.iter().map(|(row, of)| (*row, of.0)).collect();
+        ranked.sort_unstable_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
+        Ok(ranked.into_iter().map(|(row, _)| row).collect())
+    }
+
+    /// About `count` allowed vectors near this one, with estimated distances, nearest first.
+    fn neighbours(
+        &self,
+        index: &VectorIndex,
+        vector: &QueryVector,
+        count: usize,
+    ) -> Result<Vec<Neighbor>, SegmentError> {
+        let allow = match &self.elements {
+            RowSet::All => AllowedRows::All,
+            RowSet::Some(bits) => AllowedRows::Bits(bits),
+        };
+        let (found, stats) = match index {
+            VectorIndex::Hnsw(graph) => {
+                let data = self.column.vectors.data()?;
+                graph.beam(&data, vector, count, allow, self.cancel)?
+            }
+            VectorIndex::Ivf(lists) => {
+                let search = IvfSearch {
+                    k: count,
+                    nprobe: nprobe(lists, self.spec),
+                    allow,
+                    passing: self.passing,
+                    rows: None,
+                    within: &DistanceRange::ALL,
+                };
+                lists.estimate(vector, &search, self.cancel)?
+            }
+            VectorIndex::Sparse(_) | VectorIndex::MinHash(..) => {
+                let problem = "MAX_SIM over inverted lists";
+                return Err(SegmentError::Internal(problem.to_owned()));
+            }
+        };
+        self.count(stats.method.into(), stats.distances as usize);
+        let estimated = found.estimated.iter().map(|estimate| Neighbor {
+            row: estimate.row,
+            distance: estimate.distance,
+        });
+        Ok(nearest_of(estimated.chain(found.exact).collect(), count))
+    }
+
+    /// Scores the first of the ranked rows, and more until all hits are early among those that were
+    /// scored. `None` if the rows run out before that.
+    fn settled(
+        &self,
+        query: &ListQuery,
+        ranked: &[u32],
+        first: usize,
+    ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
+        let (mut hits, mut done, mut wanted) = (Vec::new(), 0, first.min(ranked.len()));
+        while done < wanted {
+            hits.extend(self.scored(query, &ranked[done..wanted])?);
+            hits = nearest_of(hits, self.spec.top_k);
+            done = wanted;
+            let mut rows: Vec<u32> = hits.iter().map(|hit| hit.row).collect();
+            rows.sort_unstable();
+            let is_hit = |row: &u32| rows.binary_search(row).is_ok();
+            let last = ranked[..done].iter().rposition(is_hit).unwrap_or(0);
+            wanted = SETTLED_DIVISOR * (last + 1);
+            if wanted > ranked.len() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(hits))
+    }
+
+    /// The nearest of these rows, with exact distances.
+    fn scored(&self, query: &ListQuery, rows: &[u32]) -> Result<Vec<Neighbor>, SegmentError> {
+        let column = &self.column;
+        let positions = column.elements(rows).flatten().map(|at| at as u32);
+        column.vectors.prefetch(positions, self.prefetch);
+        self.count(Method::Skipped, column.count(rows) * query.vectors().len());
+        column.nearest(query, rows, self.spec.top_k, self.cancel)
+    }
+
+    fn count(&self, method: Method, distances: usize) {
+        self.work
+            .update(|(before, sum)| (before.max(method), sum + distances as u64));
+    }
+}
