@@ -205,7 +205,8 @@ impl CoordinatorService {
         let (until, rows_min) = (until.map(Timestamp), self.options.index_rows_min);
         let failures = self.index_failures.lock();
         let progress = |index| {
-            let mut progress = index_jobs::progress(index, &manifests, &fresh, until, rows_min);
+            let mut progress =
+                index_jobs::progress(&meta.schema, index, &manifests, &fresh, until, rows_min);
             progress.failure = manifests
                 .iter()
                 .flat_map(|m| &m.segments)

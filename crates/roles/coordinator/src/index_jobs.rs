@@ -5,11 +5,16 @@ use std::sync::Arc;
 use holdfast_meta::{CollectionMeta, IndexKind, IndexMeta, SegmentIndex};
 use holdfast_node_api::{coordinator::IndexProgress, stream_node::FreshSegment, worker::IndexJob};
 use holdfast_storage::{Manifest, SegmentEntry};
-use holdfast_types::{FileRole, Timestamp};
+use holdfast_types::{CollectionSchema, FileRole, Timestamp};
 
 /// Whether the segment needs an index file. It does not if a search compares all rows anyway, or if
 /// the segment is older than the field and has no vectors of it.
-fn needs_file(index: SegmentIndex<'_>, segment: &SegmentEntry, rows_min: u64) -> bool {
+fn needs_file(
+    schema: &CollectionSchema,
+    index: SegmentIndex<'_>,
+    segment: &SegmentEntry,
+    rows_min: u64,
+) -> bool {
     if segment.live_rows() == 0 {
         return false;
     }
@@ -32,7 +37,11 @@ fn needs_file(index: SegmentIndex<'_>, segment: &SegmentEntry, rows_min: u64) ->
         let role = FileRole::Vector(index.field);
         segment.files.iter().any(|f| f.role == role)
     };
-    segment.rows >= rows_min && (!is_vector || has_vectors())
+    let field = schema.field_by_id(index.field);
+    let size = field.map_or(segment.rows, |field| {
+        holdfast_scan::indexed_vectors(field, segment)
+    });
+    size >= rows_min && (!is_vector || has_vectors())
 }
 
 fn has_index(index: SegmentIndex<'_>, segment: &SegmentEntry) -> bool {
@@ -48,9 +57,9 @@ pub(crate) fn missing(
     let mut jobs = Vec::new();
     for manifest in manifests {
         for segment in &manifest.segments {
-            let lacking = meta
-                .segment_indexes()
-                .filter(|i| needs_file(*i, segment, rows_min) && !has_index(*i, segment));
+            let lacking = meta.segment_indexes().filter(|i| {
+                needs_file(&meta.schema, *i, segment, rows_min) && !has_index(*i, segment)
+            });
             jobs.extend(lacking.map(|index| IndexJob {
                 shard: manifest.shard,
                 segment: segment.id,
@@ -65,6 +74,7 @@ pub(crate) fn missing(
 /// The progress of an index. Unflushed rows count as indexed, because searches compare them one by
 /// one. Of flushed segments, only those with a row written at or before `until` count.
 pub(crate) fn progress(
+    schema: &CollectionSchema,
     index: &IndexMeta,
     manifests: &[Arc<Manifest>],
     fresh: &[FreshSegment],
@@ -86,7 +96,7 @@ pub(crate) fn progress(
     let index = SegmentIndex::Defined(index);
     for segment in counted {
         progress.total_rows += segment.rows;
-        if needs_file(index, segment, rows_min) && !has_index(index, segment) {
+        if needs_file(schema, index, segment, rows_min) && !has_index(index, segment) {
             progress.pending_rows += segment.rows;
         } else {
             progress.indexed_rows += segment.rows;

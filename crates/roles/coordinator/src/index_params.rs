@@ -7,6 +7,7 @@
 //! | module   | what it knows                                             |
 //! |----------|-----------------------------------------------------------|
 //! | `vector` | index types of vectors, with their parameters and metrics |
+//! | `vector_array` | the metrics and parameters for arrays of vectors    |
 //! | `auto`   | what `AUTOINDEX` builds for dense vectors                 |
 //! | `scalar` | index types of scalars, arrays and JSON paths             |
 
@@ -20,6 +21,7 @@ use crate::properties::{MMAP, WARMUP, check_bool, check_field};
 pub(crate) mod auto;
 mod scalar;
 mod vector;
+mod vector_array;
 
 #[cfg(test)]
 mod tests;
@@ -64,7 +66,7 @@ pub(crate) fn resolve(
     }
     let given = params.get(INDEX_TYPE).map_or("", |name| name.as_str());
     let index_type = if given.is_empty() { AUTOINDEX } else { given };
-    let mut resolved = if let Some(vector) = field.data_type.vector() {
+    let mut resolved = if let Some(vector) = field.data_type.element_or_self().vector() {
         vector::resolve(field, vector, schema, index_type, &params, level)?
     } else {
         scalar::resolve(field, schema, index_type, &params)?

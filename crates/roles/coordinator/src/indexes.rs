@@ -26,7 +26,7 @@ impl CoordinatorService {
         };
         let sizes =
             match level >= FormatLevel::V2 && tried.indexes.last().is_some_and(auto::is_open) {
-                true => Some(self.sizes_of(&meta).await?),
+                true => Some(self.sizes_of(&meta, indexed_field(&meta, create)?).await?),
                 false => None,
             };
         let id = IndexId(self.parts.catalog.allocate_ids(1).await?);
@@ -51,10 +51,14 @@ impl CoordinatorService {
         Ok(())
     }
 
-    async fn sizes_of(&self, meta: &CollectionMeta) -> Result<auto::Sizes, Failure> {
+    async fn sizes_of(
+        &self,
+        meta: &CollectionMeta,
+        field: &FieldSchema,
+    ) -> Result<auto::Sizes, Failure> {
         let manifests = self.manifests_of(meta).await?;
         let segments = manifests.iter().flat_map(|manifest| &manifest.segments);
-        let rows = segments.map(|segment| segment.rows);
+        let rows = segments.map(|segment| holdfast_scan::indexed_vectors(field, segment));
         Ok(auto::Sizes {
             rows: rows.clone().sum(),
             segment_rows_max: rows.max().unwrap_or(0),

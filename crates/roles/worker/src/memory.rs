@@ -42,16 +42,17 @@ pub(crate) fn of_index_build(
     field: &FieldSchema,
     segment: &SegmentEntry,
 ) -> u64 {
+    let vectors = holdfast_scan::indexed_vectors(field, segment);
     match build {
         IndexBuild::Hnsw { params, layout, .. } => {
-            of_graph(*params, *layout, builder, field, segment.rows)
+            of_graph(*params, *layout, builder, field, vectors)
         }
-        IndexBuild::Ivf { params, .. } => of_clustered(*params, field, segment.rows),
+        IndexBuild::Ivf { params, .. } => of_clustered(*params, field, vectors),
         IndexBuild::Sparse | IndexBuild::SparseBm25 => {
             let entries = file_bytes(segment, FileRole::Vector(field.id)) / SPARSE_ENTRY;
             sparse_build_memory(segment.rows, entries)
         }
-        IndexBuild::MinHash(params) => MINHASH_BAND * segment.rows * u64::from(params.bands),
+        IndexBuild::MinHash(params) => MINHASH_BAND * vectors * u64::from(params.bands),
         IndexBuild::Scalar(_) | IndexBuild::JsonPath { .. } | IndexBuild::Text => {
             COPIES * file_bytes(segment, FileRole::Columns)
         }

@@ -3,7 +3,7 @@
 use holdfast_types::{FieldId, IndexId, Metric, PartitionId, SegmentId};
 
 use super::*;
-use crate::tests::fixtures::{SHARD, VEC, index_entry, manifest, segment};
+use crate::tests::fixtures::{SHARD, VEC, index_entry, manifest, schema, segment};
 
 const P: PartitionId = PartitionId(7);
 const GRAPH: IndexKind = IndexKind::Hnsw {
@@ -41,7 +41,7 @@ fn meta(indexes: Vec<IndexMeta>) -> CollectionMeta {
         database: holdfast_meta::DEFAULT_DATABASE_ID,
         name: "c".to_owned(),
         aliases: Vec::new(),
-        schema: Arc::new(crate::tests::fixtures::schema()),
+        schema: Arc::new(schema()),
         shards: vec![holdfast_types::ChannelId(0)],
         consistency: 0,
         properties: std::collections::BTreeMap::new(),
@@ -91,7 +91,14 @@ fn fresh(rows: u64) -> FreshSegment {
 #[test]
 fn fresh_and_small_segments_count_as_indexed() {
     let of = |id, manifests: &[Arc<Manifest>], fresh: &[FreshSegment], until| {
-        let p = progress(&index(id, VEC, GRAPH), manifests, fresh, until, 1_000);
+        let p = progress(
+            &schema(),
+            &index(id, VEC, GRAPH),
+            manifests,
+            fresh,
+            until,
+            1_000,
+        );
         (p.indexed_rows, p.total_rows, p.pending_rows)
     };
     assert_eq!(of(1, &[], &[], None), (0, 0, 0));
@@ -106,7 +113,14 @@ fn only_segments_with_rows_up_to_the_timestamp_count() {
     manifest.segments[1].min_ts = Timestamp::from_unix_ms(1_001);
     let manifests = [Arc::new(manifest)];
     let until = Some(Timestamp::from_unix_ms(1_000));
-    let p = progress(&index(1, VEC, GRAPH), &manifests, &[], until, 1_000);
+    let p = progress(
+        &schema(),
+        &index(1, VEC, GRAPH),
+        &manifests,
+        &[],
+        until,
+        1_000,
+    );
     assert_eq!(
         (p.indexed_rows, p.total_rows, p.pending_rows),
         (4_999, 4_999, 0)

@@ -16,7 +16,7 @@ const LINK_BYTES: u64 = 120;
 /// How large a collection is, and how much memory there is for it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizes {
-    /// Flushed rows.
+    /// Flushed rows. Here each vector in an array counts as one.
     pub(crate) rows: u64,
     /// Rows of the largest segment.
     pub(crate) segment_rows_max: u64,

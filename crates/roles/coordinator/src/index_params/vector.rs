@@ -11,7 +11,7 @@ use holdfast_types::{
 
 use super::{
     AUTOINDEX, INDEX_TYPE, METRIC_TYPE, ParamMap, ResolvedIndex, integer, is_alterable, one_of,
-    scalar, unknown_type, wrong_field,
+    scalar, unknown_type, vector_array, wrong_field,
 };
 use crate::properties::check_bool;
 
@@ -19,7 +19,7 @@ const M_DEFAULT: u32 = 16;
 const EF_CONSTRUCTION_DEFAULT: u32 = 200;
 /// How a graph is laid out: `compact`, or `fast`, which takes several times the memory.
 pub(super) const LAYOUT: &str = "layout";
-const INT_MAX: i64 = i32::MAX as i64;
+pub(super) const INT_MAX: i64 = i32::MAX as i64;
 
 /// Index types of dense vectors of numbers.
 const DENSE: [&str; 18] = [
@@ -61,7 +61,9 @@ pub(super) fn resolve(
     params: &ParamMap,
     level: FormatLevel,
 ) -> Result<ResolvedIndex, Failure> {
+    let is_array = field.data_type.is_vector_array();
     let types: &[&str] = match vector {
+        VectorType::Binary if is_array && index_type == "HNSW" => &["HNSW"],
         VectorType::Binary => &BINARY,
         VectorType::Sparse => &SPARSE,
         VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8 => &DENSE,
@@ -88,6 +90,7 @@ pub(super) fn resolve(
         None if of_minhash && [AUTOINDEX, MINHASH_LSH].contains(&index_type) => {
             metric_of_signatures(params)?
         }
+        None if is_array => vector_array::metric(vector, params)?,
         None => metric(vector, params)?,
         Some(_) => metric_of_texts(field, params)?,
     };
@@ -108,6 +111,9 @@ pub(super) fn resolve(
         }
         VectorType::Binary => {
             integer(params, "nlist", 1, 65_536)?;
+            if index_type == "HNSW" {
+                graph_params(params)?;
+            }
             IndexKind::BinFlat
         }
         VectorType::Sparse => {
@@ -247,7 +253,7 @@ fn bm25_params(params: &ParamMap) -> Result<Bm25Params, Failure> {
     Ok(bm25)
 }
 
-fn float<T: FromStr>(params: &ParamMap, key: &str) -> Result<Option<T>, Failure> {
+pub(super) fn float<T: FromStr>(params: &ParamMap, key: &str) -> Result<Option<T>, Failure> {
     let Some(text) = params.get(key) else {
         return Ok(None);
     };
@@ -320,20 +326,24 @@ fn dense(
     let fast = params
         .get(LAYOUT)
         .is_some_and(|layout| layout.eq_ignore_ascii_case("fast"));
-    let (mut m, mut ef_construction) = (M_DEFAULT, EF_CONSTRUCTION_DEFAULT);
-    if index_type.starts_with("HNSW") {
-        if let Some(asked) = integer(params, "M", 2, 2_048)? {
-            m = u32::try_from(asked).expect("in 2..=2048");
-        }
-        if let Some(asked) = integer(params, "efConstruction", 1, INT_MAX)? {
-            ef_construction = u32::try_from(asked).expect("in 1..=i32::MAX");
-        }
-    }
+    let (m, ef_construction) = match index_type.starts_with("HNSW") {
+        true => graph_params(params)?,
+        false => (M_DEFAULT, EF_CONSTRUCTION_DEFAULT),
+    };
     Ok(IndexKind::Hnsw {
         m,
         ef_construction,
         fast,
     })
+}
+
+/// `M` and `efConstruction`.
+fn graph_params(params: &ParamMap) -> Result<(u32, u32), Failure> {
+    let narrow = |asked: i64| u32::try_from(asked).expect("in 1..=i32::MAX");
+    Ok((
+        integer(params, "M", 2, 2_048)?.map_or(M_DEFAULT, narrow),
+        integer(params, "efConstruction", 1, INT_MAX)?.map_or(EF_CONSTRUCTION_DEFAULT, narrow),
+    ))
 }
 
 /// Checks the parameters of a product quantizer.

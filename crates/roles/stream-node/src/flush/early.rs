@@ -71,11 +71,19 @@ impl Flusher {
         let mut due = Vec::new();
         for id in state.large() {
             let meta = catalog.collection(id.collection);
-            let is_indexed = meta.is_some_and(|meta| has_search_index(meta));
-            let Some(shard) = state.shard(id).filter(|_| is_indexed) else {
+            let meta = meta.filter(|meta| has_search_index(meta));
+            let Some((meta, shard)) = meta.zip(state.shard(id)) else {
                 continue;
             };
             let (rows, mut fresh) = self.fresh_rows(&shard, now);
+            // Each vector in an array counts as a row. Their bytes tell about how many there are.
+            let arrays = meta
+                .schema
+                .vectors()
+                .filter_map(holdfast_scan::element_bytes);
+            if let Some(vectors) = fresh.bytes.checked_div(arrays.sum()) {
+                fresh.live_rows *= (vectors / rows.max(1)).max(1);
+            }
             let unchanged = before.get(&id).filter(|(known, _)| *known == rows);
             let inserted = unchanged.map_or(now, |(_, since)| *since);
             inserts.insert(id, (rows, inserted));
