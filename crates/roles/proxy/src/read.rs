@@ -15,10 +15,12 @@
 //! | `search`      | one search                                                         |
 //! | `nearest`     | the nearest rows for the queries of a search                       |
 //! | `terms`       | searches by text: the terms of the queries, and their weights      |
+//! | `vector_arrays` | which searches in the vectors of an array of structs are allowed |
 //! | `results`     | the answer of a search                                             |
 //! | `explain`     | what a search did, as an output field                              |
 //! | `columns`     | the output fields of an answer, encoded while they are read        |
 //! | `hybrid`      | several searches, ranked together                                  |
+//! | `collapse`    | turns hits by element into one hit per row; pure                   |
 //! | `rerank`      | the functions of a request that rank its hits                      |
 //! | `rank`        | ranking by places and scores; pure                                 |
 //! | `decay`       | factors that fall with the distance of a value; pure               |
@@ -33,7 +35,8 @@
 pub(crate) mod boost;
 pub(crate) mod cells;
 pub(crate) mod chain;
-pub(crate) mod columns;
+pub(crate) mod collapse;
+mod columns;
 pub(crate) mod decay;
 pub(crate) mod elements;
 mod explain;
@@ -56,4 +59,5 @@ pub(crate) mod results;
 pub(crate) mod search;
 pub(crate) mod terms;
 pub(crate) mod unsupported;
+mod vector_arrays;
 pub(crate) mod view;

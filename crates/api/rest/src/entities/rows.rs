@@ -32,6 +32,8 @@ const DISTANCE: &str = "distance";
 const HIGHLIGHT: &str = "highlight";
 /// The key of an element's position in its array.
 const OFFSET: &str = "offset";
+/// The key of the position of a hit in its array of structs.
+const OFFSET: &str = "offset";
 /// The primary key of a hit, if the answer does not name it.
 const PRIMARY: &str = "id";
 /// Text is sent in pieces of about this many bytes.
@@ -91,6 +93,12 @@ impl RowsReply {
             rows.columns.retain(|(name, _)| *name != highlight);
             rows.names.insert(HIGHLIGHT.to_owned());
         }
+        // An output field with this name stays.
+        if let Some(elements) = found.element_indices
+            && rows.names.insert(OFFSET.to_owned())
+        {
+            rows.elements = elements.data;
+        }
         rows.highlights = found.highlight_results;
         rows.scores = found.scores;
         let counts: Vec<String> = found.topks.iter().map(i64::to_string).collect();
@@ -139,7 +147,7 @@ impl Reply for RowsReply {
                 "data": {
                     "type": "array",
                     "items": { "type": "object" },
-                    "description": "One object per row, with its output fields. A query with an `element_filter` has one per element, with its `offset`. Hits of a search also have `distance`, and `highlight` if the search has a highlighter.",
+                    "description": "One object per row, with its output fields. A query with an `element_filter` has one per element, with its `offset`. Hits of a search also have `distance`, `offset` if they are elements, and `highlight` if the search has a highlighter.",
                 },
                 "topks": {
                     "type": "array",
@@ -162,6 +170,8 @@ struct Rows {
     names: HashSet<String>,
     ids: Option<(String, IDs)>,
     scores: Vec<f32>,
+    /// Of a search by element.
+    elements: Vec<i64>,
     by_element: Option<ByElement>,
     /// One for each field, with a part for each row.
     highlights: Vec<HighlightResult>,
@@ -234,6 +244,7 @@ impl Rows {
             names,
             ids: None,
             scores: Vec::new(),
+            elements: Vec::new(),
             by_element: None,
             highlights: Vec::new(),
             int64: call.caller.int64,
@@ -295,6 +306,11 @@ impl Rows {
             separate(out, begin);
             out.extend(key(DISTANCE).as_bytes());
             put(out, score);
+        }
+        if let Some(element) = self.elements.get(self.next) {
+            separate(out, begin);
+            out.extend(key(OFFSET).as_bytes());
+            put(out, element);
         }
         if !self.highlights.is_empty() {
             separate(out, begin);

@@ -11,7 +11,7 @@ use holdfast_proto::{
     },
 };
 use holdfast_runtime::Reservation;
-use holdfast_types::{VectorType, limits::MAX_HYBRID_REQUESTS};
+use holdfast_types::{VectorType, limits::MAX_HYBRID_REQUESTS, schema::struct_field_name};
 use prost::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, de::IgnoredAny};
@@ -70,7 +70,7 @@ pub(crate) struct Search {
     collection_name: String,
     #[serde(default)]
     partition_names: Vec<String>,
-    /// Query vectors: lists of numbers, sparse vectors as objects, others as base64.
+    /// Query vectors: lists of numbers, sparse vectors as objects, others as base64. For `MAX_SIM`, lists of them.
     #[serde(default, rename = "data")]
     #[schemars(with = "Vec<serde_json::Value>")]
     _data: Option<IgnoredAny>,
@@ -168,8 +168,8 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
             SearchInput::Ids(keys.await?)
         }
         None => {
-            let field = vector_field(&schema, &request.anns_field)?;
-            let (queries, text) = (Queries::of(&schema, field), call.text.clone());
+            let queries = queries_of(&schema, &request.anns_field)?;
+            let text = call.text.clone();
             let memory = Arc::clone(&call.memory);
             let vectors = call.compute(text.len(), move || {
                 let data = json::member(json::text(&text)?, "data")?;
@@ -312,9 +312,8 @@ pub(crate) async fn hybrid(call: Call, request: HybridSearch) -> Result<RowsRepl
     }
     let mut types = Vec::with_capacity(request.search.len());
     for (i, part) in request.search.iter().enumerate() {
-        let field = vector_field(&schema, &part.anns_field);
-        let field = field.map_err(|refusal| refusal.within(format_args!("search[{i}]")))?;
-        types.push(Queries::of(&schema, field));
+        let queries = queries_of(&schema, &part.anns_field);
+        types.push(queries.map_err(|refusal| refusal.within(format_args!("search[{i}]")))?);
     }
     let (text, memory) = (call.text.clone(), Arc::clone(&call.memory));
     let vectors = call.compute(text.len(), move || {
@@ -440,21 +439,30 @@ fn grouping(field: &str, size: i64, is_strict: bool) -> Vec<KeyValuePair> {
     pairs
 }
 
-/// The vector field with this name. Without a name, the only one.
-fn vector_field<'s>(schema: &'s CollectionSchema, name: &str) -> Result<&'s FieldSchema, Refusal> {
-    let mut vectors = schema
-        .fields
-        .iter()
-        .filter(|field| VectorType::from_wire(field.data_type).is_some());
+/// What the vector field with this name is searched for. Without a name, the only one.
+fn queries_of(schema: &CollectionSchema, name: &str) -> Result<Queries, Refusal> {
+    let plain = schema.fields.iter();
+    let plain = plain.filter(|field| VectorType::from_wire(field.data_type).is_some());
+    let plain = plain.map(|field| (field.name.clone(), Queries::of(schema, field)));
+    let in_structs = schema.struct_array_fields.iter().flat_map(|parent| {
+        parent.fields.iter().filter_map(|field| {
+            let vector = VectorType::from_wire(field.element_type)?;
+            let dim = get(&field.type_params, "dim").and_then(|dim| dim.parse().ok());
+            let queries = Queries::VectorsOrLists(vector, vector.bytes(dim?)?);
+            Some((struct_field_name(&parent.name, &field.name), queries))
+        })
+    });
+    let mut vectors = plain.chain(in_structs);
     if !name.is_empty() {
-        return vectors.find(|field| field.name == name).ok_or_else(|| {
+        let found = vectors.find_map(|(own, queries)| (own == name).then_some(queries));
+        return found.ok_or_else(|| {
             Refusal::invalid(format!(
                 "annsField: cannot find a vector field named: {name}"
             ))
         });
     }
     match (vectors.next(), vectors.next()) {
-        (Some(only), None) => Ok(only),
+        (Some((_, only)), None) => Ok(only),
         _ => Err(Refusal::missing(
             "annsField: the collection has several vector fields, and one",
         )),
@@ -468,6 +476,8 @@ enum Queries {
     Vectors(VectorType),
     /// Vectors of this type, or texts that a model turns into them.
     VectorsOrTexts(VectorType),
+    /// Vectors of this type and this many bytes, or lists of them.
+    VectorsOrLists(VectorType, usize),
 }
 
 impl Queries {
@@ -490,8 +500,20 @@ impl Queries {
         match self {
             Self::Texts => None,
             Self::VectorsOrTexts(_) if first.trim_start().starts_with('"') => None,
-            Self::Vectors(vector) | Self::VectorsOrTexts(vector) => Some(vector),
+            Self::Vectors(vector)
+            | Self::VectorsOrTexts(vector)
+            | Self::VectorsOrLists(vector, _) => Some(vector),
         }
+    }
+
+    /// The type and the size of the vectors, if each query is a list of them.
+    fn of_lists(self, data: &str) -> Option<(VectorType, usize)> {
+        let Self::VectorsOrLists(vector, bytes) = self else {
+            return None;
+        };
+        let query = data.trim_start().strip_prefix('[')?.trim_start();
+        let first = query.strip_prefix('[')?.trim_start();
+        first.starts_with(['[', '"']).then_some((vector, bytes))
     }
 }
 
@@ -522,7 +544,13 @@ fn placeholders(
     used: &mut usize,
 ) -> Result<bytes::Bytes, Refusal> {
     let vector_type = queries.vector_type(data);
+    let of_lists = queries.of_lists(data);
     let kind = match vector_type {
+        Some(VectorType::Float) if of_lists.is_some() => PlaceholderType::EmbListFloatVector,
+        Some(VectorType::Binary) if of_lists.is_some() => PlaceholderType::EmbListBinaryVector,
+        Some(VectorType::Float16) if of_lists.is_some() => PlaceholderType::EmbListFloat16Vector,
+        Some(VectorType::BFloat16) if of_lists.is_some() => PlaceholderType::EmbListBFloat16Vector,
+        Some(VectorType::Int8) if of_lists.is_some() => PlaceholderType::EmbListInt8Vector,
         Some(VectorType::Float) => PlaceholderType::FloatVector,
         Some(VectorType::Binary) => PlaceholderType::BinaryVector,
         Some(VectorType::Float16) => PlaceholderType::Float16Vector,
@@ -533,9 +561,14 @@ fn placeholders(
     };
     let mut values = Vec::new();
     json::each_item(data, |i, query| {
-        let value = match vector_type {
-            None => scalar::string(query).map(String::into_bytes),
-            Some(vector_type) => vector::encode(vector_type, query),
+        let value = match (vector_type, of_lists) {
+            (_, Some((vector_type, bytes))) => {
+                let cover = |list: usize| memory.cover(*used + COPIES * list);
+                let list = list_of_vectors(vector_type, bytes, query, cover);
+                Ok(list.map_err(|refusal| refusal.within(format_args!("data[{i}]")))?)
+            }
+            (None, _) => scalar::string(query).map(String::into_bytes),
+            (Some(vector_type), _) => vector::encode(vector_type, query),
         };
         let value = value.map_err(|problem| Refusal::invalid(format!("data[{i}]: {problem}")))?;
         *used += COPIES * (ENTRY_BYTES + value.len());
@@ -552,4 +585,26 @@ fn placeholders(
         }],
     };
     Ok(group.encode_to_vec().into())
+}
+
+/// The vectors of a list, each of this many bytes, one after the other. `cover` is told how many bytes
+/// there are so far.
+fn list_of_vectors(
+    vector_type: VectorType,
+    bytes: usize,
+    list: &str,
+    cover: impl Fn(usize) -> Result<(), Refusal>,
+) -> Result<Vec<u8>, Refusal> {
+    let mut all = Vec::new();
+    json::each_item(list, |i, item| {
+        let one = vector::encode(vector_type, item).and_then(|one| match one.len() {
+            len if len == bytes => Ok(one),
+            len => Err(format!(
+                "dim mismatch: it has {len} bytes, and those of the field have {bytes}"
+            )),
+        });
+        all.extend(one.map_err(|problem| Refusal::invalid(format!("vector {i}: {problem}")))?);
+        cover(all.len())
+    })?;
+    Ok(all)
 }

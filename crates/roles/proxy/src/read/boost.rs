@@ -12,7 +12,7 @@ use std::{
 use holdfast_expr::Predicate;
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::kv::Params;
-use holdfast_segment::QuerySpec;
+use holdfast_segment::{Hit, QuerySpec};
 use holdfast_types::{CollectionSchema, Failure, Metric, Pk, PkList, columns};
 use serde::Deserialize;
 
@@ -279,15 +279,19 @@ impl Boosts {
         limit: usize,
     ) -> HitLists {
         for (list, found) in best.iter_mut().zip(found) {
-            let known: HashSet<Pk> = list.iter().map(|hit| hit.pk.clone()).collect();
-            for mut hit in found.into_iter().filter(|hit| !known.contains(&hit.pk)) {
+            let identity = |hit: &Hit| (hit.pk.clone(), hit.element);
+            let known: HashSet<_> = list.iter().map(identity).collect();
+            for mut hit in found
+                .into_iter()
+                .filter(|hit| !known.contains(&identity(hit)))
+            {
                 let weight = weights.get(&hit.pk).copied().flatten();
                 hit.distance = self.boosted(metric, hit.distance, weight);
                 list.push(hit);
             }
             list.sort_by(|a, b| {
                 let by_distance = a.distance.total_cmp(&b.distance);
-                by_distance.then_with(|| a.pk.cmp(&b.pk))
+                by_distance.then_with(|| a.identity().cmp(&b.identity()))
             });
             list.truncate(limit);
         }

@@ -23,6 +23,7 @@ use crate::{
         rerank::{Functions, Rerank, ranker_params},
         results::{self, Results},
         search::{self, Search},
+        vector_arrays,
         view::{Scope, View, with_view},
     },
     reply::Reply,
@@ -77,6 +78,7 @@ pub(crate) async fn hybrid_search(
         .ok_or_else(|| params.invalid("limit", "it is required"))?;
     let (limit, offset) = plan::window(limit, offset)?;
     let digits = plan::round_decimal(&params)?;
+    vector_arrays::plan_hybrid(&mut searches, &meta.schema)?;
     let scope = Scope::of(&meta, partitions)?;
     let requested = ConsistencyRequest {
         consistency_level: request.consistency_level,
@@ -126,6 +128,10 @@ impl Hybrid {
             for list in &mut lists {
                 list.drain(..search.plan.offset.min(list.len()));
             }
+            if let Some(collapse) = search.plan.collapse {
+                let rows = move || lists.into_iter().map(|list| collapse.rows(list)).collect();
+                lists = proxy.pool.run(rows).await?;
+            }
             found.push(lists);
         }
         let queries = by_query(found, &self.searches);
@@ -170,7 +176,8 @@ fn parse(
         }
         if search.plan.is_iterator {
             return Err(Failure::invalid(format!(
-                "requests[{i}]: iterators don't go with a hybrid search"
+                "requests[{i}]: {}",
+                vector_arrays::no_iterator(&search.plan)
             )));
         }
         if search.rerank.is_some() || search.highlighter.is_some() {

@@ -12,6 +12,8 @@ use holdfast_types::{
     limits::{MAX_GROUP_SIZE, MAX_TOP_K},
 };
 
+use crate::read::collapse::Collapse;
+
 /// The position of a search iterator.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct IteratorState {
@@ -35,6 +37,8 @@ pub(crate) struct SearchPlan {
     /// The request used the legacy key, so the values of groups are also returned in the legacy
     /// field.
     pub(crate) legacy_group: bool,
+    /// In a hybrid search: how hits by element become rows.
+    pub(crate) collapse: Option<Collapse>,
     /// Decimal places that scores are rounded to.
     pub(crate) round_decimal: Option<u32>,
     pub(crate) iterator: Option<IteratorState>,
@@ -107,6 +111,7 @@ impl SearchPlan {
             within,
             legacy_group: params.text("group_by_field").is_some_and(|t| !t.is_empty()),
             group_by,
+            collapse: Collapse::of(params)?,
             round_decimal: round_decimal(params)?,
             iterator,
             is_iterator,
@@ -229,7 +234,7 @@ pub(crate) fn vector_field<'a>(
 }
 
 fn vector_type(field: &FieldSchema) -> Result<VectorType, Failure> {
-    field.data_type.vector().ok_or_else(|| {
+    field.data_type.element_or_self().vector().ok_or_else(|| {
         Failure::invalid(format!(
             "anns_field: field ({}) to search is not of vector data type but {}",
             field.name, field.data_type
@@ -276,7 +281,8 @@ fn metric(meta: &CollectionMeta, field: &FieldSchema, params: &Params) -> Result
             field.name
         )));
     }
-    if metric.applies_to(vector) {
+    let is_array = field.data_type.is_vector_array();
+    if metric.of_vectors().applies_to(vector) && (is_array || !metric.is_max_sim()) {
         Ok(metric)
     } else {
         Err(Failure::invalid(format!(
@@ -345,7 +351,7 @@ fn search_params(
         drop_ratio_search,
         exact,
         scoring,
-        max_sim: holdfast_segment::MaxSimParams::default(),
+        max_sim: super::vector_arrays::max_sim_params(params)?,
         minhash: meta.indexes_on(field.id).find_map(|i| match i.kind {
             IndexKind::MinHashLsh(params) => Some(params),
             _ => None,

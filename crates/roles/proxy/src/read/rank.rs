@@ -116,7 +116,7 @@ impl Ranker {
         let mixed = lists.iter().any(|(m, _)| m.larger_is_closer())
             && lists.iter().any(|(m, _)| !m.larger_is_closer());
         // Each with the number of lists that have it.
-        let mut ranked: HashMap<Pk, (Ranked, f32)> = HashMap::new();
+        let mut ranked: HashMap<(Pk, Option<u32>), (Ranked, f32)> = HashMap::new();
         for (i, (metric, hits)) in lists.into_iter().enumerate() {
             for (rank, hit) in (1u16..).zip(hits) {
                 let more = match self {
@@ -130,7 +130,7 @@ impl Ranker {
                         converted(metric, &hit, convert)
                     }
                 };
-                match ranked.entry(hit.pk.clone()) {
+                match ranked.entry((hit.pk.clone(), hit.element)) {
                     Entry::Vacant(place) => {
                         place.insert((Ranked { score: more, hit }, 1.0));
                     }
@@ -161,7 +161,7 @@ impl Ranker {
                 Order::Descending => b.score.total_cmp(&a.score),
                 Order::Ascending => a.score.total_cmp(&b.score),
             };
-            by_score.then_with(|| a.hit.pk.cmp(&b.hit.pk))
+            by_score.then_with(|| a.hit.identity().cmp(&b.hit.identity()))
         });
         (order, ranked)
     }

@@ -301,7 +301,7 @@ fn decayed(hits: Vec<WithCells>, decay: &Decay) -> Vec<Ranked> {
 fn best_first(mut hits: Vec<Ranked>) -> Vec<Ranked> {
     hits.sort_by(|a, b| {
         let by_score = b.score.total_cmp(&a.score);
-        by_score.then_with(|| a.hit.pk.cmp(&b.hit.pk))
+        by_score.then_with(|| a.hit.identity().cmp(&b.hit.identity()))
     });
     hits
 }

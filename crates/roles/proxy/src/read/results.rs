@@ -143,7 +143,10 @@ pub(crate) async fn collect(
         true => None,
         false => Some(output_columns(proxy, view, &rows, output).await?),
     };
+    let elements = found.iter().flatten().filter_map(|hit| hit.element);
+    let elements: Vec<i64> = elements.map(i64::from).collect();
     let data = schema::SearchResultData {
+        element_indices: (!elements.is_empty()).then_some(schema::LongArray { data: elements }),
         num_queries: count(found.len()),
         top_k: found.last().map_or(0, |list| count(list.len())),
         scores,

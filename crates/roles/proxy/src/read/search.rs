@@ -37,6 +37,7 @@ use crate::{
         rerank::{Functions, Rerank},
         results::{Results, answer, collect},
         terms::Texts,
+        vector_arrays,
         view::{Scope, View, with_view},
     },
     reply::Reply,
@@ -121,6 +122,7 @@ pub(crate) async fn search(
     };
     let mut memory = ReadMemory::new(&proxy.budget);
     let mut search = parse(&proxy.plans, &meta, request, &mut memory)?;
+    vector_arrays::check(&search, &meta.schema)?;
     let requested = ConsistencyRequest {
         is_iterator: search.plan.is_iterator,
         ..requested
@@ -170,6 +172,9 @@ pub(crate) fn parse(
                     Queries::Texts(placeholder::texts(&bytes, field)?)
                 }
                 Some(FunctionKind::TextEmbedding) => placeholder::vectors_or_texts(&bytes, field)?,
+                None if field.data_type.is_vector_array() => {
+                    Queries::Vectors(vector_arrays::queries(&bytes, &plan)?)
+                }
                 None => Queries::Vectors(placeholder::decode(&bytes, field)?),
             };
             match queries {
@@ -227,6 +232,7 @@ pub(super) fn plan(
     let plan = SearchPlan::of(meta, &params)?;
     let templates = std::mem::take(&mut request.expr_template_values);
     let filter = filter::parse(&request.dsl, templates, &meta.schema, memory)?;
+    vector_arrays::check_filter(&plan, filter.as_deref())?;
     isolation::check(meta, filter.as_deref())?;
     Ok(Planned { plan, filter })
 }
