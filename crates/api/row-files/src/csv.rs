@@ -143,8 +143,13 @@ pub(crate) fn read(
 
 /// Whether a line without any value can't be a row, because of this column.
 fn needs_value(target: Target<'_>) -> bool {
-    matches!(target, Target::Field(field)
-        if field.is_primary || !(can_be_null(field) || field.data_type.is_text()))
+    match target {
+        Target::Field(field) => {
+            field.is_primary || !(can_be_null(field) || field.data_type.is_text())
+        }
+        Target::Struct(parent, _) => !parent.nullable,
+        Target::DynamicKey | Target::Nothing => false,
+    }
 }
 
 /// A column without a name is left out if nothing is lost by that: it is empty, or it comes first
@@ -162,7 +167,7 @@ fn check_unnamed(text: &str, column: usize, is_first: bool) -> Result<(), String
 
 fn is_field(name: &str, schema: &CollectionSchema) -> bool {
     let mut fields = schema.fields.iter();
-    fields.any(|field| field.name.eq_ignore_ascii_case(name.trim()))
+    fields.any(|field| field.top_name().eq_ignore_ascii_case(name.trim()))
 }
 
 /// The separator of a text. Leaves the text positioned at its header.

@@ -3,13 +3,15 @@
 use std::collections::HashSet;
 
 use holdfast_proto::{json::rows::resembling, schema::to_wire};
-use holdfast_types::{CollectionSchema, FieldSchema};
+use holdfast_types::{CollectionSchema, FieldSchema, StructSchema};
 
 /// Where the values of a column go.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Target<'s> {
     /// Into this field, which may be the one of all dynamic keys.
     Field(&'s FieldSchema),
+    /// Into the fields of this struct of this collection.
+    Struct(&'s StructSchema, &'s CollectionSchema),
     /// Under the dynamic key of its name.
     DynamicKey,
     /// Nowhere: it numbers the rows of a data frame.
@@ -27,6 +29,7 @@ pub(crate) fn targets<'s>(
 ) -> Result<Vec<Target<'s>>, String> {
     let target = |name: &&str| match schema.field(name) {
         Some(field) => Target::Field(field),
+        None if let Some(parent) = schema.struct_named(name) => Target::Struct(parent, schema),
         None if is_index(name) => Target::Nothing,
         None => Target::DynamicKey,
     };
@@ -44,6 +47,14 @@ fn check(names: &[&str], targets: &[Target], schema: &CollectionSchema) -> Resul
         if *target != Target::Nothing && !given.insert(name) {
             return Err(format!("column {}: it is there twice", shown(name)));
         }
+        if let Target::Field(field) = target
+            && field.parent.is_some()
+        {
+            return Err(format!(
+                "struct field '{}' must be provided as a struct array; flat sub-field '{name}' is not supported",
+                field.top_name()
+            ));
+        }
     }
     let mut others = columns().filter(|(_, target)| **target == Target::DynamicKey);
     let wire = to_wire(schema, "");
@@ -59,10 +70,10 @@ fn check(names: &[&str], targets: &[Target], schema: &CollectionSchema) -> Resul
     let mut required = schema.fields.iter().filter(|field| {
         !(can_be_null(field) || field.auto_id || schema.function_of(field.id).is_some())
     });
-    if let Some(field) = required.find(|field| !given.contains(&*field.name)) {
+    if let Some(field) = required.find(|field| !given.contains(field.top_name())) {
         return Err(format!(
             "field {}: it is required, and no column has its name",
-            field.name
+            field.top_name()
         ));
     }
     match others.next() {

@@ -6,10 +6,12 @@
 //! | module    | what it knows                                   |
 //! |-----------|-------------------------------------------------|
 //! | `column`  | columns that are copied                         |
+//! | `structs` | lists of structs that are copied                |
 //! | `as_json` | any value as JSON, and the memory that it takes |
 
 mod as_json;
 mod column;
+mod structs;
 
 use std::io;
 
@@ -115,6 +117,7 @@ impl<'s> Table<'s> {
                 Target::Field(field) if !(field.is_dynamic && has_keys) => {
                     column::convert(field, &values)
                 }
+                Target::Struct(parent, schema) => structs::convert(parent, schema, &values),
                 _ => None,
             };
             match copied {
@@ -180,12 +183,12 @@ fn write_value(
 ) -> Result<(), String> {
     let data_type = match column.target {
         Target::Field(field) => Some(&field.data_type),
-        Target::DynamicKey | Target::Nothing => None,
+        Target::Struct(..) | Target::DynamicKey | Target::Nothing => None,
     };
     let is_json = match data_type.map(DataType::category) {
         Some(Category::Json | Category::Array | Category::Vector) => true,
         Some(Category::Bool | Category::Integer | Category::Floating | Category::Text) => false,
-        None => column.is_json,
+        None => column.is_json || matches!(column.target, Target::Struct(..)),
     };
     match values.as_string_view_opt() {
         Some(texts) if is_json && texts.is_valid(row) => match texts.value(row).trim() {

@@ -3,10 +3,12 @@
 //! | module    | what it knows                                  |
 //! |-----------|------------------------------------------------|
 //! | `columns` | the type that a field has in a file            |
+//! | `structs` | the fields of a struct as one column           |
 //! | `lines`   | rows as JSON, one on each line                 |
 
 mod columns;
 mod lines;
+mod structs;
 
 use std::{
     fs::File,
@@ -21,7 +23,7 @@ use ::parquet::{
     file::properties::{EnabledStatistics, WriterProperties},
 };
 use arrow_array::{ArrayRef, RecordBatch, new_empty_array};
-use arrow_schema::{Field, Schema, SchemaRef};
+use arrow_schema::{Schema, SchemaRef};
 use holdfast_proto::milvus::schema::FieldData;
 use holdfast_types::{FieldSchema, columns::arrow_type};
 
@@ -70,7 +72,8 @@ enum Sink {
 }
 
 impl Writer {
-    /// Begins a file with a column for each of these fields.
+    /// Begins a file with a column for each of these fields. Those of a struct must follow each other,
+    /// and are one column together.
     ///
     /// # Errors
     /// Those of the file.
@@ -97,13 +100,15 @@ impl Writer {
     ///
     /// # Errors
     /// Those of the file, or the answer lacks a field or has other values than the field can have.
-    pub fn write(&mut self, mut answer: Vec<FieldData>, rows: usize) -> io::Result<()> {
+    pub fn write(&mut self, answer: Vec<FieldData>, rows: usize) -> io::Result<()> {
+        let mut answer = structs::unnested(answer);
         let columns = self.fields.iter();
         let columns = columns.map(|field| columns::take(&mut answer, field, rows));
         let columns: Vec<ArrayRef> = columns.collect::<io::Result<_>>()?;
         match &mut self.sink {
             Sink::JsonLines(out) => lines::write(out, &self.fields, &columns, rows),
             Sink::Parquet(writer, schema) => {
+                let (_, columns) = structs::nested(&self.fields, &columns)?;
                 let batch = RecordBatch::try_new(Arc::clone(schema), columns);
                 let batch = batch.map_err(io::Error::other)?;
                 writer.write(&batch).map_err(cause)
@@ -139,12 +144,9 @@ pub fn json_rows(fields: &[FieldSchema], stored: &[ArrayRef]) -> io::Result<Vec<
 }
 
 fn parquet_schema(fields: &[FieldSchema]) -> io::Result<SchemaRef> {
-    let fields = fields.iter().map(|field| {
-        let empty = columns::plain(new_empty_array(&arrow_type(field)), field)?;
-        let data_type = empty.data_type().clone();
-        Ok(Field::new(&field.name, data_type, field.nullable))
-    });
-    let fields: Vec<Field> = fields.collect::<io::Result<_>>()?;
+    let empty = fields.iter();
+    let empty = empty.map(|field| columns::plain(new_empty_array(&arrow_type(field)), field));
+    let (fields, _) = structs::nested(fields, &empty.collect::<io::Result<Vec<_>>>()?)?;
     Ok(Arc::new(Schema::new(fields)))
 }
 

@@ -33,7 +33,7 @@ use crate::milvus::schema::{FieldData, field_data::Field};
 pub use encoded::{EncodedColumn, nested, struct_field};
 pub use output::from_column;
 use presence::Presence;
-pub use structs::struct_to_columns;
+pub use structs::{struct_data, struct_to_columns};
 
 /// Maximum size in bytes of a column from one request. Rows without a value take no bytes in the
 /// request but take memory in the column. Without a limit, a small request could allocate any

@@ -27,7 +27,7 @@ use crate::milvus::schema as wire;
 pub use field::{field_to_domain, field_to_wire};
 pub use function::{to_add as function_to_add, to_attach as function_to_attach};
 pub use name::check_name;
-pub use structs::struct_to_domain;
+pub use structs::{struct_to_domain, struct_to_wire};
 
 /// Decodes the schema in a request, where it is a field of serialized bytes. The caller handles its
 /// name, properties and database; [`to_domain`] reads the rest.
@@ -184,7 +184,7 @@ pub fn to_wire(schema: &CollectionSchema, name: &str) -> wire::CollectionSchema 
         struct_array_fields: schema
             .structs
             .iter()
-            .map(|s| structs::to_wire(s, schema))
+            .map(|s| struct_to_wire(s, schema))
             .collect(),
         enable_dynamic_field: schema.enable_dynamic_field,
         version: schema.version,

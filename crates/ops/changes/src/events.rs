@@ -186,7 +186,7 @@ fn stored_rows(
 ) -> Result<RecordBatch, Failure> {
     let has_file = |id| entry.files.iter().any(|it| it.role == FileRole::Vector(id));
     let fields = meta.schema.fields.iter();
-    let fields = fields.filter(|field| !field.data_type.is_vector() || has_file(field.id));
+    let fields = fields.filter(|field| !field.data_type.has_vectors() || has_file(field.id));
     let fields: Vec<FieldId> = fields.map(|field| field.id).collect();
     let rows: Vec<RowIdx> = (0..).skip(first).take(count).map(RowIdx).collect();
     let rows = segment.fetch(&rows, &fields)?;
@@ -262,6 +262,7 @@ fn field(field: &FieldSchema) -> Value {
     let mut shown = json!({
         "name": field.name,
         "type": field.data_type.to_string(),
+        "struct": field.parent.map(|_| field.top_name()),
         "dim": field.dim,
         "max_length": field.max_length,
         "max_capacity": field.max_capacity,

@@ -35,17 +35,23 @@ pub(super) fn write(
             false => row.push_str(&Value::from(cell.text).to_string()),
         }
     };
-    // Nothing says which type a dynamic key has, so it is text, as in Milvus.
-    let Target::Field(field) = target else {
-        push_text(false);
-        return Ok(());
-    };
     let text = cell.text.trim();
+    let is_null = text.is_empty() || text == null.key.trim() || text.eq_ignore_ascii_case("nan");
+    let field = match target {
+        Target::Field(field) => field,
+        Target::Struct(..) => {
+            row.push_str(if is_null { "null" } else { checked(text)? });
+            return Ok(());
+        }
+        // Nothing says which type a dynamic key has, so it is text, as in Milvus.
+        Target::DynamicKey | Target::Nothing => {
+            push_text(false);
+            return Ok(());
+        }
+    };
     match field.data_type.category() {
         Category::Text => push_text(!can_be_null(field)),
-        _ if text.is_empty() || text == null.key.trim() || text.eq_ignore_ascii_case("nan") => {
-            row.push_str("null");
-        }
+        _ if is_null => row.push_str("null"),
         Category::Integer | Category::Floating => {
             check_number(field, text)?;
             row.extend(["\"", text, "\""]);

@@ -32,7 +32,7 @@ pub(super) struct WrongValue {
     pub(super) problem: String,
 }
 
-fn wrong(row: usize, problem: impl Into<String>) -> WrongValue {
+pub(super) fn wrong(row: usize, problem: impl Into<String>) -> WrongValue {
     let problem = problem.into();
     WrongValue { row, problem }
 }
@@ -306,7 +306,7 @@ fn texts<'c>(
 }
 
 /// The values of a list, none of which may be null.
-fn items(list: &ListArray, row: usize) -> Result<ArrayRef, WrongValue> {
+pub(super) fn items(list: &ListArray, row: usize) -> Result<ArrayRef, WrongValue> {
     let items = list.value(row);
     match items.null_count() {
         0 => Ok(items),

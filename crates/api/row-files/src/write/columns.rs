@@ -41,6 +41,13 @@ pub(super) fn take(
 /// any length, because pyarrow does not read nulls among those of a fixed one. Numbers of 16 bits are
 /// widened, which is exact. Sparse vectors become JSON.
 pub(super) fn plain(column: ArrayRef, field: &FieldSchema) -> io::Result<ArrayRef> {
+    if field.data_type.is_vector_array() {
+        let (_, offsets, vectors, nulls) = column.as_list::<i32>().clone().into_parts();
+        let vectors = plain(vectors, &field.element())?;
+        let item = Arc::new(Field::new("element", vectors.data_type().clone(), false));
+        let lists = ListArray::try_new(item, offsets, vectors, nulls);
+        return Ok(Arc::new(lists.map_err(io::Error::other)?));
+    }
     let Some(kind) = field.data_type.vector() else {
         return Ok(column);
     };

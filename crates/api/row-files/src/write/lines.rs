@@ -10,6 +10,8 @@ use arrow_array::{
 use holdfast_types::{DataType, FieldSchema, VectorType};
 use serde::Serialize;
 
+use super::structs::{Member, by_key};
+
 /// Writes rows. Each field has a column as [`super::columns::plain`] makes it.
 pub(super) fn write(
     file: &mut impl Write,
@@ -17,13 +19,16 @@ pub(super) fn write(
     columns: &[ArrayRef],
     rows: usize,
 ) -> io::Result<()> {
-    let mut line = Vec::new();
+    let (keys, mut line) = (by_key(fields, columns), Vec::new());
     for row in 0..rows {
         line.clear();
-        let members = fields.iter().zip(columns);
-        separated(&mut line, *b"{}", members, |out, (field, column)| {
-            json(out, &field.name)?;
+        separated(&mut line, *b"{}", &keys, |out, members| {
+            let (field, column) = members[0];
+            json(out, field.top_name())?;
             out.push(b':');
+            if field.parent.is_some() {
+                return structs(out, members, row);
+            }
             match field.is_primary && field.data_type.is_text() {
                 true => text_key(out, column.as_string::<i32>().value(row)),
                 false => value(out, &field.data_type, column, row),
@@ -33,6 +38,25 @@ pub(super) fn write(
         file.write_all(&line)?;
     }
     Ok(())
+}
+
+/// Writes the array of structs that has these fields.
+fn structs(out: &mut Vec<u8>, members: &[Member<'_>], row: usize) -> io::Result<()> {
+    let first = members[0].1.as_list::<i32>();
+    if first.is_null(row) {
+        return out.write_all(b"null");
+    }
+    let count = first.value(row).len();
+    let lists = members.iter();
+    let lists = lists.map(|(field, column)| (*field, column.as_list::<i32>().value(row)));
+    let lists: Vec<(&FieldSchema, ArrayRef)> = lists.collect();
+    separated(out, *b"[]", 0..count, |out, at| {
+        separated(out, *b"{}", &lists, |out, (field, elements)| {
+            json(out, field.short_name())?;
+            out.push(b':');
+            value(out, field.data_type.element_or_self(), elements, at)
+        })
+    })
 }
 
 /// Writes items between brackets, with commas between them.

@@ -13,7 +13,9 @@ use super::{
     bad_row, check_size, presence::Presence, to_column, valid_data, vector, wrong_payload,
 };
 use crate::milvus::schema::{
-    FieldData, FloatArray, VectorArray, VectorField, field_data::Field, vector_field::Data,
+    ArrayArray, DataType as Wire, FieldData, FloatArray, ScalarField, StructArrayField,
+    StructArrayFieldSchema, VectorArray, VectorField, field_data::Field, scalar_field,
+    vector_field::Data,
 };
 
 /// The columns of the fields of a struct, for `rows` rows. None if the data says nothing about any
@@ -67,6 +69,63 @@ pub fn struct_to_columns(
         columns.push((field, column));
     }
     Ok(columns.into_iter().map(|(f, c)| (f.id, c)).collect())
+}
+
+/// A struct as a request has it. `values` has a list for each of its fields, with the elements of each
+/// row that is `valid`.
+#[must_use]
+pub fn struct_data(
+    parent: &StructArrayFieldSchema,
+    values: Vec<Vec<Field>>,
+    valid: &[bool],
+) -> FieldData {
+    let valid = if valid.contains(&false) { valid } else { &[] };
+    let fields = parent.fields.iter().zip(values).map(|(field, rows)| {
+        let (mut scalars, mut vectors) = (Vec::new(), Vec::new());
+        for row in rows {
+            match row {
+                Field::Scalars(elements) => scalars.push(elements),
+                Field::Vectors(elements) => vectors.push(elements),
+                // Structs are not nested. The number of rows gives it away.
+                Field::StructArrays(_) => {}
+            }
+        }
+        let element_type = field.element_type;
+        let payload = match field.data_type() == Wire::ArrayOfVector {
+            true => Field::Vectors(VectorField {
+                data: Some(Data::VectorArray(VectorArray {
+                    dim: 0,
+                    data: vectors,
+                    element_type,
+                })),
+                ..VectorField::default()
+            }),
+            false => Field::Scalars(ScalarField {
+                data: Some(scalar_field::Data::ArrayData(ArrayArray {
+                    data: scalars,
+                    element_type,
+                })),
+                valid_data: Vec::new(),
+            }),
+        };
+        FieldData {
+            r#type: field.data_type,
+            field_name: field.name.clone(),
+            field_id: field.field_id,
+            is_dynamic: false,
+            valid_data: valid.to_vec(),
+            field: Some(payload),
+        }
+    });
+    FieldData {
+        r#type: Wire::ArrayOfStruct.into(),
+        field_name: parent.name.clone(),
+        field_id: parent.field_id,
+        field: Some(Field::StructArrays(StructArrayField {
+            fields: fields.collect(),
+        })),
+        ..FieldData::default()
+    }
 }
 
 /// Checks that two fields of a struct are null in the same rows, and equally long in the others.

@@ -3,10 +3,9 @@
 use holdfast_types::limits::MAX_ARRAY_CAPACITY;
 
 use super::{Problem, column::Column, read};
-use crate::milvus::schema::{
-    ArrayArray, DataType, FieldData, FieldSchema, ScalarField, StructArrayField,
-    StructArrayFieldSchema, VectorArray, VectorField, field_data::Field, scalar_field,
-    vector_field,
+use crate::{
+    field_data::struct_data,
+    milvus::schema::{FieldData, FieldSchema, StructArrayFieldSchema, field_data::Field},
 };
 
 /// The overhead of the elements that a row has in one field.
@@ -18,18 +17,11 @@ pub(super) struct StructColumn<'s> {
     /// For each of its fields, one that holds a single element.
     elements: Vec<FieldSchema>,
     /// For each of its fields, the elements of the rows that are not null.
-    lists: Vec<Lists>,
+    lists: Vec<Vec<Field>>,
     /// Which of the rows so far have a value.
     valid: Vec<bool>,
     /// Whether a row may leave the struct out.
     is_optional: bool,
-}
-
-/// One of the two is empty.
-#[derive(Clone, Default)]
-struct Lists {
-    scalars: Vec<ScalarField>,
-    vectors: Vec<VectorField>,
 }
 
 impl<'s> StructColumn<'s> {
@@ -44,7 +36,7 @@ impl<'s> StructColumn<'s> {
         Self {
             schema,
             elements: elements.collect(),
-            lists: vec![Lists::default(); schema.fields.len()],
+            lists: vec![Vec::new(); schema.fields.len()],
             valid: Vec::new(),
             is_optional: !is_partial && schema.nullable,
         }
@@ -92,13 +84,7 @@ impl<'s> StructColumn<'s> {
         })
         .map_err(|Problem(text)| text)?;
         for (column, lists) in columns.into_iter().zip(&mut self.lists) {
-            match column.finish(count)?.field {
-                Some(Field::Scalars(list)) => lists.scalars.push(list),
-                Some(Field::Vectors(list)) => lists.vectors.push(list),
-                Some(Field::StructArrays(_)) | None => {
-                    return Err("its type is not built".to_owned());
-                }
-            }
+            lists.extend(column.finish(count)?.field);
         }
         Ok(bytes)
     }
@@ -106,26 +92,7 @@ impl<'s> StructColumn<'s> {
     /// The column of this many rows, or the end of an error message.
     pub(super) fn finish(mut self, rows: usize) -> Result<FieldData, String> {
         self.skip_to(rows)?;
-        let has_nulls = self.valid.contains(&false);
-        let valid = if has_nulls { self.valid } else { Vec::new() };
-        let fields = self.schema.fields.iter().zip(self.lists);
-        let fields = fields.map(|(field, lists)| FieldData {
-            r#type: field.data_type,
-            field_name: field.name.clone(),
-            field_id: field.field_id,
-            is_dynamic: false,
-            valid_data: valid.clone(),
-            field: Some(lists.into_payload(field)),
-        });
-        Ok(FieldData {
-            r#type: DataType::ArrayOfStruct.into(),
-            field_name: self.schema.name.clone(),
-            field_id: self.schema.field_id,
-            field: Some(Field::StructArrays(StructArrayField {
-                fields: fields.collect(),
-            })),
-            ..FieldData::default()
-        })
+        Ok(struct_data(self.schema, self.lists, &self.valid))
     }
 }
 
@@ -150,32 +117,5 @@ fn add_element(
     match is_given.iter().position(|is_given| !is_given) {
         None => Ok(bytes),
         Some(missing) => Err(format!("field {} is missing", fields[missing].name)),
-    }
-}
-
-impl Lists {
-    fn into_payload(self, field: &FieldSchema) -> Field {
-        let element_type = field.element_type;
-        if field.data_type() != DataType::ArrayOfVector {
-            let arrays = ArrayArray {
-                data: self.scalars,
-                element_type,
-            };
-            return Field::Scalars(ScalarField {
-                data: Some(scalar_field::Data::ArrayData(arrays)),
-                valid_data: Vec::new(),
-            });
-        }
-        let dim = self.vectors.first().map_or(0, |first| first.dim);
-        let arrays = VectorArray {
-            dim,
-            data: self.vectors,
-            element_type,
-        };
-        Field::Vectors(VectorField {
-            dim,
-            data: Some(vector_field::Data::VectorArray(arrays)),
-            valid_data: Vec::new(),
-        })
     }
 }

@@ -69,7 +69,8 @@ pub fn struct_to_domain(
 }
 
 /// The struct as clients see it: its fields have their short names.
-pub(super) fn to_wire(
+#[must_use]
+pub fn struct_to_wire(
     parent: &StructSchema,
     schema: &CollectionSchema,
 ) -> wire::StructArrayFieldSchema {

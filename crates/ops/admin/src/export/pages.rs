@@ -15,7 +15,7 @@ use holdfast_proto::{
             FieldData, TemplateValue, field_data::Field, scalar_field::Data, template_value::Val,
         },
     },
-    schema::field_to_domain,
+    schema::{field_to_domain, struct_to_domain},
 };
 use holdfast_types::{FieldId, FieldSchema, Timestamp, limits::MAX_TOP_K};
 use prost::Message;
@@ -111,6 +111,9 @@ impl<I: Interceptor> Pages<I> {
                 true => left_out.push(field.name.clone()),
                 false => fields.push(field_to_domain(field, FieldId(field.field_id))?),
             }
+        }
+        for parent in &schema.struct_array_fields {
+            fields.extend(struct_to_domain(parent, FieldId(parent.field_id))?.1);
         }
         if schema.enable_dynamic_field {
             fields.push(FieldSchema::dynamic(FieldId(0)));
