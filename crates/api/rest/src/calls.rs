@@ -43,6 +43,7 @@ calls! {
     AlterCollection(AlterCollectionRequest) -> common::Status;
     AlterCollectionField(AlterCollectionFieldRequest) -> common::Status;
     AddCollectionField(AddCollectionFieldRequest) -> common::Status;
+    AddCollectionStructField(AddCollectionStructFieldRequest) -> common::Status;
     AlterCollectionSchema(AlterCollectionSchemaRequest) -> milvus::AlterCollectionSchemaResponse;
     AddCollectionFunction(AddCollectionFunctionRequest) -> common::Status;
     AlterCollectionFunction(AlterCollectionFunctionRequest) -> common::Status;

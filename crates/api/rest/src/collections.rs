@@ -4,6 +4,7 @@
 //! |---------------|--------------------------------------------|
 //! | [`create`]    | new collections, with indexes              |
 //! | [`fields`]    | fields of requests; adds and removes some  |
+//! | [`structs`]   | arrays of structs of requests; adds some   |
 //! | [`functions`] | functions that fill fields or rank hits    |
 //! | [`describe`]  | what a collection consists of              |
 //! | [`load`]      | load, release, and how far that is         |
@@ -13,6 +14,7 @@ pub(crate) mod describe;
 pub(crate) mod fields;
 pub(crate) mod functions;
 pub(crate) mod load;
+pub(crate) mod structs;
 
 use holdfast_proto::milvus::{common::KeyValuePair, milvus};
 use schemars::JsonSchema;

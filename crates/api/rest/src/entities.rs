@@ -10,6 +10,7 @@
 //! | [`templates`] | values for the placeholders of a filter                 |
 //! | [`rows`]      | the rows of an answer as JSON, written as they are sent |
 //! | [`cell`]      | one value of them                                       |
+//! | [`structs`]   | one that is an array of structs                         |
 
 mod cell;
 mod columns;
@@ -17,6 +18,7 @@ pub(crate) mod query;
 mod ranking;
 mod rows;
 pub(crate) mod search;
+mod structs;
 mod templates;
 pub(crate) mod write;
 

@@ -34,7 +34,6 @@ const OF_MILVUS: &[&str] = &[
     "targetSize",
     "topK",
     "travelTimestamp",
-    "typeParams",
     "volumeName",
     "weights",
 ];

@@ -88,6 +88,7 @@ pub(crate) fn all() -> Vec<Route> {
         route("collections/alter_function", collections::functions::alter, "Changes a function of a collection"),
         route("collections/drop_function", collections::functions::drop, "Removes a function of a collection"),
         route("collections/fields/add", collections::fields::add, "Adds a field to a collection"),
+        route("collections/struct_fields/add", collections::structs::add, "Adds an array of structs to a collection"),
         route("collections/fields/drop", collections::fields::drop, "Removes a field of a collection"),
         route("collections/fields/alter_properties", collections::fields::alter, "Sets properties of a field"),
 

@@ -8,7 +8,7 @@ use holdfast_proto::{
         schema::{CollectionSchema, DataType, FieldSchema},
     },
 };
-use holdfast_types::{Metric, VectorType};
+use holdfast_types::{Metric, VectorType, schema::split_struct_field_name};
 use prost::Message;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -20,6 +20,7 @@ use crate::{
         fields::Field,
         functions::{self, Function},
         properties,
+        structs::Struct,
     },
     indexes::Index,
     json::Raw,
@@ -166,9 +167,9 @@ struct Schema {
     /// Whether rows may have dynamic keys besides the fields.
     #[serde(default, alias = "enabledDynamicField")]
     enable_dynamic_field: bool,
-    /// Not built.
+    /// Arrays of structs.
     #[serde(default)]
-    struct_fields: Raw,
+    struct_fields: Vec<Struct>,
     /// Not built.
     #[serde(default)]
     external_source: Raw,
@@ -176,18 +177,11 @@ struct Schema {
 
 impl Schema {
     fn check_built(&self) -> Result<(), Refusal> {
-        for (name, value) in [
-            ("schema.structFields", &self.struct_fields),
-            ("schema.externalSource", &self.external_source),
-        ] {
-            if value
-                .as_ref()
-                .is_some_and(|v| !keys::asks_for_nothing(v.get()))
-            {
-                return Err(Refusal::unbuilt(name));
-            }
+        let source = self.external_source.as_ref();
+        match source.is_some_and(|source| !keys::asks_for_nothing(source.get())) {
+            true => Err(Refusal::unbuilt("schema.externalSource")),
+            false => Ok(()),
         }
-        Ok(())
     }
 }
 
@@ -195,7 +189,8 @@ impl Schema {
 /// behind.
 pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothing>, Refusal> {
     let mut indexes = std::mem::take(&mut request.index_params);
-    let schema = match request.schema.fields.is_empty() {
+    let has_no_fields = request.schema.fields.is_empty() && request.schema.struct_fields.is_empty();
+    let schema = match has_no_fields {
         true => {
             let schema = from_dimension(&request)?;
             let vector = &schema.fields[1];
@@ -217,7 +212,7 @@ pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothi
     let (database, collection) = (request.db_name.clone(), request.collection_name.clone());
     for index in &indexes {
         let name = &index.field_name;
-        let field = schema.fields.iter().find(|field| field.name == *name);
+        let field = field_named(&schema, name);
         let missing = || Refusal::missing(&format!("indexParams: the field {name} in the schema"));
         index.check(field.ok_or_else(missing)?)?;
     }
@@ -239,6 +234,18 @@ pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothi
         true => Err(refusal),
         false => Err(refusal.within("the collection exists, but this request did not load it")),
     }
+}
+
+/// The field with this name, which is `struct[field]` for that of a struct.
+fn field_named<'s>(schema: &'s CollectionSchema, name: &str) -> Option<&'s FieldSchema> {
+    let (fields, name) = match split_struct_field_name(name) {
+        Some((parent, name)) => {
+            let mut structs = schema.struct_array_fields.iter();
+            (&structs.find(|found| found.name == parent)?.fields, name)
+        }
+        None => (&schema.fields, name),
+    };
+    fields.iter().find(|field| field.name == name)
 }
 
 async fn index_and_load(
@@ -357,6 +364,7 @@ fn from_dimension(request: &Create) -> Result<CollectionSchema, Refusal> {
 fn from_fields(request: &Create) -> Result<CollectionSchema, Refusal> {
     let Schema {
         fields,
+        struct_fields,
         functions,
         auto_id,
         enable_dynamic_field,
@@ -385,6 +393,10 @@ fn from_fields(request: &Create) -> Result<CollectionSchema, Refusal> {
         description: request.description.clone(),
         auto_id: *auto_id,
         fields: fields.collect::<Result<_, Refusal>>()?,
+        struct_array_fields: struct_fields
+            .iter()
+            .map(Struct::to_schema)
+            .collect::<Result<_, _>>()?,
         functions: functions
             .iter()
             .map(functions::function)

@@ -3,7 +3,10 @@
 use holdfast_proto::milvus::{
     common::ConsistencyLevel,
     milvus,
-    schema::{DataType, FieldSchema, FunctionSchema, ValueField, value_field::Data},
+    schema::{
+        DataType, FieldSchema, FunctionSchema, StructArrayFieldSchema, ValueField,
+        value_field::Data,
+    },
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -29,6 +32,7 @@ pub(crate) struct Description {
     /// Whether the server generates the primary keys.
     auto_id: bool,
     fields: Vec<Field>,
+    struct_fields: Vec<Struct>,
     functions: Vec<Function>,
     aliases: Vec<String>,
     indexes: Vec<Index>,
@@ -63,6 +67,21 @@ struct Field {
     default_value: Option<Value>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_function_output: bool,
+    params: Vec<Pair>,
+}
+
+/// An array of structs of a collection.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "StructFieldDescription")]
+struct Struct {
+    id: i64,
+    name: String,
+    description: String,
+    /// `ArrayOfStruct`.
+    #[serde(rename = "type")]
+    data_type: &'static str,
+    nullable: bool,
+    fields: Vec<Field>,
     params: Vec<Pair>,
 }
 
@@ -118,12 +137,14 @@ pub(crate) async fn describe(
     let schema = found.schema.unwrap_or_default();
     let auto_id = schema.fields.iter().any(|field| field.auto_id);
     let fields = schema.fields.into_iter().filter(|field| !field.is_dynamic);
+    let structs = schema.struct_array_fields.into_iter();
     Ok(Done::new(Description {
         collection_name: found.collection_name,
         collection_id: found.collection_id,
         description: schema.description,
         auto_id,
         fields: fields.map(Field::from).collect(),
+        struct_fields: structs.map(Struct::from).collect(),
         functions: schema.functions.into_iter().map(Function::from).collect(),
         aliases: found.aliases,
         indexes: indexes.collect(),
@@ -142,7 +163,8 @@ impl From<FieldSchema> for Field {
         Self {
             id: field.field_id,
             data_type: data_type.as_str_name(),
-            element_type: (data_type == DataType::Array)
+            element_type: [DataType::Array, DataType::ArrayOfVector]
+                .contains(&data_type)
                 .then(|| field.element_type().as_str_name()),
             name: field.name,
             description: field.description,
@@ -154,6 +176,20 @@ impl From<FieldSchema> for Field {
             default_value: field.default_value.and_then(default_value),
             is_function_output: field.is_function_output,
             params: pairs(field.type_params),
+        }
+    }
+}
+
+impl From<StructArrayFieldSchema> for Struct {
+    fn from(parent: StructArrayFieldSchema) -> Self {
+        Self {
+            id: parent.field_id,
+            name: parent.name,
+            description: parent.description,
+            data_type: DataType::ArrayOfStruct.as_str_name(),
+            nullable: parent.nullable,
+            fields: parent.fields.into_iter().map(Field::from).collect(),
+            params: pairs(parent.type_params),
         }
     }
 }

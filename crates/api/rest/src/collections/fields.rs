@@ -16,7 +16,9 @@ use serde::Deserialize;
 
 use crate::{
     call::Call,
+    collections::structs::is_struct,
     json::{self, Raw},
+    keys,
     refusal::Refusal,
     reply::{Done, Nothing},
     scalar,
@@ -52,6 +54,9 @@ pub(crate) struct Field {
     nullable: bool,
     #[serde(default)]
     default_value: Raw,
+    /// Only an array of structs has them, which has a list and a route of its own.
+    #[serde(default)]
+    fields: Raw,
     /// The server assigns it.
     #[serde(default, rename = "id")]
     _id: Raw,
@@ -71,6 +76,14 @@ impl Field {
     }
 
     fn convert(&self) -> Result<FieldSchema, Refusal> {
+        let fields = self.fields.as_ref();
+        if is_struct(&self.data_type, &self.element_data_type)
+            || fields.is_some_and(|fields| !keys::asks_for_nothing(fields.get()))
+        {
+            return Err(Refusal::invalid(
+                "StructArray field must be added through /v2/vectordb/collections/struct_fields/add, or be listed in schema.structFields",
+            ));
+        }
         let kind = data_type(&self.data_type)?;
         let element = match self.element_data_type.as_str() {
             "" => DataType::None,

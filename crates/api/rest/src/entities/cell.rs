@@ -11,6 +11,7 @@ use holdfast_proto::{
 use holdfast_types::DataType;
 use serde::Serialize;
 
+use super::structs;
 use crate::caller::Int64;
 
 /// The values of one output field, which are read row by row.
@@ -40,11 +41,17 @@ impl Cells {
             }) => lists.element_type,
             Field::Scalars(_) | Field::Vectors(_) | Field::StructArrays(_) => 0,
         };
+        let valid = match &values {
+            // Each of its fields says the same.
+            Field::StructArrays(members) => members.fields.first().map(|f| f.valid_data.clone()),
+            Field::Scalars(_) | Field::Vectors(_) => None,
+        };
+        let valid = valid.unwrap_or(data.valid_data);
         Self {
             data_type: DataType::from_wire(data.r#type, element),
-            has_placeholders: length(&values) == data.valid_data.len(),
+            has_placeholders: length(&values) == valid.len(),
             values,
-            valid: data.valid_data,
+            valid,
             row: 0,
             next: 0,
         }
@@ -70,7 +77,11 @@ impl Cells {
     /// Writes the value of the next row.
     pub(super) fn write_next(&mut self, out: &mut Vec<u8>, int64: Int64) {
         let at = self.advance();
-        if at.and_then(|at| self.write(out, at, int64)).is_none() {
+        let written = at.and_then(|at| match &mut self.values {
+            Field::StructArrays(members) => structs::write(out, members, at),
+            Field::Scalars(_) | Field::Vectors(_) => self.write(out, at, int64),
+        });
+        if written.is_none() {
             out.extend(b"null");
         }
     }
@@ -239,9 +250,13 @@ fn length(values: &Field) -> usize {
                     all.len() / (2 * dim)
                 }
                 Some(Vectors::Int8Vector(all)) => all.len() / dim,
-                Some(Vectors::VectorArray(_)) | None => 0,
+                Some(Vectors::VectorArray(lists)) => lists.data.len(),
+                None => 0,
             }
         }
-        Field::StructArrays(_) => 0,
+        Field::StructArrays(members) => {
+            let first = members.fields.first();
+            first.and_then(|f| f.field.as_ref()).map_or(0, length)
+        }
     }
 }
