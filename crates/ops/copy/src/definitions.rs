@@ -99,7 +99,8 @@ impl Definition {
         partitions.sort();
 
         let mut indexes = indexes(source).await?;
-        indexes.retain(|index| !is_skipped(&index.field_name));
+        // A field of a struct is called `struct[field]`.
+        indexes.retain(|index| !is_skipped(index.field_name.split('[').next().unwrap_or_default()));
         let listed = source.server.ask(request!(ListAliasesRequest, source));
         // Older servers lack this call, and name the aliases in the description.
         let listed = listed.await?.unwrap_or_default();
@@ -226,8 +227,13 @@ impl Definition {
         }
         // The rows are verified by queries, and a load needs an index on every vector field.
         let present = indexes(target).await?;
-        for field in &self.schema.fields {
-            let name = &field.name;
+        let plain = self.schema.fields.iter().map(|f| (f.name.clone(), f));
+        let nested = self.schema.struct_array_fields.iter().flat_map(|parent| {
+            let fields = parent.fields.iter();
+            fields.map(|f| (format!("{}[{}]", parent.name, f.name), f))
+        });
+        let fields: Vec<_> = plain.chain(nested).collect();
+        for (name, field) in &fields {
             let is_indexed = present.iter().any(|index| index.field_name == *name);
             if is_indexed || !VECTOR_TYPES.contains(&field.data_type) {
                 continue;

@@ -46,12 +46,14 @@ interface Field {
 /** What is needed to show rows. */
 interface Schema {
   fields: Pick<Field, "name" | "type" | "primaryKey">[];
+  structFields: { name: string; fields: Schema["fields"] }[];
   enableDynamicField: boolean;
 }
 
 interface Description extends Schema {
   description: string;
   fields: Field[];
+  structFields: { name: string; fields: Field[] }[];
   functions: { name: string; inputFieldNames: string[]; outputFieldNames: string[] }[];
   aliases: string[];
   indexes: { indexName: string; fieldName: string; metricType: string }[];

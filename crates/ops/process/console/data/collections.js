@@ -20,7 +20,7 @@ import {
   toolbar,
 } from "../lib/widgets.js";
 import { createCollection } from "./create.js";
-import { describe, flushedSize, isVector, loadBadge, typeName } from "./fields.js";
+import { allFields, describe, flushedSize, isVector, loadBadge, typeName } from "./fields.js";
 import { createSample } from "./sample.js";
 
 /**
@@ -88,7 +88,7 @@ function collectionTable(listed) {
     ["State", (item) => detail(item, loadBadge)],
     ["Stored rows", ({ target }) => later(rows(target)), "number"],
     session.is_admin && ["Flushed", ({ target }) => later(flushedSize(target)), "number wide"],
-    ["Vectors", (item) => detail(item, (about) => about.fields.filter(isVector).map(typeName).join(", ")), "wide"],
+    ["Vectors", (item) => detail(item, (about) => allFields(about).filter(isVector).map(typeName).join(", ")), "wide"],
     ["Created", ({ created }) => muted(time(created)), "wide"],
   ]);
 }

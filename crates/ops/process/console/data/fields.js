@@ -18,19 +18,35 @@ const TYPE_NAMES = { 5: "Int64", 21: "VarChar", 22: "Array", 23: "JSON" };
 export async function pastSchema({ dbName, collectionName }) {
   const { schema } = await milvus("DescribeCollection", { db_name: dbName, collection_name: collectionName });
   /** @type {Row[]} */
-  const all = schema.fields;
-  const fields = all
-    .filter((it) => !it.is_dynamic)
-    .map(({ name, data_type, is_primary_key }) => ({
-      name,
-      type: TYPE_NAMES[data_type] ?? (data_type < 100 ? "Scalar" : "Vector"),
-      primaryKey: is_primary_key,
-    }));
-  return { fields, enableDynamicField: schema.enable_dynamic_field };
+  const structs = schema.struct_array_fields ?? [];
+  const convert = (/** @type {Row[]} */ all) =>
+    all
+      .filter((it) => !it.is_dynamic)
+      .map(({ name, data_type, is_primary_key }) => ({
+        name,
+        type: TYPE_NAMES[data_type] ?? (data_type < 100 ? "Scalar" : "Vector"),
+        primaryKey: is_primary_key,
+      }));
+  return {
+    fields: convert(schema.fields),
+    structFields: structs.map(({ name, fields }) => ({ name, fields: convert(fields) })),
+    enableDynamicField: schema.enable_dynamic_field,
+  };
 }
 
 /** @type {(field: {type: string}) => boolean} */
 export const isVector = (field) => field.type.endsWith("Vector");
+
+/**
+ * The plain fields, and those of structs under their full names.
+ * @template {{name: string}} F
+ * @param {{fields: F[], structFields: {name: string, fields: F[]}[]}} about
+ * @returns {F[]}
+ */
+export const allFields = (about) => [
+  ...about.fields,
+  ...about.structFields.flatMap(({ name, fields }) => fields.map((it) => ({ ...it, name: `${name}[${it.name}]` }))),
+];
 
 /**
  * The vector fields except the terms of BM25 functions, which can only be searched by a text.
@@ -48,7 +64,9 @@ export const parameter = (field, key) => field.params.find((pair) => pair.key ==
 /** @param {Field} field */
 export function typeName(field) {
   const size = parameter(field, field.elementType ? "max_capacity" : isVector(field) ? "dim" : "max_length");
-  return `${field.type}${field.elementType ? `<${field.elementType}>` : ""}${size ? `(${size})` : ""}`;
+  const dim = field.elementType && parameter(field, "dim");
+  const element = field.elementType ? `<${field.elementType}${dim ? `(${dim})` : ""}>` : "";
+  return `${field.type}${element}${size ? `(${size})` : ""}`;
 }
 
 /**
@@ -56,7 +74,9 @@ export function typeName(field) {
  * @param {Schema} about
  */
 export function scalarOutputs(about) {
-  const names = about.fields.filter((field) => !isVector(field)).map((field) => field.name);
+  const names = allFields(about)
+    .filter((field) => !isVector(field))
+    .map((field) => field.name);
   return about.enableDynamicField ? [...names, "$meta"] : names;
 }
 

@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
 import { load } from "../lib/loading.js";
 import { badge, card, code, empty, muted, pagedTable, table } from "../lib/widgets.js";
-import { typeName } from "./fields.js";
+import { allFields, typeName } from "./fields.js";
 
 /**
  * @param {Field} field
@@ -43,7 +43,7 @@ function indexTable(indexes) {
 
 /** @type {import("./collection.js").Tab} */
 export function schemaTab(target, about) {
-  const fields = table(about.fields, [
+  const fields = table(allFields(about), [
     ["Name", (field) => h("strong", {}, field.name)],
     ["Type", (field) => code(typeName(field))],
     ["Traits", (field) => traits(field, about)],

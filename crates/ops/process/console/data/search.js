@@ -77,6 +77,8 @@ export function searchTab(target, about, query) {
   const computed = about.fields.filter((it) => isVector(it) && it.isFunctionOutput);
   const stored = readableVectors(about);
   const ways = [...(stored.length ? ["Row", "Vector"] : []), ...(computed.length ? ["Text"] : [])];
+  if (!ways.length)
+    return card("", empty("search", "All vectors are in structs", "Search them from a client, or through REST."));
   const by = select(ways, computed.length && !query.has("row") ? "Text" : "Row", { onchange: () => adapt() });
   const field = select([]);
   const text = input({ type: "search", required: true, value: query.get("row") ?? "" });
