@@ -78,6 +78,7 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             }],
             level: 0,
             clustering_run: None,
+            times: Vec::new(),
             created: Timestamp(300),
         }],
         delete_logs: vec![DeleteLogEntry {

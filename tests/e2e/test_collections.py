@@ -209,7 +209,6 @@ PROMISES = {
     "collection.insertRate.max.mb": "1",
     "query_mode": "large_topk",
     "rls.enabled": "true",
-    "ttl_field": "n",
 }
 
 

@@ -187,7 +187,14 @@ fn write_value(
     };
     let is_json = match data_type.map(DataType::category) {
         Some(Category::Json | Category::Array | Category::Vector) => true,
-        Some(Category::Bool | Category::Integer | Category::Floating | Category::Text) => false,
+        Some(
+            Category::Bool
+            | Category::Integer
+            | Category::Floating
+            | Category::Text
+            | Category::Timestamp
+            | Category::Geometry,
+        ) => false,
         None => column.is_json || matches!(column.target, Target::Struct(..)),
     };
     match values.as_string_view_opt() {

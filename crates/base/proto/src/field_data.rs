@@ -4,7 +4,7 @@
 //! |------------|--------------------------------------------|
 //! | `payload`  | the values of a column, by their type      |
 //! | `presence` | which rows have a value, and where it is   |
-//! | `scalar`   | scalars, text, JSON and arrays in requests |
+//! | `scalar`   | all types but vectors in requests          |
 //! | `vector`   | vectors in requests                        |
 //! | `structs`  | arrays of structs in requests              |
 //! | `output`   | all types in responses                     |
@@ -25,13 +25,13 @@ use std::collections::HashSet;
 
 use arrow_array::{ArrayRef, new_null_array};
 use holdfast_types::{
-    CollectionSchema, DataType, Failure, FieldSchema, VectorType, columns::arrow_type,
+    CollectionSchema, DataType, Failure, FieldSchema, VectorType, Zone, columns::arrow_type,
     limits::MAX_MESSAGE_BYTES,
 };
 
 use crate::milvus::schema::{FieldData, field_data::Field};
 pub use encoded::{EncodedColumn, nested, struct_field};
-pub use output::from_column;
+pub use output::{as_texts, from_column, from_column_as};
 use presence::Presence;
 pub use structs::{struct_data, struct_to_columns};
 
@@ -42,13 +42,27 @@ const MAX_COLUMN_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
 
 /// The column of `field` for `rows` rows, in the layout that [`holdfast_types::columns`] describes.
 /// Rows without a value get the field's default, or null. Float vectors are moved, not copied.
+/// Times without an offset are in UTC.
 ///
 /// # Errors
 /// [`holdfast_types::Code::InvalidArgument`] with the field and the row: a type other than the
 /// field's, a different number of rows, values out of range, or missing values where they are
 /// required.
 pub fn to_column(data: FieldData, field: &FieldSchema, rows: usize) -> Result<ArrayRef, Failure> {
-    convert(data, field, rows, &HashSet::new())
+    to_column_in(data, field, rows, &Zone::UTC)
+}
+
+/// Like [`to_column`], with the zone of times that have no offset.
+///
+/// # Errors
+/// As [`to_column`].
+pub fn to_column_in(
+    data: FieldData,
+    field: &FieldSchema,
+    rows: usize,
+    zone: &Zone,
+) -> Result<ArrayRef, Failure> {
+    convert(data, field, rows, &HashSet::new(), zone)
 }
 
 /// Like [`to_column`], for the dynamic field. Its keys must not be names of declared fields.
@@ -67,7 +81,7 @@ pub fn dynamic_to_column(
         )));
     };
     let declared = schema.fields.iter().map(FieldSchema::top_name).collect();
-    convert(data, field, rows, &declared)
+    convert(data, field, rows, &declared, &Zone::UTC)
 }
 
 /// The column of a field that the request does not contain: its default, or null.
@@ -98,6 +112,7 @@ pub fn absent_column(field: &FieldSchema, rows: usize) -> Result<ArrayRef, Failu
         None,
         &Presence::new(field, rows, &nothing)?,
         &HashSet::new(),
+        &Zone::UTC,
     )
 }
 
@@ -106,6 +121,7 @@ fn convert(
     field: &FieldSchema,
     rows: usize,
     declared: &HashSet<&str>,
+    zone: &Zone,
 ) -> Result<ArrayRef, Failure> {
     check_type(&data, field)?;
     if let Some(kind) = field.data_type.element().and_then(DataType::vector) {
@@ -115,7 +131,7 @@ fn convert(
         (None, Some(Field::Scalars(scalars))) => {
             let valid = valid_data(field, &data.valid_data, &scalars.valid_data)?;
             let presence = Presence::new(field, rows, valid)?;
-            scalar::to_column(scalars.data.as_ref(), &presence, declared)
+            scalar::to_column(scalars.data.as_ref(), &presence, declared, zone)
         }
         (Some(kind), Some(Field::Vectors(vectors))) => {
             let valid = valid_data(field, &data.valid_data, &vectors.valid_data)?;
@@ -125,7 +141,7 @@ fn convert(
         (kind, None) => {
             let presence = Presence::new(field, rows, &data.valid_data)?;
             match kind {
-                None => scalar::to_column(None, &presence, declared),
+                None => scalar::to_column(None, &presence, declared, zone),
                 Some(kind) => vector::to_column(kind, None, None, &presence),
             }
         }

@@ -24,6 +24,7 @@ use holdfast_types::{
 use prost::Message;
 
 use crate::milvus::schema as wire;
+pub use default_value::{read_default_in, show_default_in};
 pub use field::{field_to_domain, field_to_wire};
 pub use function::{to_add as function_to_add, to_attach as function_to_attach};
 pub use name::check_name;

@@ -12,7 +12,7 @@ pub(crate) fn field(data_type: DataType) -> FieldSchema {
     };
     FieldSchema {
         dim: data_type.element_or_self().is_dense_vector().then_some(dim),
-        max_length: data_type.element_or_self().is_text().then_some(8),
+        max_length: (*data_type.element_or_self() == DataType::VarChar).then_some(8),
         max_capacity: data_type.is_array().then_some(3),
         ..FieldSchema::plain(FieldId(100), "f", data_type)
     }

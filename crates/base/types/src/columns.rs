@@ -3,7 +3,9 @@
 //! | field               | column                                                         |
 //! |---------------------|----------------------------------------------------------------|
 //! | Bool, Int8 … Double | the Arrow primitive of that width                              |
-//! | VarChar, JSON       | `Utf8`                                                         |
+//! | VarChar, Text, JSON | `Utf8`                                                         |
+//! | Timestamptz         | `Int64`: microseconds since the Unix epoch                     |
+//! | Geometry            | `Binary`: WKB                                                  |
 //! | Array of E          | `List<E>`, elements not null. E may be a dense vector          |
 //! | FloatVector         | `FixedSizeList<Float32; dim>`                                  |
 //! | Float16Vector       | `FixedSizeList<Float16; dim>`                                  |
@@ -42,10 +44,11 @@ fn layout(data_type: &DataType, dim: i32) -> Arrow {
         DataType::Int8 => Arrow::Int8,
         DataType::Int16 => Arrow::Int16,
         DataType::Int32 => Arrow::Int32,
-        DataType::Int64 => Arrow::Int64,
+        DataType::Int64 | DataType::Timestamptz => Arrow::Int64,
         DataType::Float => Arrow::Float32,
         DataType::Double => Arrow::Float64,
-        DataType::VarChar | DataType::Json => Arrow::Utf8,
+        DataType::VarChar | DataType::Text | DataType::Json => Arrow::Utf8,
+        DataType::Geometry => Arrow::Binary,
         DataType::Array(element) => Arrow::List(item(layout(element, dim))),
         DataType::Vector(VectorType::Float) => Arrow::FixedSizeList(item(Arrow::Float32), dim),
         DataType::Vector(VectorType::Float16) => Arrow::FixedSizeList(item(Arrow::Float16), dim),

@@ -26,6 +26,12 @@ pub enum DataType {
     Double,
     /// UTF-8 text with a maximum length in bytes.
     VarChar,
+    /// UTF-8 text of up to [`crate::limits::MAX_TEXT_BYTES`]. It is searched by its terms only.
+    Text,
+    /// An instant, as microseconds since the Unix epoch: see [`crate::timestamptz`].
+    Timestamptz,
+    /// A shape in the plane. Clients write it as WKT, and it is stored as WKB.
+    Geometry,
     /// A JSON document as UTF-8 text.
     Json,
     /// A list of elements of this type. Only in a struct may they be dense vectors.
@@ -60,8 +66,12 @@ pub enum Category {
     Integer,
     /// `Float` and `Double`.
     Floating,
-    /// `VarChar`.
+    /// `VarChar` and `Text`.
     Text,
+    /// `Timestamptz`.
+    Timestamp,
+    /// `Geometry`.
+    Geometry,
     /// `Json`.
     Json,
     /// All arrays.
@@ -90,7 +100,7 @@ impl DataType {
     /// One type for each [`Self::wire_number`], in their order. The array holds `Int64`. Arrays of
     /// vectors are left out, because only structs have them.
     #[must_use]
-    pub fn all() -> [Self; 16] {
+    pub fn all() -> [Self; 19] {
         [
             Self::Bool,
             Self::Int8,
@@ -102,6 +112,9 @@ impl DataType {
             Self::VarChar,
             Self::array(Self::Int64),
             Self::Json,
+            Self::Geometry,
+            Self::Text,
+            Self::Timestamptz,
             Self::BINARY_VECTOR,
             Self::FLOAT_VECTOR,
             Self::FLOAT16_VECTOR,
@@ -146,7 +159,9 @@ impl DataType {
             Self::Bool => Category::Bool,
             Self::Int8 | Self::Int16 | Self::Int32 | Self::Int64 => Category::Integer,
             Self::Float | Self::Double => Category::Floating,
-            Self::VarChar => Category::Text,
+            Self::VarChar | Self::Text => Category::Text,
+            Self::Timestamptz => Category::Timestamp,
+            Self::Geometry => Category::Geometry,
             Self::Json => Category::Json,
             Self::Array(_) => Category::Array,
             Self::Vector(_) => Category::Vector,
@@ -231,12 +246,18 @@ impl DataType {
         self.is_integer() || self.is_floating()
     }
 
-    /// Whether a value has no parts. Arrays may have elements of such a type.
+    /// Whether a value is a truth value, a number or a `VarChar`. Arrays may have elements of such a
+    /// type.
     #[must_use]
     pub fn is_primitive(&self) -> bool {
         match self.category() {
-            Category::Bool | Category::Integer | Category::Floating | Category::Text => true,
-            Category::Json | Category::Array | Category::Vector => false,
+            Category::Bool | Category::Integer | Category::Floating => true,
+            Category::Text => *self == Self::VarChar,
+            Category::Timestamp
+            | Category::Geometry
+            | Category::Json
+            | Category::Array
+            | Category::Vector => false,
         }
     }
 
@@ -260,6 +281,9 @@ impl DataType {
             Self::Array(element) if element.is_vector() => (106, "ArrayOfVector"),
             Self::Array(_) => (22, "Array"),
             Self::Json => (23, "JSON"),
+            Self::Geometry => (24, "Geometry"),
+            Self::Text => (25, "Text"),
+            Self::Timestamptz => (26, "Timestamptz"),
             Self::Vector(VectorType::Binary) => (100, "BinaryVector"),
             Self::Vector(VectorType::Float) => (101, "FloatVector"),
             Self::Vector(VectorType::Float16) => (102, "Float16Vector"),
@@ -331,10 +355,10 @@ mod tests {
         for t in DataType::all() {
             assert_eq!(DataType::from_wire(t.wire_number(), 5), Some(t));
         }
-        for unknown in [0, 6, 24, 26, 106, 201, -1] {
+        for unknown in [0, 6, 20, 27, 106, 201, -1] {
             assert_eq!(DataType::from_wire(unknown, 5), None);
         }
-        for element in [0, 22, 23, 101] {
+        for element in [0, 22, 23, 24, 25, 26, 101] {
             assert_eq!(DataType::from_wire(22, element), None);
         }
     }

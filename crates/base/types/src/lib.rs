@@ -4,6 +4,8 @@
 //! |---------------------|--------------------------------------------------------------|
 //! | [`ids`]             | identifiers and positions, each with its own type            |
 //! | [`time`]            | the hybrid logical [`Timestamp`], and when a row is visible  |
+//! | [`timestamptz`]     | times in rows: their text, time zones and intervals          |
+//! | [`ttl`]             | which rows have outlived their time to live                  |
 //! | [`data_type`]       | the data types a field may have                              |
 //! | [`metric`]          | distance metrics and the sign convention of a distance       |
 //! | [`minhash`]         | the parameters of MinHash signatures, and of their index     |
@@ -35,6 +37,8 @@ pub mod query_vector;
 pub mod resource_group;
 pub mod schema;
 pub mod time;
+pub mod timestamptz;
+pub mod ttl;
 pub mod value;
 
 pub use bm25::Bm25Params;
@@ -52,4 +56,6 @@ pub use query_vector::QueryVector;
 pub use resource_group::ResourceGroupSize;
 pub use schema::{CollectionSchema, FieldSchema, FunctionKind, FunctionSchema, StructSchema};
 pub use time::Timestamp;
+pub use timestamptz::{Interval, TimeFormat, TimePart, Zone};
+pub use ttl::{TimeDeciles, TtlCutoff};
 pub use value::{Pk, PkList, Value};

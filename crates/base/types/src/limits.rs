@@ -8,6 +8,9 @@ pub const MAX_BINARY_DIM: u32 = 262_144;
 pub const MIN_DIM: u32 = 2;
 /// Maximum length of a `VarChar` value, in bytes.
 pub const MAX_VARCHAR_LENGTH: u32 = 65_535;
+/// Maximum length of a `Text` value, in bytes. The 64 rows of the smallest batch of a segment must fit
+/// the 32-bit offsets of Arrow.
+pub const MAX_TEXT_BYTES: usize = 16 << 20;
 /// Maximum size of one JSON value, in bytes.
 pub const MAX_JSON_BYTES: usize = 65_536;
 /// Maximum elements of an array.

@@ -17,6 +17,8 @@ pub const TIMESTAMP_FIELD: FieldId = FieldId(1);
 pub const TIMESTAMP_COLUMN: &str = "$ts";
 /// Arrays of vectors are planned with at most this many bytes.
 const VECTOR_ARRAY_BYTES: u64 = 2 << 20;
+/// The same for a `Text`. By its limit, reads would fetch one row at a time.
+const TEXT_BYTES_PLANNED: u64 = 2 << 20;
 
 /// A field of a collection, or of one of its structs.
 #[derive(Clone, Debug, PartialEq)]
@@ -47,7 +49,8 @@ pub struct FieldSchema {
     pub is_clustering_key: bool,
     /// Whether the value may be null.
     pub nullable: bool,
-    /// The value of rows that are written without one.
+    /// The value of rows that are written without one: microseconds for a `Timestamptz`, WKT for a
+    /// `Geometry`.
     pub default: Option<Value>,
     /// Whether this is [`DYNAMIC_FIELD`].
     pub is_dynamic: bool,
@@ -131,9 +134,9 @@ impl FieldSchema {
         params.any(|(key, value)| key == param && value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// Maximum size of a value in bytes, as far as it matters for planning: arrays and sparse vectors
-    /// are hardly ever as large as their limits allow, and count as the largest text. Arrays of
-    /// vectors count as up to 2 MiB.
+    /// Maximum size of a value in bytes, as far as it matters for planning: arrays, geometries and
+    /// sparse vectors are hardly ever as large as their limits allow, and count as the largest `VarChar`.
+    /// Arrays of vectors count as up to 2 MiB, and so does a `Text`.
     #[must_use]
     pub fn value_bytes_max(&self) -> u64 {
         if let Some(kind) = self.data_type.element().and_then(DataType::vector) {
@@ -141,7 +144,9 @@ impl FieldSchema {
             return VECTOR_ARRAY_BYTES.min(each * u64::from(self.max_capacity.unwrap_or(1)));
         }
         match self.data_type.category() {
-            Category::Bool | Category::Integer | Category::Floating => 8,
+            Category::Bool | Category::Integer | Category::Floating | Category::Timestamp => 8,
+            Category::Text if self.data_type == DataType::Text => TEXT_BYTES_PLANNED,
+            Category::Geometry => MAX_VARCHAR_LENGTH.into(),
             Category::Text => self.max_length.unwrap_or(MAX_VARCHAR_LENGTH).into(),
             Category::Json => MAX_JSON_BYTES as u64,
             Category::Array | Category::Vector => {

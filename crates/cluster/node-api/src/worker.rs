@@ -1,6 +1,6 @@
 //! Index builds and compaction. Jobs are idempotent: their result is one manifest commit.
 
-use holdfast_types::{IndexId, SegmentId, ShardId, Timestamp};
+use holdfast_types::{IndexId, SegmentId, ShardId, Timestamp, TtlCutoff};
 
 /// A request to build one index of one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,8 +23,8 @@ pub struct CompactionJob {
     pub sources: Vec<SegmentId>,
     /// Rows that were deleted at or before this timestamp are dropped permanently.
     pub drop_deleted_before: Timestamp,
-    /// Rows written at or before this timestamp have outlived the collection's TTL.
-    pub expired_before: Option<Timestamp>,
+    /// The rows that have expired. They are dropped too.
+    pub expired_before: Option<TtlCutoff>,
     /// With more than 1, the rows are divided into this many segments by the clustering key.
     pub parts: u32,
 }

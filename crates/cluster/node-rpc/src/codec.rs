@@ -11,6 +11,7 @@
 //! | `filter`        | the typed filter                                          |
 //! | `read`          | searches, queries and fetches, with their view            |
 //! | `vectors`       | query vectors, metrics, and the bounds of distances       |
+//! | `ttl`           | the rows that have expired                                |
 //! | `hits`          | the hits of a search                                      |
 //! | `groups`        | how a search groups its hits, and the values of groups    |
 //! | `summary`       | sorted rows and aggregates                                |
@@ -33,6 +34,7 @@ mod stream_node;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod ttl;
 mod vectors;
 mod worker;
 

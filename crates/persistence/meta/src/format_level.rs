@@ -13,7 +13,7 @@ pub mod processes;
 use std::fmt;
 
 use bytes::Bytes;
-use holdfast_types::{Code, Failure, FunctionKind};
+use holdfast_types::{Code, DataType, Failure, FunctionKind};
 
 use crate::{CollectionMeta, Expect, IndexKind, MetaError, MetaStore, Txn, envelope, keys};
 
@@ -54,6 +54,7 @@ impl FormatLevel {
                 "clustered indexes, for new indexes of the IVF types, SCANN and DISKANN",
                 "MinHash functions, and the query mode large_topk",
                 "arrays of structs",
+                "fields of the types Timestamptz, Geometry and Text",
                 "schedules of backups",
                 "adding channels",
                 "a standby site in another region",
@@ -67,7 +68,12 @@ impl FormatLevel {
     /// The lowest level at which a store may have this collection.
     #[must_use]
     pub fn needed_by(collection: &CollectionMeta) -> Self {
-        if !collection.schema.structs.is_empty() {
+        let mut types = collection
+            .schema
+            .fields
+            .iter()
+            .map(|field| &field.data_type);
+        if !collection.schema.structs.is_empty() || types.any(|t| Self::of_type(t) == Self::V2) {
             return Self::V2;
         }
         let mut functions = collection.schema.functions_of(FunctionKind::MinHash);
@@ -80,6 +86,15 @@ impl FormatLevel {
         let mut indexes = collection.indexes.iter();
         let is_clustered = indexes.any(|index| matches!(index.kind, IndexKind::Ivf { .. }));
         match is_clustered || params.any(|(_, value)| value.starts_with(VERSIONED_ANALYZER)) {
+            true => Self::V2,
+            false => Self::V1,
+        }
+    }
+
+    /// The lowest level at which a store may have a field of this type.
+    #[must_use]
+    pub fn of_type(data_type: &DataType) -> Self {
+        match [DataType::Timestamptz, DataType::Geometry, DataType::Text].contains(data_type) {
             true => Self::V2,
             false => Self::V1,
         }

@@ -3,8 +3,10 @@
 //! Clients give them as text. Stored values may be older than the current checks, so a value that
 //! makes no sense counts as not set.
 
+use std::time::Duration;
+
 use holdfast_types::{
-    FieldSchema,
+    DataType, FieldSchema, Timestamp, TtlCutoff, Zone,
     limits::{MAX_LARGE_TOP_K, MAX_TOP_K},
 };
 
@@ -23,6 +25,13 @@ pub const KEY_FLOOR_MAX: i64 = 1 << 52;
 pub const QUERY_MODE: &str = "query_mode";
 /// The only value of [`QUERY_MODE`].
 pub const LARGE_TOP_K: &str = "large_topk";
+/// Of a collection: the time to live of all rows, in seconds.
+pub const TTL: &str = "collection.ttl.seconds";
+/// Of a collection: the name of the `Timestamptz` field that says when each row expires.
+pub const TTL_FIELD: &str = "ttl_field";
+/// Of a collection: the zone in which times are read and shown. Of a database: that of its new
+/// collections.
+pub const TIMEZONE: &str = "timezone";
 /// Of a database: maximum number of collections.
 pub const COLLECTIONS_MAX: &str = "database.max.collections";
 
@@ -42,6 +51,43 @@ pub fn parse_key_floor(value: &str) -> Option<i64> {
 }
 
 impl CollectionMeta {
+    /// The zone in which times are read and shown.
+    #[must_use]
+    pub fn zone(&self) -> Zone {
+        let named = self.properties.get(TIMEZONE).map(|name| Zone::named(name));
+        named.and_then(Result::ok).unwrap_or_default()
+    }
+
+    /// The time to live of all rows, if they have one.
+    #[must_use]
+    pub fn ttl(&self) -> Option<Duration> {
+        let seconds = self.properties.get(TTL)?.parse().ok()?;
+        (seconds > 0).then(|| Duration::from_secs(seconds))
+    }
+
+    /// The field that says when each row expires, if there is one.
+    #[must_use]
+    pub fn ttl_field(&self) -> Option<&FieldSchema> {
+        let field = self.schema.field(self.properties.get(TTL_FIELD)?)?;
+        (field.data_type == DataType::Timestamptz).then_some(field)
+    }
+
+    /// Whether rows expire, in either way.
+    #[must_use]
+    pub fn has_ttl(&self) -> bool {
+        self.ttl().is_some() || self.ttl_field().is_some()
+    }
+
+    /// The rows that have expired. `unix_ms_ago` gives the time that was so long before the moment in
+    /// question.
+    #[must_use]
+    pub fn expired(&self, unix_ms_ago: impl Fn(Duration) -> u64) -> Option<TtlCutoff> {
+        match self.ttl_field() {
+            Some(field) => Some(TtlCutoff::by_field(field.id, unix_ms_ago(Duration::ZERO))),
+            None => Some(Timestamp::from_unix_ms(unix_ms_ago(self.ttl()?)).into()),
+        }
+    }
+
     /// The value of [`KEY_FLOOR`], or 0.
     #[must_use]
     pub fn key_floor(&self) -> i64 {
@@ -74,6 +120,13 @@ impl CollectionMeta {
 }
 
 impl DatabaseMeta {
+    /// The zone of its new collections, if it names one.
+    #[must_use]
+    pub fn zone(&self) -> Option<Zone> {
+        let (_, name) = self.properties.iter().find(|(k, _)| k == TIMEZONE)?;
+        Zone::named(name).ok()
+    }
+
     /// Maximum number of collections; `None` for no limit.
     #[must_use]
     pub fn collections_max(&self) -> Option<usize> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_proto::persisted::manifest as wire;
 use holdfast_types::{
     CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk,
-    SegmentId, ShardId, Timestamp,
+    SegmentId, ShardId, TimeDeciles, Timestamp,
 };
 use prost::Message;
 
@@ -210,6 +210,7 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         indexes,
         level,
         clustering_run,
+        times,
         created,
     } = segment;
     wire::Segment {
@@ -227,6 +228,7 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         indexes: indexes.iter().map(index_to_wire).collect(),
         level: *level,
         clustering_run: clustering_run.map(|id| id.0),
+        times: times.iter().map(deciles_to_wire).collect(),
         created: created.0,
     }
 }
@@ -247,6 +249,7 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         indexes,
         level,
         clustering_run,
+        times,
         created,
     } = message;
     Ok(SegmentEntry {
@@ -264,8 +267,29 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         indexes: all(indexes, index_from_wire)?,
         level,
         clustering_run: clustering_run.map(SegmentId),
+        times: all(times, deciles_from_wire)?,
         created: Timestamp(created),
     })
+}
+
+fn deciles_to_wire(deciles: &TimeDeciles) -> wire::TimeDeciles {
+    wire::TimeDeciles {
+        field: deciles.field.0,
+        times: deciles.times.to_vec(),
+    }
+}
+
+fn deciles_from_wire(message: wire::TimeDeciles) -> Result<TimeDeciles, String> {
+    let wire::TimeDeciles { field, times } = message;
+    match <[i64; 11]>::try_from(times) {
+        Ok(times) if times.is_sorted() => Ok(TimeDeciles {
+            field: FieldId(field),
+            times,
+        }),
+        _ => Err(format!(
+            "the deciles of field {field} are not 11 ascending times"
+        )),
+    }
 }
 
 fn file_to_wire(file: &FileEntry) -> wire::File {

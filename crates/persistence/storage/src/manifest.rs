@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{
     CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk,
-    SegmentId, ShardId, Timestamp,
+    SegmentId, ShardId, TimeDeciles, Timestamp,
 };
 
 use crate::{ObjectInfo, ObjectPath};
@@ -82,6 +82,8 @@ pub struct SegmentEntry {
     /// The same for all segments into which one merge has divided its rows by the clustering key:
     /// the id that the first of them got.
     pub clustering_run: Option<SegmentId>,
+    /// One for each `Timestamptz` field that the collection had when the segment was written.
+    pub times: Vec<TimeDeciles>,
     /// When it was written.
     pub created: Timestamp,
 }

@@ -1,6 +1,6 @@
 //! DDL of databases, collections and aliases, and the two phases of a drop.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_meta::{
     CollectionMeta, NewCollection,
@@ -89,6 +89,7 @@ impl CoordinatorService {
             }
         }
         check_schema_supports(&schema, &properties)?;
+        properties::check_ttl_field(&schema, &BTreeMap::new(), &properties)?;
         for function in &schema.functions {
             functions::check_level(function, self.parts.catalog.snapshot().format_level())?;
         }
@@ -194,6 +195,7 @@ impl CoordinatorService {
             for key in &change.remove {
                 new.properties.remove(key);
             }
+            properties::check_ttl_field(&old.schema, &new.properties, &kept)?;
             new.properties.extend(kept.iter().cloned());
             // Several proxies may raise it at once.
             if new.key_floor() < old.key_floor() {

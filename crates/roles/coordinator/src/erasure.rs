@@ -43,7 +43,9 @@ impl CoordinatorService {
 /// Whether a segment was written at or before `old`, and has rows that must go.
 fn is_due(entry: &SegmentEntry, limits: Limits, old: Timestamp) -> bool {
     let has_dead = entry.deleted_rows > 0 && entry.created <= limits.drop_deleted_before;
-    let has_expired = limits.expired_before.is_some_and(|ts| entry.min_ts <= ts);
+    let written = limits.expired_before.and_then(|cutoff| cutoff.written);
+    let has_expired =
+        written.is_some_and(|ts| entry.min_ts <= ts) || limits.expired_tenths(entry).is_some();
     entry.created <= old && (has_dead || has_expired)
 }
 
@@ -70,7 +72,8 @@ mod tests {
             };
             let limits = Limits {
                 drop_deleted_before: Timestamp(droppable),
-                expired_before: expired.map(Timestamp),
+                expired_before: expired.map(|ts| Timestamp(ts).into()),
+                has_default_expired: false,
                 size_max: SegmentSize { rows: 1, bytes: 1 },
             };
             is_due(&entry, limits, Timestamp(old))

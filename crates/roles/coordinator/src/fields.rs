@@ -129,6 +129,11 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
     }
     for Pair { key, value } in &change.set {
         match key.as_str() {
+            MAX_LENGTH if field.data_type == DataType::Text => {
+                return Err(Failure::invalid(
+                    "Text can not modify the maxlength: all Text fields have the same limit",
+                ));
+            }
             MAX_LENGTH => {
                 if *field.data_type.element_or_self() != DataType::VarChar {
                     return Err(Failure::invalid(format!(
@@ -339,6 +344,11 @@ fn remove_from_schema(
     }
     if field.is_clustering_key {
         return refuse(format!("cannot drop clustering key field: {name}"));
+    }
+    if meta.ttl_field().is_some_and(|ttl| ttl.id == field.id) {
+        return refuse(format!(
+            "cannot drop field {name} because it is referenced by collection property ttl_field, drop the property first"
+        ));
     }
     let mut functions = meta.schema.functions.iter();
     if let Some(function) = functions.find(|f| f.input == field.id || f.output == field.id) {

@@ -152,7 +152,7 @@ fn check_fields(
     let mut others = others.filter(|(at, _)| Some(*at) != replaced);
     let is_taken = others.any(|(_, f)| f.name == function.name || f.output == function.output);
     let fits = function.kind == FunctionKind::TextEmbedding
-        && has(function.input, DataType::VarChar)
+        && (has(function.input, DataType::VarChar) || has(function.input, DataType::Text))
         && has(function.output, DataType::FLOAT_VECTOR);
     match fits && !is_taken {
         true => Ok(()),

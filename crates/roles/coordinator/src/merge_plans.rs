@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashSet};
 use holdfast_node_api::worker::CompactionJob;
 use holdfast_segment::{SegmentSize, growing::DEAD_ROWS_MIN};
 use holdfast_storage::{Manifest, SegmentEntry};
-use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId, Timestamp};
+use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId, Timestamp, TtlCutoff};
 
 use crate::{Options, functions};
 
@@ -50,10 +50,24 @@ pub(crate) enum Mode {
 pub(crate) struct Limits {
     /// Rows deleted at or before this are dropped for good.
     pub(crate) drop_deleted_before: Timestamp,
-    /// Rows written at or before this have exceeded the collection's time to live.
-    pub(crate) expired_before: Option<Timestamp>,
+    /// The rows that have expired.
+    pub(crate) expired_before: Option<TtlCutoff>,
+    /// Whether that includes those that are older than the field with their time to live. They have its
+    /// default.
+    pub(crate) has_default_expired: bool,
     /// What the memory of workers allows for a merged segment.
     pub(crate) size_max: SegmentSize,
+}
+
+impl Limits {
+    /// How many whole tenths of a segment's rows have expired by their field. `None` if no row has.
+    pub(crate) fn expired_tenths(&self, entry: &SegmentEntry) -> Option<usize> {
+        let (field, now) = self.expired_before?.field?;
+        match entry.times.iter().find(|times| times.field == field) {
+            Some(times) => times.tenths_up_to(now),
+            None => self.has_default_expired.then_some(10),
+        }
+    }
 }
 
 /// The fields of a collection that matter for its merges.
@@ -279,6 +293,7 @@ fn is_unfinished(
     entry.level == 0
         || entry.deleted_rows > 0
         || has_pending_deletes(entry, manifest)
+        || limits.expired_tenths(entry).is_some()
         || is_expired(entry, options, limits)
 }
 
@@ -292,7 +307,10 @@ fn has_many_dead_rows(entry: &SegmentEntry, options: &Options, limits: Limits) -
 
 /// Whether too many rows have expired. Assumes that their timestamps are spread evenly.
 fn is_expired(entry: &SegmentEntry, options: &Options, limits: Limits) -> bool {
-    let Some(expired) = limits.expired_before else {
+    if let Some(tenths) = limits.expired_tenths(entry) {
+        return fraction(tenths as u64, 10) >= options.dead_fraction_max;
+    }
+    let Some(expired) = limits.expired_before.and_then(|cutoff| cutoff.written) else {
         return false;
     };
     if entry.max_ts <= expired {

@@ -237,7 +237,7 @@ impl CoordinatorService {
         mode: Mode,
         dead_rows: &DeadRows,
     ) -> Vec<PlannedMerge> {
-        let limits = self.merge_limits(meta, dead_rows);
+        let limits = self.merge_limits(meta, mode, dead_rows);
         let mut busy = self.busy_segments(meta, manifests, mode);
         let mut jobs = Vec::new();
         if let (Mode::Forced, Some(goal @ Goal::Ranges { .. })) = (mode, self.goal(meta)) {
@@ -291,7 +291,8 @@ impl CoordinatorService {
         let Some(goal) = self.goal(meta).filter(|_| options.large_segment_bytes > 0) else {
             return Vec::new();
         };
-        let (mode, limits) = (Mode::Automatic, self.merge_limits(meta, dead_rows));
+        let mode = Mode::Automatic;
+        let limits = self.merge_limits(meta, mode, dead_rows);
         let busy = self.busy_segments(meta, manifests, mode);
         let mut jobs = Vec::new();
         for manifest in manifests {
@@ -333,10 +334,25 @@ impl CoordinatorService {
         })
     }
 
-    fn merge_limits(&self, meta: &CollectionMeta, dead_rows: &DeadRows) -> Limits {
+    fn merge_limits(&self, meta: &CollectionMeta, mode: Mode, dead_rows: &DeadRows) -> Limits {
+        let clock = &*self.parts.clock;
+        let expired_before = match meta.ttl_field() {
+            None => properties::expired_before(&meta.properties, clock).map(Into::into),
+            // Rows name dates, so a clock that was wrong from the start would delete live ones. Only
+            // a client's request goes by a clock that is not proven yet.
+            Some(_) if mode == Mode::Automatic && !clock.is_proven(Duration::MAX) => None,
+            Some(_) => meta.expired(|age| clock.unix_ms_ago(age)),
+        };
+        let default = meta
+            .ttl_field()
+            .and_then(|f| f.default.as_ref()?.as_int::<i64>());
+        let now = expired_before.and_then(|cutoff| cutoff.field);
         Limits {
             drop_deleted_before: dead_rows.droppable(meta.id),
-            expired_before: properties::expired_before(&meta.properties, &*self.parts.clock),
+            expired_before,
+            has_default_expired: default
+                .zip(now)
+                .is_some_and(|(default, (_, now))| default <= now),
             size_max: holdfast_scan::segment_size_max(
                 meta,
                 self.parts.budget.total(),

@@ -10,12 +10,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_meta::{CollectionMeta, DatabaseMeta, NameOf, check_name};
 use holdfast_runtime::Clock;
-use holdfast_types::{Failure, Timestamp};
+use holdfast_types::{CollectionSchema, DataType, Failure, Timestamp};
 
+pub(crate) use holdfast_meta::property::{TIMEZONE, TTL, TTL_FIELD};
 pub(crate) use known::{check_collection, check_database, check_field};
 
-/// Time to live of rows, in seconds.
-pub(crate) const TTL: &str = "collection.ttl.seconds";
 /// Sets a collection's consistency level.
 pub(crate) const CONSISTENCY: &str = "consistency_level";
 /// Sets a collection's description.
@@ -52,6 +51,39 @@ fn check_ttl(value: &str) -> Result<(), Failure> {
         )));
     }
     Ok(())
+}
+
+/// Refuses a time to live that does not fit the schema, or the properties that stay. `set` are the new
+/// ones.
+pub(crate) fn check_ttl_field(
+    schema: &CollectionSchema,
+    staying: &BTreeMap<String, String>,
+    set: &[(String, String)],
+) -> Result<(), Failure> {
+    let new = |wanted: &str| set.iter().find(|(key, _)| key == wanted).map(|(_, v)| v);
+    // Earlier releases stored `false`, which names no field.
+    let had_field = staying.get(TTL_FIELD).and_then(|name| schema.field(name));
+    let problem = match (
+        new(TTL),
+        new(TTL_FIELD).map(|name| (name, schema.field(name))),
+    ) {
+        (_, Some((name, None))) if name.eq_ignore_ascii_case("false") => return Ok(()),
+        (_, Some((name, None))) => format!("ttl field name {name} not found in schema"),
+        (_, Some((name, Some(field)))) if field.data_type != DataType::Timestamptz => {
+            format!("ttl field must be timestamptz, field name = {name}")
+        }
+        (Some(_), Some(_)) => format!(
+            "collection TTL and ttl field cannot be set at the same time: choose {TTL} or {TTL_FIELD}"
+        ),
+        (Some(_), None) if had_field.is_some() => format!(
+            "ttl field is already exists, cannot be set collection TTL: drop the property {TTL_FIELD} first"
+        ),
+        (None, Some(_)) if staying.contains_key(TTL) => format!(
+            "collection TTL is already set, cannot be set ttl field: drop the property {TTL} first"
+        ),
+        _ => return Ok(()),
+    };
+    Err(Failure::invalid(problem))
 }
 
 fn check_warmup(key: &str, value: &str) -> Result<(), Failure> {
@@ -130,7 +162,7 @@ pub(crate) fn expired_before(
 }
 
 /// The time to live of rows, if they have one.
-pub(crate) fn ttl(properties: &BTreeMap<String, String>) -> Option<Duration> {
+fn ttl(properties: &BTreeMap<String, String>) -> Option<Duration> {
     let seconds: u64 = properties.get(TTL)?.parse().ok().filter(|&s| s > 0)?;
     Some(Duration::from_secs(seconds))
 }

@@ -16,6 +16,7 @@
 //! | `nearest`     | the nearest rows for the queries of a search                       |
 //! | `terms`       | searches by text: the terms of the queries, and their weights      |
 //! | `vector_arrays` | which searches in the vectors of an array of structs are allowed |
+//! | `times`       | the zone of a read, and how its answer shows times                 |
 //! | `results`     | the answer of a search                                             |
 //! | `explain`     | what a search did, as an output field                              |
 //! | `columns`     | the output fields of an answer, encoded while they are read        |
@@ -58,6 +59,7 @@ pub(crate) mod rerank;
 pub(crate) mod results;
 pub(crate) mod search;
 pub(crate) mod terms;
+pub(crate) mod times;
 pub(crate) mod unsupported;
 mod vector_arrays;
 pub(crate) mod view;

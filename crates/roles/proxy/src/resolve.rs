@@ -7,7 +7,7 @@ use holdfast_meta::{
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
-    Code, CollectionId, CollectionSchema, Failure, FieldSchema, PartitionId, Timestamp,
+    Code, CollectionId, CollectionSchema, Failure, FieldSchema, PartitionId, Timestamp, TtlCutoff,
     limits::MAX_NAME_LENGTH,
 };
 
@@ -15,8 +15,6 @@ use crate::{Proxy, past, session::Caller};
 
 /// Name of the partition for rows of requests that name none.
 pub(crate) const DEFAULT_PARTITION: &str = "_default";
-/// Collection property: seconds after which a row expires.
-const TTL_PROPERTY: &str = "collection.ttl.seconds";
 
 /// The full name of a collection in a request, whether the collection exists or not. Refuses names
 /// that no collection can have, so that later messages never echo a name of unlimited length.
@@ -159,28 +157,24 @@ pub(crate) fn field<'a>(meta: &'a CollectionMeta, name: &str) -> Result<&'a Fiel
         .ok_or_else(|| Failure::invalid(format!("field {name} not exist")))
 }
 
-/// Rows written at or before this timestamp have outlived the collection's TTL. In a hidden
-/// branch, time stands still.
-pub(crate) fn expired_before(proxy: &Proxy, meta: &CollectionMeta) -> Option<Timestamp> {
+/// The rows that have outlived their time to live. In a hidden branch, time stands still.
+pub(crate) fn expired_before(proxy: &Proxy, meta: &CollectionMeta) -> Option<TtlCutoff> {
     match meta.moment {
         Some(moment) => expired_at(proxy, moment.at, meta),
-        None => Some(Timestamp::from_unix_ms(proxy.clock.unix_ms_ago(ttl(meta)?))),
+        None => meta.expired(|age| proxy.clock.unix_ms_ago(age)),
     }
 }
 
 /// The same at the timestamp of a view, so that it is the same for every read of that view. `None`
 /// also if the timestamp is ahead of the time, because live rows would count as expired.
-pub(crate) fn expired_at(proxy: &Proxy, ts: Timestamp, meta: &CollectionMeta) -> Option<Timestamp> {
+pub(crate) fn expired_at(proxy: &Proxy, ts: Timestamp, meta: &CollectionMeta) -> Option<TtlCutoff> {
     /// Timestamps can be this far ahead even when all clocks are correct.
     const LEAD_MS: u64 = 10_000;
-    let ttl = ttl(meta)?;
-    let ms = ts
-        .unix_ms()
-        .saturating_sub(ttl.as_secs().saturating_mul(1_000));
-    (ms <= proxy.clock.unix_ms_ago(ttl) + LEAD_MS).then(|| Timestamp::from_unix_ms(ms))
-}
-
-fn ttl(meta: &CollectionMeta) -> Option<Duration> {
-    let seconds = meta.properties.get(TTL_PROPERTY)?.parse().ok()?;
-    (seconds > 0).then(|| Duration::from_secs(seconds))
+    let before = |age: Duration| {
+        let age_ms = age.as_secs().saturating_mul(1_000);
+        ts.unix_ms().saturating_sub(age_ms)
+    };
+    let age = meta.ttl().unwrap_or_default();
+    let expired = meta.expired(before)?;
+    (before(age) <= proxy.clock.unix_ms_ago(age) + LEAD_MS).then_some(expired)
 }

@@ -25,7 +25,7 @@ use holdfast_segment::{Groups, QuerySpec, RowRef, SearchSpec, Summary, TermSpec,
 use holdfast_storage::{Manifests, Store};
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, FieldId, Lsn, ManifestVersion, PartitionId, SegmentId,
-    ShardId, Timestamp,
+    ShardId, Timestamp, TtlCutoff,
 };
 use holdfast_wal::Wal;
 use metrics::counter;
@@ -332,8 +332,9 @@ impl Node {
     }
 }
 
-fn later(ttl_before: Option<Timestamp>, truncated: Option<Timestamp>) -> Option<Timestamp> {
-    ttl_before.max(truncated)
+fn later(ttl_before: Option<TtlCutoff>, truncated: Option<Timestamp>) -> Option<TtlCutoff> {
+    let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
+    TtlCutoff::new(written.max(truncated), field)
 }
 
 impl Topology for QueryNodeService {}

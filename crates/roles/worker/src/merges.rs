@@ -206,6 +206,7 @@ impl WorkerService {
             indexes,
             level: sources.iter().map(|s| s.level).max().unwrap_or(0) + 1,
             clustering_run: None,
+            times: stats.times,
             created: self.now(),
         })
     }

@@ -1,6 +1,6 @@
 //! The syntax tree of a filter, before its names and types are known.
 
-use holdfast_types::Value;
+use holdfast_types::{Interval, Value};
 
 use crate::predicate::{ArithOp, CompareOp, ContainsMode, PathStep, Quantifier};
 
@@ -23,6 +23,10 @@ pub(crate) enum Kind<'a> {
     Literal(Value),
     /// 2^63: too large for a literal, but with a minus before it the smallest integer.
     TwoPow63,
+    /// `ISO '…'`, in microseconds
+    Time(i64),
+    /// `INTERVAL '…'`
+    Interval(Interval),
     /// `{name}`
     Template {
         name: &'a str,

@@ -12,6 +12,7 @@ mod literal;
 pub(crate) mod logic;
 mod name;
 mod text_match;
+mod time;
 
 use holdfast_types::{CollectionSchema, DataType, StructSchema, Value};
 
@@ -97,6 +98,7 @@ impl Checker<'_> {
     fn typed_operation(&self, at: usize, kind: Kind<'_>) -> Result<Typed, ExprError> {
         match kind {
             Kind::Literal(value) => Ok(Typed::Const(value)),
+            Kind::Time(_) | Kind::Interval(_) => Err(time::misplaced(at)),
             Kind::TwoPow63 => Err(literal::two_pow_63(at)),
             Kind::Template { name, value } => literal::template(at, name, value).map(Typed::Const),
             Kind::List(values) => self.list(values),

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use holdfast_types::{CollectionSchema, Value, limits};
+use holdfast_types::{CollectionSchema, DataType, FieldId, FieldSchema, Value, Zone, limits};
 
 use crate::{ExprError, FieldAccess, PathStep, Predicate, check, parser, predicate::PathText};
 
@@ -21,7 +21,8 @@ pub const MAX_TEXT_BYTES: usize = limits::MAX_MESSAGE_BYTES;
 /// Parses a filter and checks its names and types against `schema`.
 ///
 /// `params` has the values of the templates (`{name}`) in the text. A blank text is true for every
-/// row. Takes time linear in the length of the text, except for the sorting of lists.
+/// row. Takes time linear in the length of the text, except for the sorting of lists. Times without
+/// an offset are in UTC.
 ///
 /// # Errors
 /// The text does not parse, names a field that does not exist, compares values that cannot be
@@ -32,6 +33,19 @@ pub fn parse(
     schema: &CollectionSchema,
     params: &HashMap<String, Value>,
 ) -> Result<Predicate, ExprError> {
+    parse_in(text, schema, params, &Zone::UTC)
+}
+
+/// Like [`parse`], with the zone of times that have no offset.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_in(
+    text: &str,
+    schema: &CollectionSchema,
+    params: &HashMap<String, Value>,
+    zone: &Zone,
+) -> Result<Predicate, ExprError> {
     if text.len() > MAX_TEXT_BYTES {
         return Err(ExprError::new(
             MAX_TEXT_BYTES,
@@ -41,8 +55,35 @@ pub fn parse(
     if text.trim().is_empty() {
         return Ok(Predicate::Const(true));
     }
-    let expr = parser::parse(text, params)?;
-    check::check(expr, schema)
+    let expr = parser::parse(text, params, zone)?;
+    let predicate = check::check(expr, schema)?;
+    let has_text = schema.fields.iter().any(|f| f.data_type == DataType::Text);
+    let compared = has_text.then(|| compared_text(&predicate)).flatten();
+    match compared.and_then(|id| schema.field_by_id(id)) {
+        None => Ok(predicate),
+        Some(FieldSchema { name, .. }) => Err(ExprError::new(
+            text.find(name.as_str()).unwrap_or(0),
+            format!(
+                "filter on text field ({name}) is not supported yet: use text_match or phrase_match, or a VarChar field"
+            ),
+        )),
+    }
+}
+
+/// A `Text` field that the predicate reads other than by its terms.
+fn compared_text(predicate: &Predicate) -> Option<FieldId> {
+    match predicate {
+        Predicate::And(parts) | Predicate::Or(parts) => parts.iter().find_map(compared_text),
+        Predicate::Not(inner) => compared_text(inner),
+        Predicate::TextMatch { .. } => None,
+        leaf => {
+            let mut found = None;
+            leaf.visit_accesses(&mut |access| {
+                found = found.or((access.data_type == DataType::Text).then_some(access.field));
+            });
+            found
+        }
+    }
 }
 
 /// Parses the name of a field, or a path into a JSON or array field, such as `meta["a"][0]` or the

@@ -24,7 +24,7 @@ mod tests;
 
 pub use entry::{
     MAX_DEPTH, MAX_LIST_VALUES, MAX_MINIMUM_MATCH, MAX_OPERANDS, MAX_TEXT_BYTES, name_of_path,
-    parse, parse_json_path, qualified_path,
+    parse, parse_in, parse_json_path, qualified_path,
 };
 pub use error::ExprError;
 pub use memory::parse_bytes;

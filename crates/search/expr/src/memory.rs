@@ -13,6 +13,8 @@ use crate::lexer::{Lexer, Symbol, Token};
 const LITERAL_BYTES: u64 = 160;
 /// A name or a keyword, with the condition that it is part of.
 const WORD_BYTES: u64 = 512;
+/// An interval: its comparison may become seven.
+const INTERVAL_BYTES: u64 = 2_048;
 /// An operator: the box of its operands in each tree.
 const OPERATOR_BYTES: u64 = 192;
 /// A list, or a path: each begins with room for four.
@@ -47,6 +49,7 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
                 None => 0,
             },
             Token::Word("and" | "AND" | "or" | "OR") => OPERATOR_BYTES,
+            Token::Word("interval" | "INTERVAL") => INTERVAL_BYTES,
             Token::Word(word) => {
                 is_pattern |= matches!(*word, "like" | "LIKE");
                 WORD_BYTES + STRING_BYTE_BYTES * word.len() as u64

@@ -7,10 +7,11 @@
 
 mod elements;
 mod operand;
+mod time;
 
 use std::collections::HashMap;
 
-use holdfast_types::{Value, schema::struct_field_name};
+use holdfast_types::{Value, Zone, schema::struct_field_name};
 
 use crate::{
     MAX_DEPTH, MAX_LIST_VALUES, MAX_OPERANDS,
@@ -132,8 +133,10 @@ impl Infix {
 pub(crate) fn parse<'a>(
     text: &'a str,
     params: &'a HashMap<String, Value>,
+    zone: &Zone,
 ) -> Result<Expr<'a>, ExprError> {
     let mut parser = Parser::new(text, params)?;
+    parser.zone = zone.clone();
     let expr = parser.expression(Precedence::Or)?;
     match &parser.token {
         Token::End => Ok(expr),
@@ -170,6 +173,8 @@ struct Parser<'a> {
     /// The current token, not yet consumed.
     token: Token<'a>,
     params: &'a HashMap<String, Value>,
+    /// The zone of times without an offset.
+    zone: Zone,
     /// Number of calls of [`Self::expression`] on the stack.
     calls: usize,
     /// Number of open brackets and prefix operators.
@@ -187,6 +192,7 @@ impl<'a> Parser<'a> {
             at,
             token,
             params,
+            zone: Zone::UTC,
             calls: 0,
             nesting: 0,
             operands: 0,

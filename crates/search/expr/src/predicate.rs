@@ -232,6 +232,8 @@ impl FieldAccess {
             | Category::Integer
             | Category::Floating
             | Category::Text
+            | Category::Timestamp
+            | Category::Geometry
             | Category::Vector => false,
         }
     }

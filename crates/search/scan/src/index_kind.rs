@@ -26,7 +26,12 @@ pub fn index_build(
                 Category::Bool => JsonCast::Bool,
                 Category::Floating => JsonCast::Double,
                 Category::Text => JsonCast::VarChar,
-                Category::Integer | Category::Json | Category::Array | Category::Vector => {
+                Category::Integer
+                | Category::Timestamp
+                | Category::Geometry
+                | Category::Json
+                | Category::Array
+                | Category::Vector => {
                     return Err(defect(&format!("no JSON value is read as {}", json.cast)));
                 }
             };

@@ -154,8 +154,12 @@ fn build_from(
         }
         IndexBuild::Scalar(kind) => {
             let is_indexed = match definition.data_type.element_or_self().category() {
-                Category::Bool | Category::Integer | Category::Floating | Category::Text => true,
-                Category::Json | Category::Array | Category::Vector => false,
+                Category::Bool
+                | Category::Integer
+                | Category::Floating
+                | Category::Text
+                | Category::Timestamp => true,
+                Category::Geometry | Category::Json | Category::Array | Category::Vector => false,
             };
             if !is_indexed {
                 return Err(BuildError::Unsupported {

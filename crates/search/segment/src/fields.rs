@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use arrow_array::{
-    Array, ArrayRef, BooleanArray, Float32Array, Float64Array, Int8Array, Int16Array, Int32Array,
-    Int64Array, RecordBatch, StringArray, new_null_array,
+    Array, ArrayRef, BinaryArray, BooleanArray, Float32Array, Float64Array, Int8Array, Int16Array,
+    Int32Array, Int64Array, RecordBatch, StringArray, new_null_array,
 };
 use holdfast_types::{CollectionSchema, DataType, FieldId, FieldSchema, Value, columns};
 
@@ -68,10 +68,18 @@ fn repeated(data_type: &DataType, value: &Value, rows: usize) -> Option<ArrayRef
         DataType::Int8 => Arc::new(Int8Array::from_value(value.as_int()?, rows)),
         DataType::Int16 => Arc::new(Int16Array::from_value(value.as_int()?, rows)),
         DataType::Int32 => Arc::new(Int32Array::from_value(value.as_int()?, rows)),
-        DataType::Int64 => Arc::new(Int64Array::from_value(value.as_int()?, rows)),
+        DataType::Int64 | DataType::Timestamptz => {
+            Arc::new(Int64Array::from_value(value.as_int()?, rows))
+        }
         DataType::Float => Arc::new(Float32Array::from_value(value.as_float()? as f32, rows)),
         DataType::Double => Arc::new(Float64Array::from_value(value.as_float()?, rows)),
-        DataType::VarChar | DataType::Json => {
+        DataType::Geometry => {
+            let shape = holdfast_geometry::wkt_to_wkb(value.as_str()?).ok()?;
+            Arc::new(BinaryArray::from_iter_values(std::iter::repeat_n(
+                &shape, rows,
+            )))
+        }
+        DataType::VarChar | DataType::Text | DataType::Json => {
             let texts = std::iter::repeat_n(value.as_str()?, rows);
             Arc::new(StringArray::from_iter_values(texts))
         }

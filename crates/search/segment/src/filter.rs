@@ -310,10 +310,14 @@ pub(crate) fn cost(predicate: &Predicate) -> u32 {
             };
             leaf.visit_accesses(&mut |access| {
                 sum = sum.saturating_add(match access.data_type.category() {
-                    Category::Json => 200,
+                    Category::Json | Category::Geometry => 200,
                     Category::Array => 10,
                     Category::Text => 4,
-                    Category::Bool | Category::Integer | Category::Floating | Category::Vector => 1,
+                    Category::Bool
+                    | Category::Integer
+                    | Category::Floating
+                    | Category::Timestamp
+                    | Category::Vector => 1,
                 });
             });
             sum

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_index::Cancel;
-use holdfast_types::{CollectionSchema, Timestamp};
+use holdfast_types::{CollectionSchema, Timestamp, TtlCutoff};
 
 use crate::{
     Scratch, SealedSegment, SegmentError, SegmentFiles,
@@ -27,8 +27,8 @@ pub struct Merge {
 impl Merge {
     /// Chooses the rows of one new segment.
     ///
-    /// Leaves out rows that were deleted at or before `drop_deleted_before`, and rows that were written
-    /// at or before `ttl_before`. Other deleted rows are kept with the timestamps of their deletes, so
+    /// Leaves out rows that were deleted at or before `drop_deleted_before`, and rows that have
+    /// expired. Other deleted rows are kept with the timestamps of their deletes, so
     /// that the results of reads at timestamps from `drop_deleted_before` on do not change. Deletes
     /// that arrive later are not included. `schema` may be newer than the segments; then missing
     /// fields are filled, also by functions.
@@ -39,20 +39,27 @@ impl Merge {
         segments: &[Arc<SealedSegment>],
         drop_deleted_before: Timestamp,
         schema: &Arc<CollectionSchema>,
-        ttl_before: Option<Timestamp>,
+        ttl_before: Option<TtlCutoff>,
         cancel: &Cancel,
     ) -> Result<Self, SegmentError> {
         let mut source_rows: Vec<SourceRow> = Vec::new();
         let mut dropped: Option<Timestamp> = None;
+        let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
         for (source, segment) in (0_u32..).zip(segments) {
             cancel.check()?;
+            let unexpired = field.map(|(field, now)| segment.unexpired(field, now));
+            let unexpired = unexpired.transpose()?.flatten();
             let mut deletes = segment.deletes().into_iter().peekable();
             for row in 0..segment.len() {
                 let row = row as u32;
                 let deleted = deletes.next_if(|(r, _)| *r == row).map(|(_, ts)| ts);
                 // Not counted in `dropped`: reads at earlier timestamps do not return expired rows
                 // either.
-                if ttl_before.is_some_and(|expired| segment.timestamp(row as usize) <= expired) {
+                if written.is_some_and(|expired| segment.timestamp(row as usize) <= expired)
+                    || unexpired
+                        .as_ref()
+                        .is_some_and(|rows| !rows.get(row as usize))
+                {
                     continue;
                 }
                 if deleted.is_some_and(|ts| ts <= drop_deleted_before) {

@@ -174,7 +174,7 @@ impl World {
         let query = QuerySpec {
             filter: filter.clone(),
             at: Timestamp(at),
-            ttl_before: ttl_before.map(Timestamp),
+            ttl_before: ttl_before.map(|ts| Timestamp(ts).into()),
             ..query_spec()
         };
         let cancel = Cancel::new();
@@ -196,7 +196,7 @@ impl World {
             let spec = SearchSpec {
                 filter: filter.clone(),
                 at: Timestamp(at),
-                ttl_before: ttl_before.map(Timestamp),
+                ttl_before: ttl_before.map(|ts| Timestamp(ts).into()),
                 ..search_spec(self.schema.field("v").unwrap(), Metric::L2, top_k)
             };
             let mut parts = self.growing.search(&spec, &cancel).unwrap();
@@ -257,7 +257,7 @@ impl World {
         let rows_with = TERMS.map(|term| texts.iter().filter(has(term)).count() as u64);
 
         let field = self.schema.field("terms").unwrap();
-        let (at, ttl_before) = (Timestamp(at), ttl_before.map(Timestamp));
+        let (at, ttl_before) = (Timestamp(at), ttl_before.map(|ts| Timestamp(ts).into()));
         let spec = TermSpec {
             field: field.id,
             terms: TERMS.into(),

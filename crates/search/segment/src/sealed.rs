@@ -24,6 +24,7 @@
 mod beam;
 mod candidates;
 mod elements;
+mod expiry;
 mod filter_cache;
 mod filtering;
 mod indexes;
@@ -86,6 +87,7 @@ struct Core {
     terms: TermCache,
     filters: FilterCache,
     ranges: Ranges,
+    unexpired: expiry::Unexpired,
     /// Names and bytes of the files that reads use, without indexes.
     files: Vec<(String, Bytes)>,
 }

@@ -10,7 +10,7 @@ use holdfast_index::{
 };
 use holdfast_types::{
     CollectionSchema, FieldId, FileRole, IndexId, Metric, MinHashParams, Pk, PkList, RowIdx,
-    SegmentId, Timestamp, columns, schema::TIMESTAMP_FIELD,
+    SegmentId, TimeDeciles, Timestamp, TtlCutoff, columns, schema::TIMESTAMP_FIELD,
 };
 
 use crate::{Explanation, GroupCast, table::key_at};
@@ -37,8 +37,8 @@ pub struct SearchSpec {
     pub group_by: Option<GroupBy>,
     /// Only rows that are visible at this timestamp.
     pub at: Timestamp,
-    /// Rows that were written at or before this are expired, and not returned.
-    pub ttl_before: Option<Timestamp>,
+    /// The rows that have expired. They are not returned.
+    pub ttl_before: Option<TtlCutoff>,
     /// Gets the work of each segment, if the client asked for that.
     pub explain: Option<Explanation>,
 }
@@ -239,8 +239,8 @@ pub struct QuerySpec {
     pub after: Option<Pk>,
     /// Only rows that are visible at this timestamp.
     pub at: Timestamp,
-    /// Rows that were written at or before this are expired, and not returned.
-    pub ttl_before: Option<Timestamp>,
+    /// The rows that have expired. They are not returned.
+    pub ttl_before: Option<TtlCutoff>,
 }
 
 impl QuerySpec {
@@ -354,6 +354,8 @@ pub struct SegmentStats {
     pub pk_max: Pk,
     /// Number of deleted rows in the Deletes file.
     pub deleted_rows: u64,
+    /// One for each `Timestamptz` field. Only known when the segment is written.
+    pub times: Vec<TimeDeciles>,
 }
 
 /// A segment as files, ready to be stored.

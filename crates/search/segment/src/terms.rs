@@ -10,7 +10,7 @@ use std::{
 
 use holdfast_index::BitSet;
 pub use holdfast_index::TermStatistics;
-use holdfast_types::{FieldId, Timestamp};
+use holdfast_types::{FieldId, Timestamp, TtlCutoff};
 use parking_lot::Mutex;
 
 use crate::SegmentError;
@@ -27,8 +27,8 @@ pub struct TermSpec {
     pub terms: Arc<[u32]>,
     /// Only rows that are visible at this timestamp.
     pub at: Timestamp,
-    /// Rows that were written at or before this are expired, and not counted.
-    pub ttl_before: Option<Timestamp>,
+    /// The rows that have expired. They are not counted.
+    pub ttl_before: Option<TtlCutoff>,
 }
 
 /// What was counted for each field.

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use arrow_array::{
-    Array, ArrayRef, RecordBatch, StringArray, UInt32Array, UInt64Array, cast::AsArray,
+    Array, ArrayRef, Int64Array, RecordBatch, StringArray, UInt32Array, UInt64Array, cast::AsArray,
 };
 use arrow_schema::{DataType as Arrow, Field, Schema, SchemaRef};
 use arrow_select::interleave::interleave;
 use bytes::Bytes;
 use holdfast_index::Cancel;
 use holdfast_types::{
-    Category, CollectionSchema, FieldId, FieldSchema, FileRole, PkList, Timestamp, columns,
-    schema::TIMESTAMP_FIELD,
+    Category, CollectionSchema, DataType, FieldId, FieldSchema, FileRole, PkList, TimeDeciles,
+    Timestamp, columns, schema::TIMESTAMP_FIELD,
 };
 
 use crate::{
@@ -91,6 +91,7 @@ pub(crate) fn write_with(
             bytes: vector_file(scratch, field, place, sources, source_rows, cancel)?,
         });
     }
+    let times = scalars.time_deciles(schema)?;
     let (keys, min_ts, max_ts) = scalars.keys_and_ts_range(schema)?;
     let deletes: Vec<(u32, Timestamp)> = (0_u32..)
         .zip(source_rows)
@@ -114,6 +115,7 @@ pub(crate) fn write_with(
         pk_min: keys.get(0),
         pk_max: keys.get(keys.len() - 1),
         deleted_rows: deletes.len() as u64,
+        times,
     };
     Ok(SegmentFiles {
         files,
@@ -220,6 +222,22 @@ impl Scalars {
         1 << fitting.clamp(64, BATCH_ROWS).ilog2()
     }
 
+    /// Those of each `Timestamptz` field.
+    fn time_deciles(&self, schema: &CollectionSchema) -> Result<Vec<TimeDeciles>, SegmentError> {
+        let mut all = Vec::new();
+        for (column, parts) in &self.columns {
+            let field = columns::field_id(column).and_then(|id| schema.field_by_id(id));
+            let Some(field) = field.filter(|f| f.data_type == DataType::Timestamptz) else {
+                continue;
+            };
+            let times = gathered(parts, &self.addresses)?;
+            let times = fields::downcast::<Int64Array>(&*times)?.iter();
+            let times = times.map(|time| time.unwrap_or(i64::MAX));
+            all.extend(TimeDeciles::of(field.id, times.collect()));
+        }
+        Ok(all)
+    }
+
     fn keys_and_ts_range(
         self,
         schema: &CollectionSchema,
@@ -276,7 +294,12 @@ fn batch_rows(
         };
         let length: &dyn Fn(usize, usize) -> usize =
             match field.data_type.element_or_self().category() {
-                Category::Bool | Category::Integer | Category::Floating => continue,
+                Category::Bool | Category::Integer | Category::Floating | Category::Timestamp => {
+                    continue;
+                }
+                Category::Geometry => {
+                    &|array, row| arrays[array].as_binary::<i32>().value(row).len()
+                }
                 // Vectors have files of their own, and arrays hold no arrays.
                 Category::Array | Category::Vector => continue,
                 Category::Text | Category::Json if !field.data_type.is_array() => {

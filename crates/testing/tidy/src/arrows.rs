@@ -23,12 +23,12 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("index", "types"),
     // A separate crate for its dictionaries and tokenizers.
     ("text", "types"),
-    ("segment", "types expr index text"),
+    ("segment", "types geometry expr index text"),
     ("runtime", "types"),
     // Connections with and without TLS. A separate crate, so that only what opens connections must
     // build the tools for certificates.
     ("tls", ""),
-    ("proto", "types tonic-prost-build"),
+    ("proto", "types geometry tonic-prost-build"),
     // A separate crate, so that the protocol and its simulation need no protobuf.
     ("wal-codec", "types proto wal-protocol"),
     ("meta", "types proto runtime"),

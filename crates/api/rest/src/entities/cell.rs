@@ -104,7 +104,10 @@ impl Cells {
             DataType::Int64 => put_int64(out, *payload::longs(values)?.get(at)?, int64),
             DataType::Float => put(out, payload::floats(values)?.get(at)?),
             DataType::Double => put(out, payload::doubles(values)?.get(at)?),
-            DataType::VarChar => put(out, payload::strings(values)?.get(at)?),
+            DataType::VarChar | DataType::Text | DataType::Timestamptz => {
+                put(out, payload::strings(values)?.get(at)?)
+            }
+            DataType::Geometry => put(out, payload::wkts(values)?.get(at)?),
             // Milvus sends JSON fields as text, and lists in the shape of its protobuf messages.
             DataType::Json => put(out, str::from_utf8(payload::jsons(values)?.get(at)?).ok()?),
             DataType::Array(element) => {
@@ -178,7 +181,12 @@ fn write_list(out: &mut Vec<u8>, element: &DataType, list: &Scalars) -> Option<(
         DataType::Float => wrap(out, "FloatData", payload::floats(list)?),
         DataType::Double => wrap(out, "DoubleData", payload::doubles(list)?),
         DataType::VarChar => wrap(out, "StringData", payload::strings(list)?),
-        DataType::Json | DataType::Array(_) | DataType::Vector(_) => return None,
+        DataType::Text
+        | DataType::Timestamptz
+        | DataType::Geometry
+        | DataType::Json
+        | DataType::Array(_)
+        | DataType::Vector(_) => return None,
     }
     Some(())
 }

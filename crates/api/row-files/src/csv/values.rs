@@ -56,6 +56,7 @@ pub(super) fn write(
             check_number(field, text)?;
             row.extend(["\"", text, "\""]);
         }
+        Category::Timestamp | Category::Geometry => row.push_str(&Value::from(text).to_string()),
         Category::Bool => row.push_str(&Value::from(text.to_ascii_lowercase()).to_string()),
         Category::Json | Category::Array | Category::Vector => row.push_str(checked(text)?),
     }

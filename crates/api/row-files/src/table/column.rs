@@ -13,9 +13,9 @@ use bytes::Bytes;
 use holdfast_proto::{
     json::vector,
     milvus::schema::{
-        ArrayArray, BoolArray, DoubleArray, FieldData, FloatArray, IntArray, JsonArray, LongArray,
-        ScalarField, SparseFloatArray, StringArray, VectorField, field_data::Field,
-        scalar_field::Data as Scalars, vector_field::Data as Vectors,
+        ArrayArray, BoolArray, DoubleArray, FieldData, FloatArray, GeometryWktArray, IntArray,
+        JsonArray, LongArray, ScalarField, SparseFloatArray, StringArray, VectorField,
+        field_data::Field, scalar_field::Data as Scalars, vector_field::Data as Vectors,
     },
 };
 use holdfast_types::{DataType, FieldSchema, VectorType};
@@ -101,7 +101,11 @@ fn fits(data_type: &DataType, found: &Arrow) -> bool {
             found.is_integer() || found.is_floating()
         }
         DataType::Float | DataType::Double => matches!(found, Arrow::Float32 | Arrow::Float64),
-        DataType::VarChar | DataType::Json => *found == Arrow::Utf8View,
+        DataType::VarChar
+        | DataType::Text
+        | DataType::Timestamptz
+        | DataType::Geometry
+        | DataType::Json => *found == Arrow::Utf8View,
         DataType::Array(element) => fits(element, item),
         DataType::Vector(VectorType::Float) => item.is_floating(),
         DataType::Vector(VectorType::Float16 | VectorType::BFloat16) => {
@@ -185,7 +189,11 @@ fn scalars(
             };
             Scalars::DoubleData(DoubleArray { data })
         }
-        DataType::VarChar => {
+        DataType::Geometry => {
+            let data = texts(data_type, column, rows)?.map(str::to_owned).collect();
+            Scalars::GeometryWktData(GeometryWktArray { data })
+        }
+        DataType::VarChar | DataType::Text | DataType::Timestamptz => {
             let data = texts(data_type, column, rows)?.map(str::to_owned).collect();
             Scalars::StringData(StringArray { data })
         }

@@ -11,7 +11,7 @@ use arrow_buffer::OffsetBuffer;
 use arrow_schema::Field;
 use holdfast_proto::{elements, field_data, milvus::schema::FieldData};
 use holdfast_types::{
-    FieldSchema, VectorType,
+    DataType, FieldSchema, VectorType,
     limits::{MAX_ARRAY_CAPACITY, MAX_VARCHAR_LENGTH},
 };
 
@@ -39,7 +39,7 @@ pub(super) fn take(
 
 /// A column in the layout of [`holdfast_types::columns`] as files have it. Dense vectors become lists of
 /// any length, because pyarrow does not read nulls among those of a fixed one. Numbers of 16 bits are
-/// widened, which is exact. Sparse vectors become JSON.
+/// widened, which is exact. Sparse vectors become JSON, times text in UTC, and geometries WKT.
 pub(super) fn plain(column: ArrayRef, field: &FieldSchema) -> io::Result<ArrayRef> {
     if field.data_type.is_vector_array() {
         let (_, offsets, vectors, nulls) = column.as_list::<i32>().clone().into_parts();
@@ -47,6 +47,10 @@ pub(super) fn plain(column: ArrayRef, field: &FieldSchema) -> io::Result<ArrayRe
         let item = Arc::new(Field::new("element", vectors.data_type().clone(), false));
         let lists = ListArray::try_new(item, offsets, vectors, nulls);
         return Ok(Arc::new(lists.map_err(io::Error::other)?));
+    }
+    if [DataType::Timestamptz, DataType::Geometry].contains(&field.data_type) {
+        let damaged = || io::Error::other(format!("field {}: a value is damaged", field.name));
+        return Ok(Arc::new(field_data::as_texts(&column).ok_or_else(damaged)?));
     }
     let Some(kind) = field.data_type.vector() else {
         return Ok(column);

@@ -113,7 +113,9 @@ fn value(
         DataType::Int64 => json(out, column.as_primitive::<Int64Type>().value(row)),
         DataType::Float => float(out, column.as_primitive::<Float32Type>().value(row)),
         DataType::Double => json(out, column.as_primitive::<Float64Type>().value(row)),
-        DataType::VarChar => json(out, text()),
+        DataType::VarChar | DataType::Text | DataType::Timestamptz | DataType::Geometry => {
+            json(out, text())
+        }
         DataType::Json => document(out, text()),
         DataType::Array(element) => list(out, element),
         DataType::Vector(VectorType::Float | VectorType::Float16 | VectorType::BFloat16) => {

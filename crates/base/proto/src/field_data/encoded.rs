@@ -126,9 +126,9 @@ impl EncodedColumn {
                     Scalars::BytesData(values) => message(7, &values),
                     Scalars::ArrayData(values) => message(8, &values),
                     Scalars::JsonData(values) => message(9, &values),
+                    Scalars::GeometryWktData(values) => message(12, &values),
                     Scalars::GeometryData(_)
                     | Scalars::TimestamptzData(_)
-                    | Scalars::GeometryWktData(_)
                     | Scalars::MolData(_)
                     | Scalars::MolSmilesData(_)
                     | Scalars::DateData(_)

@@ -6,12 +6,13 @@ use arrow_array::{
     types::{Float16Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type},
 };
 use bytes::Bytes;
-use holdfast_types::{DataType, Failure, FieldSchema, VectorType};
+use holdfast_geometry::wkb_to_wkt;
+use holdfast_types::{DataType, Failure, FieldSchema, TimeFormat, VectorType, Zone};
 
 use crate::milvus::schema::{
-    ArrayArray, BoolArray, DoubleArray, FieldData, FloatArray, IntArray, JsonArray, LongArray,
-    ScalarField, SparseFloatArray, StringArray, VectorArray, VectorField, field_data::Field,
-    scalar_field::Data as Scalars, vector_field::Data as Vectors,
+    ArrayArray, BoolArray, DoubleArray, FieldData, FloatArray, GeometryWktArray, IntArray,
+    JsonArray, LongArray, ScalarField, SparseFloatArray, StringArray, VectorArray, VectorField,
+    field_data::Field, scalar_field::Data as Scalars, vector_field::Data as Vectors,
 };
 
 /// Placeholder for a row without a JSON value. Clients parse it before they check whether the row
@@ -21,17 +22,34 @@ const NO_JSON: &str = "null";
 const NO_KEYS: &str = "{}";
 
 /// The column of a result. The oneof always has the case of the field's type, even if there are no
-/// rows: clients read the type from it.
+/// rows: clients read the type from it. Times are in UTC.
 ///
 /// # Errors
 /// [`holdfast_types::Code::Internal`]: the column does not have the field's type.
 pub fn from_column(column: &ArrayRef, field: &FieldSchema) -> Result<FieldData, Failure> {
+    from_column_as(column, field, &TimeFormat::default())
+}
+
+/// Like [`from_column`], with times as a request asks for them.
+///
+/// # Errors
+/// As [`from_column`].
+pub fn from_column_as(
+    column: &ArrayRef,
+    field: &FieldSchema,
+    format: &TimeFormat,
+) -> Result<FieldData, Failure> {
+    let is_time = field.data_type == DataType::Timestamptz;
     let data = if let Some(kind) = field.data_type.vector() {
         vectors(column.as_ref(), kind, field).map(Field::Vectors)
     } else if let Some(kind) = field.data_type.element().and_then(DataType::vector) {
         vector_arrays(column.as_ref(), kind, field).map(Field::Vectors)
     } else {
-        scalars(column.as_ref(), &field.data_type, field.is_dynamic).map(|data| {
+        let data = match is_time {
+            true => times(column.as_ref(), format),
+            false => scalars(column.as_ref(), &field.data_type, field.is_dynamic),
+        };
+        data.map(|data| {
             Field::Scalars(ScalarField {
                 data: Some(data),
                 valid_data: Vec::new(),
@@ -48,7 +66,10 @@ pub fn from_column(column: &ArrayRef, field: &FieldSchema) -> Result<FieldData, 
     };
     let shows_nulls = field.nullable || column.null_count() > 0;
     Ok(FieldData {
-        r#type: field.data_type.wire_number(),
+        r#type: match is_time && !format.parts.is_empty() {
+            true => DataType::array(DataType::Int64).wire_number(),
+            false => field.data_type.wire_number(),
+        },
         field_name: field.name.clone(),
         field_id: field.id.0,
         is_dynamic: field.is_dynamic,
@@ -59,6 +80,19 @@ pub fn from_column(column: &ArrayRef, field: &FieldSchema) -> Result<FieldData, 
         },
         field: Some(data),
     })
+}
+
+/// A column of times or of geometries as the texts that clients read, with its nulls. Times are in UTC.
+/// `None` for other columns, and for bytes that are no geometry.
+#[must_use]
+pub fn as_texts(column: &dyn Array) -> Option<arrow_array::StringArray> {
+    if let Some(times) = column.as_primitive_opt::<Int64Type>() {
+        let text = |time: Option<i64>| Some(Zone::UTC.format(time?));
+        return Some(times.iter().map(text).collect());
+    }
+    let shapes = column.as_binary_opt::<i32>()?.iter();
+    let texts = shapes.map(|shape| shape.map(wkb_to_wkt).transpose().ok());
+    texts.collect()
 }
 
 /// One value per row, or a placeholder if it has none. `None` if the column has another type.
@@ -83,7 +117,9 @@ fn scalars(column: &dyn Array, data_type: &DataType, is_dynamic: bool) -> Option
         DataType::Double => Scalars::DoubleData(DoubleArray {
             data: numbers::<Float64Type>(column)?.collect(),
         }),
-        DataType::VarChar => Scalars::StringData(StringArray {
+        DataType::Timestamptz => times(column, &TimeFormat::default())?,
+        DataType::Geometry => Scalars::GeometryWktData(geometries(column)?),
+        DataType::VarChar | DataType::Text => Scalars::StringData(StringArray {
             data: column
                 .as_string_opt::<i32>()?
                 .iter()
@@ -102,6 +138,34 @@ fn scalars(column: &dyn Array, data_type: &DataType, is_dynamic: bool) -> Option
         }
         DataType::Array(element) => Scalars::ArrayData(arrays(column, element)?),
         DataType::Vector(_) => return None,
+    })
+}
+
+/// Each time as text, or as a list of its parts.
+fn times(column: &dyn Array, format: &TimeFormat) -> Option<Scalars> {
+    let times = column.as_primitive_opt::<Int64Type>()?.iter();
+    if format.parts.is_empty() {
+        let text = |time: Option<i64>| time.map_or_else(String::new, |t| format.zone.format(t));
+        let data = times.map(text).collect();
+        return Some(Scalars::StringData(StringArray { data }));
+    }
+    let list = |time: Option<i64>| ScalarField {
+        data: Some(Scalars::LongData(LongArray {
+            data: time.map_or_else(Vec::new, |time| format.parts_of(time)),
+        })),
+        valid_data: Vec::new(),
+    };
+    Some(Scalars::ArrayData(ArrayArray {
+        data: times.map(list).collect(),
+        element_type: DataType::Int64.wire_number(),
+    }))
+}
+
+fn geometries(column: &dyn Array) -> Option<GeometryWktArray> {
+    let shapes = column.as_binary_opt::<i32>()?.iter();
+    let texts = shapes.map(|shape| shape.map_or(Ok(String::new()), wkb_to_wkt).ok());
+    Some(GeometryWktArray {
+        data: texts.collect::<Option<_>>()?,
     })
 }
 

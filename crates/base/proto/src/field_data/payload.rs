@@ -23,5 +23,7 @@ payloads! {
     doubles: DoubleData of f64,
     strings: StringData of String,
     jsons: JsonData of Bytes,
+    times: TimestamptzData of i64,
+    wkts: GeometryWktData of String,
     lists: ArrayData of ScalarField,
 }

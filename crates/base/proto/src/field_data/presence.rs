@@ -72,7 +72,7 @@ impl<'a> Presence<'a> {
         let present = self.present();
         if values != self.rows && values != present {
             return Err(Failure::invalid(format!(
-                "the num_rows ({values}) of field ({}) is not equal to passed num_rows ({present})",
+                "the num_rows ({values}) of field ({}) is not equal to passed num_rows ({present}): invalid parameter[expected={present}][actual={values}]",
                 self.field.name
             )));
         }

@@ -1,34 +1,39 @@
-//! Scalars, text, JSON and arrays in requests.
+//! Scalars, text, times, geometries, JSON and arrays in requests.
 
 use std::{cell::Cell, collections::HashSet, fmt::Display, sync::Arc};
 
 use arrow_array::{
     ArrayRef, BooleanArray, ListArray, PrimitiveArray, StringArray,
-    builder::StringBuilder,
+    builder::{BinaryBuilder, StringBuilder},
     types::{
         ArrowPrimitiveType, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
     },
 };
 use arrow_buffer::OffsetBuffer;
 use arrow_schema::DataType as Arrow;
+use holdfast_geometry::wkt_to_wkb;
 use holdfast_types::{
-    DataType, Failure, FieldSchema, Value, columns::arrow_type, limits::MAX_JSON_BYTES,
+    DataType, Failure, FieldSchema, Value, Zone,
+    columns::arrow_type,
+    limits::{MAX_JSON_BYTES, MAX_TEXT_BYTES},
     schema::DYNAMIC_FIELD,
+    timestamptz::{self, TimeError},
 };
 
 use super::{
     MAX_COLUMN_BYTES, bad_row, check_size,
-    payload::{bools, doubles, floats, ints, jsons, longs, strings},
+    payload::{bools, doubles, floats, ints, jsons, longs, strings, times, wkts},
     presence::Presence,
     wrong_payload,
 };
 use crate::milvus::schema::{ScalarField, scalar_field::Data};
 
-/// The keys of the dynamic field must not be in `declared`.
+/// The keys of the dynamic field must not be in `declared`. Times without an offset are in `zone`.
 pub(super) fn to_column(
     data: Option<&Data>,
     presence: &Presence<'_>,
     declared: &HashSet<&str>,
+    zone: &Zone,
 ) -> Result<ArrayRef, Failure> {
     let field = presence.field;
     let reader = Reader { data, presence };
@@ -54,6 +59,16 @@ pub(super) fn to_column(
                 )))
             })
         }
+        DataType::Text => reader.texts(strings, |row, text: &String| {
+            check_text(text).map_err(|problem| bad_row(field, row, problem))
+        }),
+        DataType::Timestamptz if data.and_then(times).is_some() => {
+            reader.numbers::<Int64Type, _>(times, time_in_range, Value::as_int)
+        }
+        DataType::Timestamptz => {
+            reader.numbers::<Int64Type, _>(strings, |text: &String| time(text, zone), Value::as_int)
+        }
+        DataType::Geometry => reader.geometries(),
         DataType::Json if field.is_dynamic => reader.texts(jsons, |row, text| {
             check_dynamic(text, declared).map_err(|problem| bad_row(field, row, problem))
         }),
@@ -162,6 +177,32 @@ impl<'a> Reader<'a> {
         Ok(Arc::new(column.finish()))
     }
 
+    /// Reads WKT into a column of WKB.
+    fn geometries(&self) -> Result<ArrayRef, Failure> {
+        let field = self.field();
+        let values = self.payload(wkts)?;
+        let layout = self.presence.layout(values.len())?;
+        check_size(field, self.presence.rows, size_of::<i32>())?;
+        let read = |row: usize, text: &str| {
+            wkt_to_wkb(text).map_err(|error| {
+                let problem = format!("invalid Geometry data, transform to wkb failed: {error}");
+                bad_row(field, row, problem)
+            })
+        };
+        let fill = field.default.as_ref().and_then(Value::as_str);
+        let fill = fill.map(|text| read(0, text)).transpose()?;
+        let mut column = BinaryBuilder::with_capacity(self.presence.rows, 0);
+        for (row, position) in layout.iter().enumerate() {
+            match position {
+                Some(position) => column.append_value(read(row, &values[position])?),
+                None => column.append_option(fill.as_deref()),
+            }
+            // The bytes may be several times as many as their text.
+            check_size(field, 1, column.values_slice().len())?;
+        }
+        Ok(Arc::new(column.finish()))
+    }
+
     fn arrays(&self, element: &DataType) -> Result<ArrayRef, Failure> {
         let field = self.field();
         let values: &[ScalarField] = match self.data {
@@ -211,7 +252,12 @@ impl<'a> Reader<'a> {
                     |v: Vec<&'a str>| Arc::new(StringArray::from(v)),
                 )
             }
-            DataType::Json | DataType::Array(_) | DataType::Vector(_) => Err(wrong_payload(field)),
+            DataType::Text
+            | DataType::Timestamptz
+            | DataType::Geometry
+            | DataType::Json
+            | DataType::Array(_)
+            | DataType::Vector(_) => Err(wrong_payload(field)),
         }
     }
 }
@@ -295,6 +341,30 @@ fn finite<T: Copy + Into<f64> + Display>(value: &T) -> Result<T, String> {
         true => Ok(*value),
         false => Err(format!("value '{value}' is not a number or infinity")),
     }
+}
+
+fn time(text: &str, zone: &Zone) -> Result<i64, String> {
+    zone.parse(text).map_err(|error| {
+        let text = timestamptz::shortened(text);
+        format!("got invalid timestamptz string '{text}': {error}")
+    })
+}
+
+fn time_in_range(micros: &i64) -> Result<i64, String> {
+    match timestamptz::RANGE.contains(micros) {
+        true => Ok(*micros),
+        false => Err(format!("the time {micros}: {}", TimeError::Range)),
+    }
+}
+
+fn check_text(text: &str) -> Result<(), String> {
+    if text.len() > MAX_TEXT_BYTES {
+        return Err(format!(
+            "the length ({}) of text exceeds max length ({MAX_TEXT_BYTES}), in bytes: divide it among several rows",
+            text.len()
+        ));
+    }
+    Ok(())
 }
 
 /// Checks the length of an array element.

@@ -7,8 +7,8 @@ use super::{Problem, read, scalar, vector};
 use crate::{
     kv,
     milvus::schema::{
-        ArrayArray, BoolArray, DoubleArray, FieldData, FieldSchema, FloatArray, IntArray,
-        JsonArray, LongArray, ScalarField, SparseFloatArray, StringArray, VectorField,
+        ArrayArray, BoolArray, DoubleArray, FieldData, FieldSchema, FloatArray, GeometryWktArray,
+        IntArray, JsonArray, LongArray, ScalarField, SparseFloatArray, StringArray, VectorField,
         field_data::Field, scalar_field::Data as Scalars, vector_field::Data as Vectors,
     },
 };
@@ -191,7 +191,10 @@ impl Values {
             DataType::Int64 => Scalars::LongData(LongArray::default()),
             DataType::Float => Scalars::FloatData(FloatArray::default()),
             DataType::Double => Scalars::DoubleData(DoubleArray::default()),
-            DataType::VarChar => Scalars::StringData(StringArray::default()),
+            DataType::VarChar | DataType::Text | DataType::Timestamptz => {
+                Scalars::StringData(StringArray::default())
+            }
+            DataType::Geometry => Scalars::GeometryWktData(GeometryWktArray::default()),
             DataType::Json => Scalars::JsonData(JsonArray::default()),
             DataType::Array(element) => Scalars::ArrayData(ArrayArray {
                 data: Vec::new(),
@@ -219,8 +222,9 @@ fn add_scalar(data_type: &DataType, values: &mut Scalars, value: &str) -> Result
         Scalars::LongData(values) => values.data.push(scalar::integer(value)?),
         Scalars::FloatData(values) => values.data.push(scalar::float(value)?),
         Scalars::DoubleData(values) => values.data.push(scalar::double(value)?),
-        Scalars::StringData(values) => {
-            values.data.push(scalar::string(value)?);
+        Scalars::StringData(StringArray { data })
+        | Scalars::GeometryWktData(GeometryWktArray { data }) => {
+            data.push(scalar::string(value)?);
             return Ok(ENTRY_BYTES + value.len());
         }
         Scalars::JsonData(values) => {

@@ -151,10 +151,8 @@ pub fn default_value(given: Wire, value: &str) -> Result<ValueField, String> {
     };
     let data_type = match DataType::from_wire(given.into(), 0) {
         Some(data_type) => data_type,
-        // The proxy refuses these, and says why.
-        None if [Wire::String, Wire::Timestamptz, Wire::Geometry].contains(&given) => {
-            DataType::VarChar
-        }
+        // The proxy refuses it, and says why.
+        None if given == Wire::String => DataType::VarChar,
         None => return Err(refused()),
     };
     let data = match data_type {
@@ -163,7 +161,9 @@ pub fn default_value(given: Wire, value: &str) -> Result<ValueField, String> {
         DataType::Int64 => Data::LongData(integer(value)?),
         DataType::Float => Data::FloatData(float(value)?),
         DataType::Double => Data::DoubleData(double(value)?),
-        DataType::VarChar => Data::StringData(string(value)?),
+        DataType::VarChar | DataType::Text | DataType::Timestamptz | DataType::Geometry => {
+            Data::StringData(string(value)?)
+        }
         DataType::Json | DataType::Array(_) | DataType::Vector(_) => return Err(refused()),
     };
     Ok(ValueField { data: Some(data) })

@@ -1,8 +1,56 @@
 //! Default values of fields.
 
-use holdfast_types::{DataType, Failure, FieldSchema, Value};
+use holdfast_geometry::wkt_to_wkb;
+use holdfast_types::{
+    DataType, Failure, FieldSchema, Value, Zone,
+    limits::MAX_VARCHAR_LENGTH,
+    timestamptz::{self, TimeError},
+};
 
-use crate::milvus::schema::{ValueField, value_field::Data};
+use crate::milvus::schema::{FieldSchema as WireField, ValueField, value_field::Data};
+
+/// Reads the default of a `Timestamptz` field in the zone of its collection. Without this, one that has
+/// no offset is in UTC.
+///
+/// # Errors
+/// `InvalidArgument`: it is no time.
+pub fn read_default_in(field: &mut WireField, zone: &Zone) -> Result<(), Failure> {
+    let name = field.name.clone();
+    if let Some(data) = default_time(field)
+        && let Data::StringData(text) = data
+    {
+        *data = Data::TimestamptzData(time(text, zone, &name)?);
+    }
+    Ok(())
+}
+
+/// Shows the default of a `Timestamptz` field in the zone of its collection instead of UTC.
+pub fn show_default_in(field: &mut WireField, zone: &Zone) {
+    if let Some(Data::StringData(text)) = default_time(field)
+        && let Ok(micros) = Zone::UTC.parse(text)
+    {
+        *text = zone.format(micros);
+    }
+}
+
+fn default_time(field: &mut WireField) -> Option<&mut Data> {
+    let is_time = field.data_type == DataType::Timestamptz.wire_number();
+    field
+        .default_value
+        .as_mut()
+        .filter(|_| is_time)?
+        .data
+        .as_mut()
+}
+
+fn time(text: &str, zone: &Zone, field: &str) -> Result<i64, Failure> {
+    zone.parse(text).map_err(|error| {
+        Failure::invalid(format!(
+            "default value of field {field}: {}",
+            error.about(text)
+        ))
+    })
+}
 
 /// Converts a default value, and checks it against the rest of the field.
 pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option<Value>, Failure> {
@@ -20,7 +68,7 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
     }
     let mismatch = || {
         refused(&format!(
-            "type ({}) of field ({name}) is not equal to the type ({}) of the value",
+            "type ({}) of field ({name}) is not equal to the type(DataType_{}) of default_value",
             field.data_type,
             kind(data)
         ))
@@ -63,7 +111,40 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
             }
             Ok(Some(Value::Str(text.clone())))
         }
-        (DataType::Bool | DataType::Float | DataType::Double | DataType::VarChar, _) => mismatch(),
+        (DataType::Timestamptz, Data::StringData(text)) => {
+            Ok(Some(Value::Int(time(text, &Zone::UTC, name)?)))
+        }
+        (DataType::Timestamptz, Data::TimestamptzData(micros)) => {
+            match timestamptz::RANGE.contains(micros) {
+                true => Ok(Some(Value::Int(*micros))),
+                false => refused(&TimeError::Range.to_string()),
+            }
+        }
+        (DataType::Geometry, Data::StringData(text)) => match wkt_to_wkb(text) {
+            // Rows that are older than the field all get it, like that of a VarChar.
+            Ok(bytes) if bytes.len().max(text.len()) > MAX_VARCHAR_LENGTH as usize => refused(
+                &format!("a default geometry may have {MAX_VARCHAR_LENGTH} bytes"),
+            ),
+            Ok(_) => Ok(Some(Value::Str(text.clone()))),
+            Err(error) => refused(&format!(
+                "invalid default value for geometry field: {error}"
+            )),
+        },
+        (DataType::Text, _) => mismatch().map_err(|failure| {
+            Failure::invalid(format!(
+                "{}: a Text field has no default, make it nullable or a VarChar",
+                failure.message
+            ))
+        }),
+        (
+            DataType::Bool
+            | DataType::Float
+            | DataType::Double
+            | DataType::VarChar
+            | DataType::Timestamptz
+            | DataType::Geometry,
+            _,
+        ) => mismatch(),
         (DataType::Json | DataType::Array(_) | DataType::Vector(_), _) => refused(&format!(
             "type not support default_value: {}",
             field.data_type
@@ -80,7 +161,10 @@ pub(super) fn to_wire(value: &Value, data_type: &DataType) -> Option<ValueField>
         #[expect(clippy::cast_possible_truncation, reason = "it was widened from f32")]
         DataType::Float => Data::FloatData(value.as_float()? as f32),
         DataType::Double => Data::DoubleData(value.as_float()?),
-        DataType::VarChar | DataType::Json => Data::StringData(value.as_str()?.to_owned()),
+        DataType::VarChar | DataType::Text | DataType::Geometry | DataType::Json => {
+            Data::StringData(value.as_str()?.to_owned())
+        }
+        DataType::Timestamptz => Data::StringData(Zone::UTC.format(value.as_int()?)),
         DataType::Array(_) | DataType::Vector(_) => return None,
     };
     Some(ValueField { data: Some(data) })

@@ -175,7 +175,7 @@ fn check_text(field: &FieldSchema) -> Result<(), Failure> {
         return Ok(());
     } else if !data_type.is_text() {
         format!(
-            "field {name}: enable_analyzer and enable_match are for VarChar, not for {data_type}"
+            "field {name}: enable_analyzer and enable_match are for VarChar, not for {data_type}: use VarChar or Text"
         )
     } else if !field.enables_analyzer() {
         format!("field {name}: enable_match also needs enable_analyzer")

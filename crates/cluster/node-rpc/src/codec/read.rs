@@ -20,7 +20,7 @@ use holdfast_types::{
 };
 
 use super::{
-    Malformed, WireMessage, filter, list, list_to_wire, optional, present, required, size,
+    Malformed, WireMessage, filter, list, list_to_wire, optional, present, required, size, ttl,
     vectors::{
         bound_from_wire, bound_to_wire, metric_from_wire, metric_to_wire, vector_from_wire,
         vector_to_wire,
@@ -126,7 +126,8 @@ impl WireMessage for NodeTerms {
             field: field.0,
             terms: terms.to_vec(),
             at: at.0,
-            ttl_before: ttl_before.map(|ts| ts.0),
+            ttl_before: ttl::written(*ttl_before),
+            ttl_field: ttl::field(*ttl_before),
         })
     }
 
@@ -138,6 +139,7 @@ impl WireMessage for NodeTerms {
             terms,
             at,
             ttl_before,
+            ttl_field,
         } = wire;
         if !terms.is_sorted_by(|a, b| a < b) {
             return Err(Malformed::new("terms", "they do not ascend"));
@@ -149,7 +151,7 @@ impl WireMessage for NodeTerms {
                 field: FieldId(field),
                 terms: terms.into(),
                 at: Timestamp(at),
-                ttl_before: ttl_before.map(Timestamp),
+                ttl_before: ttl::from_wire(ttl_before, ttl_field),
             }),
         })
     }
@@ -430,7 +432,8 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         filter: filter.as_deref().map(filter::to_wire),
         group_by: group_by.clone().map(GroupBy::into_wire).transpose()?,
         at: at.0,
-        ttl_before: ttl_before.map(|ts| ts.0),
+        ttl_before: ttl::written(*ttl_before),
+        ttl_field: ttl::field(*ttl_before),
         bm25: match *scoring {
             SparseScoring::InnerProduct => None,
             SparseScoring::Bm25 {
@@ -462,6 +465,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         group_by,
         at,
         ttl_before,
+        ttl_field,
         bm25,
         explain,
         minhash,
@@ -520,7 +524,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         filter: optional::<Predicate>("filter", filter)?.map(Arc::new),
         group_by: optional("group_by", group_by)?,
         at: Timestamp(at),
-        ttl_before: ttl_before.map(Timestamp),
+        ttl_before: ttl::from_wire(ttl_before, ttl_field),
     })
 }
 
@@ -541,7 +545,8 @@ fn query_to_wire(spec: &QuerySpec) -> Result<pb::QuerySpec, Failure> {
         limit: limit.map(|limit| limit as u64),
         after: after.clone().map(WireMessage::into_wire).transpose()?,
         at: at.0,
-        ttl_before: ttl_before.map(|ts| ts.0),
+        ttl_before: ttl::written(*ttl_before),
+        ttl_field: ttl::field(*ttl_before),
     })
 }
 
@@ -554,6 +559,7 @@ fn query_from_wire(wire: pb::QuerySpec) -> Result<QuerySpec, Malformed> {
         after,
         at,
         ttl_before,
+        ttl_field,
     } = wire;
     Ok(QuerySpec {
         filter: optional::<Predicate>("filter", filter)?.map(Arc::new),
@@ -562,6 +568,6 @@ fn query_from_wire(wire: pb::QuerySpec) -> Result<QuerySpec, Malformed> {
         limit: limit.map(|limit| size("limit", limit)).transpose()?,
         after: optional("after", after)?,
         at: Timestamp(at),
-        ttl_before: ttl_before.map(Timestamp),
+        ttl_before: ttl::from_wire(ttl_before, ttl_field),
     })
 }

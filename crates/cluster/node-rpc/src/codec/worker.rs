@@ -4,7 +4,7 @@ use holdfast_node_api::worker::{Compacted, CompactionJob, IndexJob, JobOutcome};
 use holdfast_proto::internal::node as pb;
 use holdfast_types::{CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp};
 
-use super::{Malformed, WireMessage, unknown};
+use super::{Malformed, WireMessage, ttl, unknown};
 
 impl WireMessage for IndexJob {
     type Wire = pb::IndexJob;
@@ -57,7 +57,8 @@ impl WireMessage for CompactionJob {
             shard: shard.index,
             sources: sources.into_iter().map(|s| s.0).collect(),
             drop_deleted_before: drop_deleted_before.0,
-            expired_before: expired_before.map(|ts| ts.0),
+            expired_before: ttl::written(expired_before),
+            ttl_field: ttl::field(expired_before),
             parts,
         })
     }
@@ -70,6 +71,7 @@ impl WireMessage for CompactionJob {
             drop_deleted_before,
             expired_before,
             parts,
+            ttl_field,
         } = wire;
         Ok(Self {
             shard: ShardId {
@@ -78,7 +80,7 @@ impl WireMessage for CompactionJob {
             },
             sources: sources.into_iter().map(SegmentId).collect(),
             drop_deleted_before: Timestamp(drop_deleted_before),
-            expired_before: expired_before.map(Timestamp),
+            expired_before: ttl::from_wire(expired_before, ttl_field),
             parts,
         })
     }

@@ -90,7 +90,7 @@ async fn ask_worker(worker: &dyn Worker) -> Vec<String> {
         shard,
         sources: vec![SegmentId(3)],
         drop_deleted_before: Timestamp(9),
-        expired_before: Some(Timestamp(8)),
+        expired_before: Some(Timestamp(8).into()),
         parts: 0,
     };
     vec![

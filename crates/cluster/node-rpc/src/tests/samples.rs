@@ -145,7 +145,7 @@ pub(super) fn query() -> NodeQuery {
         limit: Some(3),
         after: Some(Pk::Int(-1)),
         at: Timestamp(5),
-        ttl_before: Some(Timestamp(1)),
+        ttl_before: Some(Timestamp(1).into()),
     };
     NodeQuery {
         view: view(),

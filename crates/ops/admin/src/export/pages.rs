@@ -141,7 +141,8 @@ impl<I: Interceptor> Pages<I> {
             left_out,
             at: Timestamp(counted.session_ts),
             rows: rows.unsigned_abs(),
-            has_ttl: ttl.is_some_and(|seconds| seconds.trim().parse::<u64>().is_ok_and(|s| s > 0)),
+            has_ttl: ttl.is_some_and(|seconds| seconds.trim().parse::<u64>().is_ok_and(|s| s > 0))
+                || kv::get(&described.properties, "ttl_field").is_some(),
             client,
             request,
             after: None,

@@ -109,8 +109,6 @@ async fn rows(region: &Region, question: RowsQuestion) -> Result<Rows, Failure> 
             "its definition changed meanwhile".to_owned(),
         ));
     }
-    let ttl_s = meta.properties.get("collection.ttl.seconds");
-    let ttl_s = ttl_s.and_then(|text| text.parse::<u64>().ok());
     let spec = QuerySpec {
         filter: None,
         keys: None,
@@ -118,9 +116,9 @@ async fn rows(region: &Region, question: RowsQuestion) -> Result<Rows, Failure> 
         limit: Some(PAGE_ROWS),
         after: None,
         at,
-        ttl_before: ttl_s.filter(|seconds| *seconds > 0).map(|seconds| {
-            let ttl_ms = seconds.saturating_mul(1_000);
-            Timestamp::from_unix_ms(question.expiry_ms.saturating_sub(ttl_ms))
+        ttl_before: meta.expired(|age| {
+            let age_ms = age.as_secs().saturating_mul(1_000);
+            question.expiry_ms.saturating_sub(age_ms)
         }),
     };
     // Not the threads that answer searches.

@@ -274,8 +274,12 @@ fn check_function(
         FunctionKind::TextEmbedding => DataType::FLOAT_VECTOR,
         FunctionKind::MinHash => DataType::BINARY_VECTOR,
     };
+    let input = fields
+        .iter()
+        .find(|f| f.id == function.input && f.data_type.is_text());
+    let input = input.map_or(DataType::VarChar, |f| f.data_type.clone());
     for (path, id, data_type) in [
-        ("input", function.input, DataType::VarChar),
+        ("input", function.input, input),
         ("output", function.output, output),
     ] {
         let mut fields = fields.iter();

@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use self::open::{Limits, Open, OpenBranches};
-use crate::{CoordinatorService, properties};
+use crate::CoordinatorService;
 
 /// Maximum number of moments that wait for their branches.
 const WAITING_MAX: usize = 64;
@@ -98,7 +98,7 @@ impl CoordinatorService {
             && meta.check_moment(at).is_ok()
             && meta.load.as_ref().is_some_and(is_whole)
             && meta.indexes.iter().all(|index| index.created <= at)
-            && properties::ttl(&meta.properties).is_none()
+            && !meta.has_ttl()
     }
 
     /// Whether a branch exists, is in use, and shows a moment that has not left the window.

@@ -479,15 +479,29 @@ pub(super) fn name_of_state(collection: &str, what: &str, now: Timestamp) -> Str
 /// Removes the time to live of a new collection if that was asked for, or else says that it has one.
 /// Call it before the collection is published, because from then on merges drop expired rows.
 pub(super) fn settle_ttl(meta: &mut CollectionMeta, drops_ttl: bool) -> Option<String> {
-    let (name, seconds) = (&meta.name, properties::ttl(&meta.properties)?.as_secs());
+    let (when, which) = match meta.ttl_field() {
+        Some(field) => (
+            format!("at the time in their field {}", field.name),
+            format!("in field {}", field.name),
+        ),
+        None => {
+            let seconds = meta.ttl()?.as_secs();
+            (
+                format!("{seconds} s after they were first written"),
+                format!("of {seconds} s"),
+            )
+        }
+    };
+    let name = &meta.name;
     if !drops_ttl {
         return Some(format!(
-            "rows of collection {name} expire {seconds} s after they were first written: repeat the command with --drop-ttl to keep them"
+            "rows of collection {name} expire {when}: repeat the command with --drop-ttl to keep them"
         ));
     }
     meta.properties.remove(properties::TTL);
+    meta.properties.remove(properties::TTL_FIELD);
     Some(format!(
-        "collection {name} has lost its time to live of {seconds} s"
+        "collection {name} has lost its time to live {which}"
     ))
 }
 

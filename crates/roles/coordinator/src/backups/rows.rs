@@ -16,12 +16,12 @@ use holdfast_runtime::CpuPool;
 use holdfast_scan::{IndexFiles, Query, open_segment};
 use holdfast_segment::{QuerySpec, Rows, SealedSegment};
 use holdfast_types::{
-    Code, Coded, CollectionSchema, Failure, PartitionId, Pk, PkList, Timestamp,
+    Code, Coded, CollectionSchema, Failure, PartitionId, Pk, PkList, Zone,
     backup::{BackupReport, BackupScope, RestoreRows, RestoredRows},
     columns,
 };
 
-use crate::{CoordinatorService, properties};
+use crate::CoordinatorService;
 
 /// Rows compared and written per batch, unless they are large.
 const PAGE_ROWS: usize = 10_000;
@@ -58,8 +58,9 @@ impl CoordinatorService {
         } = restore;
         // An invalid filter is rejected before anything is exported.
         let snapshot = self.parts.catalog.snapshot();
-        let schema = Arc::clone(&snapshot.resolve(database, collection)?.schema);
-        let filter = parse(filter, &schema)?;
+        let meta = snapshot.resolve(database, collection)?;
+        let schema = Arc::clone(&meta.schema);
+        let filter = parse(filter, &schema, &meta.zone())?;
         let scopes = [BackupScope::Collection {
             database: database.clone(),
             collection: collection.clone(),
@@ -69,7 +70,6 @@ impl CoordinatorService {
         let present = self.present_state(&scopes).await?;
         let (then, now) = (past.only()?, present.only()?);
         let partitions = same_partitions(&then.meta, &now.meta, &schema)?;
-        let ttl = properties::ttl(&now.meta.properties);
         let mut work = RowRestore {
             then,
             now,
@@ -81,8 +81,7 @@ impl CoordinatorService {
                 after: None,
                 // An export has only the rows of its moment.
                 at: present.state.ts,
-                ttl_before: ttl
-                    .map(|ttl| Timestamp::from_unix_ms(self.parts.clock.unix_ms_ago(ttl))),
+                ttl_before: now.meta.expired(|age| self.parts.clock.unix_ms_ago(age)),
             },
             is_dry_run: *is_dry_run,
             pool: CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?,
@@ -229,13 +228,13 @@ impl RowRestore<'_> {
     }
 }
 
-fn parse(filter: &str, schema: &CollectionSchema) -> Result<Arc<Predicate>, Failure> {
+fn parse(filter: &str, schema: &CollectionSchema, zone: &Zone) -> Result<Arc<Predicate>, Failure> {
     if filter.trim().is_empty() {
         return Err(Failure::invalid(
             "filter: it is empty; to bring back all rows, restore the collection",
         ));
     }
-    let parsed = holdfast_expr::parse(filter, schema, &HashMap::new());
+    let parsed = holdfast_expr::parse_in(filter, schema, &HashMap::new(), zone);
     Ok(Arc::new(
         parsed.map_err(|e| e.to_failure().within("filter"))?,
     ))

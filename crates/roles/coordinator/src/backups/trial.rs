@@ -18,7 +18,10 @@ use super::{
     restore::{Selected, name_of_state},
     users_of,
 };
-use crate::{CoordinatorService, properties::TTL};
+use crate::{
+    CoordinatorService,
+    properties::{TTL, TTL_FIELD},
+};
 
 /// The database of all trials.
 const DATABASE: &str = "holdfast_trial_restore";
@@ -141,6 +144,7 @@ impl CoordinatorService {
             let (mut meta, _) = restored.await?;
             // Without a time to live, its rows are those of the backup.
             meta.properties.remove(TTL);
+            meta.properties.remove(TTL_FIELD);
             // Otherwise each trial would keep its copy in the store for the whole window.
             let window = (crate::window::WINDOW.to_owned(), "0s".to_owned());
             meta.properties.extend([window]);

@@ -29,6 +29,11 @@ pub(super) fn resolve(
     index_type: &str,
     params: &ParamMap,
 ) -> Result<ResolvedIndex, Failure> {
+    if field.data_type == DataType::Text {
+        return Err(Failure::invalid(
+            "TEXT field does not support user-created scalar index: enable_match gives it a text index",
+        ));
+    }
     if UNSUPPORTED.contains(&index_type) {
         return Err(unsupported(index_type));
     }
@@ -61,19 +66,24 @@ pub(super) fn resolve(
 fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
     let data_type = &field.data_type;
     let refuse = |why: &str| Err(Failure::invalid(why));
+    let is_time = *data_type == DataType::Timestamptz;
+    let is_time_or_shape = is_time || *data_type == DataType::Geometry;
     match index_type {
         AUTOINDEX => Ok(match data_type.category() {
             Category::Bool => IndexKind::Bitmap,
-            Category::Integer | Category::Floating => IndexKind::StlSort,
+            Category::Integer | Category::Floating | Category::Timestamp => IndexKind::StlSort,
             Category::Text | Category::Json | Category::Array => IndexKind::Inverted,
-            Category::Vector => return Err(wrong_field(field, index_type)),
+            Category::Geometry | Category::Vector => return Err(wrong_field(field, index_type)),
         }),
+        "INVERTED" if is_time_or_shape => {
+            refuse(&format!("INVERTED are not supported on {data_type} field"))
+        }
         "INVERTED" => Ok(IndexKind::Inverted),
         "BITMAP" => {
             if field.is_primary {
                 return refuse("create bitmap index on primary key not supported");
             }
-            if data_type.element_or_self().is_floating() {
+            if data_type.element_or_self().is_floating() || is_time_or_shape {
                 return refuse(if data_type.is_array() {
                     "bitmap index are only supported on bool, int, string for array field"
                 } else {
@@ -87,8 +97,10 @@ fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
                 Some(_) => data_type.element_or_self(),
                 None => data_type,
             };
-            if !data_type.is_numeric() && !data_type.is_text() {
-                return refuse("STL_SORT are only supported on numeric or varchar field");
+            if !data_type.is_numeric() && !data_type.is_text() && !is_time {
+                return refuse(&format!(
+                    "STL_SORT are only supported on numeric, varchar or timestamptz field, got {data_type}"
+                ));
             }
             Ok(IndexKind::StlSort)
         }

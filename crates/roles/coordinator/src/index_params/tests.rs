@@ -431,12 +431,12 @@ fn invalid_parameters_are_refused_by_name() {
         (
             "bool",
             "STL_SORT",
-            "STL_SORT are only supported on numeric or varchar field",
+            "STL_SORT are only supported on numeric, varchar or timestamptz field",
         ),
         (
             "ints",
             "STL_SORT",
-            "STL_SORT are only supported on numeric or varchar field",
+            "STL_SORT are only supported on numeric, varchar or timestamptz field",
         ),
         ("int", "Trie", "TRIE are only supported on varchar field"),
         (

@@ -32,6 +32,7 @@ fn options() -> Options {
 pub(super) const LATE: Limits = Limits {
     drop_deleted_before: Timestamp::MAX,
     expired_before: None,
+    has_default_expired: false,
     size_max: SegmentSize {
         rows: u64::MAX,
         bytes: u64::MAX,
@@ -151,12 +152,36 @@ fn dead_rows_count_once_they_may_be_dropped() {
 }
 
 #[test]
+fn rows_that_expired_by_their_field_are_dropped() {
+    let field = holdfast_types::FieldId(101);
+    let plans = |manifest: &Manifest, mode, ms, has_default_expired| {
+        let limits = Limits {
+            expired_before: Some(holdfast_types::TtlCutoff::by_field(field, ms)),
+            has_default_expired,
+            ..LATE
+        };
+        plans_at(manifest, mode, limits).len()
+    };
+    let mut manifest = sized(&[90]);
+    manifest.segments[0].level = 1;
+    // The segment is older than the field.
+    assert_eq!(plans(&manifest, Mode::Automatic, 500, false), 0);
+    assert_eq!(plans(&manifest, Mode::Automatic, 500, true), 1);
+    let times = (1..=100).map(|ms| ms * 1_000).collect();
+    manifest.segments[0].times = Vec::from_iter(holdfast_types::TimeDeciles::of(field, times));
+    assert_eq!(plans(&manifest, Mode::Automatic, 19, true), 0);
+    assert_eq!(plans(&manifest, Mode::Automatic, 30, false), 1);
+    assert_eq!(plans(&manifest, Mode::Forced, 0, false), 0);
+    assert_eq!(plans(&manifest, Mode::Forced, 1, false), 1);
+}
+
+#[test]
 fn expired_rows_are_dropped() {
     let none: Vec<Vec<i64>> = Vec::new();
     let manifest = sized(&[90]);
     let at = |ms| Limits {
         drop_deleted_before: Timestamp::ZERO,
-        expired_before: Some(Timestamp::from_unix_ms(ms)),
+        expired_before: Some(Timestamp::from_unix_ms(ms).into()),
         ..LATE
     };
     // Timestamps run from 1 000 ms to 2 000 ms.
@@ -176,7 +201,10 @@ fn expired_rows_are_dropped() {
         &Fields::default(),
         &HashSet::new(),
     )[0];
-    assert_eq!(job.expired_before, Some(Timestamp::from_unix_ms(5_000)));
+    assert_eq!(
+        job.expired_before,
+        Some(Timestamp::from_unix_ms(5_000).into())
+    );
     assert_eq!(job.drop_deleted_before, Timestamp::ZERO);
 }
 

@@ -8,12 +8,12 @@
 use holdfast_meta::property::{
     COLLECTIONS_MAX, DYNAMIC, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, parse_key_floor,
 };
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, Zone};
 
 use super::{
     AUTO_MERGE, COLLECTION_REPLICAS, COLLECTION_RESOURCE_GROUPS, CONSISTENCY, DATABASE_REPLICAS,
-    DATABASE_RESOURCE_GROUPS, DESCRIPTION, INSERTED_KEYS, MMAP, TTL, WARMUP, check_bool, check_ttl,
-    check_warmup, consistency, groups_of, replicas_of,
+    DATABASE_RESOURCE_GROUPS, DESCRIPTION, INSERTED_KEYS, MMAP, TIMEZONE, TTL, TTL_FIELD, WARMUP,
+    check_bool, check_ttl, check_warmup, consistency, groups_of, replicas_of,
 };
 use crate::window::{WINDOW, parse_window};
 
@@ -35,6 +35,7 @@ enum ValueKind {
     Bool,
     Count,
     Ttl,
+    Zone,
     Warmup,
     Consistency,
     KeyFloor,
@@ -74,11 +75,11 @@ const COLLECTION: &[(&str, Support)] = &[
     ("warmup.vectorIndex", Applied(ValueKind::Warmup)),
     ("local_format", Stored(ValueKind::Any)),
     ("load_priority", Stored(ValueKind::Any)),
-    // There are no data types for times.
-    ("timezone", Stored(ValueKind::Any)),
+    (TIMEZONE, Applied(ValueKind::Zone)),
     // Proxies read it when they create a collection, and when they add or change a function.
     ("disable_func_runtime_check", Stored(ValueKind::Bool)),
-    ("ttl_field", Unsupported("a time to live of each row")),
+    // It is checked against the schema.
+    (TTL_FIELD, Applied(ValueKind::Any)),
     ("query_mode", Unsupported("another query mode")),
     ("collection.shardNum", Unsupported(RESHARDING)),
     ("collection.shardSplitMode", Unsupported(RESHARDING)),
@@ -118,7 +119,7 @@ const DATABASE: &[(&str, Support)] = &[
     (COLLECTIONS_MAX, Applied(ValueKind::Count)),
     (DATABASE_REPLICAS, Applied(ValueKind::Replicas)),
     (DATABASE_RESOURCE_GROUPS, Applied(ValueKind::Groups)),
-    ("timezone", Stored(ValueKind::Any)),
+    (TIMEZONE, Applied(ValueKind::Zone)),
     ("database.diskQuota.mb", Unsupported(QUOTAS)),
     ("database.force.deny.writing", Unsupported(DENIALS)),
     ("database.force.deny.reading", Unsupported(DENIALS)),
@@ -175,6 +176,7 @@ impl ValueKind {
                 ))),
             },
             Self::Ttl => check_ttl(value),
+            Self::Zone => Zone::named(value).map(drop),
             Self::Warmup => check_warmup(key, value),
             Self::Consistency => consistency(value).map(drop),
             Self::KeyFloor => parse_key_floor(value).map(drop).ok_or_else(|| {

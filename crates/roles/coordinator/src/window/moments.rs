@@ -18,7 +18,6 @@ use super::{READS, WINDOW, replay::Target};
 use crate::{
     CoordinatorService,
     backups::{PinnedState, Selection, select},
-    properties,
 };
 
 /// The catalog, and the history that leads to it.
@@ -58,7 +57,7 @@ impl CoordinatorService {
             self.check_in_window(&past, &meta, &changes, at)?;
             // The owners of its shards have the newest segments and indexes, and need no replay. But
             // they can't tell whether merges have dropped rows that expired since.
-            if changes.is_empty() && properties::ttl(&meta.properties).is_none() {
+            if changes.is_empty() && !meta.has_ttl() {
                 match self.export(Arc::clone(&meta), at).await {
                     Ok((collection, kept)) => {
                         exported.push(collection);

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use holdfast_meta::{
     CollectionMeta, DatabaseMeta, NameOf, check_name, collection_not_loaded, database_not_found,
-    model::CONSISTENCY_MAX, property::DYNAMIC,
+    model::CONSISTENCY_MAX,
+    property::{DYNAMIC, TIMEZONE},
 };
 use holdfast_node_api::coordinator::{CollectionName, CreateCollection, LoadState};
 use holdfast_proto::{
@@ -17,7 +18,7 @@ use holdfast_proto::{
 };
 use holdfast_text::version;
 use holdfast_types::{
-    Code, CollectionSchema, Failure,
+    Code, CollectionSchema, Failure, Zone,
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
 
@@ -28,11 +29,6 @@ use crate::{
     write::{embedding, functions},
 };
 
-/// Collection property: the time zone in which times are read and shown.
-const TIMEZONE: &str = "timezone";
-/// The time zone of a collection that sets none.
-const TIMEZONE_DEFAULT: &str = "UTC";
-
 /// Collection property: model servers are not called to see whether their vectors fit.
 pub(super) const NO_FUNCTION_CHECK: &str = "disable_func_runtime_check";
 
@@ -40,10 +36,18 @@ pub(super) const NO_FUNCTION_CHECK: &str = "disable_func_runtime_check";
 pub(crate) async fn create(
     proxy: &Proxy,
     caller: &Caller,
-    request: milvus::CreateCollectionRequest,
+    mut request: milvus::CreateCollectionRequest,
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    let sent = schema::to_domain(&schema::decode(&request.schema)?)?;
+    let mut sent = schema::decode(&request.schema)?;
+    let zone = settle_zone(proxy, &name, &mut request.properties)?;
+    for field in &mut sent.fields {
+        schema::read_default_in(field, &zone)?;
+    }
+    let sent = schema::to_domain(&sent)?;
+    for field in &sent.fields {
+        super::field::require_type(proxy, field)?;
+    }
     if !sent.structs.is_empty() {
         super::field::require_structs(proxy)?;
     }
@@ -78,6 +82,29 @@ pub(crate) async fn create(
         field.type_params.clone_from(&stored.type_params);
     }
     create_with(proxy, name, schema, &request).await
+}
+
+/// The zone of a new collection. One that names none gets that of its database as a property, so that a
+/// later change of the database does not reach it.
+fn settle_zone(
+    proxy: &Proxy,
+    name: &CollectionName,
+    properties: &mut Vec<KeyValuePair>,
+) -> Result<Zone, Failure> {
+    if let Some(named) = kv::get(properties, TIMEZONE) {
+        return Zone::named(named);
+    }
+    let snapshot = proxy.snapshot();
+    // Creating it again succeeds, whatever its database has got since.
+    let zone = match snapshot.resolve(&name.database, &name.collection) {
+        Ok(meta) => meta.properties.contains_key(TIMEZONE).then(|| meta.zone()),
+        Err(_) => snapshot
+            .database(&name.database)
+            .ok()
+            .and_then(|database| database.zone()),
+    };
+    properties.extend(zone.iter().map(|zone| kv::pair(TIMEZONE, zone.name())));
+    Ok(zone.unwrap_or_default())
 }
 
 /// Whether a schema has analyzers, and was built from the fields that a client sends.
@@ -232,9 +259,16 @@ fn description(
     database: &DatabaseMeta,
     meta: &CollectionMeta,
 ) -> milvus::DescribeCollectionResponse {
+    let (mut shown, zone) = (
+        schema::to_wire(&as_sent(&meta.schema), &meta.name),
+        meta.zone(),
+    );
+    for field in &mut shown.fields {
+        schema::show_default_in(field, &zone);
+    }
     milvus::DescribeCollectionResponse {
         status: Some(status::ok()),
-        schema: Some(schema::to_wire(&as_sent(&meta.schema), &meta.name)),
+        schema: Some(shown),
         collection_id: meta.public_id().0,
         virtual_channel_names: channel::virtual_names(meta),
         physical_channel_names: channel::physical_names(meta),
@@ -265,7 +299,7 @@ fn properties(meta: &CollectionMeta) -> Vec<KeyValuePair> {
     let stored = meta.properties.iter().filter(|(key, _)| *key != DYNAMIC);
     let mut shown = kv::to_wire(stored.map(|(k, v)| (k.as_str(), v.as_str())));
     if !meta.properties.contains_key(TIMEZONE) {
-        shown.push(kv::pair(TIMEZONE, TIMEZONE_DEFAULT));
+        shown.push(kv::pair(TIMEZONE, Zone::UTC.name()));
     }
     shown
 }

@@ -15,7 +15,9 @@ use holdfast_proto::{
     },
     schema, status,
 };
-use holdfast_types::{Code, CollectionSchema, Failure, FieldId, schema::FIRST_USER_FIELD};
+use holdfast_types::{
+    Code, CollectionSchema, Failure, FieldId, FieldSchema, schema::FIRST_USER_FIELD,
+};
 use prost::Message;
 
 use super::{analyzer_versions, change::change, function};
@@ -45,11 +47,26 @@ async fn add_field(
     name: &CollectionName,
     field: &wire::FieldSchema,
 ) -> Result<(), Failure> {
-    // The coordinator assigns the id.
-    let field = schema::field_to_domain(field, FieldId(0))?;
-    let field = analyzer_versions::assign(proxy, field).await?;
+    let mut field = field.clone();
+    let has_default = field
+        .default_value
+        .as_ref()
+        .is_some_and(|value| value.data.is_some());
+    if has_default && field.data_type() == wire::DataType::Text {
+        return Err(Failure::invalid(format!(
+            "default value is not supported when adding TEXT field, field name = {}",
+            field.name
+        )));
+    }
     let snapshot = proxy.snapshot();
-    let meta = snapshot.resolve(&name.database, &name.collection)?;
+    let meta = snapshot.resolve(&name.database, &name.collection);
+    let zone = meta.as_ref().map(|meta| meta.zone()).unwrap_or_default();
+    schema::read_default_in(&mut field, &zone)?;
+    // The coordinator assigns the id.
+    let field = schema::field_to_domain(&field, FieldId(0))?;
+    require_type(proxy, &field)?;
+    let field = analyzer_versions::assign(proxy, field).await?;
+    let meta = meta?;
     if field.enables_analyzer() {
         let (field, schema) = (field.clone(), meta.schema.clone());
         // This may load dictionaries.
@@ -78,6 +95,13 @@ pub(crate) async fn add_struct(
     };
     proxy.coordinator.add_struct(add).await?;
     Ok(status::ok())
+}
+
+/// Refuses a field of a type that the release before does not know, while it may still be started.
+pub(super) fn require_type(proxy: &Proxy, field: &FieldSchema) -> Result<(), Failure> {
+    let what = format!("a field of the type {}", field.data_type);
+    let needed = FormatLevel::of_type(&field.data_type);
+    proxy.snapshot().require_level(needed, &what)
 }
 
 /// Refuses structs while a coordinator of the release before may get the call: it would take their

@@ -13,7 +13,7 @@ use holdfast_expr::Predicate;
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::kv::Params;
 use holdfast_segment::{Hit, QuerySpec};
-use holdfast_types::{CollectionSchema, Failure, Metric, Pk, PkList, columns};
+use holdfast_types::{CollectionSchema, Failure, Metric, Pk, PkList, Zone, columns};
 use serde::Deserialize;
 
 use crate::{
@@ -319,7 +319,7 @@ impl Boost {
         let weight = params.number::<f32>("weight")?;
         let weight = weight.ok_or_else(|| params.invalid("weight", "a boost needs it"))?;
         let text = params.text("filter").unwrap_or("");
-        let filter = filter::parse(text, HashMap::new(), schema, memory)
+        let filter = filter::parse(text, HashMap::new(), schema, &Zone::UTC, memory)
             .map_err(|f| f.within("function_score.filter"))?;
         if filter
             .as_ref()

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use holdfast_expr::Predicate;
 use holdfast_proto::{milvus::schema::TemplateValue, template};
 use holdfast_runtime::blocking::run_in_place;
-use holdfast_types::{Coded, CollectionSchema, Failure};
+use holdfast_types::{Coded, CollectionSchema, Failure, Zone};
 
 use crate::read::memory::ReadMemory;
 
@@ -15,11 +15,12 @@ const REMEDY: &str = "filter: send fewer values or conditions at a time, or rais
 const SHORT_TEXT: usize = 4 << 10;
 
 /// Parses a filter and resolves its types; `None` when every row passes. What that takes is added to
-/// `memory` first.
+/// `memory` first. Times without an offset are in `zone`.
 pub(crate) fn parse(
     text: &str,
     templates: HashMap<String, TemplateValue>,
     schema: &CollectionSchema,
+    zone: &Zone,
     memory: &mut ReadMemory,
 ) -> Result<Option<Arc<Predicate>>, Failure> {
     // A filter with a million values takes a second.
@@ -28,7 +29,7 @@ pub(crate) fn parse(
         memory.reserve(template::domain_bytes(&templates), REMEDY)?;
         let params = template::to_domain(templates)?;
         memory.reserve(holdfast_expr::parse_bytes(text, &params), REMEDY)?;
-        let predicate = holdfast_expr::parse(text, schema, &params)
+        let predicate = holdfast_expr::parse_in(text, schema, &params, zone)
             .map_err(|e| e.to_failure().within("failed to create query plan"))?;
         Ok((!predicate.is_always_true()).then(|| Arc::new(predicate)))
     })

@@ -36,7 +36,7 @@ use crate::{
 pub(crate) async fn hybrid_search(
     proxy: &Proxy,
     caller: &Caller,
-    request: milvus::HybridSearchRequest,
+    mut request: milvus::HybridSearchRequest,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
     let (database, name) = (&request.db_name, &request.collection_name);
     let (meta, travel_timestamp) =
@@ -49,6 +49,8 @@ pub(crate) async fn hybrid_search(
     }
     let params = ranker_params("rank_params", &request.rank_params)?;
     super::unsupported::check_hybrid(&params)?;
+    let times = super::times::format_of_hybrid(&meta, &params, &mut request.requests)?;
+    let output = output.with_times(times);
     let offset = params.number::<u64>("offset")?.unwrap_or(0);
     let mut parsed = ReadMemory::new(&proxy.budget);
     let mut searches = parse(proxy, &meta, request.requests, offset, &mut parsed)?;

@@ -7,7 +7,7 @@ use holdfast_expr::PathStep;
 use holdfast_meta::CollectionMeta;
 use holdfast_proto::{field_data, milvus::schema::FieldData};
 use holdfast_types::{
-    CollectionSchema, DataType, Failure, FieldId, FieldSchema, columns,
+    CollectionSchema, DataType, Failure, FieldId, FieldSchema, TimeFormat, columns,
     schema::split_struct_field_name,
 };
 
@@ -15,12 +15,14 @@ use holdfast_types::{
 const NAMES_MAX: usize = 1_024;
 
 /// The output fields of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Output {
     /// The columns to read, in the order of the answer.
     pub(crate) fields: Vec<FieldId>,
     /// Names as the answer lists them, including dynamic keys.
     pub(crate) names: Vec<String>,
+    /// How times are shown.
+    pub(crate) times: TimeFormat,
 }
 
 impl Output {
@@ -34,10 +36,7 @@ impl Output {
             )));
         }
         let schema = &meta.schema;
-        let mut output = Self {
-            fields: Vec::new(),
-            names: Vec::new(),
-        };
+        let mut output = Self::default();
         let mut seen = HashSet::new();
         for name in wanted {
             let name = name.trim();
@@ -77,6 +76,11 @@ impl Output {
         }
     }
 
+    /// Shows times as the request asks.
+    pub(crate) fn with_times(self, times: TimeFormat) -> Self {
+        Self { times, ..self }
+    }
+
     /// Adds the primary key, which every query returns.
     pub(crate) fn with_primary(mut self, schema: &CollectionSchema) -> Self {
         let primary = schema.primary();
@@ -105,7 +109,7 @@ impl Output {
                         field.name
                     ))
                 })?;
-                field_data::from_column(column, field)
+                field_data::from_column_as(column, field, &self.times)
             })
             .collect()
     }
@@ -131,7 +135,13 @@ impl Output {
                 | DataType::Int32
                 | DataType::Float => 4,
                 DataType::Int64 | DataType::Double => 8,
-                DataType::VarChar | DataType::Json | DataType::Array(_) | DataType::Vector(_) => {
+                DataType::Timestamptz => 32,
+                DataType::VarChar
+                | DataType::Text
+                | DataType::Geometry
+                | DataType::Json
+                | DataType::Array(_)
+                | DataType::Vector(_) => {
                     field.vector_bytes().map_or(VARIABLE, |bytes| bytes as u64)
                 }
             })

@@ -8,7 +8,7 @@ use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_proto::kv::Params;
 use holdfast_segment::{Explanation, GroupBy, SearchParams, SearchSpec};
 use holdfast_types::{
-    Bm25Params, Category, DataType, Failure, FieldSchema, Metric, Timestamp, VectorType,
+    Bm25Params, Category, DataType, Failure, FieldSchema, Metric, Timestamp, TtlCutoff, VectorType,
     limits::{MAX_GROUP_SIZE, MAX_TOP_K},
 };
 
@@ -127,7 +127,7 @@ impl SearchPlan {
         queries: Arc<[QueryVector]>,
         filter: Option<Arc<Predicate>>,
         at: Timestamp,
-        ttl_before: Option<Timestamp>,
+        ttl_before: Option<TtlCutoff>,
     ) -> SearchSpec {
         SearchSpec {
             field: self.field.id,
@@ -481,8 +481,12 @@ fn group_by(meta: &CollectionMeta, params: &Params) -> Result<Option<GroupBy>, F
         .result_type()
         .map_or(Category::Json, DataType::category)
     {
-        Category::Bool | Category::Integer | Category::Text | Category::Json => true,
-        Category::Floating | Category::Array | Category::Vector => false,
+        Category::Bool
+        | Category::Integer
+        | Category::Timestamp
+        | Category::Text
+        | Category::Json => true,
+        Category::Floating | Category::Geometry | Category::Array | Category::Vector => false,
     };
     if !groupable {
         return Err(params.invalid(

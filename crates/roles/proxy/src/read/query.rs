@@ -75,7 +75,14 @@ pub(crate) async fn query(
     super::unsupported::check_query(&params)?;
     let mut memory = ReadMemory::new(&proxy.budget);
     let templates = request.expr_template_values;
-    let filter = filter::parse(&request.expr, templates, &meta.schema, &mut memory)?;
+    let times = super::times::format(&meta, &params)?;
+    let filter = filter::parse(
+        &request.expr,
+        templates,
+        &meta.schema,
+        &times.zone,
+        &mut memory,
+    )?;
     let counts = request.output_fields.iter().any(|f| is_count(f));
     let is_aggregate = |f: &&String| f.ends_with(')') && f.contains('(') && !is_count(f);
     if let Some(aggregate) = request.output_fields.iter().find(is_aggregate) {
@@ -100,7 +107,11 @@ pub(crate) async fn query(
         }
         None
     } else {
-        Some(Output::resolve(&meta, &request.output_fields)?.with_primary(&meta.schema))
+        Some(
+            Output::resolve(&meta, &request.output_fields)?
+                .with_primary(&meta.schema)
+                .with_times(times),
+        )
     };
     let scope = Scope::of(&meta, partitions)?;
     let requested = ConsistencyRequest {

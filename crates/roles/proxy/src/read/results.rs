@@ -248,11 +248,15 @@ fn group_values<'a>(
         DataType::Int64 => Data::LongData(schema::LongArray {
             data: groups.iter().map(int).collect(),
         }),
-        DataType::VarChar => Data::StringData(schema::StringArray {
+        DataType::Timestamptz => Data::TimestamptzData(schema::TimestamptzArray {
+            data: groups.iter().map(int).collect(),
+        }),
+        DataType::VarChar | DataType::Text => Data::StringData(schema::StringArray {
             data: groups.iter().map(text).collect(),
         }),
         DataType::Float
         | DataType::Double
+        | DataType::Geometry
         | DataType::Json
         | DataType::Array(_)
         | DataType::Vector(_) => return Err(Failure::internal(format!("groups of {data_type}"))),

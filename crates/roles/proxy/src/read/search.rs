@@ -111,7 +111,8 @@ pub(crate) async fn search(
     let (meta, travel_timestamp) =
         past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
-    let output = Output::resolve(&meta, &request.output_fields)?;
+    let times = super::times::format_of_search(&meta, &request.search_params)?;
+    let output = Output::resolve(&meta, &request.output_fields)?.with_times(times);
     let collection_name = request.collection_name.clone();
     let requested = ConsistencyRequest {
         consistency_level: request.consistency_level,
@@ -231,7 +232,8 @@ pub(super) fn plan(
     let params = Params::new("search_params", &request.search_params)?.flatten("params")?;
     let plan = SearchPlan::of(meta, &params)?;
     let templates = std::mem::take(&mut request.expr_template_values);
-    let filter = filter::parse(&request.dsl, templates, &meta.schema, memory)?;
+    let zone = super::times::zone(meta, &params)?;
+    let filter = filter::parse(&request.dsl, templates, &meta.schema, &zone, memory)?;
     vector_arrays::check_filter(&plan, filter.as_deref())?;
     isolation::check(meta, filter.as_deref())?;
     Ok(Planned { plan, filter })

@@ -12,7 +12,7 @@ use holdfast_index::{QueryVector, SparseScoring};
 use holdfast_meta::CollectionMeta;
 use holdfast_segment::{CancelOnDrop, SearchSpec, TermSpec, TermStatistics, cancellable};
 use holdfast_text::{FieldAnalyzer, term_frequencies};
-use holdfast_types::{Failure, FieldSchema, Timestamp};
+use holdfast_types::{Failure, FieldSchema, TtlCutoff};
 
 use crate::{Proxy, read::view::View};
 
@@ -56,7 +56,7 @@ pub(crate) async fn analyze(
 }
 
 /// Replaces the frequencies of terms in the queries by the terms' weights, and completes the formula.
-/// Terms that no row has are left out. Rows that were written at or before `ttl_before` are not counted.
+/// Terms that no row has are left out. Rows that have expired by `ttl_before` are not counted.
 ///
 /// # Errors
 /// Those of a read.
@@ -64,7 +64,7 @@ pub(crate) async fn weigh(
     proxy: &Proxy,
     view: &View,
     spec: &mut SearchSpec,
-    ttl_before: Option<Timestamp>,
+    ttl_before: Option<TtlCutoff>,
 ) -> Result<(), Failure> {
     let mut weights: BTreeMap<u32, f64> = BTreeMap::new();
     for query in spec.queries.iter() {

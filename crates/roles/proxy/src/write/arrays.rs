@@ -189,7 +189,12 @@ fn equality_classes(elements: &dyn Array, data_type: &DataType) -> Option<Vec<u3
             let texts = elements.as_string_opt::<i32>()?;
             (0..texts.len()).map(|i| Str(texts.value(i))).collect()
         }
-        DataType::Json | DataType::Array(_) | DataType::Vector(_) => return None,
+        DataType::Text
+        | DataType::Timestamptz
+        | DataType::Geometry
+        | DataType::Json
+        | DataType::Array(_)
+        | DataType::Vector(_) => return None,
     };
     let mut known: HashMap<Element<'_>, u32> = HashMap::new();
     all.into_iter()

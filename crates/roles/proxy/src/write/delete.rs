@@ -54,7 +54,7 @@ pub(crate) async fn delete(
         ));
     }
     let mut memory = ReadMemory::new(&proxy.budget);
-    let filter = filter::parse(&request.expr, request.expr_template_values, &meta.schema, &mut memory)?
+    let filter = filter::parse(&request.expr, request.expr_template_values, &meta.schema, &meta.zone(), &mut memory)?
         .ok_or_else(|| Failure::invalid("expr: the filter is always true; a delete of all rows is refused, drop or truncate instead"))?;
 
     let (count, ts) = match filter.pk_equals(meta.schema.primary().id) {
@@ -160,7 +160,7 @@ impl DeleteByFilter<'_> {
     pub(crate) async fn run(&self) -> Result<(u64, Timestamp), Failure> {
         let row_bytes = Output {
             fields: vec![self.meta.schema.primary().id],
-            names: Vec::new(),
+            ..Output::default()
         }
         .row_bytes(&self.meta.schema);
         let _memory = self

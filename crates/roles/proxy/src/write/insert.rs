@@ -163,7 +163,8 @@ pub(crate) async fn read_columns(
 ) -> Result<RequestColumns, Failure> {
     let schema = Arc::clone(&meta.schema);
     let bytes = RequestColumns::read_bytes(&data, &schema, rows);
-    let work = move || RequestColumns::read(data, &schema, rows);
+    let zone = meta.zone();
+    let work = move || RequestColumns::read(data, &schema, rows, &zone);
     proxy.pool.run_sized(bytes, work).await?
 }
 

@@ -108,7 +108,7 @@ pub(crate) async fn upsert(
     let fields: Vec<FieldId> = fields.collect();
     let every = Output {
         fields: fields.clone(),
-        names: Vec::new(),
+        ..Output::default()
     };
     let bytes = every
         .row_bytes(&meta.schema)

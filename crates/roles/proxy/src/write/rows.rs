@@ -6,7 +6,7 @@ use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
 use holdfast_index::Cancel;
 use holdfast_proto::{field_data, milvus::schema::FieldData};
 use holdfast_types::{
-    CollectionSchema, Failure, FieldId, FieldSchema, PkList, StructSchema, Value, columns,
+    CollectionSchema, Failure, FieldId, FieldSchema, PkList, StructSchema, Value, Zone, columns,
     limits::MAX_MESSAGE_BYTES, schema::DYNAMIC_FIELD,
 };
 use prost::Message;
@@ -44,11 +44,12 @@ impl RequestColumns {
     }
 
     /// Converts and checks the columns of a request. Rows without a value for a field get its
-    /// default, or null.
+    /// default, or null. Times without an offset are in `zone`.
     pub(crate) fn read(
         data: Vec<FieldData>,
         schema: &CollectionSchema,
         rows: u32,
+        zone: &Zone,
     ) -> Result<Self, Failure> {
         if rows == 0 {
             return Err(Failure::invalid("num_rows: it must be at least 1"));
@@ -83,7 +84,7 @@ impl RequestColumns {
             let column = if field.is_dynamic {
                 field_data::dynamic_to_column(data, schema, rows)?
             } else {
-                field_data::to_column(data, field, rows)?
+                field_data::to_column_in(data, field, rows, zone)?
             };
             given.add(field.id, column)?;
         }

@@ -108,6 +108,7 @@ impl Flusher {
                     indexes: Vec::new(),
                     level: 0,
                     clustering_run: None,
+                    times: stats.times,
                     created: Timestamp::from_unix_ms(self.clock().unix_ms()),
                 });
             }

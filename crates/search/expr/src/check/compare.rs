@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use holdfast_types::{Category, DataType, Value};
 
-use super::{Checker, Typed, constant, is_number, literal, logic};
+use super::{Checker, Typed, constant, is_number, literal, logic, time};
 use crate::{
     ast::{Expr, Kind, Range},
     error::ExprError,
@@ -18,6 +18,9 @@ impl Checker<'_> {
         op: CompareOp,
         sides: Box<[Expr<'_>; 2]>,
     ) -> Result<Typed, ExprError> {
+        if sides.iter().any(time::is_literal) {
+            return self.compare_time(at, op, sides);
+        }
         let after_not = matches!(sides[0].kind, Kind::Not(_));
         let predicate = match self.both(sides)? {
             (Typed::Const(left), Typed::Const(right)) => {
@@ -51,6 +54,9 @@ impl Checker<'_> {
 
     /// `first op field op last`.
     pub(super) fn range(&self, at: usize, range: Box<Range<'_>>) -> Result<Typed, ExprError> {
+        if time::is_literal(&range.first) {
+            return self.time_range(at, range);
+        }
         let range = *range;
         let bounds_at = range.first.at;
         let access = self.access(range.access)?;
@@ -125,7 +131,10 @@ impl Checker<'_> {
                         "; use array_contains, or one element as in `field[0]`"
                     }
                     Some(Category::Integer | Category::Floating) => "; write a number",
-                    Some(Category::Json | Category::Vector) | None => "",
+                    Some(Category::Timestamp) => {
+                        "; write a time as in `ISO '2025-05-01T00:00:00Z'`"
+                    }
+                    Some(Category::Geometry | Category::Json | Category::Vector) | None => "",
                 };
                 Err(ExprError::new(
                     at,
@@ -177,7 +186,8 @@ fn has_operator(data_type: &DataType, op: CompareOp) -> bool {
     match data_type.category() {
         Category::Integer | Category::Floating | Category::Text => true,
         Category::Bool | Category::Array => op.is_equality(),
-        Category::Json | Category::Vector => false,
+        // A time is compared with an `ISO` literal only, in `time`.
+        Category::Timestamp | Category::Geometry | Category::Json | Category::Vector => false,
     }
 }
 

@@ -55,9 +55,9 @@ fn validate(value: &Value, levels: usize) -> Result<(), &'static str> {
 pub(super) fn cast(value: Value, wanted: &DataType) -> Result<Value, Value> {
     match wanted.category() {
         Category::Bool if matches!(value, Value::Bool(_)) => Ok(value),
-        Category::Integer if matches!(value, Value::Int(_)) => Ok(value),
+        Category::Integer | Category::Timestamp if matches!(value, Value::Int(_)) => Ok(value),
         Category::Text if matches!(value, Value::Str(_)) => Ok(value),
-        Category::Bool | Category::Integer | Category::Text => Err(value),
+        Category::Bool | Category::Integer | Category::Timestamp | Category::Text => Err(value),
         Category::Floating => {
             let float = value.as_float().ok_or(value)?;
             Ok(Value::Float(rounded(float, wanted)))
@@ -71,7 +71,7 @@ pub(super) fn cast(value: Value, wanted: &DataType) -> Result<Value, Value> {
                 .map(|v| cast(v, wanted.element_or_self()));
             values.collect::<Result<_, _>>().map(Value::List)
         }
-        Category::Json | Category::Vector => Err(value),
+        Category::Geometry | Category::Json | Category::Vector => Err(value),
     }
 }
 

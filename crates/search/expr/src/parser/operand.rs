@@ -102,11 +102,10 @@ impl<'a> Parser<'a> {
                 self.advance()?;
                 match &self.token {
                     Token::Symbol(Symbol::ParenOpen) => self.call(at, word),
-                    Token::Str(_) if matches!(word, "iso" | "ISO" | "interval" | "INTERVAL") => {
-                        Err(ExprError::unsupported(
-                            at,
-                            format_args!("a `{word}` time literal"),
-                        ))
+                    Token::Str(_) | Token::Symbol(Symbol::BraceOpen)
+                        if matches!(word, "iso" | "ISO" | "interval" | "INTERVAL") =>
+                    {
+                        self.time(at, word)
                     }
                     _ => self.access(at, word),
                 }

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter, Write as _};
 
-use holdfast_types::{CollectionSchema, Value};
+use holdfast_types::{CollectionSchema, DataType, Value, Zone};
 
 use super::{
     ArithOp, CompareOp, ContainsMode, FieldAccess, MatchMode, Operand, PathStep, Predicate,
@@ -110,7 +110,14 @@ impl Printer<'_> {
             Predicate::Compare { left, op, right } => {
                 self.operand(left, f)?;
                 write!(f, " {op} ")?;
-                self.operand(right, f)
+                match right {
+                    Operand::Literal(Value::Int(time))
+                        if left.result_type() == Some(&DataType::Timestamptz) =>
+                    {
+                        write!(f, "ISO \"{}\"", Zone::UTC.format(*time))
+                    }
+                    _ => self.operand(right, f),
+                }
             }
             Predicate::In { operand, values } => {
                 self.operand(operand, f)?;

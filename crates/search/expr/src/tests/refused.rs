@@ -403,11 +403,6 @@ fn features_that_only_milvus_has_are_unsupported() {
         ("~i64 == 1", 0, "the operator `~`"),
         ("s =~ 'a'", 2, "the operator `=~`"),
         ("s !~ 'a'", 2, "the operator `!~`"),
-        (
-            "i64 > iso '2025-01-01T00:00:00Z'",
-            6,
-            "a `iso` time literal",
-        ),
         ("d == 0x1.8p3", 5, "a hexadecimal float"),
     ] {
         let error = parse(text).expect_err(text);

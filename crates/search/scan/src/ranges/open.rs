@@ -153,6 +153,7 @@ pub async fn open_by_ranges(
         pk_min: entry.pk_min.clone(),
         pk_max: entry.pk_max.clone(),
         deleted_rows: entry.deleted_rows,
+        times: Vec::new(),
     };
     let (id, partition) = (entry.id, entry.partition);
     let open = move || {

@@ -266,6 +266,8 @@ impl Evaluation<'_> {
             | Category::Integer
             | Category::Floating
             | Category::Text
+            | Category::Timestamp
+            | Category::Geometry
             | Category::Array
             | Category::Vector => Reader::Column(ScalarColumn::new(self.column(access)?)?),
         })

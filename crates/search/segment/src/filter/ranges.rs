@@ -127,8 +127,12 @@ impl Judge<'_> {
         decide: impl FnOnce(&ValueRange) -> Option<Possible>,
     ) -> Possible {
         let has_range = match access.data_type.category() {
-            Category::Integer | Category::Floating | Category::Text => true,
-            Category::Bool | Category::Json | Category::Array | Category::Vector => false,
+            Category::Integer | Category::Floating | Category::Text | Category::Timestamp => true,
+            Category::Bool
+            | Category::Geometry
+            | Category::Json
+            | Category::Array
+            | Category::Vector => false,
         };
         let range = has_range.then(|| (self.range_of)(access.field)).flatten();
         range

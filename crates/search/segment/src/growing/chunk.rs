@@ -8,12 +8,13 @@ use std::{
     },
 };
 
-use arrow_array::{ArrayRef, RecordBatch, UInt64Array};
+use arrow_array::{ArrayRef, Int64Array, RecordBatch, UInt64Array};
 use arrow_select::concat::concat;
 use holdfast_expr::Predicate;
 use holdfast_index::{BitSet, Cancel, FlatCodes};
 use holdfast_types::{
-    CollectionSchema, FieldId, Pk, Timestamp, columns, schema::TIMESTAMP_FIELD, time::visible,
+    CollectionSchema, FieldId, Pk, Timestamp, TtlCutoff, columns, schema::TIMESTAMP_FIELD,
+    time::visible,
 };
 
 use super::codes::LazyCodes;
@@ -269,16 +270,29 @@ impl Chunk {
         self.deleted[i].store(ts.0, Relaxed);
     }
 
-    /// The rows that are visible at `at` and newer than `ttl_before`, as little-endian words.
-    pub(super) fn visible(&self, at: Timestamp, ttl_before: Option<Timestamp>) -> Vec<u64> {
+    /// The rows that are visible at `at` and have not expired, as little-endian words.
+    pub(super) fn visible(
+        &self,
+        schema: &CollectionSchema,
+        at: Timestamp,
+        ttl_before: Option<TtlCutoff>,
+    ) -> Result<Vec<u64>, SegmentError> {
+        let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
         let mut words = vec![0_u64; self.len().div_ceil(64)];
         for (i, inserted) in self.timestamps.values().iter().enumerate() {
             let inserted = Timestamp(*inserted);
             let counts = visible(inserted, self.deleted(i), at)
-                && ttl_before.is_none_or(|expired| inserted > expired);
+                && written.is_none_or(|expired| inserted > expired);
             words[i / 64] |= u64::from(counts) << (i % 64);
         }
-        words
+        if let Some((field, now)) = field {
+            let times = fields::column(&self.scalars, schema, field)?;
+            let times = fields::downcast::<Int64Array>(&*times)?;
+            for (i, time) in times.iter().enumerate() {
+                words[i / 64] &= !(u64::from(time.is_some_and(|time| time <= now)) << (i % 64));
+            }
+        }
+        Ok(words)
     }
 }
 

@@ -5,7 +5,7 @@ use std::{borrow::Cow, cell::Cell, sync::Arc, time::Duration};
 use arrow_array::{ArrayRef, RecordBatch};
 use holdfast_expr::Predicate;
 use holdfast_index::{AllowedRows, BitSet, Cancel, Neighbor, TermStatistics};
-use holdfast_types::{FieldId, Pk, PkList, RowIdx, Timestamp};
+use holdfast_types::{FieldId, Pk, PkList, RowIdx, Timestamp, TtlCutoff};
 
 use super::{GrowingSegment, chunk::Chunk, codes, locate};
 use crate::{
@@ -171,7 +171,8 @@ impl GrowingSegment {
         for chunk in self.snapshot() {
             // If the field was added after these rows, none of them has a text.
             if let Some(column) = chunk.vectors(spec.field) {
-                let bits = BitSet::from_words(chunk.visible(spec.at, spec.ttl_before), chunk.len());
+                let words = chunk.visible(&self.read_schema.get(), spec.at, spec.ttl_before)?;
+                let bits = BitSet::from_words(words, chunk.len());
                 let visible = (bits.count() < chunk.len()).then(|| Arc::new(bits));
                 let rows = visible.clone();
                 let count = |terms: &[u32]| column.term_statistics(terms, rows.as_deref(), cancel);
@@ -348,7 +349,7 @@ impl GrowingSegment {
         chunks: &[Arc<Chunk>],
         filter: Option<&Predicate>,
         at: Timestamp,
-        ttl_before: Option<Timestamp>,
+        ttl_before: Option<TtlCutoff>,
         cancel: &Cancel,
     ) -> Result<AllowedChunks, SegmentError> {
         self.allowed_of(chunks, None, filter, at, ttl_before, cancel)
@@ -361,7 +362,7 @@ impl GrowingSegment {
         only: Option<&[u32]>,
         filter: Option<&Predicate>,
         at: Timestamp,
-        ttl_before: Option<Timestamp>,
+        ttl_before: Option<TtlCutoff>,
         cancel: &Cancel,
     ) -> Result<AllowedChunks, SegmentError> {
         let schema = self.read_schema.get();
@@ -378,7 +379,7 @@ impl GrowingSegment {
             if start.is_some() && start == first_from(chunk.base() + chunk.len()) {
                 continue;
             }
-            let mut words = chunk.visible(at, ttl_before);
+            let mut words = chunk.visible(&schema, at, ttl_before)?;
             if let Some((only, start)) = only.zip(start) {
                 let mut kept = vec![0_u64; words.len()];
                 for row in &only[start..] {

@@ -28,6 +28,7 @@ pub(crate) fn merge(
     cancel: &Cancel,
 ) -> Result<Merged, SegmentError> {
     let schema = Arc::new(schema.clone());
+    let ttl_before = ttl_before.map(Into::into);
     let merge = Merge::new(segments, drop_deleted_before, &schema, ttl_before, cancel)?;
     Ok(Merged {
         files: merge.write(0, &in_memory, cancel)?,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use holdfast_expr::Predicate;
 use holdfast_index::{BitSet, Cancel};
-use holdfast_types::{CollectionSchema, PkList, Timestamp};
+use holdfast_types::{CollectionSchema, PkList, Timestamp, TtlCutoff};
 
 use super::{Core, FilterCache, SealedSegment, visibility::RowSet};
 use crate::{
@@ -21,7 +21,7 @@ impl SealedSegment {
         &self,
         filter: Option<&Predicate>,
         at: Timestamp,
-        ttl_before: Option<Timestamp>,
+        ttl_before: Option<TtlCutoff>,
         cancel: &Cancel,
     ) -> Result<RowSet, SegmentError> {
         if filter.is_some_and(|filter| self.core.rules_out(filter)) {

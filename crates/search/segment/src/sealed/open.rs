@@ -174,6 +174,7 @@ impl SealedSegment {
             terms: TermCache::default(),
             filters: super::FilterCache::default(),
             ranges: super::Ranges::default(),
+            unexpired: super::expiry::Unexpired::default(),
             files: read_later,
         });
         let ranged_indexes = ranged_indexes.into_iter();
@@ -198,6 +199,7 @@ fn stats_of(chunks: &[ScalarChunk], keys: &Keys, bytes: u64) -> SegmentStats {
         pk_min: keys.get(0),
         pk_max: keys.get(keys.len() - 1),
         deleted_rows: 0,
+        times: Vec::new(),
     }
 }
 

@@ -259,7 +259,7 @@ fn late_deletes_are_visible_from_their_timestamp_on() {
     );
     assert_eq!(count(u64::MAX), 98);
     let expired = QuerySpec {
-        ttl_before: Some(Timestamp(10)),
+        ttl_before: Some(Timestamp(10).into()),
         ..query_spec()
     };
     assert_eq!(segment.count(&expired, &Cancel::new()).unwrap(), 0);

@@ -8,7 +8,7 @@ use std::{
 
 use arrow_array::UInt64Array;
 use holdfast_index::BitSet;
-use holdfast_types::{Timestamp, schema::TIMESTAMP_FIELD};
+use holdfast_types::{Timestamp, TtlCutoff, schema::TIMESTAMP_FIELD};
 
 use super::Core;
 use crate::{SegmentError, SegmentStats, fields::downcast};
@@ -159,8 +159,28 @@ impl Deletes {
 }
 
 impl Core {
-    /// The rows that are visible at `at` and newer than `ttl_before`.
+    /// The rows that are visible at `at` and have not expired.
     pub(super) fn visible(
+        &self,
+        at: Timestamp,
+        ttl_before: Option<TtlCutoff>,
+    ) -> Result<RowSet, SegmentError> {
+        let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
+        let visible = self.visible_after(at, written)?;
+        let Some((field, now)) = field else {
+            return Ok(visible);
+        };
+        Ok(match (visible, self.unexpired(field, now)?) {
+            (rows, RowSet::All) | (RowSet::All, rows) => rows,
+            (RowSet::Some(mut visible), RowSet::Some(unexpired)) => {
+                Arc::make_mut(&mut visible).and(&unexpired);
+                RowSet::Some(visible)
+            }
+        })
+    }
+
+    /// The rows that are visible at `at` and were written after `ttl_before`.
+    fn visible_after(
         &self,
         at: Timestamp,
         ttl_before: Option<Timestamp>,

@@ -28,7 +28,7 @@ use holdfast_segment::{
 };
 use holdfast_types::{
     CollectionId, CollectionSchema, DataType, FieldId, FieldSchema, Lsn, ManifestVersion, Metric,
-    PartitionId, Pk, PkList, RowIdx, SegmentId, ShardId, Timestamp, Value,
+    PartitionId, Pk, PkList, RowIdx, SegmentId, ShardId, Timestamp, TtlCutoff, Value,
 };
 use proptest::{
     collection::{btree_set, vec},
@@ -282,9 +282,15 @@ fn scoring() -> impl Strategy<Value = SparseScoring> {
     ]
 }
 
+fn ttl_cutoff() -> impl Strategy<Value = Option<TtlCutoff>> {
+    let field = any::<(i64, i64)>().prop_map(|(field, time)| (FieldId(field), time));
+    (option::of(timestamp()), option::of(field))
+        .prop_map(|(written, field)| TtlCutoff::new(written, field))
+}
+
 pub(crate) fn terms() -> impl Strategy<Value = NodeTerms> {
     let terms = btree_set(any::<u32>(), 0..9);
-    let spec = (any::<i64>(), terms, timestamp(), option::of(timestamp())).prop_map(
+    let spec = (any::<i64>(), terms, timestamp(), ttl_cutoff()).prop_map(
         |(field, terms, at, ttl_before)| TermSpec {
             field: FieldId(field),
             terms: terms.into_iter().collect(),
@@ -346,7 +352,7 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
         option::of(predicate()),
         option::of(group_by),
     );
-    let spec = (what, how, timestamp(), option::of(timestamp())).prop_map(
+    let spec = (what, how, timestamp(), ttl_cutoff()).prop_map(
         |(
             (field, metric, queries, top_k),
             (params, from, to, filter, group_by),
@@ -397,7 +403,7 @@ pub(crate) fn query() -> impl Strategy<Value = NodeQuery> {
         option::of(any::<u32>()),
         option::of(pk()),
         timestamp(),
-        option::of(timestamp()),
+        ttl_cutoff(),
     );
     let spec = spec.prop_map(
         |(filter, keys, fields, limit, after, at, ttl_before)| QuerySpec {
@@ -598,7 +604,7 @@ fn shard_id() -> impl Strategy<Value = ShardId> {
 }
 
 pub(crate) fn compaction_job() -> impl Strategy<Value = CompactionJob> {
-    let times = (timestamp(), option::of(timestamp()));
+    let times = (timestamp(), ttl_cutoff());
     (shard_id(), segments(), times, any::<u32>()).prop_map(
         |(shard, sources, (drop_deleted_before, expired_before), parts)| CompactionJob {
             parts,

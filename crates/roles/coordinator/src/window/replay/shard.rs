@@ -235,6 +235,7 @@ impl ShardReplay {
                 indexes: Vec::new(),
                 level: 0,
                 clustering_run: None,
+                times: stats.times,
                 created: output.now(),
             });
         }

@@ -102,9 +102,12 @@ impl<'s> Parser<'s> {
                 };
                 let data_type = &field.data_type;
                 let is_number = match data_type.category() {
-                    Category::Bool | Category::Integer | Category::Floating => true,
+                    Category::Bool
+                    | Category::Integer
+                    | Category::Floating
+                    | Category::Timestamp => true,
                     Category::Text => false,
-                    Category::Json | Category::Array | Category::Vector => {
+                    Category::Geometry | Category::Json | Category::Array | Category::Vector => {
                         return Err(Failure::invalid(format!(
                             "function_chains: field {name} is {data_type}; a chain reads numbers and texts"
                         )));

@@ -30,6 +30,7 @@ fn check_filter(meta: &CollectionMeta, text: &str) -> Result<(), Failure> {
         text,
         HashMap::new(),
         &meta.schema,
+        &meta.zone(),
         &mut crate::read::memory::ReadMemory::unlimited(),
     )
     .unwrap();

@@ -151,6 +151,7 @@ async fn many_rows_are_deleted_in_batches() {
         "n >= 300",
         HashMap::new(),
         &world.meta.schema,
+        &world.meta.zone(),
         &mut crate::read::memory::ReadMemory::unlimited(),
     )
     .unwrap()
@@ -240,6 +241,7 @@ async fn a_failure_says_how_many_rows_were_deleted() {
         "n >= 0",
         HashMap::new(),
         &world.meta.schema,
+        &world.meta.zone(),
         &mut crate::read::memory::ReadMemory::unlimited(),
     )
     .unwrap()

@@ -230,7 +230,7 @@ fn deletes_expiry_and_limits_count_in_every_chunk() {
 
     spec.fields = schema.fields.iter().map(|field| field.id).collect();
     (spec.after, spec.limit) = (Some(Pk::Int(65_500)), Some(100));
-    for (at, ttl_before) in [(499, None), (500, Some(Timestamp(20))), (103, None)] {
+    for (at, ttl_before) in [(499, None), (500, Some(Timestamp(20).into())), (103, None)] {
         (spec.at, spec.ttl_before) = (Timestamp(at), ttl_before);
         for filter in [None, Some(predicate(&schema, "n % 2 == 0"))] {
             spec.filter = filter;

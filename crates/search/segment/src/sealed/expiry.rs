@@ -1,0 +1,63 @@
+//! The rows whose own time to live is not over.
+//!
+//! Each read has another time, but the answer stays the same until the next row expires. So the last one
+//! is kept.
+
+use std::{ops::Range, sync::Arc};
+
+use arrow_array::Int64Array;
+use holdfast_index::BitSet;
+use holdfast_types::FieldId;
+use parking_lot::Mutex;
+
+use super::{Core, SealedSegment, visibility::RowSet};
+use crate::{SegmentError, fields::downcast};
+
+/// The last answer: its field, the times for which it holds, and its rows.
+#[derive(Debug, Default)]
+pub(super) struct Unexpired(Mutex<Option<(FieldId, Range<i64>, RowSet)>>);
+
+impl SealedSegment {
+    /// As [`Core::unexpired`]; `None` for all rows.
+    pub(crate) fn unexpired(
+        &self,
+        field: FieldId,
+        now: i64,
+    ) -> Result<Option<Arc<BitSet>>, SegmentError> {
+        Ok(self.core.unexpired(field, now)?.some().cloned())
+    }
+}
+
+impl Core {
+    /// The rows whose value in a `Timestamptz` field is null or after `now`, deleted ones included.
+    pub(super) fn unexpired(&self, field: FieldId, now: i64) -> Result<RowSet, SegmentError> {
+        if let Some((known, holds, rows)) = &*self.unexpired.0.lock()
+            && *known == field
+            && holds.contains(&now)
+        {
+            return Ok(rows.clone());
+        }
+        let mut bits = BitSet::full(self.keys.len());
+        let mut holds = i64::MIN..i64::MAX;
+        let columns = self.scalars.columns(&self.read_schema.get(), field)?;
+        for (chunk, column) in columns.iter().enumerate() {
+            let times = downcast::<Int64Array>(&**column)?;
+            for (row, time) in self.scalars.rows_of(chunk).zip(times) {
+                match time {
+                    Some(time) if time <= now => {
+                        bits.clear(row);
+                        holds.start = holds.start.max(time);
+                    }
+                    Some(time) => holds.end = holds.end.min(time),
+                    None => {}
+                }
+            }
+        }
+        let rows = match bits.count() == self.keys.len() {
+            true => RowSet::All,
+            false => RowSet::Some(Arc::new(bits)),
+        };
+        *self.unexpired.0.lock() = Some((field, holds, rows.clone()));
+        Ok(rows)
+    }
+}
