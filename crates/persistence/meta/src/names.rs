@@ -69,7 +69,12 @@ pub fn check_name(of: NameOf, name: &str) -> Result<(), Failure> {
             "the first character of a {of} must be an underscore or letter"
         ));
     }
-    let is_good = |c: char| letters::continues(c) || (is_partition && c == '-');
+    // An index is named after its field by default, which may be `struct[field]`.
+    let is_good = |c: char| {
+        letters::continues(c)
+            || (is_partition && c == '-')
+            || (of == NameOf::Index && matches!(c, '[' | ']'))
+    };
     if !name.chars().all(is_good) {
         let also = if is_partition {
             "hyphens and $"
