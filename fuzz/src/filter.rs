@@ -6,11 +6,11 @@ use std::{
 };
 
 use holdfast_expr::{parse, parse_bytes, parse_json_path};
-use holdfast_types::{CollectionSchema, Value};
+use holdfast_types::{CollectionSchema, DataType, FieldId, FieldSchema, StructSchema, Value};
 
 use crate::sample;
 
-static SCHEMA: LazyLock<Arc<CollectionSchema>> = LazyLock::new(sample::every_type);
+static SCHEMA: LazyLock<Arc<CollectionSchema>> = LazyLock::new(with_struct);
 static PARAMS: LazyLock<HashMap<String, Value>> = LazyLock::new(|| {
     let list = |values: &[i64]| Value::List(values.iter().map(|v| Value::Int(*v)).collect());
     [
@@ -26,6 +26,30 @@ static PARAMS: LazyLock<HashMap<String, Value>> = LazyLock::new(|| {
     .map(|(name, value)| (name.to_owned(), value))
     .into()
 });
+
+/// The schema with every type, and the struct `parts` with the fields `n`, `w` and `v`.
+fn with_struct() -> Arc<CollectionSchema> {
+    let mut schema = Arc::unwrap_or_clone(sample::every_type());
+    let parent = FieldId(200);
+    schema.structs.push(StructSchema {
+        id: parent,
+        name: "parts".to_owned(),
+        description: String::new(),
+        nullable: false,
+        type_params: Vec::new(),
+    });
+    for (id, name, element) in [
+        (201, "parts[n]", DataType::Int32),
+        (202, "parts[w]", DataType::VarChar),
+        (203, "parts[v]", DataType::FLOAT_VECTOR),
+    ] {
+        schema.fields.push(FieldSchema {
+            parent: Some(parent),
+            ..sample::field(id, name, DataType::array(element))
+        });
+    }
+    Arc::new(schema)
+}
 
 /// Parses the input as a filter and as a path, over a schema with every type, with parameters. An
 /// accepted filter gets every question that a planner asks. The position of an error must be inside
