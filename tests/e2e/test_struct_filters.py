@@ -172,6 +172,14 @@ def test_each_element_comes_with_its_whole_row(client, mixed):
         assert [e["w"] for e in row["s"]] == [e["w"] for e in DATA[row["id"]]["s"]]
 
 
+def test_order_and_aggregates_count_elements(client, mixed):
+    text, expected = "element_filter(s, $[n] < 2)", elements(lambda e: e["n"] < 2)
+    [found] = client.query(mixed, text, ["count(*)", "sum(id)"])
+    assert (found["count(*)"], found["sum(id)"]) == (len(expected), sum(key for key, _ in expected))
+    page = client.query(mixed, text, ["id"], order_by=["id:desc"], offset=7, limit=30)
+    assert pairs(page) == sorted(expected, key=lambda pair: -pair[0])[7:37]
+
+
 def test_an_iterator_continues_within_a_row(client, mixed):
     iterator = client.query_iterator(mixed, 13, filter="element_filter(s, $[n] < 2)", output_fields=["id"], offset=5)
     found = []

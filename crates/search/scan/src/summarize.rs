@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use holdfast_index::BitSet;
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind, Reservation};
-use holdfast_segment::{MatchingRows, QuerySpec, RowRef, SealedSegment, Summary};
+use holdfast_segment::{MatchingRows, QuerySpec, RowRef, SealedSegment, Summary, add_by_element};
 use holdfast_types::{Coded, CollectionSchema, Failure, FieldId, RowIdx};
 
 use crate::{Readable, fan_out::read_each, ranges};
@@ -49,12 +49,16 @@ impl<T: Summary> Counted<T> {
 /// Builds a summary from segments, which may come in several batches.
 pub struct Summarizer<T> {
     total: Counted<T>,
-    steps: Steps,
+    schema: Arc<CollectionSchema>,
+    budget: Arc<MemoryBudget>,
 }
 
 /// How the fields of rows are read.
 struct Steps {
     budget: Arc<MemoryBudget>,
+    schema: Arc<CollectionSchema>,
+    /// The query, if rows are added once for each element that passes its filter.
+    by_element: Option<Arc<QuerySpec>>,
     fields: Arc<[FieldId]>,
     /// Maximum memory for one row of a step.
     row_bytes: u64,
@@ -64,18 +68,32 @@ impl<T: Summary> Summarizer<T> {
     /// Begins with `summary`.
     #[must_use]
     pub fn new(summary: T, schema: &CollectionSchema, budget: &Arc<MemoryBudget>) -> Self {
-        let fields: Arc<[FieldId]> = summary.fields().into();
-        let definitions = fields.iter().filter_map(|id| schema.field_by_id(*id));
+        Self {
+            total: Counted::new(summary, budget),
+            schema: Arc::new(schema.clone()),
+            budget: Arc::clone(budget),
+        }
+    }
+
+    fn steps(&self, spec: &Arc<QuerySpec>) -> Steps {
+        let condition = spec.filter.as_ref().and_then(|f| f.element_filter());
+        let condition = condition.filter(|_| T::COUNTS_ELEMENTS);
+        let mut fields = self.total.summary.fields();
+        if let Some((_, condition)) = condition {
+            fields.extend(condition.fields());
+            fields.sort_unstable();
+            fields.dedup();
+        }
+        let definitions = fields.iter().filter_map(|id| self.schema.field_by_id(*id));
         // Each value is in its column, and in a copy by itself.
         let values = definitions.map(|field| 2 * field.value_bytes_max() + VALUE_BYTES);
         let row_bytes = values.sum::<u64>() + VALUE_BYTES;
-        Self {
-            total: Counted::new(summary, budget),
-            steps: Steps {
-                budget: Arc::clone(budget),
-                fields,
-                row_bytes,
-            },
+        Steps {
+            budget: Arc::clone(&self.budget),
+            schema: Arc::clone(&self.schema),
+            by_element: condition.map(|_| Arc::clone(spec)),
+            fields: fields.into(),
+            row_bytes,
         }
     }
 
@@ -92,7 +110,8 @@ impl<T: Summary> Summarizer<T> {
         segments: Vec<Arc<S>>,
         spec: &Arc<QuerySpec>,
     ) -> Result<Self, Failure> {
-        let Self { mut total, steps } = self;
+        let steps = self.steps(spec);
+        let mut total = self.total;
         let count = pool.threads().clamp(1, segments.len().max(1));
         let mut shares: Vec<Vec<Arc<S>>> = vec![Vec::new(); count];
         for (i, segment) in segments.into_iter().enumerate() {
@@ -114,7 +133,7 @@ impl<T: Summary> Summarizer<T> {
             Ok::<_, Failure>(total)
         };
         let total = pool.run(merge).await??;
-        Ok(Self { total, steps })
+        Ok(Self { total, ..self })
     }
 
     /// What `result` makes of the summary. It runs on the pool.
@@ -180,6 +199,7 @@ impl Steps {
                 }
             };
             let (segment, fields) = (Arc::clone(segment), Arc::clone(&self.fields));
+            let (schema, by_element) = (Arc::clone(&self.schema), self.by_element.clone());
             let step = move || {
                 let batch = match fetched {
                     Some(batch) => batch,
@@ -191,7 +211,12 @@ impl Steps {
                     holder,
                 };
                 let rows: Vec<RowRef> = rows.into_iter().map(row_ref).collect();
-                part.summary.add(&batch, &rows)?;
+                match by_element.as_ref().and_then(|spec| spec.filter.as_deref()) {
+                    Some(filter) => {
+                        add_by_element(&mut part.summary, filter, &schema, &batch, &rows)?;
+                    }
+                    None => part.summary.add(&batch, &rows)?,
+                }
                 Ok::<_, Failure>(part)
             };
             part = pool.run(step).await??;

@@ -103,7 +103,7 @@ pub use spec::{
 };
 pub use summary::{
     Accumulator, Aggregate, AggregateFunction, AggregateSpec, Direction, Groups, MAX_GROUPS,
-    MatchingRows, PartialGroup, SortKey, SortedRow, Summary, TopRows,
+    MatchingRows, PartialGroup, SortKey, SortedRow, Summary, TopRows, add_by_element,
 };
 pub use terms::{TermSpec, TermStatistics};
 pub use timestamps::columns_at;

@@ -4,6 +4,7 @@
 //! are merged. Its size depends on the limit or the number of groups, not on the number of rows.
 
 mod aggregate;
+mod elements;
 mod sort;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ pub use self::{
     aggregate::{
         Accumulator, Aggregate, AggregateFunction, AggregateSpec, Groups, MAX_GROUPS, PartialGroup,
     },
+    elements::add_by_element,
     sort::{Direction, SortKey, SortedRow, TopRows},
 };
 use crate::{Holder, RowRef, SegmentError};
@@ -35,6 +37,8 @@ pub struct MatchingRows {
 pub trait Summary: Sized + Send + 'static {
     /// What a client can do if there is no memory for it.
     const REMEDY: &'static str;
+    /// Whether, with an `element_filter`, it takes a row once for each element that passes.
+    const COUNTS_ELEMENTS: bool = false;
 
     /// The same summary of no rows.
     #[must_use]

@@ -232,6 +232,7 @@ impl Groups {
 impl Summary for Groups {
     const REMEDY: &'static str =
         "group_by_fields: add a filter, ask for fewer aggregates, or raise memory_budget";
+    const COUNTS_ELEMENTS: bool = true;
 
     fn empty(&self) -> Self {
         Self::new(Arc::clone(&self.spec))
