@@ -15,7 +15,10 @@ use std::fmt;
 use bytes::Bytes;
 use holdfast_types::{Code, DataType, Failure, FunctionKind};
 
-use crate::{CollectionMeta, Expect, IndexKind, MetaError, MetaStore, Txn, envelope, keys};
+use crate::{
+    CollectionMeta, Expect, IndexKind, IndexMeta, JsonPathMeta, MetaError, MetaStore, Txn,
+    envelope, keys,
+};
 
 /// Length of the identity of a cluster.
 pub const CLUSTER_ID_BYTES: usize = 16;
@@ -56,6 +59,7 @@ impl FormatLevel {
                 "arrays of structs",
                 "fields of the types Timestamptz, Geometry and Text",
                 "schedules of backups",
+                "NGRAM indexes, indexes of JSON arrays and whole documents, and file resources",
                 "adding channels",
                 "a standby site in another region",
                 "imports that write segments directly",
@@ -80,6 +84,14 @@ impl FormatLevel {
         if functions.next().is_some() || collection.has_large_top_k() {
             return Self::V2;
         }
+        let needed = |it: &IndexMeta| Self::needed_by_index(&it.kind, it.json_path.as_ref());
+        if collection
+            .indexes
+            .iter()
+            .any(|index| needed(index) > Self::V1)
+        {
+            return Self::V2;
+        }
         let fields = collection.schema.fields.iter();
         let analyzed = fields.filter(|field| field.enables_analyzer());
         let mut params = analyzed.flat_map(|field| &field.type_params);
@@ -95,6 +107,16 @@ impl FormatLevel {
     #[must_use]
     pub fn of_type(data_type: &DataType) -> Self {
         match [DataType::Timestamptz, DataType::Geometry, DataType::Text].contains(data_type) {
+            true => Self::V2,
+            false => Self::V1,
+        }
+    }
+
+    /// The lowest level at which a store may have this index of scalars or JSON.
+    #[must_use]
+    pub fn needed_by_index(kind: &IndexKind, json_path: Option<&JsonPathMeta>) -> Self {
+        let has_new_cast = json_path.is_some_and(|path| !path.cast.is_primitive());
+        match has_new_cast || matches!(kind, IndexKind::Ngram { .. }) {
             true => Self::V2,
             false => Self::V1,
         }

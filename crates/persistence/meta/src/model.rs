@@ -228,6 +228,13 @@ pub enum IndexKind {
     Bitmap,
     /// Sorted numbers.
     StlSort,
+    /// The n-grams of texts, which find the candidates of patterns.
+    Ngram {
+        /// Characters of the shortest n-grams, at least 1.
+        min_gram: u32,
+        /// Characters of the longest, at least `min_gram`.
+        max_gram: u32,
+    },
 }
 
 /// An indexed path inside a JSON field.
@@ -235,7 +242,7 @@ pub enum IndexKind {
 pub struct JsonPathMeta {
     /// The path as the client gave it, such as `meta["color"]`.
     pub path: String,
-    /// The type that values are cast to.
+    /// The type that values are cast to. With `Json`, all values at and below the path are indexed.
     pub cast: DataType,
 }
 

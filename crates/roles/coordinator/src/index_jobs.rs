@@ -30,6 +30,7 @@ fn needs_file(
         | IndexKind::MinHashLsh(_)
         | IndexKind::Inverted
         | IndexKind::Bitmap
+        | IndexKind::Ngram { .. }
         | IndexKind::StlSort => {}
     }
     let is_vector = index.metric.is_some();

@@ -10,6 +10,8 @@
 //! | `vector_array` | the metrics and parameters for arrays of vectors    |
 //! | `auto`   | what `AUTOINDEX` builds for dense vectors                 |
 //! | `scalar` | index types of scalars, arrays and JSON paths             |
+//! | `json`   | the path and the cast of an index on JSON                 |
+//! | `ngram`  | index types for patterns                                  |
 
 use std::collections::BTreeMap;
 
@@ -19,6 +21,8 @@ use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, Metric};
 use crate::properties::{MMAP, WARMUP, check_bool, check_field};
 
 pub(crate) mod auto;
+mod json;
+mod ngram;
 mod scalar;
 mod vector;
 mod vector_array;
@@ -71,6 +75,8 @@ pub(crate) fn resolve(
     } else {
         scalar::resolve(field, schema, index_type, &params)?
     };
+    let needed = FormatLevel::needed_by_index(&resolved.kind, resolved.json_path.as_ref());
+    level.require(needed, &format!("this {index_type} index"))?;
     asked.clone_into(&mut resolved.asked);
     resolved
         .asked
@@ -90,6 +96,23 @@ pub(crate) fn resolve(
         show(METRIC_TYPE, metric.to_string());
     }
     Ok(resolved)
+}
+
+/// Adds the path of an index on JSON if the client left it out: the field, or dynamic key, that it names.
+pub(crate) fn add_default_path(asked: &mut Vec<(String, String)>, name: &str) {
+    if flatten(asked).is_ok_and(|params| !params.contains_key(JSON_PATH)) {
+        asked.push((JSON_PATH.to_owned(), name.to_owned()));
+    }
+}
+
+/// Refuses to turn on the cache of offsets for an index of vectors.
+pub(crate) fn check_offset_cache(index: &IndexMeta, key: &str, value: &str) -> Result<(), Failure> {
+    if key == OFFSET_CACHE && value.eq_ignore_ascii_case("true") && index.metric.is_some() {
+        return Err(Failure::invalid(format!(
+            "invalid offset cache index params: only bitmap index support {OFFSET_CACHE}"
+        )));
+    }
+    Ok(())
 }
 
 /// Whether two requests ask for the same index. It makes no difference in which order the

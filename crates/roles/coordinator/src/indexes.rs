@@ -97,6 +97,9 @@ impl CoordinatorService {
                     format!("index not found[index={shown}]"),
                 )
             })?;
+            for Pair { key, value } in &change.set {
+                index_params::check_offset_cache(found, key, value)?;
+            }
             alter(&mut found.asked, change);
             Ok(new)
         });
@@ -157,8 +160,11 @@ pub(crate) fn with_index(
     level: FormatLevel,
 ) -> Result<Option<CollectionMeta>, Failure> {
     let field = indexed_field(meta, create)?;
-    let resolved =
-        index_params::resolve(field, &meta.schema, &Pair::tuples(&create.params), level)?;
+    let mut asked = Pair::tuples(&create.params);
+    if field.data_type == DataType::Json {
+        index_params::add_default_path(&mut asked, &create.field);
+    }
+    let resolved = index_params::resolve(field, &meta.schema, &asked, level)?;
     let default_name = || format!("{}{}", field.name, resolved.suffix);
     // The same path can be written in several ways.
     let place = |json: &Option<JsonPathMeta>| {

@@ -31,6 +31,7 @@
 //! | `cells`       | fields of hits, read for the functions above                       |
 //! | `highlight`   | fragments of the texts of hits                                     |
 //! | `query`       | rows by filter or key, counts                                      |
+//! | `sample`      | gives the random sample of a query its exact size                  |
 //! | `elements`    | queries by element of an array of structs                          |
 
 pub(crate) mod boost;
@@ -57,6 +58,7 @@ pub(crate) mod query;
 pub(crate) mod rank;
 pub(crate) mod rerank;
 pub(crate) mod results;
+mod sample;
 pub(crate) mod search;
 pub(crate) mod terms;
 pub(crate) mod times;

@@ -29,7 +29,7 @@ mod merge;
 mod partial;
 pub(crate) mod request;
 pub(crate) mod row_router;
-mod rows;
+pub(crate) mod rows;
 pub(crate) mod send;
 pub(crate) mod upsert;
 mod visibility;

@@ -11,6 +11,8 @@ use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, FileRole};
 /// Bytes that an index over scalars takes while it is built, for each byte of its column: the values with their
 /// rows, sorted, then the parts of the file, then the file.
 const COPIES: u64 = 6;
+/// The same for a prefilter: three entries for each character, or a term for each value of JSON.
+const PREFILTER_COPIES: u64 = 24;
 /// Bytes of an entry of a sparse vector: its dimension and its value.
 const SPARSE_ENTRY: u64 = 8;
 /// Bytes for each band of a signature: its hash and its row, in all these copies.
@@ -51,6 +53,11 @@ pub(crate) fn of_index_build(
         IndexBuild::Sparse | IndexBuild::SparseBm25 => {
             let entries = file_bytes(segment, FileRole::Vector(field.id)) / SPARSE_ENTRY;
             sparse_build_memory(segment.rows, entries)
+        }
+        IndexBuild::Prefilter(_) => {
+            let longest = field.max_length.map_or(u64::MAX, u64::from);
+            let columns = file_bytes(segment, FileRole::Columns);
+            PREFILTER_COPIES * columns.min(longest.saturating_mul(segment.rows))
         }
         IndexBuild::MinHash(params) => MINHASH_BAND * vectors * u64::from(params.bands),
         IndexBuild::Scalar(_) | IndexBuild::JsonPath { .. } | IndexBuild::Text => {

@@ -1,5 +1,7 @@
 //! The syntax tree of a filter, before its names and types are known.
 
+use std::sync::Arc;
+
 use holdfast_types::{Interval, Value};
 
 use crate::predicate::{ArithOp, CompareOp, ContainsMode, PathStep, Quantifier};
@@ -32,6 +34,8 @@ pub(crate) enum Kind<'a> {
         name: &'a str,
         value: &'a Value,
     },
+    /// `{name}`, whose value is bytes
+    Blob(&'a Arc<[u8]>),
     List(Vec<Expr<'a>>),
     FieldAccess(Box<UnresolvedAccess<'a>>),
     Not(Box<Expr<'a>>),
@@ -50,6 +54,12 @@ pub(crate) enum Kind<'a> {
         negated: bool,
     },
     Like(Box<[Expr<'a>; 2]>),
+    /// `=~`, or `!~`
+    Regex {
+        sides: Box<[Expr<'a>; 2]>,
+        negated: bool,
+    },
+    Call(Box<Call<'a>>),
     IsNull {
         access: Box<UnresolvedAccess<'a>>,
         negated: bool,
@@ -61,10 +71,50 @@ pub(crate) enum Kind<'a> {
     TextMatch(Box<TextMatch<'a>>),
 }
 
-/// `text_match(column, text, minimum_should_match=option)` or `phrase_match(column, text, option)`
+/// A function, with as many arguments as it takes.
+#[derive(Debug)]
+pub(crate) struct Call<'a> {
+    pub(crate) function: Builtin,
+    pub(crate) arguments: Vec<Expr<'a>>,
+}
+
+/// The functions whose arguments have no names, and whose own names may have any case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Builtin {
+    Empty,
+    StartsWith,
+    BloomMatch,
+    RandomSample,
+}
+
+impl Builtin {
+    /// The function of this name, and the number of its arguments.
+    pub(crate) fn named(name: &str) -> Option<(Self, usize)> {
+        Some(match name.to_ascii_lowercase().as_str() {
+            "empty" => (Self::Empty, 1),
+            "starts_with" => (Self::StartsWith, 2),
+            "bloom_match" => (Self::BloomMatch, 2),
+            "random_sample" => (Self::RandomSample, 1),
+            _ => return None,
+        })
+    }
+}
+
+/// A function that looks for the terms of a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TextFunction {
+    /// `text_match(column, text, minimum_should_match=option)`
+    Terms,
+    /// `text_match_fuzzy(column, text, max_edit_distance=option)`
+    Fuzzy,
+    /// `phrase_match(column, text, option)`
+    Phrase,
+}
+
+/// A call of a [`TextFunction`].
 #[derive(Debug)]
 pub(crate) struct TextMatch<'a> {
-    pub(crate) is_phrase: bool,
+    pub(crate) function: TextFunction,
     pub(crate) column: Expr<'a>,
     pub(crate) text: Expr<'a>,
     pub(crate) option: Option<Expr<'a>>,

@@ -8,9 +8,11 @@ mod chain;
 mod compare;
 mod constant;
 mod elements;
+mod function;
 mod literal;
 pub(crate) mod logic;
 mod name;
+mod pattern;
 mod text_match;
 mod time;
 
@@ -19,9 +21,7 @@ use holdfast_types::{CollectionSchema, DataType, StructSchema, Value};
 use crate::{
     ast::{Expr, Kind, UnresolvedAccess},
     error::ExprError,
-    predicate::{
-        ArithOp, ContainsMode, FieldAccess, InList, LikePattern, Operand, Predicate, Quantifier,
-    },
+    predicate::{ArithOp, ContainsMode, FieldAccess, InList, Operand, Predicate, Quantifier},
 };
 
 pub(crate) use name::resolve;
@@ -33,7 +33,7 @@ pub(crate) fn check(expr: Expr<'_>, schema: &CollectionSchema) -> Result<Predica
     }
     elements::check_placement(&expr, None)?;
     let within = None;
-    Checker { schema, within }.condition(expr)
+    Checker { schema, within }.sampled(expr)
 }
 
 /// A part of a filter whose type is known.
@@ -86,7 +86,7 @@ impl Checker<'_> {
     fn typed(&self, expr: Expr<'_>) -> Result<Typed, ExprError> {
         let predicate = match expr.kind {
             Kind::And(parts) => logic::and(self.conditions(parts)?),
-            Kind::Or(parts) => logic::or(self.conditions(parts)?),
+            Kind::Or(parts) => logic::or(self.alternatives(parts)?),
             Kind::Not(inner) => logic::not(self.condition_of_not(expr.at, inner)?),
             kind => return self.typed_operation(expr.at, kind),
         };
@@ -112,6 +112,9 @@ impl Checker<'_> {
             Kind::Range(range) => self.range(at, range),
             Kind::In { sides, negated } => self.is_in(sides, negated),
             Kind::Like(sides) => self.like(sides),
+            Kind::Regex { sides, negated } => self.regex(sides, negated),
+            Kind::Call(call) => self.call(at, call),
+            Kind::Blob(_) => Err(literal::blob(at)),
             Kind::IsNull { access, negated } => self.is_null(access, negated),
             Kind::Exists(inner) => self.exists(inner),
             Kind::Elements(call) => self.elements(at, call),
@@ -139,8 +142,14 @@ impl Checker<'_> {
         Ok(conditions)
     }
 
+    fn alternatives(&self, parts: Vec<Expr<'_>>) -> Result<Vec<Predicate>, ExprError> {
+        function::refuse_sample(&parts, "a logical or")?;
+        self.conditions(parts)
+    }
+
     fn condition_of_not(&self, at: usize, inner: Box<Expr<'_>>) -> Result<Predicate, ExprError> {
         let inner_at = inner.at;
+        function::refuse_sample(std::slice::from_ref(&*inner), "unary")?;
         match self.typed(*inner)? {
             Typed::Condition(predicate) => Ok(predicate),
             Typed::Const(Value::Bool(truth)) => Ok(Predicate::Const(truth)),
@@ -220,6 +229,9 @@ impl Checker<'_> {
         {
             return Err(ExprError::new(at, format!("`{op}` has a divisor of zero")));
         }
+        if let Operand::Literal(amount) = &right {
+            constant::check_shift(at, op, amount)?;
+        }
         Ok(Typed::Operand(Operand::Arith {
             op,
             left: Box::new(left),
@@ -242,13 +254,22 @@ impl Checker<'_> {
         if !is_number(&operand) {
             return Err(ExprError::new(
                 at,
-                format!("`{op}` needs numbers, not {}", self.describe(&operand)),
+                format!(
+                    "`{op}` needs numbers, not {}{}",
+                    self.describe(&operand),
+                    match op {
+                        ArithOp::BitAnd | ArithOp::BitOr | ArithOp::BitXor => {
+                            "; it binds looser than comparisons, so write `(a & 1) == 1`"
+                        }
+                        _ => "",
+                    }
+                ),
             ));
         }
-        if op == ArithOp::Mod && operand.result_type().is_some_and(DataType::is_floating) {
+        if op.needs_integers() && operand.result_type().is_some_and(DataType::is_floating) {
             return Err(ExprError::new(
                 at,
-                format!("`%` needs integers, not {}", self.describe(&operand)),
+                format!("`{op}` needs integers, not {}", self.describe(&operand)),
             ));
         }
         Ok(operand)
@@ -317,38 +338,6 @@ impl Checker<'_> {
         }
         let values = InList::new(cast);
         Ok(condition(Predicate::In { operand, values }, negated))
-    }
-
-    fn like(&self, sides: Box<[Expr<'_>; 2]>) -> Result<Typed, ExprError> {
-        let [left, right] = *sides;
-        let (left_at, right_at) = (left.at, right.at);
-        let operand = match self.typed(left)? {
-            Typed::Operand(Operand::Column(access))
-                if access.result_type().is_none_or(DataType::is_text) =>
-            {
-                Operand::Column(access)
-            }
-            Typed::Operand(operand) => {
-                return Err(ExprError::new(
-                    left_at,
-                    format!("`like` needs text, not {}", self.describe(&operand)),
-                ));
-            }
-            Typed::Const(_) | Typed::Condition(_) => {
-                return Err(ExprError::new(
-                    left_at,
-                    "the left side of `like` is a field",
-                ));
-            }
-        };
-        let Typed::Const(Value::Str(pattern)) = self.typed(right)? else {
-            return Err(ExprError::new(
-                right_at,
-                "the right side of `like` is a string",
-            ));
-        };
-        let pattern = LikePattern::new(&pattern);
-        Ok(Typed::Condition(Predicate::Like { operand, pattern }))
     }
 
     fn is_null(

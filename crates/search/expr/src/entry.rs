@@ -1,6 +1,6 @@
 //! The entry points: parsing filters and paths.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use holdfast_types::{CollectionSchema, DataType, FieldId, FieldSchema, Value, Zone, limits};
 
@@ -15,6 +15,10 @@ pub const MAX_LIST_VALUES: usize = 1_000_000;
 pub const MAX_OPERANDS: usize = 2_000_000;
 /// Maximum of `minimum_should_match` in `text_match`, as in Milvus.
 pub const MAX_MINIMUM_MATCH: u32 = 1_000;
+/// Maximum of `max_edit_distance` in `text_match_fuzzy`, as in Milvus.
+pub const MAX_EDIT_DISTANCE: u32 = 2;
+/// Maximum regular expressions in one filter.
+pub const MAX_REGEXES: usize = 128;
 /// Maximum length of a filter, in bytes: that of the message that carries it.
 pub const MAX_TEXT_BYTES: usize = limits::MAX_MESSAGE_BYTES;
 
@@ -33,10 +37,13 @@ pub fn parse(
     schema: &CollectionSchema,
     params: &HashMap<String, Value>,
 ) -> Result<Predicate, ExprError> {
-    parse_in(text, schema, params, &Zone::UTC)
+    parse_in(text, schema, params, &Blobs::new(), &Zone::UTC)
 }
 
-/// Like [`parse`], with the zone of times that have no offset.
+/// The templates whose values are bytes: the sets of `bloom_match`.
+pub type Blobs = HashMap<String, Arc<[u8]>>;
+
+/// Like [`parse`], with the templates that are bytes, and the zone of times that have no offset.
 ///
 /// # Errors
 /// As [`parse`].
@@ -44,6 +51,7 @@ pub fn parse_in(
     text: &str,
     schema: &CollectionSchema,
     params: &HashMap<String, Value>,
+    blobs: &Blobs,
     zone: &Zone,
 ) -> Result<Predicate, ExprError> {
     if text.len() > MAX_TEXT_BYTES {
@@ -55,7 +63,7 @@ pub fn parse_in(
     if text.trim().is_empty() {
         return Ok(Predicate::Const(true));
     }
-    let expr = parser::parse(text, params, zone)?;
+    let expr = parser::parse(text, params, blobs, zone)?;
     let predicate = check::check(expr, schema)?;
     let has_text = schema.fields.iter().any(|f| f.data_type == DataType::Text);
     let compared = has_text.then(|| compared_text(&predicate)).flatten();

@@ -9,7 +9,7 @@ use std::fmt;
 
 use winnow::{
     Parser,
-    ascii::{digit0, digit1, hex_digit1, multispace0},
+    ascii::{digit0, digit1, hex_digit0, hex_digit1, multispace0},
     combinator::{alt, opt, preceded},
     error::EmptyError,
     token::{one_of, take_while},
@@ -179,13 +179,19 @@ impl fmt::Display for Symbol {
 pub(crate) struct Lexer<'a> {
     text: &'a str,
     rest: &'a str,
+    /// Whether a string here is a regular expression.
+    regex_follows: bool,
 }
 
 type Raw<'a> = Result<&'a str, EmptyError>;
 
 impl<'a> Lexer<'a> {
     pub(crate) fn new(text: &'a str) -> Self {
-        Self { text, rest: text }
+        Self {
+            text,
+            rest: text,
+            regex_follows: false,
+        }
     }
 
     /// The next token and the byte offset at which it starts.
@@ -197,23 +203,29 @@ impl<'a> Lexer<'a> {
             return Ok((at, Token::End));
         };
         // The order matters: `u'x'` is a string, but `u` alone is a name.
-        let token = if let Some(opening) = string::opening(&mut self.rest, first) {
-            Token::Str(string::body(&mut self.rest, opening, at)?)
-        } else if first.is_ascii_digit() || (first == '.' && self.digit_follows()) {
-            self.number(at)?
-        } else if is_word_start(first) || (first == '$' && self.word_follows()) {
-            Token::Word(self.word(at)?)
-        } else if let Some(symbol) = Symbol::at_start(self.rest) {
-            self.rest = &self.rest[symbol.as_str().len()..];
-            Token::Symbol(symbol)
-        } else {
-            return Err(ExprError::new(
-                at,
-                format!(
-                    "the character {} has no meaning here",
-                    excerpt(first.encode_utf8(&mut [0; 4]))
-                ),
-            ));
+        let token =
+            if let Some(opening) = string::opening(&mut self.rest, first, self.regex_follows) {
+                Token::Str(string::body(&mut self.rest, opening, at)?)
+            } else if first.is_ascii_digit() || (first == '.' && self.digit_follows()) {
+                self.number(at)?
+            } else if is_word_start(first) || (first == '$' && self.word_follows()) {
+                Token::Word(self.word(at)?)
+            } else if let Some(symbol) = Symbol::at_start(self.rest) {
+                self.rest = &self.rest[symbol.as_str().len()..];
+                Token::Symbol(symbol)
+            } else {
+                return Err(ExprError::new(
+                    at,
+                    format!(
+                        "the character {} has no meaning here",
+                        excerpt(first.encode_utf8(&mut [0; 4]))
+                    ),
+                ));
+            };
+        self.regex_follows = match token {
+            Token::Symbol(Symbol::Matches | Symbol::MatchesNot) => true,
+            Token::Symbol(Symbol::ParenOpen) => self.regex_follows,
+            _ => false,
         };
         Ok((at, token))
     }
@@ -262,9 +274,37 @@ impl<'a> Lexer<'a> {
         Some(int)
     }
 
+    /// A float such as `0x1.8p3`: hexadecimal digits, and a power of two.
+    fn hexadecimal_float(&mut self) -> Option<f64> {
+        let mut ahead = self.rest;
+        let parts: Result<(&str, Option<&str>, &str), EmptyError> = (
+            preceded(alt(("0x", "0X")), hex_digit0),
+            opt(preceded('.', hex_digit0)),
+            preceded(one_of(['p', 'P']), (opt(one_of(['+', '-'])), digit1).take()),
+        )
+            .parse_next(&mut ahead);
+        let (whole, fraction, exponent) = parts.ok()?;
+        let fraction = fraction.unwrap_or_default();
+        let digits = u128::from_str_radix(&format!("{whole}{fraction}"), 16).ok()?;
+        let exponent = exponent.parse::<f64>().ok()? - 4.0 * fraction.len() as f64;
+        if ahead.starts_with(|c| c == '.' || is_word_part(c)) {
+            return None;
+        }
+        self.rest = ahead;
+        // In two steps, because the power alone may be out of range.
+        let half = (exponent / 2.0).trunc();
+        Some(digits as f64 * half.exp2() * (exponent - half).exp2())
+    }
+
     fn number(&mut self, at: usize) -> Result<Token<'a>, ExprError> {
         if let Some(int) = self.plain_integer() {
             return Ok(Token::Int(int));
+        }
+        if let Some(float) = self.hexadecimal_float() {
+            return match float.is_finite() {
+                true => Ok(Token::Float(float)),
+                false => Err(ExprError::new(at, "the number does not fit a 64-bit float")),
+            };
         }
         let start = self.rest;
         let scanned: Raw<'a> = alt((
@@ -280,9 +320,6 @@ impl<'a> Lexer<'a> {
         .parse_next(&mut self.rest);
         // Characters that directly follow the number are part of what the user meant to write.
         let hexadecimal = start.starts_with("0x") || start.starts_with("0X");
-        if hexadecimal && self.rest.starts_with(['.', 'p', 'P']) {
-            return Err(ExprError::unsupported(at, "a hexadecimal float"));
-        }
         let glued: Raw<'a> =
             take_while(0.., |c| is_word_part(c) || c == '.').parse_next(&mut self.rest);
         let whole = &start[..start.len() - self.rest.len()];

@@ -23,12 +23,12 @@ pub mod predicate;
 mod tests;
 
 pub use entry::{
-    MAX_DEPTH, MAX_LIST_VALUES, MAX_MINIMUM_MATCH, MAX_OPERANDS, MAX_TEXT_BYTES, name_of_path,
-    parse, parse_in, parse_json_path, qualified_path,
+    Blobs, MAX_DEPTH, MAX_EDIT_DISTANCE, MAX_LIST_VALUES, MAX_MINIMUM_MATCH, MAX_OPERANDS,
+    MAX_REGEXES, MAX_TEXT_BYTES, name_of_path, parse, parse_in, parse_json_path, qualified_path,
 };
 pub use error::ExprError;
 pub use memory::parse_bytes;
 pub use predicate::{
-    ArithOp, CompareOp, ContainsMode, FieldAccess, InList, LikePattern, MatchMode, Operand,
-    PathStep, Predicate, Quantifier,
+    ArithOp, BloomFilter, CompareOp, ContainsMode, FieldAccess, Function, InList, LikePattern,
+    MatchMode, Operand, PathStep, Predicate, Quantifier, Regex, Sample, Substrings,
 };

@@ -7,7 +7,10 @@ use std::collections::HashMap;
 
 use holdfast_types::Value;
 
-use crate::lexer::{Lexer, Symbol, Token};
+use crate::{
+    Regex,
+    lexer::{Lexer, Symbol, Token},
+};
 
 /// A literal: its slot in a list of the syntax tree, which may be half empty, and its value.
 const LITERAL_BYTES: u64 = 160;
@@ -33,9 +36,11 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
     let mut copies: HashMap<&str, u64> = HashMap::new();
     let mut lexer = Lexer::new(text);
     let (mut total, mut before, mut is_pattern) = (0_u64, None, false);
+    let mut is_regex = false;
     // The parser ends at the same error.
     while let Ok((_, token)) = lexer.next() {
         let mut string = |text: &str| match std::mem::take(&mut is_pattern) {
+            _ if std::mem::take(&mut is_regex) => Regex::bytes_max(text) as u64,
             true => LITERAL_BYTES + PATTERN_BYTE_BYTES * text.len() as u64,
             false => LITERAL_BYTES + STRING_BYTE_BYTES * text.len() as u64,
         };
@@ -53,6 +58,10 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
             Token::Word(word) => {
                 is_pattern |= matches!(*word, "like" | "LIKE");
                 WORD_BYTES + STRING_BYTE_BYTES * word.len() as u64
+            }
+            Token::Symbol(Symbol::Matches | Symbol::MatchesNot) => {
+                is_regex = true;
+                OPERATOR_BYTES
             }
             Token::Symbol(Symbol::BracketOpen) => BRACKET_BYTES,
             Token::Symbol(

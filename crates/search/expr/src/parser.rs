@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use holdfast_types::{Value, Zone, schema::struct_field_name};
 
 use crate::{
-    MAX_DEPTH, MAX_LIST_VALUES, MAX_OPERANDS,
+    Blobs, MAX_DEPTH, MAX_LIST_VALUES, MAX_OPERANDS, MAX_REGEXES,
     ast::{Expr, Kind, Range},
     error::ExprError,
     lexer::{Lexer, Symbol, Token},
@@ -82,7 +82,9 @@ enum Infix {
     Arith(ArithOp),
     Power,
     Like,
-    Unsupported(Symbol),
+    Regex {
+        negated: bool,
+    },
 }
 
 impl Infix {
@@ -90,11 +92,9 @@ impl Infix {
         Some(match token {
             Token::Symbol(Symbol::Or) | Token::Word("or" | "OR") => (Self::Or, Precedence::Or),
             Token::Symbol(Symbol::And) | Token::Word("and" | "AND") => (Self::And, Precedence::And),
-            Token::Symbol(Symbol::Bar) => (Self::Unsupported(Symbol::Bar), Precedence::BitOr),
-            Token::Symbol(Symbol::Caret) => (Self::Unsupported(Symbol::Caret), Precedence::BitXor),
-            Token::Symbol(Symbol::Ampersand) => {
-                (Self::Unsupported(Symbol::Ampersand), Precedence::BitAnd)
-            }
+            Token::Symbol(Symbol::Bar) => (Self::Arith(ArithOp::BitOr), Precedence::BitOr),
+            Token::Symbol(Symbol::Caret) => (Self::Arith(ArithOp::BitXor), Precedence::BitXor),
+            Token::Symbol(Symbol::Ampersand) => (Self::Arith(ArithOp::BitAnd), Precedence::BitAnd),
             Token::Symbol(Symbol::Equal) => (Self::Compare(CompareOp::Eq), Precedence::Equality),
             Token::Symbol(Symbol::NotEqual) => (Self::Compare(CompareOp::Ne), Precedence::Equality),
             Token::Symbol(Symbol::Less) => (Self::Compare(CompareOp::Lt), Precedence::Relation),
@@ -106,10 +106,10 @@ impl Infix {
                 (Self::In { negated: true }, Precedence::In)
             }
             Token::Symbol(Symbol::ShiftLeft) => {
-                (Self::Unsupported(Symbol::ShiftLeft), Precedence::Shift)
+                (Self::Arith(ArithOp::ShiftLeft), Precedence::Shift)
             }
             Token::Symbol(Symbol::ShiftRight) => {
-                (Self::Unsupported(Symbol::ShiftRight), Precedence::Shift)
+                (Self::Arith(ArithOp::ShiftRight), Precedence::Shift)
             }
             Token::Symbol(Symbol::Plus) => (Self::Arith(ArithOp::Add), Precedence::Sum),
             Token::Symbol(Symbol::Minus) => (Self::Arith(ArithOp::Sub), Precedence::Sum),
@@ -118,12 +118,8 @@ impl Infix {
             Token::Symbol(Symbol::Percent) => (Self::Arith(ArithOp::Mod), Precedence::Product),
             Token::Symbol(Symbol::Power) => (Self::Power, Precedence::Power),
             Token::Word("like" | "LIKE") => (Self::Like, Precedence::Like),
-            Token::Symbol(Symbol::Matches) => {
-                (Self::Unsupported(Symbol::Matches), Precedence::Like)
-            }
-            Token::Symbol(Symbol::MatchesNot) => {
-                (Self::Unsupported(Symbol::MatchesNot), Precedence::Like)
-            }
+            Token::Symbol(Symbol::Matches) => (Self::Regex { negated: false }, Precedence::Like),
+            Token::Symbol(Symbol::MatchesNot) => (Self::Regex { negated: true }, Precedence::Like),
             _ => return None,
         })
     }
@@ -133,9 +129,10 @@ impl Infix {
 pub(crate) fn parse<'a>(
     text: &'a str,
     params: &'a HashMap<String, Value>,
+    blobs: &'a Blobs,
     zone: &Zone,
 ) -> Result<Expr<'a>, ExprError> {
-    let mut parser = Parser::new(text, params)?;
+    let mut parser = Parser::new(text, params, blobs)?;
     parser.zone = zone.clone();
     let expr = parser.expression(Precedence::Or)?;
     match &parser.token {
@@ -152,8 +149,8 @@ pub(crate) fn parse<'a>(
 
 /// Parses a name and its path steps, with nothing after them.
 pub(crate) fn parse_path(text: &str) -> Result<(String, Vec<PathStep>), ExprError> {
-    let params = HashMap::new();
-    let mut parser = Parser::new(text, &params)?;
+    let (params, blobs) = (HashMap::new(), Blobs::new());
+    let mut parser = Parser::new(text, &params, &blobs)?;
     let Token::Word(name) = parser.token else {
         return Err(parser.expected("the name of a field"));
     };
@@ -175,6 +172,11 @@ struct Parser<'a> {
     params: &'a HashMap<String, Value>,
     /// The zone of times without an offset.
     zone: Zone,
+    blobs: &'a Blobs,
+    /// Size of the blobs so far, each as often as it is used.
+    blob_bytes: usize,
+    /// Number of regular expressions so far.
+    regexes: usize,
     /// Number of calls of [`Self::expression`] on the stack.
     calls: usize,
     /// Number of open brackets and prefix operators.
@@ -184,7 +186,11 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn new(text: &'a str, params: &'a HashMap<String, Value>) -> Result<Self, ExprError> {
+    fn new(
+        text: &'a str,
+        params: &'a HashMap<String, Value>,
+        blobs: &'a Blobs,
+    ) -> Result<Self, ExprError> {
         let mut lexer = Lexer::new(text);
         let (at, token) = lexer.next()?;
         Ok(Self {
@@ -193,6 +199,9 @@ impl<'a> Parser<'a> {
             token,
             params,
             zone: Zone::UTC,
+            blobs,
+            blob_bytes: 0,
+            regexes: 0,
             calls: 0,
             nesting: 0,
             operands: 0,
@@ -222,12 +231,6 @@ impl<'a> Parser<'a> {
         precedence: Precedence,
     ) -> Result<Expr<'a>, ExprError> {
         let at = self.at;
-        if let Infix::Unsupported(symbol) = infix {
-            return Err(ExprError::unsupported(
-                at,
-                format_args!("the operator `{symbol}`"),
-            ));
-        }
         self.advance()?;
         if let Infix::In { negated: true } = infix {
             match self.token {
@@ -270,8 +273,25 @@ impl<'a> Parser<'a> {
             Infix::Arith(op) => self.node(at, depth, Kind::Arith(op, Box::new([left, right]))),
             Infix::Power => self.node(at, depth, Kind::Power(Box::new([left, right]))),
             Infix::Like => self.node(at, depth, Kind::Like(Box::new([left, right]))),
-            Infix::Unsupported(_) => unreachable!("refused above"),
+            Infix::Regex { negated } => self.regex(at, Box::new([left, right]), negated),
         }
+    }
+
+    fn regex(
+        &mut self,
+        at: usize,
+        sides: Box<[Expr<'a>; 2]>,
+        negated: bool,
+    ) -> Result<Expr<'a>, ExprError> {
+        self.regexes += 1;
+        if self.regexes > MAX_REGEXES {
+            let problem = format!(
+                "the filter has more than {MAX_REGEXES} regular expressions; join them with `|`"
+            );
+            return Err(ExprError::new(at, problem));
+        }
+        let depth = sides[0].depth.max(sides[1].depth) + usize::from(negated);
+        self.node(at, depth, Kind::Regex { sides, negated })
     }
 
     /// Appends `right` to `left` if that is a chain of the same operator, else starts a new chain.

@@ -8,17 +8,21 @@
 
 mod complement;
 mod elements;
+mod function;
 mod in_list;
 mod like;
 mod number;
 mod plan;
+mod regex;
 mod text;
 
 use holdfast_types::{Category, DataType, FieldId, Value};
 
+pub use self::regex::{MAX_REGEX_BYTES, Regex};
 pub use elements::Quantifier;
+pub use function::{BloomFilter, Function, MAX_BLOOM_BYTES, Sample};
 pub use in_list::InList;
-pub use like::LikePattern;
+pub use like::{LikePattern, Substrings};
 pub use number::{compare_int_float, exact_float, exact_int};
 pub(crate) use text::PathText;
 pub use text::PredicateText;
@@ -77,12 +81,20 @@ pub enum Predicate {
         /// operand, types may be mixed.
         values: InList,
     },
-    /// The text matches the pattern. False for a JSON value that is not text.
+    /// The text matches the pattern of `like`, or the regular expression of `=~`. For a JSON value
+    /// that is not text, `like` is false and `=~` unknown.
     Like {
         /// A `VarChar` or dynamic column.
         operand: Operand,
         /// The pattern.
         pattern: LikePattern,
+    },
+    /// A function is true for its arguments.
+    Call {
+        /// The function.
+        function: Function,
+        /// As many as it takes. Not all are literals.
+        arguments: Vec<Operand>,
     },
     /// The column is null; for a JSON path: it is absent or JSON null. `is not null` is a `Not`
     /// around it. The only condition that can be applied to a vector.
@@ -128,6 +140,12 @@ pub enum MatchMode {
     Terms {
         /// How many of the terms must occur: at least 1, at most [`crate::MAX_MINIMUM_MATCH`].
         minimum: u32,
+    },
+    /// One of them, or a term that is spelled almost like it.
+    Fuzzy {
+        /// How many characters may be inserted, removed, replaced, or swapped with the next: from 1
+        /// to [`crate::MAX_EDIT_DISTANCE`].
+        distance: u32,
     },
     /// All of them, next to each other and in the same order.
     Phrase {
@@ -312,10 +330,27 @@ pub enum ArithOp {
     Div,
     /// `%`, integers only, with the sign of the left side
     Mod,
+    /// `&`
+    BitAnd,
+    /// `|`
+    BitOr,
+    /// `^`
+    BitXor,
+    /// `<<`, which drops the bits that leave
+    ShiftLeft,
+    /// `>>`, which keeps the sign
+    ShiftRight,
 }
 
 impl ArithOp {
-    /// The result for two integers. `None` (unknown) on overflow and on division by zero.
+    /// Whether it is for integers only.
+    #[must_use]
+    pub fn needs_integers(self) -> bool {
+        !matches!(self, Self::Add | Self::Sub | Self::Mul | Self::Div)
+    }
+
+    /// The result for two integers. `None` (unknown) on overflow, on division by zero, and for a
+    /// shift that is not by 0 to 63 bits.
     #[must_use]
     pub fn integers(self, left: i64, right: i64) -> Option<i64> {
         match self {
@@ -324,11 +359,16 @@ impl ArithOp {
             Self::Mul => left.checked_mul(right),
             Self::Div => left.checked_div(right),
             Self::Mod => left.checked_rem(right),
+            Self::BitAnd => Some(left & right),
+            Self::BitOr => Some(left | right),
+            Self::BitXor => Some(left ^ right),
+            Self::ShiftLeft => left.checked_shl(right.try_into().ok()?),
+            Self::ShiftRight => left.checked_shr(right.try_into().ok()?),
         }
     }
 
-    /// The result if one side is a float. `None` (unknown) on division by zero, for `%`, and if the
-    /// result is not finite.
+    /// The result if one side is a float. `None` (unknown) on division by zero, for operations on
+    /// integers, and if the result is not finite.
     #[must_use]
     pub fn floats(self, left: f64, right: f64) -> Option<f64> {
         let result = match self {
@@ -336,7 +376,13 @@ impl ArithOp {
             Self::Sub => left - right,
             Self::Mul => left * right,
             Self::Div if right != 0.0 => left / right,
-            Self::Div | Self::Mod => return None,
+            Self::Div
+            | Self::Mod
+            | Self::BitAnd
+            | Self::BitOr
+            | Self::BitXor
+            | Self::ShiftLeft
+            | Self::ShiftRight => return None,
         };
         result.is_finite().then_some(result)
     }

@@ -3,6 +3,7 @@
 
 mod accepted;
 mod elements;
+mod functions;
 mod hostile;
 mod planning;
 mod refused;

@@ -2,8 +2,8 @@
 
 use holdfast_index::{HnswLayout, HnswParams, IvfParams, ScalarIndexKind};
 use holdfast_meta::{IndexKind, SegmentIndex};
-use holdfast_segment::{IndexBuild, JsonCast};
-use holdfast_types::{Category, CollectionSchema, Failure};
+use holdfast_segment::{IndexBuild, JsonCast, Prefilter};
+use holdfast_types::{CollectionSchema, DataType, Failure};
 
 /// How a segment builds an index; `None` for kinds without a file (FLAT, BIN_FLAT).
 ///
@@ -17,30 +17,31 @@ pub fn index_build(
         return Ok(Some(IndexBuild::Text));
     };
     let defect = |what: &str| Failure::internal(format!("index {}: {what}", index.name));
-    let scalar = |kind: ScalarIndexKind| match &index.json_path {
-        None => Ok(Some(IndexBuild::Scalar(kind))),
-        Some(json) => {
-            let access = holdfast_expr::parse_json_path(&json.path, schema)
-                .map_err(|e| defect(&e.to_string()))?;
-            let cast = match json.cast.category() {
-                Category::Bool => JsonCast::Bool,
-                Category::Floating => JsonCast::Double,
-                Category::Text => JsonCast::VarChar,
-                Category::Integer
-                | Category::Timestamp
-                | Category::Geometry
-                | Category::Json
-                | Category::Array
-                | Category::Vector => {
-                    return Err(defect(&format!("no JSON value is read as {}", json.cast)));
-                }
-            };
-            Ok(Some(IndexBuild::JsonPath {
-                path: access.path,
-                cast,
-                kind,
-            }))
+    let path = || match &index.json_path {
+        None => Ok(Vec::new()),
+        Some(json) => holdfast_expr::parse_json_path(&json.path, schema)
+            .map(|access| access.path)
+            .map_err(|e| defect(&e.to_string())),
+    };
+    let scalar = |kind: ScalarIndexKind| -> Result<Option<IndexBuild>, Failure> {
+        let Some(json) = &index.json_path else {
+            return Ok(Some(IndexBuild::Scalar(kind)));
+        };
+        let path = path()?;
+        if json.cast == DataType::Json {
+            return Ok(Some(IndexBuild::Prefilter(Prefilter::JsonValues { path })));
         }
+        let casts = [
+            (DataType::Bool, JsonCast::Bool, JsonCast::BoolArray),
+            (DataType::Double, JsonCast::Double, JsonCast::DoubleArray),
+            (DataType::VarChar, JsonCast::VarChar, JsonCast::VarCharArray),
+        ];
+        let (_, one, many) = casts
+            .into_iter()
+            .find(|(of, ..)| of == json.cast.element_or_self())
+            .ok_or_else(|| defect(&format!("no JSON value is read as {}", json.cast)))?;
+        let cast = if json.cast.is_array() { many } else { one };
+        Ok(Some(IndexBuild::JsonPath { path, cast, kind }))
     };
     match index.kind {
         IndexKind::Flat | IndexKind::BinFlat => Ok(None),
@@ -69,6 +70,13 @@ pub fn index_build(
         IndexKind::Inverted => scalar(ScalarIndexKind::Inverted),
         IndexKind::Bitmap => scalar(ScalarIndexKind::Bitmap),
         IndexKind::StlSort => scalar(ScalarIndexKind::Sorted),
+        IndexKind::Ngram { min_gram, max_gram } => {
+            Ok(Some(IndexBuild::Prefilter(Prefilter::Ngram {
+                path: path()?,
+                min_gram,
+                max_gram,
+            })))
+        }
     }
 }
 
@@ -88,5 +96,6 @@ pub fn index_kind_name(index: SegmentIndex<'_>) -> &'static str {
         IndexKind::Inverted => "INVERTED",
         IndexKind::Bitmap => "BITMAP",
         IndexKind::StlSort => "STL_SORT",
+        IndexKind::Ngram { .. } => "NGRAM",
     }
 }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use arrow_array::{Array, ArrayRef, BooleanArray, Float64Array, StringArray};
+use arrow_array::{Array, ArrayRef, BooleanArray, Float64Array, ListArray, StringArray};
+use arrow_buffer::{NullBuffer, OffsetBuffer};
+use arrow_schema::Field;
 use bytes::Bytes;
 use holdfast_expr::PathStep;
 use holdfast_index::{
@@ -14,7 +16,7 @@ use holdfast_types::{Category, CollectionSchema, DataType, FieldId, IndexId};
 use serde_json::Value as Json;
 
 use crate::{
-    IndexBuild, JsonCast, SealedSegment, SegmentError,
+    IndexBuild, JsonCast, Prefilter, SealedSegment, SegmentError,
     fields::{column, downcast},
     filter::{json::at_path, text},
     minhash::Signatures,
@@ -170,6 +172,9 @@ fn build_from(
             build_scalar(*kind, &*column)?
         }
         IndexBuild::Text => build_text(segment, &schema, field, cancel)?,
+        IndexBuild::Prefilter(prefilter) => {
+            build_prefilter(segment, &schema, field, prefilter, cancel)?
+        }
         IndexBuild::JsonPath { path, cast, kind } => {
             if definition.data_type != DataType::Json {
                 return Err(BuildError::Unsupported {
@@ -192,13 +197,42 @@ fn build_text(
     cancel: &Cancel,
 ) -> Result<Vec<u8>, BuildError> {
     let analyzer = text::analyzer(schema, field, cancel).map_err(|e| column_error(&e))?;
+    build_terms(segment, schema, field, cancel, |builder, row, text| {
+        builder.add(row, &analyzer, text);
+    })
+}
+
+fn build_prefilter(
+    segment: &SealedSegment,
+    schema: &CollectionSchema,
+    field: FieldId,
+    prefilter: &Prefilter,
+    cancel: &Cancel,
+) -> Result<Vec<u8>, BuildError> {
+    let definition = schema.field_by_id(field);
+    let is_json = definition.is_some_and(|field| field.data_type == DataType::Json);
+    build_terms(segment, schema, field, cancel, |builder, row, text| {
+        builder.add_terms(row, |each| {
+            prefilter.for_each_term(text, is_json, &mut |term| each(term, 0));
+        });
+    })
+}
+
+/// A text index, to which `add` adds each row of the field that is not null.
+fn build_terms(
+    segment: &SealedSegment,
+    schema: &CollectionSchema,
+    field: FieldId,
+    cancel: &Cancel,
+    add: impl Fn(&mut TextIndexBuilder, u32, &str),
+) -> Result<Vec<u8>, BuildError> {
     let mut builder = TextIndexBuilder::new();
     for (base, batch) in segment.batches() {
         let column = column(&batch, schema, field).map_err(|e| column_error(&e))?;
         let texts: &StringArray = downcast(&*column).map_err(|e| column_error(&e))?;
         for row in 0..texts.len() {
             if texts.is_valid(row) {
-                builder.add((base + row) as u32, &analyzer, texts.value(row));
+                add(&mut builder, (base + row) as u32, texts.value(row));
             }
             cancel.check()?;
         }
@@ -228,24 +262,30 @@ fn cast_path(
         let value = text.is_valid(row).then(|| at_path(text.value(row), path));
         values.push(value.flatten());
     }
-    Ok(match cast {
-        JsonCast::Bool => Arc::new(
-            values
-                .iter()
-                .map(|v| v.as_ref()?.as_bool())
-                .collect::<BooleanArray>(),
-        ),
-        JsonCast::Double => Arc::new(
-            values
-                .iter()
-                .map(|v| v.as_ref()?.as_f64())
-                .collect::<Float64Array>(),
-        ),
-        JsonCast::VarChar => Arc::new(
-            values
-                .iter()
-                .map(|v| v.as_ref().and_then(Json::as_str))
-                .collect::<StringArray>(),
-        ),
-    })
+    if cast.element().is_none() {
+        return Ok(cast_values(values.iter().map(Option::as_ref), cast));
+    }
+    let arrays = || values.iter().map(|value| value.as_ref()?.as_array());
+    let elements = cast_values(arrays().flatten().flatten().map(Some), cast);
+    Ok(Arc::new(ListArray::new(
+        Arc::new(Field::new_list_field(elements.data_type().clone(), true)),
+        OffsetBuffer::from_lengths(arrays().map(|array| array.map_or(0, Vec::len))),
+        elements,
+        Some(NullBuffer::from_iter(arrays().map(|array| array.is_some()))),
+    )))
+}
+
+/// The values, or the elements of arrays, as a column. Null for those of another type.
+fn cast_values<'v>(values: impl Iterator<Item = Option<&'v Json>>, cast: JsonCast) -> ArrayRef {
+    match cast {
+        JsonCast::Bool | JsonCast::BoolArray => Arc::new(BooleanArray::from(Vec::from_iter(
+            values.map(|v| v?.as_bool()),
+        ))),
+        JsonCast::Double | JsonCast::DoubleArray => {
+            Arc::new(values.map(|v| v?.as_f64()).collect::<Float64Array>())
+        }
+        JsonCast::VarChar | JsonCast::VarCharArray => {
+            Arc::new(values.map(|v| v?.as_str()).collect::<StringArray>())
+        }
+    }
 }

@@ -303,7 +303,8 @@ pub(crate) fn cost(predicate: &Predicate) -> u32 {
         Predicate::Elements { predicate, .. } => cost(predicate).saturating_mul(10).max(10),
         leaf => {
             let mut sum = match leaf {
-                Predicate::Like { .. } => 10_u32,
+                Predicate::Like { pattern, .. } if pattern.is_regex() => 50,
+                Predicate::Like { .. } | Predicate::Call { .. } => 10_u32,
                 Predicate::In { .. } => 4,
                 Predicate::TextMatch { .. } => 1_000,
                 _ => 0,

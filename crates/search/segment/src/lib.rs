@@ -14,6 +14,7 @@
 //! | [`filter`]                   | finds the rows of a batch that satisfy a predicate        |
 //! | [`merge`]                    | compaction: merges several sealed segments into one       |
 //! | [`build`]                    | builds the index files of a sealed segment                |
+//! | [`prefilter`]                | indexes that find candidates: n-grams, and values in JSON |
 //! | [`merge_results`]            | merges the results of several segments                    |
 //! | [`summary`]                  | the first rows in an order, and aggregates of groups      |
 //! | `cell`                       | the value of a scalar field in one row                    |
@@ -59,6 +60,7 @@ mod minhash;
 #[cfg(test)]
 mod model_tests;
 pub mod past_deletes;
+pub mod prefilter;
 pub mod query_vector;
 mod rows;
 mod scratch;
@@ -90,6 +92,7 @@ pub use merge::Merge;
 use merge::tests::{Merged, merge};
 pub use merge_results::{merge_fetched, merge_hit_lists, merge_hits, merge_rows};
 pub use past_deletes::{PastDeletes, StoredDeletes};
+pub use prefilter::Prefilter;
 pub use query_vector::query_vector;
 pub use rows::newest_of_each_key;
 pub use scratch::{Fill, Scratch};

@@ -377,6 +377,25 @@ pub enum JsonCast {
     Double,
     /// Strings.
     VarChar,
+    /// The booleans in arrays.
+    BoolArray,
+    /// The numbers in arrays.
+    DoubleArray,
+    /// The strings in arrays.
+    VarCharArray,
+}
+
+impl JsonCast {
+    /// The type of the indexed elements, if it is one of arrays.
+    #[must_use]
+    pub fn element(self) -> Option<Self> {
+        match self {
+            Self::Bool | Self::Double | Self::VarChar => None,
+            Self::BoolArray => Some(Self::Bool),
+            Self::DoubleArray => Some(Self::Double),
+            Self::VarCharArray => Some(Self::VarChar),
+        }
+    }
 }
 
 /// How an index is built, or was built.
@@ -408,6 +427,8 @@ pub enum IndexBuild {
     Scalar(ScalarIndexKind),
     /// The terms of a field with `enable_match`, with the rows and positions where they occur.
     Text,
+    /// An index that finds candidates, for which the filter is then evaluated.
+    Prefilter(crate::Prefilter),
     /// An index over the values at a path of a JSON field.
     JsonPath {
         /// The path below the field.

@@ -68,6 +68,10 @@ impl TextIndex {
             Condition::AnyOf { words, minimum } => {
                 self.with_at_least(&terms, words, *minimum, &query.stop)
             }
+            Condition::Fuzzy(fuzzy) => self.rows_where("", |term| {
+                let is_near = std::str::from_utf8(term).is_ok_and(|term| fuzzy.is_near(term));
+                (!query.stop.is_set()).then_some(is_near)
+            }),
             Condition::Phrase { phrase, slop } => with_phrase(&terms, phrase, *slop, &query.stop),
         };
         // Only a page of a mapped file that was lost after the check can lead further.

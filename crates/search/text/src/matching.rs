@@ -2,9 +2,11 @@
 //!
 //! | module   | what it contains                                                        |
 //! |----------|-------------------------------------------------------------------------|
+//! | `fuzzy`  | whether two terms are spelled almost alike                              |
 //! | `phrase` | what a phrase consists of                                               |
 //! | `slop`   | whether the occurrences of its terms in a text are close enough for it  |
 
+mod fuzzy;
 mod phrase;
 mod slop;
 
@@ -12,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ahash::HashMap;
 
-pub(crate) use self::phrase::Phrase;
+pub(crate) use self::{fuzzy::Fuzzy, phrase::Phrase};
 use crate::{Analyzer, Version, stop::Stop};
 
 /// Maximum words of a phrase. Comparing takes time proportional to their number times that of their
@@ -55,6 +57,8 @@ impl Terms {
 pub(crate) enum Condition {
     /// At least `minimum` words of the query.
     AnyOf { words: Vec<Word>, minimum: usize },
+    /// A term that is spelled almost like one of the query.
+    Fuzzy(Fuzzy),
     /// All words, at positions that differ from those in the query by at most `slop`.
     Phrase { phrase: Phrase, slop: u32 },
 }
@@ -117,6 +121,22 @@ impl TextQuery {
         }
     }
 
+    /// Texts with a term that differs from one in `text` by at most `distance` edits. An edit inserts,
+    /// removes or replaces a character, or swaps two neighbours. Comparing takes time exponential in
+    /// `distance`.
+    #[must_use]
+    pub fn fuzzy(analyzer: &Analyzer, text: &str, distance: u32) -> Self {
+        let mut terms = Terms::default();
+        analyzer.analyze_query(text, |token| {
+            terms.number(&token.text);
+        });
+        Self {
+            condition: Condition::Fuzzy(Fuzzy::new(&terms.list(), distance as usize)),
+            terms,
+            stop: analyzer.stop.clone(),
+        }
+    }
+
     /// Texts with the words of `text` in the same order, next to each other except for `slop`
     /// positions. With [`Self::slop_of`] it is the same as a result of at most `slop`, except that
     /// without any word no text satisfies the query.
@@ -145,6 +165,13 @@ impl TextQuery {
                 self.for_each_term(analyzer, text, |term, _| has[term] = true);
                 let found = words.iter().filter(|w| w.terms.iter().any(|&t| has[t]));
                 found.map(|word| word.times).sum::<usize>() >= *minimum
+            }
+            Condition::Fuzzy(fuzzy) => {
+                let mut found = false;
+                analyzer.for_each_token(text, |term, _| {
+                    found = found || (!self.stop.is_set() && fuzzy.is_near(term));
+                });
+                found
             }
             Condition::Phrase { phrase, slop } => {
                 phrase.is_within(&self.occurrences(analyzer, text), *slop, &self.stop)

@@ -4,8 +4,9 @@
 use std::vec;
 
 use holdfast_expr::{
-    ArithOp, CompareOp, ContainsMode, FieldAccess, InList, LikePattern, MAX_DEPTH,
-    MAX_MINIMUM_MATCH, MatchMode, Operand, PathStep, Predicate, Quantifier,
+    ArithOp, BloomFilter, CompareOp, ContainsMode, FieldAccess, Function, InList, LikePattern,
+    MAX_DEPTH, MAX_EDIT_DISTANCE, MAX_MINIMUM_MATCH, MatchMode, Operand, PathStep, Predicate,
+    Quantifier, Regex, Sample,
 };
 use holdfast_proto::internal::node::{self as pb, filter_node::Node, text_match::Mode};
 use holdfast_runtime::blocking::run_in_place;
@@ -86,6 +87,8 @@ fn condition_to_wire(predicate: &Predicate, nodes: &mut Vec<pb::FilterNode>) {
         }),
         Predicate::Compare { op, .. } => Node::Compare(compare_to_wire(*op).into()),
         Predicate::In { values, .. } => Node::In(in_to_wire(values)),
+        Predicate::Like { pattern, .. } if pattern.is_regex() => Node::Regex(pattern.to_pattern()),
+        Predicate::Call { function, .. } => Node::Call(function_to_wire(function)),
         Predicate::Like { pattern, .. } => Node::Like(pattern.to_pattern()),
         Predicate::IsNull { access } => Node::IsNull(access_to_wire(access)),
         Predicate::Exists { access } => Node::Exists(access_to_wire(access)),
@@ -104,6 +107,7 @@ fn condition_to_wire(predicate: &Predicate, nodes: &mut Vec<pb::FilterNode>) {
             text: text.clone(),
             mode: Some(match mode {
                 MatchMode::Terms { minimum } => Mode::Minimum(*minimum),
+                MatchMode::Fuzzy { distance } => Mode::Distance(*distance),
                 MatchMode::Phrase { slop } => Mode::Slop(*slop),
             }),
         }),
@@ -123,6 +127,11 @@ fn condition_to_wire(predicate: &Predicate, nodes: &mut Vec<pb::FilterNode>) {
         }
         Predicate::In { operand, .. } | Predicate::Like { operand, .. } => {
             operand_to_wire(operand, nodes);
+        }
+        Predicate::Call { arguments, .. } => {
+            for argument in arguments {
+                operand_to_wire(argument, nodes);
+            }
         }
         Predicate::Const(_)
         | Predicate::IsNull { .. }
@@ -198,6 +207,8 @@ impl NodeReader {
                 pattern: LikePattern::new(&pattern),
                 operand: self.non_literal("like", levels)?,
             },
+            Node::Regex(pattern) => self.regex(&pattern, levels)?,
+            Node::Call(function) => self.call(function, levels)?,
             Node::IsNull(access) => Predicate::IsNull {
                 access: access_from_wire(access, AllowedFields::AnyField)?,
             },
@@ -244,6 +255,24 @@ impl NodeReader {
             array,
             quantifier,
             predicate: Box::new(predicate),
+        })
+    }
+
+    fn regex(&mut self, pattern: &str, levels: usize) -> Result<Predicate, Malformed> {
+        let regex = Regex::new(pattern).map_err(|problem| Malformed::new("regex", problem))?;
+        Ok(Predicate::Like {
+            pattern: LikePattern::Regex(regex),
+            operand: self.non_literal("regex", levels)?,
+        })
+    }
+
+    fn call(&mut self, wire: pb::FilterFunction, levels: usize) -> Result<Predicate, Malformed> {
+        let function = function_from_wire(wire)?;
+        let arguments = (0..function.arity()).map(|_| self.operand(levels));
+        let arguments = arguments.collect::<Result<_, _>>()?;
+        Ok(Predicate::Call {
+            function,
+            arguments,
         })
     }
 
@@ -309,6 +338,8 @@ impl NodeReader {
             | Node::Compare(_)
             | Node::In(_)
             | Node::Like(_)
+            | Node::Regex(_)
+            | Node::Call(_)
             | Node::IsNull(_)
             | Node::Exists(_)
             | Node::Contains(_)
@@ -317,6 +348,34 @@ impl NodeReader {
                 return Err(Malformed::new("node", "a condition in place of an operand"));
             }
         })
+    }
+}
+
+fn function_to_wire(function: &Function) -> pb::FilterFunction {
+    use pb::filter_function::Function as Wire;
+    let function = match function {
+        Function::StartsWith => Wire::StartsWith(pb::Done {}),
+        Function::BloomMatch(filter) => Wire::BloomMatch(filter.bytes().to_vec().into()),
+        &Function::RandomSample(Sample { share, seed }) => {
+            Wire::RandomSample(pb::RandomSample { share, seed })
+        }
+    };
+    pb::FilterFunction {
+        function: Some(function),
+    }
+}
+
+fn function_from_wire(wire: pb::FilterFunction) -> Result<Function, Malformed> {
+    use pb::filter_function::Function as Wire;
+    match present("call", wire.function)? {
+        Wire::StartsWith(pb::Done {}) => Ok(Function::StartsWith),
+        Wire::BloomMatch(bytes) => BloomFilter::new(bytes[..].into())
+            .map(Function::BloomMatch)
+            .map_err(|problem| Malformed::new("call.bloom_match", problem)),
+        Wire::RandomSample(pb::RandomSample { share, seed }) if (0.0..=1.0).contains(&share) => {
+            Ok(Function::RandomSample(Sample { share, seed }))
+        }
+        Wire::RandomSample(_) => Err(Malformed::new("call.random_sample", "not from 0 to 1")),
     }
 }
 
@@ -333,6 +392,12 @@ fn text_match_from_wire(wire: pb::TextMatch) -> Result<Predicate, Malformed> {
         }
         Mode::Minimum(other) => {
             return Err(Malformed::new("text_match.minimum", other.to_string()));
+        }
+        Mode::Distance(distance) if (1..=MAX_EDIT_DISTANCE).contains(&distance) => {
+            MatchMode::Fuzzy { distance }
+        }
+        Mode::Distance(other) => {
+            return Err(Malformed::new("text_match.distance", other.to_string()));
         }
         Mode::Slop(slop) => MatchMode::Phrase { slop },
     };
@@ -552,6 +617,11 @@ fn arith_to_wire(op: ArithOp) -> pb::ArithOp {
         ArithOp::Mul => pb::ArithOp::Mul,
         ArithOp::Div => pb::ArithOp::Div,
         ArithOp::Mod => pb::ArithOp::Mod,
+        ArithOp::BitAnd => pb::ArithOp::BitAnd,
+        ArithOp::BitOr => pb::ArithOp::BitOr,
+        ArithOp::BitXor => pb::ArithOp::BitXor,
+        ArithOp::ShiftLeft => pb::ArithOp::ShiftLeft,
+        ArithOp::ShiftRight => pb::ArithOp::ShiftRight,
     }
 }
 
@@ -562,6 +632,11 @@ fn arith_from_wire(number: i32) -> Result<ArithOp, Malformed> {
         Ok(pb::ArithOp::Mul) => ArithOp::Mul,
         Ok(pb::ArithOp::Div) => ArithOp::Div,
         Ok(pb::ArithOp::Mod) => ArithOp::Mod,
+        Ok(pb::ArithOp::BitAnd) => ArithOp::BitAnd,
+        Ok(pb::ArithOp::BitOr) => ArithOp::BitOr,
+        Ok(pb::ArithOp::BitXor) => ArithOp::BitXor,
+        Ok(pb::ArithOp::ShiftLeft) => ArithOp::ShiftLeft,
+        Ok(pb::ArithOp::ShiftRight) => ArithOp::ShiftRight,
         Ok(pb::ArithOp::Unset) | Err(_) => return Err(unknown("arith", number)),
     })
 }

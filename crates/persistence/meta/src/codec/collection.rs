@@ -209,6 +209,7 @@ fn index_to_wire(index: &IndexMeta) -> pb::Index {
         IndexKind::Inverted => Kind::Inverted(pb::Inverted {}),
         IndexKind::Bitmap => Kind::Bitmap(pb::Bitmap {}),
         IndexKind::StlSort => Kind::StlSort(pb::StlSort {}),
+        &IndexKind::Ngram { min_gram, max_gram } => Kind::Ngram(pb::Ngram { min_gram, max_gram }),
     };
     pb::Index {
         id: id.0,
@@ -237,6 +238,7 @@ fn index_to_wire(index: &IndexMeta) -> pb::Index {
             pb::JsonPath {
                 path: path.clone(),
                 cast: cast.wire_number(),
+                cast_element: cast.element().map(|element| element.wire_number()),
             }
         }),
         created: created.0,
@@ -289,11 +291,24 @@ fn index_from_wire(wire: pb::Index) -> Result<IndexMeta, InvalidField> {
         Some(Kind::Inverted(pb::Inverted {})) => IndexKind::Inverted,
         Some(Kind::Bitmap(pb::Bitmap {})) => IndexKind::Bitmap,
         Some(Kind::StlSort(pb::StlSort {})) => IndexKind::StlSort,
+        Some(Kind::Ngram(pb::Ngram { min_gram, max_gram })) => {
+            if !(1..=max_gram).contains(&min_gram) {
+                return Err(InvalidField::new(
+                    "ngram.min_gram",
+                    "not from 1 to max_gram",
+                ));
+            }
+            IndexKind::Ngram { min_gram, max_gram }
+        }
     };
     let json_path = json_path
         .map(|json_path| {
-            let pb::JsonPath { path, cast } = json_path;
-            let cast = schema::data_type_from_wire("json_path.cast", cast, None)?;
+            let pb::JsonPath {
+                path,
+                cast,
+                cast_element,
+            } = json_path;
+            let cast = schema::data_type_from_wire("json_path.cast", cast, cast_element)?;
             Ok(JsonPathMeta { path, cast })
         })
         .transpose()?;

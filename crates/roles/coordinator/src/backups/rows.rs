@@ -234,7 +234,7 @@ fn parse(filter: &str, schema: &CollectionSchema, zone: &Zone) -> Result<Arc<Pre
             "filter: it is empty; to bring back all rows, restore the collection",
         ));
     }
-    let parsed = holdfast_expr::parse_in(filter, schema, &HashMap::new(), zone);
+    let parsed = holdfast_expr::parse_in(filter, schema, &HashMap::new(), &HashMap::new(), zone);
     Ok(Arc::new(
         parsed.map_err(|e| e.to_failure().within("filter"))?,
     ))

@@ -1,22 +1,20 @@
 //! Index types of scalars, arrays and JSON paths.
 
-use std::fmt::Write;
-
-use holdfast_expr::{PathStep, qualified_path};
-use holdfast_meta::{IndexKind, JsonPathMeta};
-use holdfast_types::{Category, Code, CollectionSchema, DataType, Failure, FieldSchema};
+use holdfast_meta::IndexKind;
+use holdfast_types::{Category, CollectionSchema, DataType, Failure, FieldSchema};
 
 use super::{
-    AUTOINDEX, JSON_CAST_TYPE, JSON_PATH, ParamMap, ResolvedIndex, unknown_type, unsupported,
-    vector, wrong_field,
+    AUTOINDEX, ParamMap, ResolvedIndex, json,
+    ngram::{self, FMINDEX, NGRAM},
+    unknown_type, unsupported, vector, wrong_field,
 };
 
 /// Index types that Holdfast builds for scalars.
-const BUILT: [&str; 6] = [AUTOINDEX, "INVERTED", "BITMAP", "STL_SORT", "Trie", "TRIE"];
+const BUILT: [&str; 8] = [
+    NGRAM, FMINDEX, AUTOINDEX, "INVERTED", "BITMAP", "STL_SORT", "Trie", "TRIE",
+];
 /// Index types of other engines for scalars that Holdfast does not build.
-const UNSUPPORTED: [&str; 3] = ["NGRAM", "RTREE", "HYBRID"];
-/// Casts of other engines that Holdfast does not support.
-const CASTS_UNSUPPORTED: [&str; 4] = ["ARRAY_BOOL", "ARRAY_DOUBLE", "ARRAY_VARCHAR", "JSON"];
+const UNSUPPORTED: [&str; 2] = ["RTREE", "HYBRID"];
 
 /// Whether this is an index type of scalars.
 pub(super) fn is_known(index_type: &str) -> bool {
@@ -44,22 +42,22 @@ pub(super) fn resolve(
             unknown_type(index_type)
         });
     }
-    let (kind, json_path, suffix) = match field.data_type == DataType::Json {
-        true => {
-            let (path, suffix) = json_path(field, schema, params)?;
-            check_cast(index_type, &path.cast)?;
-            // The kind is the same for every index type, because an inverted index answers
-            // everything that sorted values and bitmaps do.
-            (IndexKind::Inverted, Some(path), suffix)
-        }
-        false => (kind(field, index_type)?, None, String::new()),
+    let is_json = field.data_type == DataType::Json;
+    let kind = match index_type {
+        NGRAM => ngram::kind(field, params)?,
+        FMINDEX => ngram::kind_for_fm(field, params)?,
+        // An inverted index answers everything that sorted values and bitmaps do.
+        _ if is_json => IndexKind::Inverted,
+        _ => kind(field, index_type)?,
     };
+    let path = is_json.then(|| json::path(field, schema, index_type, params));
+    let (json_path, suffix) = path.transpose()?.unzip();
     Ok(ResolvedIndex {
         kind,
         metric: None,
         json_path,
         asked: Vec::new(),
-        suffix,
+        suffix: suffix.unwrap_or_default(),
     })
 }
 
@@ -112,83 +110,4 @@ fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
             Ok(IndexKind::Inverted)
         }
     }
-}
-
-/// Refuses an index type that values of this type do not support.
-fn check_cast(index_type: &str, cast: &DataType) -> Result<(), Failure> {
-    let has = match index_type {
-        "BITMAP" => *cast != DataType::Double,
-        "STL_SORT" => *cast != DataType::Bool,
-        "Trie" | "TRIE" => false,
-        _ => true,
-    };
-    if has {
-        return Ok(());
-    }
-    Err(Failure::invalid(format!(
-        "index type {index_type} is not supported on a JSON path with {JSON_CAST_TYPE} {}, use INVERTED",
-        cast.to_string().to_ascii_uppercase()
-    )))
-}
-
-/// The path into a JSON field, and the same path as a pointer such as `/a/0`.
-fn json_path(
-    field: &FieldSchema,
-    schema: &CollectionSchema,
-    params: &ParamMap,
-) -> Result<(JsonPathMeta, String), Failure> {
-    let refuse = |why: String| Err(Failure::invalid(why));
-    let given = |key: &str| params.get(key).filter(|text| !text.is_empty());
-    let Some(cast) = given(JSON_CAST_TYPE) else {
-        return refuse(format!(
-            "json index must specify cast type: {JSON_CAST_TYPE} is missing"
-        ));
-    };
-    let cast = match cast.to_ascii_uppercase().as_str() {
-        "BOOL" => DataType::Bool,
-        "DOUBLE" => DataType::Double,
-        "VARCHAR" => DataType::VarChar,
-        other if CASTS_UNSUPPORTED.contains(&other) => {
-            return Err(Failure::new(
-                Code::Unsupported,
-                format!("{JSON_CAST_TYPE} {other} is not supported by this server"),
-            ));
-        }
-        other => {
-            let shown: String = other.chars().take(64).collect();
-            return refuse(format!("{JSON_CAST_TYPE} {shown} is not supported"));
-        }
-    };
-    if let Some(function) = given("json_cast_function") {
-        return Err(Failure::new(
-            Code::Unsupported,
-            format!("json_cast_function {function} is not supported by this server"),
-        ));
-    }
-    let Some(path) = given(JSON_PATH) else {
-        return refuse(format!(
-            "json index must specify the path: {JSON_PATH} is missing"
-        ));
-    };
-    let access = holdfast_expr::parse_json_path(path, schema)
-        .map_err(|e| Failure::invalid(format!("invalid {JSON_PATH} {path}: {e}")))?;
-    if access.field != field.id {
-        return refuse(format!(
-            "invalid {JSON_PATH} {path}: it is not a path into field {}",
-            field.name
-        ));
-    }
-    let mut pointer = String::new();
-    for step in &access.path {
-        let written = match step {
-            PathStep::Key(key) => write!(pointer, "/{key}"),
-            PathStep::Index(index) => write!(pointer, "/{index}"),
-        };
-        written.expect("a String takes all text");
-    }
-    let path = JsonPathMeta {
-        path: qualified_path(path, schema),
-        cast,
-    };
-    Ok((path, pointer))
 }

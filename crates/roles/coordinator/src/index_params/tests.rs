@@ -75,6 +75,7 @@ fn shown(r: &ResolvedIndex) -> String {
         IndexKind::Inverted => "inverted".to_owned(),
         IndexKind::Bitmap => "bitmap".to_owned(),
         IndexKind::StlSort => "sort".to_owned(),
+        IndexKind::Ngram { min_gram, max_gram } => format!("ngram {min_gram} {max_gram}"),
     };
     let json = r
         .json_path
@@ -105,6 +106,67 @@ fn from_level_two_the_types_with_lists_are_clustered() {
     wide.dim = Some(4_097);
     let resolved = resolve(&wide, &schema(), &params("DISKANN"), FormatLevel::V2);
     assert_eq!(shown(&resolved.unwrap()), "hnsw 16 200 COSINE");
+}
+
+#[test]
+fn patterns_arrays_and_whole_documents_are_indexed_from_level_two() {
+    let json = |rest: &str| format!("json_path=json[\"a\"] {rest}");
+    let grams = "NGRAM min_gram=2 max_gram=3";
+    for (field, asked, expected) in [
+        ("text", grams.to_owned(), "ngram 2 3"),
+        ("text", "FMINDEX fm_block_bytes=16".to_owned(), "ngram 2 4"),
+        (
+            "json",
+            json(&format!("{grams} json_cast_type=varchar")),
+            "ngram 2 3 /a VarChar",
+        ),
+        (
+            "json",
+            json("json_cast_type=ARRAY_BOOL"),
+            "inverted /a Array",
+        ),
+        ("json", json("json_cast_type=JSON"), "inverted /a JSON"),
+        (
+            "json",
+            json("json_cast_type=DOUBLE json_cast_function=string_to_double"),
+            "inverted /a JSON",
+        ),
+    ] {
+        let found = shown(&resolved_at(FormatLevel::V2, field, &asked).unwrap());
+        assert!(found.starts_with(expected), "{asked}: {found}");
+        assert_eq!(resolved(field, &asked).unwrap_err().code, Code::Unsupported);
+    }
+    for (field, asked, problem) in [
+        (
+            "int",
+            grams.to_owned(),
+            "only be created on VARCHAR or JSON",
+        ),
+        ("text", "NGRAM min_gram=2".to_owned(), "must specify both"),
+        (
+            "text",
+            "NGRAM min_gram=2 max_gram=1".to_owned(),
+            "invalid min_gram",
+        ),
+        (
+            "json",
+            json(&format!("{grams} json_cast_type=BOOL")),
+            "only supports VARCHAR",
+        ),
+        (
+            "json",
+            json("STL_SORT json_cast_type=JSON"),
+            "not supported for STL_SORT",
+        ),
+        (
+            "json",
+            json("json_cast_type=BOOL json_cast_function=STRING_TO_DOUBLE"),
+            "needs DOUBLE",
+        ),
+    ] {
+        let found = resolved_at(FormatLevel::V2, field, &asked).unwrap_err();
+        assert!(found.message.contains(problem), "{asked}: {found}");
+    }
 }
 
 #[test]
@@ -421,7 +483,7 @@ fn invalid_parameters_are_refused_by_name() {
         (
             "json",
             "BITMAP json_cast_type=DOUBLE json_path=json[\"a\"]",
-            "index type BITMAP is not supported on a JSON path with json_cast_type DOUBLE, use INVERTED",
+            "json_cast_type DOUBLE is not supported for BITMAP index: index type BITMAP is not supported on a JSON path with json_cast_type DOUBLE, use INVERTED",
         ),
         (
             "doubles",
@@ -537,19 +599,9 @@ fn the_output_of_a_bm25_function_is_indexed_by_bm25() {
 #[test]
 fn features_that_are_not_built_are_refused_as_unsupported() {
     for (field, asked) in [
-        ("text", "NGRAM"),
         ("int", "HYBRID"),
         ("json", "RTREE"),
         ("binary", "BIN_FLAT metric_type=SUBSTRUCTURE"),
-        (
-            "json",
-            "INVERTED json_cast_type=ARRAY_DOUBLE json_path=json[\"a\"]",
-        ),
-        ("json", "INVERTED json_cast_type=JSON json_path=json[\"a\"]"),
-        (
-            "json",
-            "INVERTED json_cast_type=DOUBLE json_cast_function=STRING_TO_DOUBLE json_path=json[\"a\"]",
-        ),
     ] {
         let failure = resolved(field, asked).expect_err(asked);
         assert_eq!(failure.code, Code::Unsupported, "{field}: {asked}");

@@ -262,6 +262,7 @@ fn name_of(kind: &IndexKind) -> &'static str {
         IndexKind::Inverted => "INVERTED",
         IndexKind::Bitmap => "BITMAP",
         IndexKind::StlSort => "STL_SORT",
+        IndexKind::Ngram { .. } => "NGRAM",
     }
 }
 

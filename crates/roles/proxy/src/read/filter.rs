@@ -2,8 +2,11 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use holdfast_expr::Predicate;
-use holdfast_proto::{milvus::schema::TemplateValue, template};
+use holdfast_expr::{Blobs, Predicate, Sample};
+use holdfast_proto::{
+    milvus::schema::{TemplateValue, template_value::Val},
+    template,
+};
 use holdfast_runtime::blocking::run_in_place;
 use holdfast_types::{Coded, CollectionSchema, Failure, Zone};
 
@@ -18,21 +21,48 @@ const SHORT_TEXT: usize = 4 << 10;
 /// `memory` first. Times without an offset are in `zone`.
 pub(crate) fn parse(
     text: &str,
-    templates: HashMap<String, TemplateValue>,
+    mut templates: HashMap<String, TemplateValue>,
     schema: &CollectionSchema,
     zone: &Zone,
     memory: &mut ReadMemory,
 ) -> Result<Option<Arc<Predicate>>, Failure> {
-    // A filter with a million values takes a second.
-    let is_long = text.len() > SHORT_TEXT || !templates.is_empty();
+    // A filter with a million values takes a second, and a regular expression milliseconds.
+    let is_long = text.len() > SHORT_TEXT || !templates.is_empty() || text.contains('~');
     run_in_place(is_long, || {
+        let blobs = take_blobs(&mut templates, memory)?;
         memory.reserve(template::domain_bytes(&templates), REMEDY)?;
         let params = template::to_domain(templates)?;
         memory.reserve(holdfast_expr::parse_bytes(text, &params), REMEDY)?;
-        let predicate = holdfast_expr::parse_in(text, schema, &params, zone)
+        let predicate = holdfast_expr::parse_in(text, schema, &params, &blobs, zone)
             .map_err(|e| e.to_failure().within("failed to create query plan"))?;
-        Ok((!predicate.is_always_true()).then(|| Arc::new(predicate)))
+        Ok((!predicate.is_always_true()).then(|| Arc::new(seeded(predicate))))
     })
+}
+
+/// Removes the templates whose values are bytes, and returns these.
+fn take_blobs(
+    templates: &mut HashMap<String, TemplateValue>,
+    memory: &mut ReadMemory,
+) -> Result<Blobs, Failure> {
+    let mut blobs = Blobs::new();
+    for (name, value) in &*templates {
+        if let Some(Val::BytesVal(bytes)) = &value.val {
+            // One copy here, and one on the way to the nodes.
+            memory.reserve(2 * bytes.len() as u64, REMEDY)?;
+            blobs.insert(name.clone(), bytes[..].into());
+        }
+    }
+    templates.retain(|name, _| !blobs.contains_key(name));
+    Ok(blobs)
+}
+
+/// Gives the sample of a filter its random seed.
+fn seeded(filter: Predicate) -> Predicate {
+    let Some(sample) = filter.sample() else {
+        return filter;
+    };
+    let (_, seed) = uuid::Uuid::new_v4().as_u64_pair();
+    filter.with_sample(Sample { seed, ..sample })
 }
 
 /// The condition that a row passes if it passes all of these.

@@ -79,6 +79,7 @@ fn way(condition: &Predicate, key: FieldId) -> &'static str {
         Predicate::And(_)
         | Predicate::Elements { .. }
         | Predicate::Const(_)
+        | Predicate::Call { .. }
         | Predicate::Exists { .. }
         | Predicate::Contains { .. }
         | Predicate::BoolColumn(_)

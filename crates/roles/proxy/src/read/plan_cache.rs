@@ -72,7 +72,13 @@ impl PlanCache {
         }
         let planned = plan(request)?;
         // These have state of their own: a token, and the collector for the segments' work.
-        if !planned.plan.is_iterator && planned.plan.explain.is_none() {
+        if !planned.plan.is_iterator
+            && planned.plan.explain.is_none()
+            && planned
+                .filter
+                .as_deref()
+                .is_none_or(Predicate::is_cacheable)
+        {
             *slot.lock() = Some(Arc::new(Entry {
                 meta: Arc::downgrade(meta),
                 params: request.search_params.clone(),

@@ -1,6 +1,6 @@
 //! Rows by filter or key, counts.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use arrow_array::{ArrayRef, Int64Array};
 use holdfast_expr::Predicate;
@@ -49,6 +49,7 @@ const REMEDY: &str =
 const COUNT: &str = "count(*)";
 
 /// What a query asks for.
+#[derive(Clone)]
 struct QueryPlan {
     filter: Option<Arc<Predicate>>,
     /// If the filter has an `element_filter`. Limit and offset then count elements.
@@ -218,10 +219,29 @@ async fn answer(
     if plan.is_iterator {
         protect(proxy, view.meta.id, view.ts).await;
     }
+    let plan = &*with_exact_sample(proxy, view, plan).await?;
     match output {
         None => count(proxy, view, plan).await.map(Reply::from),
         Some(output) => rows(proxy, view, plan, output).await,
     }
+}
+
+/// The plan, with the size of its sample settled. An iterator draws a sample for each page, which
+/// must be allowed to be empty.
+async fn with_exact_sample<'p>(
+    proxy: &Proxy,
+    view: &View,
+    plan: &'p QueryPlan,
+) -> Result<Cow<'p, QueryPlan>, Failure> {
+    if plan.is_iterator || plan.filter.as_ref().is_none_or(|it| it.sample().is_none()) {
+        return Ok(Cow::Borrowed(plan));
+    }
+    let spec = plan.spec(proxy, view, Vec::new(), None);
+    let sized = super::sample::with_exact_size(proxy, view, spec, plan.ignore_growing);
+    Ok(Cow::Owned(QueryPlan {
+        filter: Box::pin(sized).await?,
+        ..plan.clone()
+    }))
 }
 
 async fn count(

@@ -57,6 +57,11 @@ pub(crate) async fn delete(
     let filter = filter::parse(&request.expr, request.expr_template_values, &meta.schema, &meta.zone(), &mut memory)?
         .ok_or_else(|| Failure::invalid("expr: the filter is always true; a delete of all rows is refused, drop or truncate instead"))?;
 
+    if filter.is_approximate() {
+        return Err(Failure::invalid(
+            "expr: bloom_match is approximate and cannot be used in delete expressions; list the values with `in`",
+        ));
+    }
     let (count, ts) = match filter.pk_equals(meta.schema.primary().id) {
         Some(keys) if partitions.is_none() => delete_keys(proxy, &meta, keys).await?,
         _ if filter.is_always_false() => (0, current_timestamp(proxy, &meta).await?),

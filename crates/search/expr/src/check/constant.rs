@@ -30,6 +30,7 @@ pub(super) fn arith(
     left: &Value,
     right: &Value,
 ) -> Result<Value, ExprError> {
+    check_shift(at, op, right)?;
     let by_zero = matches!(right, Value::Int(0)) || matches!(right, Value::Float(x) if *x == 0.0);
     let divides = matches!(op, ArithOp::Div | ArithOp::Mod);
     match (left, right) {
@@ -42,13 +43,24 @@ pub(super) fn arith(
             .ok_or_else(|| overflow(at)),
         _ => {
             let (l, r) = (float(at, op, left)?, float(at, op, right)?);
-            if op == ArithOp::Mod {
-                return Err(ExprError::new(at, "`%` needs integers"));
+            if op.needs_integers() {
+                return Err(ExprError::new(at, format!("`{op}` needs integers")));
             }
             op.floats(l, r)
                 .map(Value::Float)
                 .ok_or_else(|| overflow(at))
         }
+    }
+}
+
+/// Refuses a shift by more bits than an integer has.
+pub(super) fn check_shift(at: usize, op: ArithOp, amount: &Value) -> Result<(), ExprError> {
+    match (op, amount) {
+        (ArithOp::ShiftLeft | ArithOp::ShiftRight, Value::Int(bits)) if !(0..64).contains(bits) => {
+            let problem = format!("shift amount must be in range [0, 64), got {bits}");
+            Err(ExprError::new(at, problem))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -183,6 +183,9 @@ fn refusal(condition: &Predicate, quantifier: Quantifier) -> Option<&'static str
         Predicate::IsNull { .. } => {
             Some("the fields of an element are never null; ask whether the array `is null`")
         }
+        call @ Predicate::Call { .. } if call.is_approximate() => {
+            Some("bloom_match is not supported inside conditions on elements; use `in`")
+        }
         Predicate::TextMatch { .. } => Some("terms are not matched in elements; use `like`"),
         Predicate::Const(_) if is_match => {
             Some("it must use element-level fields, but is the same for every element")

@@ -26,6 +26,12 @@ pub(super) fn two_pow_63(at: usize) -> ExprError {
     )
 }
 
+/// The error for bytes where a value is expected.
+pub(super) fn blob(at: usize) -> ExprError {
+    let problem = "a template whose value is bytes can only be the second argument of bloom_match";
+    ExprError::new(at, problem)
+}
+
 /// The value of a template. It comes from the client, so it is checked like the text of the filter.
 pub(super) fn template(at: usize, name: &str, value: &Value) -> Result<Value, ExprError> {
     validate(value, MAX_DEPTH).map_err(|why| {

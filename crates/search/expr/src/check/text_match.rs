@@ -1,4 +1,4 @@
-//! `text_match` and `phrase_match`: which fields they read, and the limits of their options.
+//! The functions that look for terms: which fields they read, and the limits of their options.
 
 use std::ops::RangeInclusive;
 
@@ -6,8 +6,8 @@ use holdfast_types::{Value, limits::MAX_VARCHAR_LENGTH};
 
 use super::{Checker, Typed, literal};
 use crate::{
-    MAX_MINIMUM_MATCH,
-    ast::{Expr, TextMatch},
+    MAX_EDIT_DISTANCE, MAX_MINIMUM_MATCH,
+    ast::{Expr, TextFunction, TextMatch},
     error::{ExprError, excerpt},
     predicate::{FieldAccess, MatchMode, Operand, Predicate},
 };
@@ -15,12 +15,12 @@ use crate::{
 impl Checker<'_> {
     pub(super) fn text_match(&self, call: Box<TextMatch<'_>>) -> Result<Typed, ExprError> {
         let TextMatch {
-            is_phrase,
+            function,
             column,
             text,
             option,
         } = *call;
-        let access = self.matched_column(column, is_phrase)?;
+        let access = self.matched_column(column, function)?;
         let at = text.at;
         let Typed::Const(Value::Str(text)) = self.typed(text)? else {
             return Err(ExprError::new(
@@ -36,13 +36,24 @@ impl Checker<'_> {
             );
             return Err(ExprError::new(at, problem));
         }
-        let mode = match (is_phrase, option) {
-            (false, None) => MatchMode::Terms { minimum: 1 },
-            (false, Some(minimum)) => MatchMode::Terms {
+        let mode = match (function, option) {
+            (TextFunction::Terms | TextFunction::Fuzzy, None) => MatchMode::Terms { minimum: 1 },
+            (TextFunction::Terms, Some(minimum)) => MatchMode::Terms {
                 minimum: self.option(minimum, "minimum_should_match", 1..=MAX_MINIMUM_MATCH)?,
             },
-            (true, None) => MatchMode::Phrase { slop: 0 },
-            (true, Some(slop)) => MatchMode::Phrase {
+            (TextFunction::Fuzzy, Some(distance)) => {
+                let distance = self.option(distance, "it", 0..=MAX_EDIT_DISTANCE);
+                let distance = distance.map_err(|e| {
+                    let range = format!("max_edit_distance should be in [0, {MAX_EDIT_DISTANCE}]");
+                    ExprError::new(e.position, format!("{range}: {}", e.message))
+                })?;
+                match distance {
+                    0 => MatchMode::Terms { minimum: 1 },
+                    distance => MatchMode::Fuzzy { distance },
+                }
+            }
+            (TextFunction::Phrase, None) => MatchMode::Phrase { slop: 0 },
+            (TextFunction::Phrase, Some(slop)) => MatchMode::Phrase {
                 slop: self.option(slop, "the slop", 0..=u32::MAX)?,
             },
         };
@@ -51,11 +62,15 @@ impl Checker<'_> {
     }
 
     /// The column of a field with `enable_match`.
-    fn matched_column(&self, column: Expr<'_>, is_phrase: bool) -> Result<FieldAccess, ExprError> {
-        let asker = if is_phrase {
-            "phrase_match"
-        } else {
-            "text_match"
+    fn matched_column(
+        &self,
+        column: Expr<'_>,
+        function: TextFunction,
+    ) -> Result<FieldAccess, ExprError> {
+        let asker = match function {
+            TextFunction::Terms => "text_match",
+            TextFunction::Fuzzy => "text_match_fuzzy",
+            TextFunction::Phrase => "phrase_match",
         };
         let at = column.at;
         let found = match self.typed(column)? {

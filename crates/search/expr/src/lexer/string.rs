@@ -15,13 +15,15 @@ pub(super) struct Opening {
     quote: char,
     /// Backslashes are part of the text. A quote after a backslash does not end the literal.
     raw: bool,
+    /// Only the quote and the backslash are escaped. All other escapes are those of the expression.
+    is_regex: bool,
 }
 
 /// Consumes the opening quote and its prefix, if a literal starts here. `first` is the next
 /// character.
 ///
 /// The prefixes `u8`, `u`, `U` and `L` have no effect: all text is UTF-8.
-pub(super) fn opening(rest: &mut &str, first: char) -> Option<Opening> {
+pub(super) fn opening(rest: &mut &str, first: char, is_regex: bool) -> Option<Opening> {
     if !matches!(first, '"' | '\'' | 'u' | 'U' | 'L' | 'r' | 'R') {
         return None;
     }
@@ -36,13 +38,18 @@ pub(super) fn opening(rest: &mut &str, first: char) -> Option<Opening> {
     Some(Opening {
         quote,
         raw: matches!(prefix, Some("r" | "R")),
+        is_regex,
     })
 }
 
 /// Consumes the rest of a literal with its closing quote, and returns its text. `at` is where it
 /// began.
 pub(super) fn body(rest: &mut &str, opening: Opening, at: usize) -> Result<String, ExprError> {
-    let Opening { quote, raw } = opening;
+    let Opening {
+        quote,
+        raw,
+        is_regex,
+    } = opening;
     let mut text = Vec::new();
     loop {
         let plain: Result<&str, EmptyError> =
@@ -58,9 +65,11 @@ pub(super) fn body(rest: &mut &str, opening: Opening, at: usize) -> Result<Strin
                     format!("the string has no closing {quote}"),
                 ));
             }
-            Some('\\') if raw => {
-                text.push(b'\\');
+            Some('\\') if raw || is_regex => {
                 if let Some(next) = chars.next() {
+                    if raw || (next != quote && next != '\\') {
+                        text.push(b'\\');
+                    }
                     push(&mut text, next);
                 }
                 *rest = chars.as_str();

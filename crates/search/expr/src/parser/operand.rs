@@ -6,10 +6,10 @@ use holdfast_types::Value;
 use super::{Parser, Precedence, elements};
 use crate::{
     MAX_DEPTH, MAX_LIST_VALUES,
-    ast::{ELEMENT, Expr, Kind, TextMatch, UnresolvedAccess},
+    ast::{Builtin, Call, ELEMENT, Expr, Kind, TextFunction, TextMatch, UnresolvedAccess},
     error::{ExprError, excerpt},
     lexer::{Symbol, Token},
-    predicate::{ContainsMode, PathStep},
+    predicate::{ArithOp, ContainsMode, MAX_BLOOM_BYTES, PathStep},
 };
 
 /// 2^63
@@ -77,7 +77,7 @@ impl<'a> Parser<'a> {
             Symbol::Bang => self.prefix(at, Precedence::Unary, Kind::Not),
             Symbol::Plus => self.prefix(at, Precedence::Unary, Kind::Plus),
             Symbol::Minus => self.negation(at),
-            Symbol::Tilde => Err(ExprError::unsupported(at, "the operator `~`")),
+            Symbol::Tilde => self.prefix(at, Precedence::Unary, inverted),
             Symbol::Dollar => {
                 self.advance()?;
                 self.access(at, ELEMENT)
@@ -173,6 +173,17 @@ impl<'a> Parser<'a> {
         };
         self.advance()?;
         self.take(Symbol::BraceClose)?;
+        if let Some(blob) = self.blobs.get(name) {
+            self.blob_bytes += blob.len();
+            if self.blob_bytes > MAX_BLOOM_BYTES {
+                let problem = format!(
+                    "the Bloom filters have more than {} MiB together; build them with a higher fpr",
+                    MAX_BLOOM_BYTES >> 20
+                );
+                return Err(ExprError::new(at, problem));
+            }
+            return self.leaf(at, Kind::Blob(blob));
+        }
         let value = self.params.get(name).ok_or_else(|| {
             ExprError::new(
                 at,
@@ -198,8 +209,14 @@ impl<'a> Parser<'a> {
             "json_contains_any" | "JSON_CONTAINS_ANY" | "array_contains_any"
             | "ARRAY_CONTAINS_ANY" => Some(ContainsMode::Any),
             "array_length" | "ARRAY_LENGTH" => None,
-            "text_match" | "TEXT_MATCH" => return self.text_match(at, false),
-            "phrase_match" | "PHRASE_MATCH" => return self.text_match(at, true),
+            "text_match" | "TEXT_MATCH" => return self.text_match(at, TextFunction::Terms),
+            "text_match_fuzzy" | "TEXT_MATCH_FUZZY" => {
+                return self.text_match(at, TextFunction::Fuzzy);
+            }
+            "phrase_match" | "PHRASE_MATCH" => return self.text_match(at, TextFunction::Phrase),
+            _ if let Some(builtin) = Builtin::named(name) => {
+                return self.builtin(at, name, builtin);
+            }
             _ if is_milvus_function(name) => {
                 return Err(ExprError::unsupported(
                     at,
@@ -211,7 +228,9 @@ impl<'a> Parser<'a> {
                     at,
                     format!(
                         "there is no function {}; functions are json_contains, array_contains (each also with \
-                         _all and _any), array_length, element_filter, match_any (_all, _least, _most, _exact), text_match and phrase_match",
+                         _all and _any), array_length, element_filter, match_any (_all, _least, _most, _exact), \
+                         text_match, text_match_fuzzy, phrase_match, \
+                         empty, starts_with, bloom_match and random_sample",
                         excerpt(name)
                     ),
                 ));
@@ -232,19 +251,61 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// The arguments of `text_match` or `phrase_match`.
-    fn text_match(&mut self, at: usize, is_phrase: bool) -> Result<Expr<'a>, ExprError> {
+    /// The arguments of a function that takes `arity` of them.
+    fn builtin(
+        &mut self,
+        at: usize,
+        name: &str,
+        (function, arity): (Builtin, usize),
+    ) -> Result<Expr<'a>, ExprError> {
+        self.advance()?;
+        self.nested(at, |parser| {
+            let mut arguments = Vec::with_capacity(arity);
+            while parser.token != Token::Symbol(Symbol::ParenClose) {
+                arguments.push(parser.expression(Precedence::Or)?);
+                if parser.token != Token::Symbol(Symbol::ParenClose) {
+                    parser.take(Symbol::Comma)?;
+                }
+            }
+            parser.advance()?;
+            if arguments.len() != arity {
+                let plural = if arity == 1 { "" } else { "s" };
+                let found = arguments.len();
+                let problem =
+                    format!("{name} requires exactly {arity} argument{plural}, got {found}");
+                return Err(ExprError::new(at, problem));
+            }
+            let depth = arguments.iter().map(|it| it.depth).max().unwrap_or(0);
+            let call = Call {
+                function,
+                arguments,
+            };
+            parser.node(at, depth, Kind::Call(Box::new(call)))
+        })
+    }
+
+    /// The arguments of a function that looks for terms.
+    fn text_match(&mut self, at: usize, function: TextFunction) -> Result<Expr<'a>, ExprError> {
         self.advance()?;
         self.nested(at, |parser| {
             let column = parser.expression(Precedence::Or)?;
             parser.take(Symbol::Comma)?;
             let text = parser.expression(Precedence::Or)?;
             let mut option = None;
-            if parser.token == Token::Symbol(Symbol::Comma) {
-                parser.advance()?;
-                if !is_phrase {
-                    if !parser.at_word("minimum_should_match") {
-                        return Err(parser.expected("`minimum_should_match=`"));
+            if parser.token == Token::Symbol(Symbol::Comma) || function == TextFunction::Fuzzy {
+                let name = match function {
+                    TextFunction::Terms => Some("minimum_should_match"),
+                    TextFunction::Fuzzy => Some("max_edit_distance"),
+                    TextFunction::Phrase => None,
+                };
+                if parser.token == Token::Symbol(Symbol::Comma) {
+                    parser.advance()?;
+                } else {
+                    return Err(parser.expected("`, max_edit_distance=`"));
+                }
+                if let Some(name) = name {
+                    if !parser.at_word(name) {
+                        return Err(parser.expected(&format!("`{name}=`")));
                     }
                     parser.advance()?;
                     parser.take(Symbol::Assign)?;
@@ -255,7 +316,7 @@ impl<'a> Parser<'a> {
             let depth = column.depth.max(text.depth);
             let depth = depth.max(option.as_ref().map_or(0, |option| option.depth));
             let call = TextMatch {
-                is_phrase,
+                function,
                 column,
                 text,
                 option,
@@ -348,8 +409,19 @@ impl<'a> Parser<'a> {
     }
 }
 
+/// `~x`, which is `x ^ -1`.
+#[expect(clippy::boxed_local, reason = "the signature of all prefix operators")]
+fn inverted(inner: Box<Expr<'_>>) -> Kind<'_> {
+    let all_bits = Expr {
+        at: inner.at,
+        depth: 1,
+        kind: Kind::Literal(Value::Int(-1)),
+    };
+    Kind::Arith(ArithOp::BitXor, Box::new([*inner, all_bits]))
+}
+
 /// Whether Milvus has a function of this name that Holdfast does not support.
 fn is_milvus_function(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    name.starts_with("st_") || name == "random_sample"
+    name.starts_with("st_")
 }

@@ -2,12 +2,14 @@
 
 use holdfast_types::Value;
 
-use super::{ArithOp, CompareOp, ContainsMode, FieldAccess, Operand, PathStep, Predicate};
+use super::{
+    ArithOp, CompareOp, ContainsMode, FieldAccess, LikePattern, Operand, PathStep, Predicate,
+};
 use crate::check::logic::{and, not, or};
 
 impl Predicate {
     /// A condition that is true for the rows for which this one is false or unknown: `IS NOT TRUE` in
-    /// SQL. It misses only rows for which arithmetic overflows, or whose whole document is JSON null.
+    /// SQL. It misses only rows for which arithmetic has no result, or whose whole document is JSON null.
     #[must_use]
     pub fn complement(&self) -> Self {
         self.is_not(true)
@@ -28,7 +30,22 @@ impl Predicate {
                 unknown(left, &mut cases);
                 unknown(right, &mut cases);
             }
-            Self::In { operand, .. } | Self::Like { operand, .. } => unknown(operand, &mut cases),
+            Self::In { operand, .. } => unknown(operand, &mut cases),
+            Self::Like { operand, pattern } => {
+                unknown(operand, &mut cases);
+                if pattern.is_regex() && operand.result_type().is_none() {
+                    // Every text matches this, and no other JSON value.
+                    cases.push(not(Self::Like {
+                        operand: operand.clone(),
+                        pattern: LikePattern::new("%"),
+                    }));
+                }
+            }
+            Self::Call { arguments, .. } => {
+                for argument in arguments {
+                    unknown(argument, &mut cases);
+                }
+            }
             Self::Contains { access, .. }
             | Self::BoolColumn(access)
             | Self::TextMatch { access, .. } => missing(access, &mut cases),

@@ -4,6 +4,8 @@ mod shift_and;
 
 use shift_and::ShiftAnd;
 
+use super::Regex;
+
 /// A piece with `_` and up to this many characters is tried at each position of a text.
 const SHORT_PIECE_CHARS: usize = 32;
 
@@ -21,6 +23,19 @@ pub enum LikePattern {
     Infix(Box<str>),
     /// Anything else.
     General(GeneralPattern),
+    /// The regular expression of `=~`.
+    Regex(Regex),
+}
+
+/// What every text that matches a pattern contains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Substrings {
+    /// This text.
+    One(String),
+    /// All of these. Nothing is known if there are none.
+    All(Vec<Substrings>),
+    /// At least one of these.
+    Any(Vec<Substrings>),
 }
 
 /// A pattern of any other form: pieces with arbitrary text between them.
@@ -78,7 +93,7 @@ impl LikePattern {
         }
     }
 
-    /// Whether the whole of `text` matches.
+    /// Whether `text` matches.
     #[must_use]
     pub fn matches(&self, text: &str) -> bool {
         match self {
@@ -87,7 +102,33 @@ impl LikePattern {
             Self::Suffix(s) => text.ends_with(&**s),
             Self::Infix(s) => text.contains(&**s),
             Self::General(pattern) => pattern.matches(text),
+            Self::Regex(regex) => regex.matches(text),
         }
+    }
+
+    /// What every match contains. For indexes of n-grams.
+    #[must_use]
+    pub fn substrings(&self) -> Substrings {
+        match self {
+            Self::Exact(s) | Self::Prefix(s) | Self::Suffix(s) | Self::Infix(s) => {
+                Substrings::One(s.to_string())
+            }
+            Self::General(pattern) => {
+                let tokens = pattern.pieces.iter().flat_map(|piece| &piece.tokens);
+                let texts = tokens.filter_map(|token| match token {
+                    Token::Text(text) => Some(Substrings::One(text.clone())),
+                    Token::Any(_) => None,
+                });
+                Substrings::All(texts.collect())
+            }
+            Self::Regex(regex) => regex.substrings().clone(),
+        }
+    }
+
+    /// Whether it is a regular expression.
+    #[must_use]
+    pub fn is_regex(&self) -> bool {
+        matches!(self, Self::Regex(_))
     }
 
     /// Text that every match starts with; empty if there is none. For range scans.
@@ -95,7 +136,7 @@ impl LikePattern {
     pub fn literal_prefix(&self) -> &str {
         match self {
             Self::Exact(s) | Self::Prefix(s) => s,
-            Self::Suffix(_) | Self::Infix(_) => "",
+            Self::Suffix(_) | Self::Infix(_) | Self::Regex(_) => "",
             Self::General(pattern) => match pattern.pieces[0].tokens.first() {
                 Some(Token::Text(text)) => text,
                 _ => "",
@@ -108,6 +149,7 @@ impl LikePattern {
     pub fn to_pattern(&self) -> String {
         let mut out = String::new();
         match self {
+            Self::Regex(regex) => out.push_str(regex.as_str()),
             Self::Exact(s) => escape(s, &mut out),
             Self::Prefix(s) => {
                 escape(s, &mut out);

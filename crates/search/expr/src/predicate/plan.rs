@@ -28,6 +28,20 @@ impl Predicate {
         }
     }
 
+    /// Whether `is_it` is true for the predicate, or for a condition inside it.
+    #[must_use]
+    pub fn has(&self, is_it: &dyn Fn(&Self) -> bool) -> bool {
+        is_it(self)
+            || match self {
+                Self::And(children) | Self::Or(children) => children.iter().any(|c| c.has(is_it)),
+                Self::Not(child)
+                | Self::Elements {
+                    predicate: child, ..
+                } => child.has(is_it),
+                _ => false,
+            }
+    }
+
     /// The fields that the predicate reads, ascending and without duplicates.
     #[must_use]
     pub fn fields(&self) -> Vec<FieldId> {
@@ -59,6 +73,11 @@ impl Predicate {
                 right.visit_accesses(visit);
             }
             Self::In { operand, .. } | Self::Like { operand, .. } => operand.visit_accesses(visit),
+            Self::Call { arguments, .. } => {
+                for argument in arguments {
+                    argument.visit_accesses(visit);
+                }
+            }
             Self::IsNull { access }
             | Self::Exists { access }
             | Self::Contains { access, .. }
@@ -149,6 +168,7 @@ impl Predicate {
             | Self::Compare { .. }
             | Self::In { .. }
             | Self::Like { .. }
+            | Self::Call { .. }
             | Self::IsNull { .. }
             | Self::Exists { .. }
             | Self::Contains { .. }

@@ -5,7 +5,8 @@ use std::fmt::{self, Display, Formatter, Write as _};
 use holdfast_types::{CollectionSchema, DataType, Value, Zone};
 
 use super::{
-    ArithOp, CompareOp, ContainsMode, FieldAccess, MatchMode, Operand, PathStep, Predicate,
+    ArithOp, CompareOp, ContainsMode, FieldAccess, Function, LikePattern, MatchMode, Operand,
+    PathStep, Predicate,
 };
 
 /// Displays a predicate with the names of its fields. The text parses back to an equal predicate.
@@ -71,6 +72,11 @@ impl Display for ArithOp {
             Self::Mul => "*",
             Self::Div => "/",
             Self::Mod => "%",
+            Self::BitAnd => "&",
+            Self::BitOr => "|",
+            Self::BitXor => "^",
+            Self::ShiftLeft => "<<",
+            Self::ShiftRight => ">>",
         })
     }
 }
@@ -124,6 +130,18 @@ impl Printer<'_> {
                 f.write_str(" in ")?;
                 write_list(values.values(), f)
             }
+            Predicate::Call {
+                function,
+                arguments,
+            } => self.call(function, arguments, f),
+            Predicate::Like {
+                operand,
+                pattern: LikePattern::Regex(regex),
+            } => {
+                self.operand(operand, f)?;
+                let escaped = regex.as_str().replace('\\', "\\\\").replace('"', "\\\"");
+                write!(f, " =~ \"{escaped}\"")
+            }
             Predicate::Like { operand, pattern } => {
                 self.operand(operand, f)?;
                 f.write_str(" like ")?;
@@ -163,6 +181,7 @@ impl Printer<'_> {
             Predicate::TextMatch { access, text, mode } => {
                 f.write_str(match mode {
                     MatchMode::Terms { .. } => "text_match(",
+                    MatchMode::Fuzzy { .. } => "text_match_fuzzy(",
                     MatchMode::Phrase { .. } => "phrase_match(",
                 })?;
                 self.access(access, f)?;
@@ -171,11 +190,33 @@ impl Printer<'_> {
                 match mode {
                     MatchMode::Terms { minimum: 1 } | MatchMode::Phrase { slop: 0 } => {}
                     MatchMode::Terms { minimum } => write!(f, ", minimum_should_match={minimum}")?,
+                    MatchMode::Fuzzy { distance } => write!(f, ", max_edit_distance={distance}")?,
                     MatchMode::Phrase { slop } => write!(f, ", {slop}")?,
                 }
                 f.write_char(')')
             }
         }
+    }
+
+    /// The bytes of a Bloom filter have no text, so a template stands for them.
+    fn call(
+        &self,
+        function: &Function,
+        arguments: &[Operand],
+        f: &mut Formatter<'_>,
+    ) -> fmt::Result {
+        let (opening, closing) = match function {
+            Function::RandomSample(sample) => {
+                return write!(f, "random_sample({:?})", sample.share);
+            }
+            Function::StartsWith => ("starts_with(", ")"),
+            Function::BloomMatch(_) => ("bloom_match(", ", {set})"),
+        };
+        for (i, argument) in arguments.iter().enumerate() {
+            f.write_str(if i == 0 { opening } else { ", " })?;
+            self.operand(argument, f)?;
+        }
+        f.write_str(closing)
     }
 
     fn joined(

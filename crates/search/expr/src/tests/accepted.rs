@@ -4,7 +4,7 @@ use super::{dynamic_schema, params, parse, parsed, schema};
 use crate::{Operand, PathStep, Predicate};
 
 #[track_caller]
-fn check(cases: &[(&str, &str)]) {
+pub(super) fn check(cases: &[(&str, &str)]) {
     let schema = dynamic_schema();
     for (text, expected) in cases {
         match parse(text) {

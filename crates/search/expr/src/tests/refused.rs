@@ -5,7 +5,7 @@ use holdfast_types::{Code, Coded};
 use super::{params, parse, schema};
 
 #[track_caller]
-fn check(cases: &[(&str, usize, &str)]) {
+pub(super) fn check(cases: &[(&str, usize, &str)]) {
     for (text, position, message) in cases {
         match parse(text) {
             Ok(predicate) => panic!("{text} was accepted as {predicate}"),
@@ -388,23 +388,11 @@ fn texts_to_look_for_that_no_field_can_have() {
 
 #[test]
 fn features_that_only_milvus_has_are_unsupported() {
-    for (text, position, what) in [
-        ("random_sample(0.5)", 0, "the function \"random_sample\""),
-        (
-            "st_within(s, 'POINT(1 1)')",
-            0,
-            "the function \"st_within\"",
-        ),
-        ("i64 & 1 == 1", 4, "the operator `&`"),
-        ("i64 | 1 == 1", 4, "the operator `|`"),
-        ("i64 ^ 1 == 1", 4, "the operator `^`"),
-        ("i64 << 1 == 1", 4, "the operator `<<`"),
-        ("i64 >> 1 == 1", 4, "the operator `>>`"),
-        ("~i64 == 1", 0, "the operator `~`"),
-        ("s =~ 'a'", 2, "the operator `=~`"),
-        ("s !~ 'a'", 2, "the operator `!~`"),
-        ("d == 0x1.8p3", 5, "a hexadecimal float"),
-    ] {
+    for (text, position, what) in [(
+        "st_within(s, 'POINT(1 1)')",
+        0,
+        "the function \"st_within\"",
+    )] {
         let error = parse(text).expect_err(text);
         assert_eq!(error.code(), Code::Unsupported, "{text}: {}", error.message);
         assert!(error.message.contains(what), "{text}: {}", error.message);

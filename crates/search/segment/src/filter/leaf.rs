@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use arrow_array::{Array, ListArray, PrimitiveArray, StringArray, types::ArrowPrimitiveType};
 use holdfast_expr::{
-    CompareOp, ContainsMode, FieldAccess, InList, LikePattern, Operand, Predicate,
+    CompareOp, ContainsMode, FieldAccess, Function, InList, LikePattern, Operand, Predicate,
 };
 use holdfast_types::{DataType, Value};
 use serde_json::Value as Json;
@@ -28,6 +28,10 @@ impl Evaluation<'_> {
             Predicate::Compare { left, op, right } => self.compare(left, *op, right, selected),
             Predicate::In { operand, values } => self.is_in(operand, values, selected),
             Predicate::Like { operand, pattern } => self.like(operand, pattern, selected),
+            Predicate::Call {
+                function,
+                arguments,
+            } => self.call(function, arguments, selected),
             Predicate::IsNull { access } => self.is_null(access, selected),
             Predicate::Exists { access } => Ok(self.is_null(access, selected)?.not()),
             Predicate::Contains {
@@ -174,7 +178,35 @@ impl Evaluation<'_> {
         let reader = self.reader(operand)?;
         Ok(self.each(selected, |row| match reader.get(row)? {
             Scalar::Str(text) => Some(pattern.matches(text)),
-            _ => Some(false),
+            _ => (!pattern.is_regex()).then_some(false),
+        }))
+    }
+
+    fn call(
+        &self,
+        function: &Function,
+        arguments: &[Operand],
+        selected: &[u64],
+    ) -> Result<Truth, SegmentError> {
+        let readers = arguments.iter().map(|argument| self.reader(argument));
+        let readers: Vec<Reader<'_>> = readers.collect::<Result<_, _>>()?;
+        Ok(self.each(selected, |row| {
+            let argument = |at: usize| readers.get(at)?.get(row);
+            match (function, argument(0)?) {
+                (Function::StartsWith, Scalar::Str(text)) => match argument(1)? {
+                    Scalar::Str(prefix) => Some(text.starts_with(prefix)),
+                    _ => None,
+                },
+                (Function::BloomMatch(set), Scalar::Int(i)) => Some(set.may_have_int(i)),
+                (Function::BloomMatch(set), Scalar::Str(s)) => Some(set.may_have_text(s)),
+                (Function::RandomSample(sample), Scalar::Int(key)) => {
+                    Some(sample.rank_of_int(key) < sample.share)
+                }
+                (Function::RandomSample(sample), Scalar::Str(key)) => {
+                    Some(sample.rank_of_text(key) < sample.share)
+                }
+                _ => None,
+            }
         }))
     }
 

@@ -99,6 +99,7 @@ impl Judge<'_> {
             | Predicate::Elements { .. }
             | Predicate::In { .. }
             | Predicate::Like { .. }
+            | Predicate::Call { .. }
             | Predicate::Exists { .. }
             | Predicate::Contains { .. }
             | Predicate::BoolColumn(_)

@@ -1,5 +1,5 @@
-//! Evaluates `text_match` and `phrase_match`: by the text index of a segment if there is one, else
-//! by splitting the texts of the rows into terms.
+//! Evaluates `text_match`, `text_match_fuzzy` and `phrase_match`: by the text index of a segment if
+//! there is one, else by splitting the texts of the rows into terms.
 
 use std::collections::HashMap;
 
@@ -110,6 +110,7 @@ pub(crate) fn text_query(
 ) -> Result<TextQuery, SegmentError> {
     match mode {
         MatchMode::Terms { minimum } => Ok(TextQuery::any_of(analyzer, text, minimum)),
+        MatchMode::Fuzzy { distance } => Ok(TextQuery::fuzzy(analyzer, text, distance)),
         MatchMode::Phrase { slop } => TextQuery::phrase(analyzer, text, slop)
             .map_err(|e| SegmentError::Invalid(format!("phrase_match: {e}"))),
     }
@@ -128,6 +129,7 @@ fn collect<'p>(predicate: &'p Predicate, found: &mut Vec<&'p Predicate>) {
         | Predicate::Compare { .. }
         | Predicate::In { .. }
         | Predicate::Like { .. }
+        | Predicate::Call { .. }
         | Predicate::IsNull { .. }
         | Predicate::Exists { .. }
         | Predicate::Contains { .. }

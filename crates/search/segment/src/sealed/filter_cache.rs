@@ -42,7 +42,9 @@ impl FilterCache {
 
     /// Whether the answer to this filter is worth keeping.
     pub(super) fn admits(filter: &Predicate, schema: &CollectionSchema, rows: usize) -> bool {
-        rows >= ROWS_MIN && write!(Remaining(TEXT_BYTES_MAX), "{}", filter.to_text(schema)).is_ok()
+        rows >= ROWS_MIN
+            && filter.is_cacheable()
+            && write!(Remaining(TEXT_BYTES_MAX), "{}", filter.to_text(schema)).is_ok()
     }
 
     pub(super) fn get(&self, filter: &Predicate, schema_version: i32) -> Option<Arc<BitSet>> {

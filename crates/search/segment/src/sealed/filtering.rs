@@ -6,6 +6,7 @@ use arrow_array::RecordBatch;
 use holdfast_expr::Predicate;
 use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{CollectionSchema, PkList, Timestamp, TtlCutoff};
+use roaring::RoaringBitmap;
 
 use super::{Core, FilterCache, SealedSegment, visibility::RowSet};
 use crate::{
@@ -132,6 +133,10 @@ impl SealedSegment {
                 if let Some(candidates) = self.element_candidates(condition, cancel) {
                     bits.and(&BitSet::from_rows(&candidates, rows));
                 }
+                let has_prefilter = self.indexes.iter().any(|it| it.prefilter().is_some());
+                if has_prefilter && let Some(candidates) = self.candidates_of(condition, cancel) {
+                    bits.and(&BitSet::from_rows(&candidates, rows));
+                }
                 rest.push(condition.clone());
                 1
             };
@@ -144,6 +149,33 @@ impl SealedSegment {
             _ => Some(Predicate::And(rest)),
         };
         Ok((bits, rest))
+    }
+
+    /// Rows among which are all for which the condition is true. `None` if no index narrows them
+    /// down, or the work is cancelled.
+    pub(super) fn candidates_of(
+        &self,
+        condition: &Predicate,
+        cancel: &Cancel,
+    ) -> Option<RoaringBitmap> {
+        cancel.check().ok()?;
+        let of_child = |child: &Predicate| {
+            let candidates = self.candidates_of(child, cancel);
+            candidates.or_else(|| self.eval_by_index(child, cancel))
+        };
+        match condition {
+            Predicate::And(children) => children.iter().filter_map(of_child).reduce(|a, b| a & b),
+            Predicate::Or(children) => {
+                let mut each = children.iter().map(of_child);
+                each.try_fold(RoaringBitmap::new(), |all, rows| Some(all | rows?))
+            }
+            leaf => {
+                let mut prefilters = self.indexes.iter().filter_map(|index| index.prefilter());
+                prefilters.find_map(|(field, prefilter, index)| {
+                    prefilter.candidates(field, index, leaf, cancel)
+                })
+            }
+        }
     }
 }
 

@@ -12,7 +12,9 @@ use holdfast_types::{DataType, FieldId, IndexId, Metric, MinHashParams, Value};
 use roaring::RoaringBitmap;
 
 use super::{Core, RangedIndex, SealedSegment};
-use crate::{DamagedSegment, IndexBuild, IndexFile, JsonCast, file::blocks::damaged, filter::text};
+use crate::{
+    DamagedSegment, IndexBuild, IndexFile, JsonCast, Prefilter, file::blocks::damaged, filter::text,
+};
 
 /// One index of a segment.
 #[derive(Debug)]
@@ -28,6 +30,7 @@ enum Kind {
     Vectors(VectorIndex),
     Scalar(Box<ScalarIndex>),
     Text(Box<TextIndex>),
+    Prefilter(Prefilter, Box<TextIndex>),
     JsonPath {
         path: Vec<PathStep>,
         cast: JsonCast,
@@ -65,6 +68,13 @@ impl OpenIndex {
             let index = ScalarIndex::open(bytes, rows).map_err(broken)?;
             Ok(Box::new(index))
         };
+        let terms = |bytes| -> Result<Box<TextIndex>, DamagedSegment> {
+            let index = TextIndex::open(bytes).map_err(|e| foreign(e.to_string()))?;
+            if index.len() != rows {
+                return Err(foreign("the index was built over other rows".to_owned()));
+            }
+            Ok(Box::new(index))
+        };
         let kind = match file.build {
             IndexBuild::Hnsw { metric, .. } => {
                 let graph = HnswIndex::open(file.bytes).map_err(broken)?;
@@ -91,13 +101,8 @@ impl OpenIndex {
                 Kind::Vectors(VectorIndex::MinHash(scalar(file.bytes)?, params))
             }
             IndexBuild::Scalar(_) => Kind::Scalar(scalar(file.bytes)?),
-            IndexBuild::Text => {
-                let index = TextIndex::open(file.bytes).map_err(|e| foreign(e.to_string()))?;
-                if index.len() != rows {
-                    return Err(foreign("the index was built over other rows".to_owned()));
-                }
-                Kind::Text(index.into())
-            }
+            IndexBuild::Text => Kind::Text(terms(file.bytes)?),
+            IndexBuild::Prefilter(prefilter) => Kind::Prefilter(prefilter, terms(file.bytes)?),
             IndexBuild::JsonPath { path, cast, .. } => Kind::JsonPath {
                 path,
                 cast,
@@ -162,6 +167,14 @@ impl OpenIndex {
     fn text_index(&self, field: FieldId) -> Option<&TextIndex> {
         match &self.kind {
             Kind::Text(index) if self.field == field => Some(index),
+            _ => None,
+        }
+    }
+
+    /// The field and the index, if it is a prefilter.
+    pub(super) fn prefilter(&self) -> Option<(FieldId, &Prefilter, &TextIndex)> {
+        match &self.kind {
+            Kind::Prefilter(prefilter, index) => Some((self.field, prefilter, index)),
             _ => None,
         }
     }
@@ -297,7 +310,7 @@ impl SealedSegment {
                 mode,
                 values,
             } => self.ask_indexes(access, |index, cast| {
-                if cast.is_some() || !index.is_over_arrays() {
+                if !index.is_over_arrays() {
                     return None;
                 }
                 let mut rows = match mode {
@@ -306,7 +319,8 @@ impl SealedSegment {
                 };
                 for value in values {
                     cancel.check().ok()?;
-                    let found = index.contains(&rounded_for(access, value))?;
+                    let element = cast.and_then(JsonCast::element);
+                    let found = index.contains(&literal_for(access, element, value)?)?;
                     match mode {
                         ContainsMode::One | ContainsMode::All => rows &= found,
                         ContainsMode::Any => rows |= found,
@@ -322,7 +336,10 @@ impl SealedSegment {
                 let query = text::text_query(&analyzer, text, *mode).ok()?;
                 Some(index.rows(&query)).filter(|_| !cancel.is_cancelled())
             }
-            Predicate::In { .. } | Predicate::Like { .. } | Predicate::Exists { .. } => None,
+            Predicate::In { .. }
+            | Predicate::Like { .. }
+            | Predicate::Call { .. }
+            | Predicate::Exists { .. } => None,
         }
     }
 

@@ -24,6 +24,7 @@ use crate::{
 mod candidates;
 mod elements;
 mod planned;
+mod prefilters;
 mod pruning;
 mod ranged;
 

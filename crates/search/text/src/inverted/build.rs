@@ -40,6 +40,14 @@ impl TextIndexBuilder {
     /// # Panics
     /// If `row` is not above that of the call before.
     pub fn add(&mut self, row: u32, analyzer: &Analyzer, text: &str) {
+        self.add_terms(row, |each| analyzer.for_each_occurrence(text, each));
+    }
+
+    /// Adds a row whose terms and positions are those that `find` passes to its argument.
+    ///
+    /// # Panics
+    /// As [`Self::add`].
+    pub fn add_terms(&mut self, row: u32, find: impl FnOnce(&mut dyn FnMut(&str, u32))) {
         assert!(u64::from(row) >= self.next_row, "rows are added in order");
         self.next_row = u64::from(row) + 1;
         let Self {
@@ -49,7 +57,7 @@ impl TextIndexBuilder {
             ..
         } = self;
         tokens.clear();
-        analyzer.for_each_occurrence(text, |term, position| {
+        find(&mut |term, position| {
             let term = match terms.get(term) {
                 Some(&known) => known,
                 None => {

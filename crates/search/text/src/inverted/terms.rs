@@ -1,5 +1,7 @@
 //! The dictionary: the terms in order, in blocks that share prefixes.
 
+use roaring::RoaringBitmap;
+
 use super::{
     TextIndex,
     format::{BLOCK_TERMS, Mark, mark, take_bytes, take_number},
@@ -63,6 +65,43 @@ impl TextIndex {
             }
         }
         None
+    }
+
+    /// The rows that have this term.
+    #[must_use]
+    pub fn rows_with(&self, term: &str) -> RoaringBitmap {
+        let mut rows = self.find(term).map(|it| it.bitmap()).unwrap_or_default();
+        rows.remove_range(self.layout.rows..);
+        rows
+    }
+
+    /// The rows that have a term for which `is_wanted` is true. It gets the terms in order, beginning
+    /// at `from`, until it returns `None`.
+    pub fn rows_where(
+        &self,
+        from: &str,
+        mut is_wanted: impl FnMut(&[u8]) -> Option<bool>,
+    ) -> RoaringBitmap {
+        let mut rows = RoaringBitmap::new();
+        let mut walk = || -> Option<()> {
+            let first = self.blocks_up_to(from.as_bytes()).saturating_sub(1);
+            let [terms_at, lists_at, positions_at] = self.block(first)?;
+            let mut terms = self.terms().get(usize::try_from(terms_at).ok()?..)?;
+            let (mut starts, mut term) = ([lists_at, positions_at], Vec::new());
+            loop {
+                let entry = Entry::take(&mut terms)?;
+                entry.apply(&mut term)?;
+                if &term[..] >= from.as_bytes() && is_wanted(&term)? {
+                    rows.extend(self.rows_at(starts, &entry)?.iter());
+                }
+                for (start, len) in starts.iter_mut().zip(entry.lens) {
+                    *start = start.checked_add(len)?;
+                }
+            }
+        };
+        walk();
+        rows.remove_range(self.layout.rows..);
+        rows
     }
 
     /// How many blocks start with this term or an earlier one.

@@ -2,7 +2,12 @@
 
 use super::*;
 
-fn index(segment: &SealedSegment, id: i64, field: FieldId, build: IndexBuild) -> IndexFile {
+pub(super) fn index(
+    segment: &SealedSegment,
+    id: i64,
+    field: FieldId,
+    build: IndexBuild,
+) -> IndexFile {
     let bytes = build_index(
         segment,
         field,

@@ -1,0 +1,119 @@
+//! Regular expressions, with the syntax and meaning of RE2. Matching takes time linear in the text.
+
+mod syntax;
+
+use std::sync::Arc;
+
+use regex_syntax::hir::{Hir, HirKind};
+
+use super::Substrings;
+
+/// Maximum length of a regular expression, in bytes.
+pub const MAX_REGEX_BYTES: usize = 16 << 10;
+/// Maximum size of each of its automata, in bytes.
+const AUTOMATON_BYTES_MAX: usize = 2 << 20;
+/// Maximum size of the states that a thread keeps of it, in bytes.
+const STATES_BYTES_MAX: usize = 512 << 10;
+/// Memory of the shortest expression.
+const BASE_BYTES: usize = 128 << 10;
+/// Memory for a byte of an expression that has no counts and no classes of Unicode.
+const BYTE_BYTES: usize = 4 << 10;
+
+/// A regular expression. It matches a text if it matches any part of it. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Regex(Arc<Compiled>);
+
+#[derive(Debug)]
+struct Compiled {
+    pattern: Box<str>,
+    matcher: regex::Regex,
+    substrings: Substrings,
+}
+
+impl PartialEq for Regex {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_str() == other.as_str()
+    }
+}
+
+impl Eq for Regex {}
+
+impl Regex {
+    /// Compiles an expression.
+    ///
+    /// # Errors
+    /// What is wrong with it, or which limit it exceeds.
+    pub fn new(pattern: &str) -> Result<Self, String> {
+        if pattern.len() > MAX_REGEX_BYTES {
+            return Err(format!(
+                "it has {} bytes, and at most {MAX_REGEX_BYTES} are allowed",
+                pattern.len()
+            ));
+        }
+        let translated = syntax::translate(pattern)?;
+        let tree = regex_syntax::parse(&translated).map_err(|error| match error {
+            regex_syntax::Error::Parse(error) => error.kind().to_string(),
+            regex_syntax::Error::Translate(error) => error.kind().to_string(),
+            _ => "it cannot be parsed".to_owned(),
+        })?;
+        let matcher = regex::RegexBuilder::new(&translated)
+            .size_limit(AUTOMATON_BYTES_MAX)
+            .dfa_size_limit(STATES_BYTES_MAX)
+            .build()
+            .map_err(|_| {
+                format!(
+                    "compiled, it takes more than {AUTOMATON_BYTES_MAX} bytes; use lower counts, or smaller classes"
+                )
+            })?;
+        Ok(Self(Arc::new(Compiled {
+            pattern: pattern.into(),
+            matcher,
+            substrings: substrings(&tree),
+        })))
+    }
+
+    /// About the most memory that an expression takes, found without compiling it.
+    pub(crate) fn bytes_max(pattern: &str) -> usize {
+        let all = 3 * AUTOMATON_BYTES_MAX;
+        match ["{", "\\p", "\\P"].iter().any(|it| pattern.contains(it)) {
+            true => all,
+            false => all.min(BASE_BYTES + BYTE_BYTES * pattern.len()),
+        }
+    }
+
+    /// The expression as it was written.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0.pattern
+    }
+
+    /// Whether a part of `text` matches.
+    #[must_use]
+    pub fn matches(&self, text: &str) -> bool {
+        self.0.matcher.is_match(text)
+    }
+
+    pub(super) fn substrings(&self) -> &Substrings {
+        &self.0.substrings
+    }
+}
+
+/// The limit on the nesting of groups also limits this recursion.
+fn substrings(tree: &Hir) -> Substrings {
+    match tree.kind() {
+        HirKind::Literal(literal) => match std::str::from_utf8(&literal.0) {
+            Ok(text) => Substrings::One(text.to_owned()),
+            Err(_) => Substrings::All(Vec::new()),
+        },
+        HirKind::Concat(parts) => Substrings::All(parts.iter().map(substrings).collect()),
+        HirKind::Alternation(parts) => Substrings::Any(parts.iter().map(substrings).collect()),
+        HirKind::Repetition(repeated) if repeated.min > 0 => substrings(&repeated.sub),
+        HirKind::Capture(group) => substrings(&group.sub),
+        HirKind::Repetition(_) | HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => {
+            Substrings::All(Vec::new())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
