@@ -7,7 +7,7 @@ use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_runtime::CpuPool;
 use holdfast_scan::IndexFiles;
 use holdfast_segment::SealedSegment;
-use holdfast_storage::{Manifest, SegmentEntry, Store};
+use holdfast_storage::{Manifest, Prefetcher, SegmentEntry, Store};
 use holdfast_types::{Failure, FieldId, FileRole, IndexId, ManifestVersion};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -169,8 +169,10 @@ impl Loader {
             return Ok(segment);
         }
         let add = move || {
+            let prefetcher = Prefetcher::default();
             for file in files {
-                segment = Arc::new(segment.with_index(file)?);
+                let indexed = segment.with_index_prefetching(file, &|it| prefetcher.prefetch(it));
+                segment = Arc::new(indexed?);
             }
             mapped.check()?;
             Ok::<_, Failure>(segment)

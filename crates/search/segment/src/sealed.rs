@@ -205,7 +205,19 @@ impl SealedSegment {
     /// # Errors
     /// [`DamagedSegment`] if the index file is damaged or was built over other rows.
     pub fn with_index(&self, file: IndexFile) -> Result<Self, DamagedSegment> {
-        let index = Arc::new(OpenIndex::open(&self.core, file)?);
+        self.with_index_prefetching(file, &|_| {})
+    }
+
+    /// Like [`Self::with_index`], and names the vectors that opening a graph samples.
+    ///
+    /// # Errors
+    /// As [`Self::with_index`].
+    pub fn with_index_prefetching(
+        &self,
+        file: IndexFile,
+        prefetch: Prefetch<'_>,
+    ) -> Result<Self, DamagedSegment> {
+        let index = Arc::new(OpenIndex::open(&self.core, file, prefetch)?);
         let mut indexes: Vec<_> = self
             .indexes
             .iter()

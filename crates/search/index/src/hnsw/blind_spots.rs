@@ -39,7 +39,7 @@ pub(super) struct BlindSpots {
 impl BlindSpots {
     /// Reads all codes, and the vectors of rows that may have been clipped. Without codes, it reads all
     /// vectors, and only equal ones count as near-duplicates.
-    pub(super) fn find(index: &HnswIndex, data: &VectorData<'_>) -> Self {
+    pub(super) fn find(index: &HnswIndex, data: &VectorData<'_>, read_ahead: &dyn Fn(u32)) -> Self {
         let Some(codes) = index.codes() else {
             let row = |node: u32| data.row_bytes(index.order()[node as usize] as usize);
             return Self::new(index, |a, b| row(a) == row(b), Vec::new());
@@ -48,7 +48,7 @@ impl BlindSpots {
         let row = |node: u32| &all[node as usize * stride..][..stride];
         let limit = MEAN_SQUARE_MAX * index.dim();
         let are_near = |a, b| differ_by_at_most(row(a), row(b), limit);
-        Self::new(index, are_near, outliers(index, codes, data))
+        Self::new(index, are_near, outliers(index, codes, data, read_ahead))
     }
 
     fn new(index: &HnswIndex, are_near: impl Fn(u32, u32) -> bool, outliers: Vec<u32>) -> Self {
@@ -123,7 +123,12 @@ fn differ_by_at_most(a: &[u8], b: &[u8], limit: usize) -> bool {
 
 /// All nodes with a value far outside of the range of codes. While they are few, also the worst of the
 /// others that were clipped.
-fn outliers(index: &HnswIndex, codes: &Codes, data: &VectorData<'_>) -> Vec<u32> {
+fn outliers(
+    index: &HnswIndex,
+    codes: &Codes,
+    data: &VectorData<'_>,
+    read_ahead: &dyn Fn(u32),
+) -> Vec<u32> {
     let Some(rows) = FloatRows::new(*data, index.metric()) else {
         return Vec::new();
     };
@@ -141,7 +146,9 @@ fn outliers(index: &HnswIndex, codes: &Codes, data: &VectorData<'_>) -> Vec<u32>
         if !clipped {
             continue;
         }
-        rows.read(index.order()[node as usize] as usize, &mut row);
+        let data_row = index.order()[node as usize];
+        read_ahead(data_row);
+        rows.read(data_row as usize, &mut row);
         floats::centre(&mut row, codes.mean.get());
         let lost = |x: f32, _| (x.abs() / codes.scale - 127.0).max(0.0).powi(2);
         let error = floats::sum_of(&row, &row, lost).sqrt();

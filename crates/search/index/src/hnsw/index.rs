@@ -360,13 +360,14 @@ impl HnswIndex {
     }
 
     /// Looks for near-duplicates and outliers, and tries searches for a sample of the rows. That is a
-    /// pass over the index, which the first search makes otherwise.
+    /// pass over the index, which the first search makes otherwise. `read_ahead` is told the data
+    /// rows whose vectors are read here and there, so that a disk need not read what is around them.
     ///
     /// # Panics
     /// If `data` does not fit the index ([`Self::fits`]).
-    pub fn prepare(&self, data: &VectorData<'_>) {
+    pub fn prepare(&self, data: &VectorData<'_>, read_ahead: &dyn Fn(u32)) {
         assert!(self.fits(data), "the vectors are not those of the index");
-        self.prepared(data);
+        self.prepared(data, read_ahead);
     }
 
     /// The `k` nearest allowed rows with a distance in `within` that a walk with beam width `ef`
@@ -494,7 +495,7 @@ impl HnswIndex {
     /// rows. `data` must be the vectors of the index.
     #[must_use]
     pub fn ef_min(&self, data: &VectorData<'_>, k: usize) -> usize {
-        self.prepared(data).1.enough_for(k)
+        self.prepared(data, &drop).1.enough_for(k)
     }
 
     #[expect(clippy::too_many_arguments, reason = "the arguments of `search`")]
@@ -517,7 +518,7 @@ impl HnswIndex {
             };
             return Ok((Estimates::default(), stats));
         }
-        let (blind_spots, tuning) = self.prepared(data);
+        let (blind_spots, tuning) = self.prepared(data, &drop);
         let (within, read_ahead) = match wanted {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
             Wanted::Estimates | Wanted::Beam => (&DistanceRange::ALL, None),
@@ -542,9 +543,11 @@ impl HnswIndex {
         with_distance(data, query, self.metric, search)
     }
 
-    fn prepared(&self, data: &VectorData<'_>) -> &(BlindSpots, Tuning) {
-        let prepare = || (BlindSpots::find(self, data), Tuning::measure(self, data));
-        self.prepared.get_or_init(prepare)
+    fn prepared(&self, data: &VectorData<'_>, read_ahead: &dyn Fn(u32)) -> &(BlindSpots, Tuning) {
+        self.prepared.get_or_init(|| {
+            let blind_spots = BlindSpots::find(self, data, read_ahead);
+            (blind_spots, Tuning::measure(self, data, read_ahead))
+        })
     }
 
     /// The node of each data row.

@@ -49,10 +49,14 @@ pub(super) struct Tuning {
 }
 
 impl Tuning {
-    pub(super) fn measure(index: &HnswIndex, data: &VectorData<'_>) -> Self {
+    pub(super) fn measure(
+        index: &HnswIndex,
+        data: &VectorData<'_>,
+        read_ahead: &dyn Fn(u32),
+    ) -> Self {
         let metric = index.metric();
         let rows = FloatRows::new(*data, metric).filter(|_| index.len() > WIDE);
-        let measured = rows.and_then(|rows| Self::of_sample(index, &rows).ok());
+        let measured = rows.and_then(|rows| Self::of_sample(index, &rows, read_ahead).ok());
         measured.unwrap_or(Self {
             metric,
             enough: 0,
@@ -61,9 +65,17 @@ impl Tuning {
         })
     }
 
-    fn of_sample(index: &HnswIndex, rows: &FloatRows<'_>) -> Result<Self, Cancelled> {
+    fn of_sample(
+        index: &HnswIndex,
+        rows: &FloatRows<'_>,
+        read_ahead: &dyn Fn(u32),
+    ) -> Result<Self, Cancelled> {
         let metric = index.metric();
-        let row = |node: u32| rows.to_vec(index.order()[node as usize] as usize);
+        let row = |node: u32| {
+            let data_row = index.order()[node as usize];
+            read_ahead(data_row);
+            rows.to_vec(data_row as usize)
+        };
         let (mut by_links, mut by_blocks) = (0, 0);
         let (mut links, mut length) = (Vec::new(), 0.0);
         for i in 0..QUERIES {

@@ -11,7 +11,7 @@ use holdfast_text::inverted::TextIndex;
 use holdfast_types::{DataType, FieldId, IndexId, Metric, MinHashParams, Value};
 use roaring::RoaringBitmap;
 
-use super::{Core, RangedIndex, SealedSegment};
+use super::{Core, Prefetch, RangedIndex, SealedSegment};
 use crate::{
     DamagedSegment, IndexBuild, IndexFile, JsonCast, Prefilter, file::blocks::damaged, filter::text,
 };
@@ -49,7 +49,11 @@ pub(super) enum VectorIndex {
 
 impl OpenIndex {
     /// Opens an index file and checks that it was built over these rows.
-    pub(super) fn open(core: &Core, file: IndexFile) -> Result<Self, DamagedSegment> {
+    pub(super) fn open(
+        core: &Core,
+        file: IndexFile,
+        prefetch: Prefetch<'_>,
+    ) -> Result<Self, DamagedSegment> {
         let (name, bytes) = (file.name, file.bytes.clone());
         let broken = |error: holdfast_index::DamagedIndex| DamagedSegment {
             file: name.clone(),
@@ -82,7 +86,9 @@ impl OpenIndex {
                     return Err(foreign("the index was built over other vectors".to_owned()));
                 }
                 if graph.len() >= super::search::FLAT_ROWS {
-                    graph.prepare(&data()?);
+                    let data = data()?;
+                    let vector = |row: u32| std::iter::once(data.row_bytes(row as usize));
+                    graph.prepare(&data, &|row| prefetch(&mut vector(row)));
                 }
                 Kind::Vectors(VectorIndex::Hnsw(graph.into()))
             }

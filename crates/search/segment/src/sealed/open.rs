@@ -180,7 +180,7 @@ impl SealedSegment {
         let ranged_indexes = ranged_indexes.into_iter();
         let indexes = indexes
             .into_iter()
-            .map(|file| OpenIndex::open(&core, file))
+            .map(|file| OpenIndex::open(&core, file, &|_| {}))
             .chain(ranged_indexes.map(|(of, lists)| OpenIndex::ranged(&core, &of, lists)))
             .map(|index| index.map(Arc::new))
             .collect::<Result<_, _>>()?;
