@@ -1,13 +1,15 @@
 //! Searches by lists of vectors: an index over all vectors names rows, which get exact scores.
 //!
 //! Each query vector finds its neighbours. Where a row has none among them, its nearest vector is
-//! taken to be as far as the last neighbour: the imputation of Lee et al., *Rethinking the Role of Token
-//! Retrieval in Multi-Vector Retrieval*, arXiv:2304.01982. That orders the rows without reading a
-//! vector, and they are scored in this order for as long as that still changes the hits.
+//! taken to be as far as the farthest neighbour of any query vector. That orders the rows without
+//! reading a vector, and they are scored in this order for as long as that still changes the hits.
+//!
+//! Lee et al. (arXiv:2304.01982) impute the last neighbour of the same query vector. But all neighbours
+//! of a frequent word are about equally near, so then it hardly counts that a row has the word.
 
 use std::{cell::Cell, ops::Range, time::Duration};
 
-use ahash::AHashMap;
+use ahash::{AHashMap, AHashSet};
 use holdfast_index::{
     AllowedRows, Cancel, DistanceRange, Estimates, IvfSearch, ListQuery, Neighbor, QueryVector,
 };
@@ -17,22 +19,26 @@ use super::{
     visibility::RowSet,
 };
 use crate::{
-    Hit, Method, SearchParams, SearchSpec, SearchWork, SegmentError,
+    Hit, Method, SearchSpec, SearchWork, SegmentError,
     by_element::elements_of,
     error::all,
     max_sim::{ListColumn, nearest_of},
     rows,
 };
 
-/// Neighbours of a query vector for each hit, if the client does not say.
+/// Neighbours of a query vector, if the client sets no `ef`.
+const NEIGHBOURS_DEFAULT: usize = 128;
+/// It has at least this many for each hit, if the client does not say.
 const ANN_RATIO_DEFAULT: f32 = 3.0;
 /// The least that is left of them in a segment with a small share of the rows.
 const NEIGHBOURS_MIN: usize = 16;
 /// Rows that are scored first, for each neighbour of a query vector.
-const CANDIDATES_PER_NEIGHBOUR: usize = 4;
+const CANDIDATES_PER_NEIGHBOUR: usize = 2;
 /// The hits must be among the first of the rows that were scored: one in this many.
-const SETTLED_DIVISOR: usize = 2;
-/// If the rows run out before that, each query vector finds this many times as many neighbours.
+const SETTLED_DIVISOR: usize = 3;
+/// At most one in this many hits may be in the second half of the ranked rows.
+const LATE_DIVISOR: usize = 4;
+/// Otherwise each query vector finds this many times as many neighbours.
 const WIDENING: usize = 4;
 /// Finding a neighbour takes about as long as this many distances of a scan.
 const NEIGHBOUR_COST: f64 = 600.0;
@@ -132,6 +138,16 @@ impl SealedSegment {
     }
 }
 
+/// The query vectors that have a neighbour in a row.
+#[derive(Default)]
+struct Matches {
+    count: f32,
+    /// The sum of the distances to the nearest such neighbour of each.
+    distances: f32,
+    /// The position of the last of them in the query.
+    last: Option<usize>,
+}
+
 /// One search over the allowed rows.
 struct ListSearch<'a> {
     spec: &'a SearchSpec,
@@ -159,7 +175,7 @@ impl ListSearch<'_> {
         }
         let (k, params) = (self.spec.top_k, &self.spec.params);
         let by_ratio = params.max_sim.ann_ratio.unwrap_or(ANN_RATIO_DEFAULT) * k as f32;
-        let whole = (by_ratio as usize).max(params.ef.unwrap_or(SearchParams::EF_DEFAULT));
+        let whole = (by_ratio as usize).max(params.ef.unwrap_or(NEIGHBOURS_DEFAULT));
         let mut neighbours = beam::part(whole, self.share).max(NEIGHBOURS_MIN).min(whole);
         let fixed = params.max_sim.candidates;
         let fixed = fixed.map(|whole| beam::part(whole, self.share).min(whole));
@@ -201,23 +217,25 @@ impl ListSearch<'_> {
         query: &ListQuery,
         neighbours: usize,
     ) -> Result<Vec<u32>, SegmentError> {
-        // For each row: by how much it is nearer than one without any neighbour, and the last query
-        // vector that has added to that.
-        let mut gains: AHashMap<u32, (f32, Option<usize>)> = AHashMap::new();
+        let mut matches: AHashMap<u32, Matches> = AHashMap::new();
+        let mut farthest = f32::NEG_INFINITY;
         all(query.vectors().iter().enumerate().map(|(at, vector)| {
             let found = self.neighbours(index, vector, neighbours)?;
-            let last = found.last().map_or(0.0, |last| last.distance);
-            for neighbour in found {
+            // An index has no estimates for some vectors, such as zero with a cosine.
+            for neighbour in found.iter().filter(|n| n.distance.is_finite()) {
                 let row = self.column.lists.row_of(neighbour.row as usize);
-                let (gain, added) = gains.entry(row as u32).or_default();
-                let more = last - neighbour.distance;
-                if added.replace(at) != Some(at) && more.is_finite() {
-                    *gain += more;
+                let of_row = matches.entry(row as u32).or_default();
+                if of_row.last.replace(at) != Some(at) {
+                    of_row.count += 1.0;
+                    of_row.distances += neighbour.distance;
                 }
+                farthest = farthest.max(neighbour.distance);
             }
             Ok(())
         }))?;
-        let mut ranked: Vec<(u32, f32)> = gains.iter().map(|(row, of)| (*row, of.0)).collect();
+        // By how much a row is nearer than one without any neighbour.
+        let gain = |(row, of): (u32, Matches)| (row, of.count * farthest - of.distances);
+        let mut ranked: Vec<(u32, f32)> = matches.into_iter().map(gain).collect();
         ranked.sort_unstable_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
         Ok(ranked.into_iter().map(|(row, _)| row).collect())
     }
@@ -263,7 +281,7 @@ impl ListSearch<'_> {
     }
 
     /// Scores the first of the ranked rows, and more until all hits are early among those that were
-    /// scored. `None` if the rows run out before that.
+    /// scored. `None` if the order says so little that rows without a neighbour may be hits too.
     fn settled(
         &self,
         query: &ListQuery,
@@ -271,20 +289,18 @@ impl ListSearch<'_> {
         first: usize,
     ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
         let (mut hits, mut done, mut wanted) = (Vec::new(), 0, first.min(ranked.len()));
+        let mut late = 0;
         while done < wanted {
             hits.extend(self.scored(query, &ranked[done..wanted])?);
             hits = nearest_of(hits, self.spec.top_k);
             done = wanted;
-            let mut rows: Vec<u32> = hits.iter().map(|hit| hit.row).collect();
-            rows.sort_unstable();
-            let is_hit = |row: &u32| rows.binary_search(row).is_ok();
-            let last = ranked[..done].iter().rposition(is_hit).unwrap_or(0);
-            wanted = SETTLED_DIVISOR * (last + 1);
-            if wanted > ranked.len() {
-                return Ok(None);
-            }
+            let rows: AHashSet<u32> = hits.iter().map(|hit| hit.row).collect();
+            let places: Vec<usize> = (0..done).filter(|at| rows.contains(&ranked[*at])).collect();
+            late = places.iter().filter(|at| 2 * **at >= ranked.len()).count();
+            let last = places.last().map_or(0, |last| last + 1);
+            wanted = (SETTLED_DIVISOR * last).min(ranked.len());
         }
-        Ok(Some(hits))
+        Ok((LATE_DIVISOR * late <= hits.len()).then_some(hits))
     }
 
     /// The nearest of these rows, with exact distances.
