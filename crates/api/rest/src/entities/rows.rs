@@ -32,8 +32,6 @@ const DISTANCE: &str = "distance";
 const HIGHLIGHT: &str = "highlight";
 /// The key of an element's position in its array.
 const OFFSET: &str = "offset";
-/// The key of the position of a hit in its array of structs.
-const OFFSET: &str = "offset";
 /// The primary key of a hit, if the answer does not name it.
 const PRIMARY: &str = "id";
 /// Text is sent in pieces of about this many bytes.
