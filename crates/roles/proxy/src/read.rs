@@ -11,12 +11,14 @@
 //! | `output`      | output fields: from names to columns, and from columns to the wire |
 //! | `plan`        | the parameters of a search                                         |
 //! | `plan_cache`  | the plans and filters of recent searches                           |
-//! | `unsupported` | refuses parameters that would otherwise be ignored                 |
 //! | `search`      | one search                                                         |
 //! | `nearest`     | the nearest rows for the queries of a search                       |
 //! | `terms`       | searches by text: the terms of the queries, and their weights      |
 //! | `vector_arrays` | which searches in the vectors of an array of structs are allowed |
 //! | `times`       | the zone of a read, and how its answer shows times                 |
+//! | `groups`      | searches that group their hits                                     |
+//! | `order_by`    | `order_by_fields`, and the order that it gives hits                |
+//! | `buckets`     | aggregations of searches                                           |
 //! | `results`     | the answer of a search                                             |
 //! | `explain`     | what a search did, as an output field                              |
 //! | `columns`     | the output fields of an answer, encoded while they are read        |
@@ -32,9 +34,13 @@
 //! | `highlight`   | fragments of the texts of hits                                     |
 //! | `query`       | rows by filter or key, counts                                      |
 //! | `sample`      | gives the random sample of a query its exact size                  |
+//! | `sorted`      | queries in the order of fields                                     |
+//! | `aggregates`  | queries with aggregates and groups                                 |
 //! | `elements`    | queries by element of an array of structs                          |
 
+mod aggregates;
 pub(crate) mod boost;
+mod buckets;
 pub(crate) mod cells;
 pub(crate) mod chain;
 pub(crate) mod collapse;
@@ -43,6 +49,7 @@ pub(crate) mod decay;
 pub(crate) mod elements;
 mod explain;
 pub(crate) mod filter;
+mod groups;
 pub(crate) mod guarantee;
 pub(crate) mod highlight;
 pub(crate) mod hybrid;
@@ -50,6 +57,7 @@ pub(crate) mod isolation;
 pub(crate) mod memory;
 pub(crate) mod model;
 pub(crate) mod nearest;
+mod order_by;
 pub(crate) mod output;
 pub(crate) mod plan;
 pub(crate) mod plan_cache;
@@ -60,8 +68,8 @@ pub(crate) mod rerank;
 pub(crate) mod results;
 mod sample;
 pub(crate) mod search;
+mod sorted;
 pub(crate) mod terms;
 pub(crate) mod times;
-pub(crate) mod unsupported;
 mod vector_arrays;
 pub(crate) mod view;

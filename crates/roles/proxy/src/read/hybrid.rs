@@ -14,9 +14,11 @@ use holdfast_types::{CollectionSchema, Failure, Metric, limits::MAX_HYBRID_REQUE
 use crate::{
     Proxy, past,
     read::{
+        groups::{self, Grouping},
         guarantee::{ConsistencyRequest, guarantee},
         memory::ReadMemory,
         nearest::{HIT_BYTES, REMEDY},
+        order_by::ORDER_BY,
         output::Output,
         plan::{self, unsupported},
         rank::{Ranked, Ranker},
@@ -31,6 +33,8 @@ use crate::{
     session::Caller,
     write::request::check_namespace,
 };
+
+const NO_ORDER: &str = "order_by is not supported for hybrid search: its ranker orders the hits";
 
 /// Searches several vector fields and ranks what they find together.
 pub(crate) async fn hybrid_search(
@@ -48,7 +52,12 @@ pub(crate) async fn hybrid_search(
         return Err(unsupported("function_chains"));
     }
     let params = ranker_params("rank_params", &request.rank_params)?;
-    super::unsupported::check_hybrid(&params)?;
+    if params.boolean("iterator")? == Some(true) {
+        return Err(params.invalid("iterator", "iterators don't go with a hybrid search"));
+    }
+    if params.text(ORDER_BY).is_some_and(|text| !text.is_empty()) {
+        return Err(params.invalid(ORDER_BY, NO_ORDER));
+    }
     let times = super::times::format_of_hybrid(&meta, &params, &mut request.requests)?;
     let output = output.with_times(times);
     let offset = params.number::<u64>("offset")?.unwrap_or(0);
@@ -80,6 +89,14 @@ pub(crate) async fn hybrid_search(
         .ok_or_else(|| params.invalid("limit", "it is required"))?;
     let (limit, offset) = plan::window(limit, offset)?;
     let digits = plan::round_decimal(&params)?;
+    let grouping = Grouping::of(&meta.schema, &params)?;
+    if let Some(grouping) = &grouping {
+        for (i, search) in searches.iter_mut().enumerate() {
+            let grouped = grouping.apply_to(&mut search.plan);
+            let grouped = grouped.and_then(|()| groups::check_ranking(search));
+            grouped.map_err(|f| f.within(format_args!("requests[{i}]")))?;
+        }
+    }
     vector_arrays::plan_hybrid(&mut searches, &meta.schema)?;
     let scope = Scope::of(&meta, partitions)?;
     let requested = ConsistencyRequest {
@@ -97,6 +114,7 @@ pub(crate) async fn hybrid_search(
     let hybrid = Hybrid {
         searches,
         rerank,
+        grouping,
         offset,
         limit,
         digits,
@@ -111,6 +129,8 @@ pub(crate) async fn hybrid_search(
 struct Hybrid {
     searches: Vec<Search>,
     rerank: Rerank,
+    /// If there is one, the offset and the limit count groups, and so do those of the searches.
+    grouping: Option<Grouping>,
     offset: usize,
     limit: usize,
     /// Decimal places that scores are rounded to.
@@ -128,7 +148,11 @@ impl Hybrid {
             // Once in its list, and once where it is ranked.
             memory.reserve(2 * HIT_BYTES * hits as u64, REMEDY)?;
             for list in &mut lists {
-                list.drain(..search.plan.offset.min(list.len()));
+                let skipped = groups::each(list)
+                    .take(search.plan.offset)
+                    .flatten()
+                    .count();
+                list.drain(..skipped);
             }
             if let Some(collapse) = search.plan.collapse {
                 let rows = move || lists.into_iter().map(|list| collapse.rows(list)).collect();
@@ -138,12 +162,23 @@ impl Hybrid {
         }
         let queries = by_query(found, &self.searches);
         let ranked = self.rerank.rank(proxy, view, queries).await?;
-        let (found, scores) = page(ranked, self.offset, self.limit);
+        let (found, scores) = match &self.grouping {
+            None => page(ranked, self.offset, self.limit),
+            Some(grouping) => {
+                let metrics: Vec<Metric> = self.searches.iter().map(|s| s.plan.metric).collect();
+                let (order, window) = (self.rerank.order(&metrics), (self.offset, self.limit));
+                grouping.pages(proxy, ranked, order, window).await?
+            }
+        };
         let scores = scores
             .into_iter()
             .map(|s| plan::round(s, self.digits))
             .collect();
-        results::collect(proxy, view, &found, &self.output, scores).await
+        let mut results = results::collect(proxy, view, &found, &self.output, scores).await?;
+        if let Some(grouping) = &self.grouping {
+            results.add_groups(grouping, view, &found, &self.output)?;
+        }
+        Ok(results)
     }
 }
 
@@ -166,9 +201,17 @@ fn parse(
         let has_own_offset = ranked_offset == 0 || has_inner_offset(&request);
         let mut search = search::parse(&proxy.plans, meta, request, memory)
             .map_err(|f| f.within(format_args!("requests[{i}]")))?;
+        if search.aggregation.is_some() {
+            return Err(Failure::invalid(format!(
+                "requests[{i}]: search aggregation is not supported for hybrid search"
+            )));
+        }
+        if search.plan.order_by.is_some() {
+            return Err(Failure::invalid(format!("requests[{i}]: {NO_ORDER}")));
+        }
         if search.plan.group_by.is_some() {
             return Err(unsupported(&format!(
-                "requests[{i}].group_by_field: grouping in a hybrid search"
+                "requests[{i}].group_by_field: grouping one search of a hybrid search (pass it to the hybrid search itself)"
             )));
         }
         if search.plan.explain.is_some() {

@@ -1,6 +1,9 @@
 //! The nearest rows for the queries of a search.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use holdfast_expr::{FieldAccess, InList, Operand, Predicate};
 use holdfast_index::QueryVector;
@@ -146,56 +149,78 @@ async fn nearest(
     let best = view.search(proxy, Arc::new(best), ignore_growing).await?;
     let mut lists = Vec::with_capacity(best.len());
     for (query, hits) in spec.queries.iter().zip(&best) {
+        let groups: BTreeSet<GroupValue> = hits.iter().filter_map(|h| h.group.clone()).collect();
+        if groups.is_empty() {
+            lists.push(Vec::new());
+            continue;
+        }
         let mut members = spec.clone();
         members.queries = Arc::new([query.clone()]);
-        let groups = hits.iter().filter_map(|h| h.group.as_ref());
         members.filter = Some(Arc::new(in_groups(
-            &group_by.access,
-            groups,
+            &group_by,
+            &groups,
             spec.filter.as_deref(),
         )));
+        if group_by.strict {
+            // The filter may pass other groups too, and a segment must not fill those instead.
+            members.top_k = groups.len();
+            members.group_by = Some(GroupBy {
+                only: Some(Arc::new(groups)),
+                ..group_by.clone()
+            });
+        }
         let found = view.search(proxy, Arc::new(members), ignore_growing);
         lists.append(&mut found.await?);
     }
     Ok(lists)
 }
 
-/// The filter, restricted to members of these groups. Groups that no filter can name exactly (JSON
-/// lists and objects) do not restrict it.
-fn in_groups<'a>(
-    access: &FieldAccess,
-    groups: impl Iterator<Item = &'a GroupValue>,
+/// The filter, restricted to rows that may be members of these groups.
+fn in_groups(
+    group_by: &GroupBy,
+    groups: &BTreeSet<GroupValue>,
     filter: Option<&Predicate>,
 ) -> Predicate {
-    let mut any = Vec::new();
-    let mut values = Vec::new();
+    let mut all = match filter {
+        None => Vec::new(),
+        Some(Predicate::And(all)) => all.clone(),
+        Some(other) => vec![other.clone()],
+    };
+    for (at, access) in group_by.accesses().enumerate() {
+        let values = groups.iter().filter_map(|group| group.values().get(at));
+        let values: BTreeSet<&GroupValue> = values.collect();
+        // With a cast, values of other types are null as well.
+        if group_by.cast.is_none() || !values.contains(&GroupValue::Null) {
+            all.extend(has_one_of(access, values));
+        }
+    }
+    match all.len() {
+        0 | 1 => all.pop().unwrap_or(Predicate::Const(true)),
+        _ => Predicate::And(all),
+    }
+}
+
+/// `None` if there is a value that no filter can name exactly, such as a JSON list or object.
+fn has_one_of(access: &FieldAccess, groups: BTreeSet<&GroupValue>) -> Option<Predicate> {
+    let (mut values, mut has_null) = (Vec::new(), false);
     for group in groups {
         match group {
-            GroupValue::Null => any.push(Predicate::IsNull {
-                access: access.clone(),
-            }),
+            GroupValue::Null => has_null = true,
             GroupValue::Bool(b) => values.push(Value::Bool(*b)),
             GroupValue::Int(i) => values.push(Value::Int(*i)),
             GroupValue::Str(s) => values.push(Value::Str(s.to_string())),
-            GroupValue::Json(_) | GroupValue::Tuple(_) => {
-                return filter.cloned().unwrap_or(Predicate::Const(true));
-            }
+            GroupValue::Json(_) | GroupValue::Tuple(_) => return None,
         }
     }
-    any.push(Predicate::In {
+    let is_in = Predicate::In {
         operand: Operand::Column(access.clone()),
         values: InList::new(values),
-    });
-    let member = if any.len() == 1 {
-        any.remove(0)
-    } else {
-        Predicate::Or(any)
     };
-    match filter {
-        None => member,
-        Some(Predicate::And(all)) => Predicate::And(all.iter().cloned().chain([member]).collect()),
-        Some(other) => Predicate::And(vec![other.clone(), member]),
-    }
+    let access = access.clone();
+    Some(match has_null {
+        true => Predicate::Or(vec![Predicate::IsNull { access }, is_in]),
+        false => is_in,
+    })
 }
 
 /// The vectors of the rows with these keys, and for each vector the position of its key. Rows

@@ -8,11 +8,10 @@ use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_proto::kv::Params;
 use holdfast_segment::{Explanation, GroupBy, SearchParams, SearchSpec};
 use holdfast_types::{
-    Bm25Params, Category, DataType, Failure, FieldSchema, Metric, Timestamp, TtlCutoff, VectorType,
-    limits::{MAX_GROUP_SIZE, MAX_TOP_K},
+    Bm25Params, Failure, FieldSchema, Metric, Timestamp, TtlCutoff, VectorType, limits::MAX_TOP_K,
 };
 
-use crate::read::collapse::Collapse;
+use crate::read::{collapse::Collapse, groups::Grouping, order_by::HitOrder};
 
 /// The position of a search iterator.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,10 +32,12 @@ pub(crate) struct SearchPlan {
     pub(crate) offset: usize,
     pub(crate) params: SearchParams,
     pub(crate) within: DistanceRange,
+    /// How the nodes group the hits: for `grouping`, for that of a hybrid search, or for an aggregation.
     pub(crate) group_by: Option<GroupBy>,
-    /// The request used the legacy key, so the values of groups are also returned in the legacy
-    /// field.
-    pub(crate) legacy_group: bool,
+    /// The grouping that the search's own parameters ask for.
+    pub(crate) grouping: Option<Grouping>,
+    /// The order of the hits, if it is not that of their scores.
+    pub(crate) order_by: Option<HitOrder>,
     /// In a hybrid search: how hits by element become rows.
     pub(crate) collapse: Option<Collapse>,
     /// Decimal places that scores are rounded to.
@@ -56,7 +57,6 @@ impl SearchPlan {
     /// Reads and checks the parameters.
     pub(crate) fn of(meta: &CollectionMeta, params: &Params) -> Result<Self, Failure> {
         check_collection(meta, params)?;
-        super::unsupported::check(params)?;
         let field = vector_field(meta, params.text("anns_field").unwrap_or(""))?.clone();
         let metric = metric(meta, &field, params)?;
         let is_iterator = params.boolean("iterator")?.unwrap_or(false);
@@ -79,38 +79,28 @@ impl SearchPlan {
         };
         let offset = params.number::<u64>("offset")?.unwrap_or(0);
         let (limit, offset) = window(limit, offset)?;
-        let group_by = group_by(meta, params)?;
-        if is_iterator && group_by.is_some() {
-            return Err(Failure::invalid(
-                "group_by_field: Not allowed to do groupBy when doing iteration",
-            ));
-        }
         if iterator.is_some() && offset > 0 {
             return Err(Failure::invalid(
                 "offset: it can't be used with a search iterator",
             ));
         }
         let within = within(metric, params, iterator.as_ref())?;
-        if group_by.is_some() && params.text("radius").is_some() {
-            return Err(Failure::invalid(
-                "group_by_field: Not allowed to do range-search when doing search-group-by",
-            ));
-        }
         let ignore_growing = params.boolean("ignore_growing")?.unwrap_or(false);
         let analyzer = params.text("analyzer_name").filter(|t| !t.is_empty());
         if analyzer.is_some() && metric != Metric::Bm25 {
             return Err(params.invalid("analyzer_name", "only a search by text has an analyzer"));
         }
         let analyzer = analyzer.map(str::to_owned);
-        Ok(Self {
+        let mut plan = Self {
             params: search_params(meta, &field, params)?,
             field,
             metric,
             limit,
             offset,
             within,
-            legacy_group: params.text("group_by_field").is_some_and(|t| !t.is_empty()),
-            group_by,
+            group_by: None,
+            grouping: None,
+            order_by: HitOrder::of(&meta.schema, params)?,
             collapse: Collapse::of(params)?,
             round_decimal: round_decimal(params)?,
             iterator,
@@ -118,7 +108,15 @@ impl SearchPlan {
             ignore_growing,
             analyzer,
             explain: (params.boolean("explain")? == Some(true)).then(Explanation::default),
-        })
+        };
+        if let Some(grouping) = Grouping::of(&meta.schema, params)? {
+            grouping.apply_to(&mut plan)?;
+            plan.grouping = Some(grouping);
+        }
+        if plan.order_by.is_some() {
+            HitOrder::check(&plan)?;
+        }
+        Ok(plan)
     }
 
     /// The search in the form that segments take.
@@ -448,66 +446,6 @@ fn iterator(params: &Params, is_iterator: bool) -> Result<Option<IteratorState>,
         token,
         last_bound: params.number::<f32>("search_iter_last_bound")?,
     }))
-}
-
-fn group_by(meta: &CollectionMeta, params: &Params) -> Result<Option<GroupBy>, Failure> {
-    let text = |key: &str| {
-        params
-            .text(key)
-            .map(str::trim)
-            .filter(|t| !t.is_empty())
-            .map(str::to_owned)
-    };
-    let name = match (text("group_by_field"), text("group_by_fields")) {
-        (single, Some(list))
-            if list.contains(',') || single.as_ref().is_some_and(|s| *s != list) =>
-        {
-            return Err(unsupported("group_by_fields: grouping by several fields"));
-        }
-        (Some(single), _) | (None, Some(single)) => single,
-        (None, None) => return Ok(None),
-    };
-    let size = params.number::<u64>("group_size")?.unwrap_or(1);
-    if size == 0 || size > MAX_GROUP_SIZE {
-        return Err(params.invalid("group_size", format_args!("input group size:{size} exceeds configured max group size:{MAX_GROUP_SIZE}, or is 0")));
-    }
-    let access = holdfast_expr::parse_json_path(&name, &meta.schema).map_err(|e| {
-        params.invalid(
-            "group_by_field",
-            format_args!("groupBy field not found in schema: {}", e.message),
-        )
-    })?;
-    let groupable = match access
-        .result_type()
-        .map_or(Category::Json, DataType::category)
-    {
-        Category::Bool
-        | Category::Integer
-        | Category::Timestamp
-        | Category::Text
-        | Category::Json => true,
-        Category::Floating | Category::Geometry | Category::Array | Category::Vector => false,
-    };
-    if !groupable {
-        return Err(params.invalid(
-            "group_by_field",
-            format_args!(
-                "field {name} of type {} can't be grouped by",
-                access.data_type
-            ),
-        ));
-    }
-    if vector_field(meta, params.text("anns_field").unwrap_or(""))?.data_type
-        == DataType::BINARY_VECTOR
-    {
-        return Err(params.invalid(
-            "group_by_field",
-            "not support search_group_by operation based on binary vector column",
-        ));
-    }
-    let size = usize::try_from(size).expect("at most MAX_GROUP_SIZE");
-    let strict = params.boolean("strict_group_size")?.unwrap_or(false);
-    Ok(Some(GroupBy::new(access, size, strict)))
 }
 
 pub(crate) fn unsupported(what: &str) -> Failure {

@@ -1,4 +1,4 @@
-//! Rows by filter or key, counts.
+//! Rows by filter or key, counts, and the choice between the kinds of query.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -12,12 +12,13 @@ use holdfast_proto::{
     status,
 };
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
-use holdfast_segment::QuerySpec;
+use holdfast_segment::{QuerySpec, SortKey};
 use holdfast_types::{DataType, Failure, FieldId, FieldSchema, limits::MAX_TOP_K};
 
 use crate::{
     Proxy, past,
     read::{
+        aggregates::{Aggregation, is_count},
         columns::AnswerColumns,
         elements::{ElementPage, ElementQuery},
         filter,
@@ -26,6 +27,7 @@ use crate::{
         output::Output,
         plan::{check_collection, unsupported},
         protect::protect,
+        sorted,
         view::{Scope, View, with_view},
     },
     reply::Reply,
@@ -41,26 +43,37 @@ const PIECE_BYTES_MIN: u64 = 256 << 10;
 /// Copies of a piece in flight: from each kind of node, and merged.
 const PIECE_COPIES: u64 = 3;
 /// Number of `QueryResults.fields_data`.
-const FIELDS_DATA: u32 = 2;
+pub(super) const FIELDS_DATA: u32 = 2;
 /// What a client can do if there is no memory for the rows.
-const REMEDY: &str =
+pub(super) const REMEDY: &str =
     "query results: ask for fewer rows or fields at a time, or raise memory_budget";
 /// The output field that asks for the number of rows.
 const COUNT: &str = "count(*)";
 
 /// What a query asks for.
 #[derive(Clone)]
-struct QueryPlan {
+pub(super) struct QueryPlan {
     filter: Option<Arc<Predicate>>,
     /// If the filter has an `element_filter`. Limit and offset then count elements.
-    elements: Option<ElementQuery>,
-    limit: Option<usize>,
-    offset: usize,
+    pub(super) elements: Option<ElementQuery>,
+    pub(super) limit: Option<usize>,
+    pub(super) offset: usize,
     is_iterator: bool,
-    ignore_growing: bool,
+    pub(super) ignore_growing: bool,
 }
 
-/// Returns matching rows in key order, or their number.
+/// What the answer of a query has.
+enum Wanted {
+    /// The number of rows, and nothing else.
+    Count,
+    /// Rows in key order.
+    Rows(Output),
+    /// Rows in the order of these fields.
+    Sorted(Output, Arc<[SortKey]>),
+    Groups(Arc<Aggregation>),
+}
+
+/// Returns matching rows, their number, or aggregates of them.
 pub(crate) async fn query(
     proxy: &Proxy,
     caller: &Caller,
@@ -73,7 +86,11 @@ pub(crate) async fn query(
     check_namespace(request.namespace.as_deref())?;
     let params = Params::new("query_params", &request.query_params)?;
     check_collection(&meta, &params)?;
-    super::unsupported::check_query(&params)?;
+    if params.text("group_by_field").is_some_and(|t| !t.is_empty()) {
+        return Err(unsupported(
+            "group_by_field in a query (it is for searches; pass group_by_fields)",
+        ));
+    }
     let mut memory = ReadMemory::new(&proxy.budget);
     let templates = request.expr_template_values;
     let times = super::times::format(&meta, &params)?;
@@ -84,35 +101,29 @@ pub(crate) async fn query(
         &times.zone,
         &mut memory,
     )?;
-    let counts = request.output_fields.iter().any(|f| is_count(f));
-    let is_aggregate = |f: &&String| f.ends_with(')') && f.contains('(') && !is_count(f);
-    if let Some(aggregate) = request.output_fields.iter().find(is_aggregate) {
-        return Err(unsupported(&format!(
-            "output_fields: aggregate {aggregate}"
-        )));
-    }
+    let names = &request.output_fields;
+    let wanted = match Aggregation::of(&meta.schema, &params, names, &times)? {
+        // Segments count their rows without reading any.
+        Some(all) if all.is_of_all_rows() && names.len() == 1 && is_count(&names[0]) => {
+            Wanted::Count
+        }
+        Some(aggregation) => Wanted::Groups(Arc::new(aggregation)),
+        None => {
+            let output = Output::resolve(&meta, names)?.with_primary(&meta.schema);
+            match sorted::keys(&meta.schema, &params)? {
+                Some(keys) => Wanted::Sorted(output.with_times(times), keys),
+                None => Wanted::Rows(output.with_times(times)),
+            }
+        }
+    };
+    let aggregates = match &wanted {
+        Wanted::Count => true,
+        Wanted::Groups(aggregation) => aggregation.has_aggregates(),
+        Wanted::Rows(_) | Wanted::Sorted(..) => false,
+    };
     let plan = QueryPlan {
         elements: ElementQuery::of(filter.as_deref(), &params, &meta.schema)?,
-        ..plan(&params, filter, &request.expr, counts)?
-    };
-    let output = if counts {
-        if request.output_fields.len() > 1 {
-            return Err(Failure::invalid(
-                "output_fields: count(*) can't be combined with other fields",
-            ));
-        }
-        if plan.limit.is_some() {
-            return Err(Failure::invalid(
-                "limit: count entities with pagination is not allowed",
-            ));
-        }
-        None
-    } else {
-        Some(
-            Output::resolve(&meta, &request.output_fields)?
-                .with_primary(&meta.schema)
-                .with_times(times),
-        )
+        ..plan(&params, filter, &request.expr, aggregates)?
     };
     let scope = Scope::of(&meta, partitions)?;
     let requested = ConsistencyRequest {
@@ -124,24 +135,17 @@ pub(crate) async fn query(
     };
     let guarantee = guarantee(proxy, &meta, requested)?;
     let mut results = with_view!(proxy, &meta, scope, guarantee, |view| answer(
-        proxy,
-        view,
-        &plan,
-        output.as_ref()
+        proxy, view, &plan, &wanted
     ))?;
     results.message.collection_name = request.collection_name;
     Ok(results)
-}
-
-fn is_count(name: &str) -> bool {
-    name.trim().eq_ignore_ascii_case(COUNT)
 }
 
 fn plan(
     params: &Params,
     filter: Option<Arc<Predicate>>,
     text: &str,
-    counts: bool,
+    aggregates: bool,
 ) -> Result<QueryPlan, Failure> {
     let is_iterator = params.boolean("iterator")?.unwrap_or(false);
     let limit = params.number::<i64>("limit")?;
@@ -173,7 +177,7 @@ fn plan(
             limit + offset
         )));
     }
-    if text.trim().is_empty() && limit.is_none() && !counts {
+    if text.trim().is_empty() && limit.is_none() && !aggregates {
         return Err(Failure::invalid(
             "empty expression should be used with limit",
         ));
@@ -190,7 +194,7 @@ fn plan(
 }
 
 impl QueryPlan {
-    fn spec(
+    pub(super) fn spec(
         &self,
         proxy: &Proxy,
         view: &View,
@@ -214,15 +218,21 @@ async fn answer(
     proxy: &Proxy,
     view: &View,
     plan: &QueryPlan,
-    output: Option<&Output>,
+    wanted: &Wanted,
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
     if plan.is_iterator {
         protect(proxy, view.meta.id, view.ts).await;
     }
     let plan = &*with_exact_sample(proxy, view, plan).await?;
-    match output {
-        None => count(proxy, view, plan).await.map(Reply::from),
-        Some(output) => rows(proxy, view, plan, output).await,
+    match wanted {
+        Wanted::Count => count(proxy, view, plan).await.map(Reply::from),
+        Wanted::Rows(output) => rows(proxy, view, plan, output).await,
+        Wanted::Sorted(output, keys) => sorted::rows(proxy, view, plan, keys, output).await,
+        Wanted::Groups(aggregation) => {
+            let columns = aggregation.run(proxy, view, plan).await?;
+            let names = columns.iter().map(|c| c.field_name.clone()).collect();
+            Ok(results(view, plan, columns, names).into())
+        }
     }
 }
 
@@ -356,7 +366,8 @@ fn too_large(meta: &CollectionMeta, proxy: &Proxy) -> Failure {
     ))
 }
 
-fn results(
+/// An answer with these columns.
+pub(super) fn results(
     view: &View,
     plan: &QueryPlan,
     fields_data: Vec<schema::FieldData>,

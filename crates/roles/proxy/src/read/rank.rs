@@ -166,7 +166,8 @@ impl Ranker {
         (order, ranked)
     }
 
-    fn order(&self, mut metrics: impl Iterator<Item = Metric>) -> Order {
+    /// The order of the scores, for searches by these metrics.
+    pub(crate) fn order(&self, mut metrics: impl Iterator<Item = Metric>) -> Order {
         match self {
             Self::Weighted {
                 normalize: false, ..

@@ -20,7 +20,7 @@ use crate::{
         memory::ReadMemory,
         model::{self, ModelParams, ModelRanker},
         nearest::REMEDY,
-        rank::{Ranked, Ranker, ScoreMode},
+        rank::{Order, Ranked, Ranker, ScoreMode},
         view::View,
     },
 };
@@ -166,6 +166,14 @@ fn decay(
 type Lists = Vec<(Metric, Vec<Hit>)>;
 
 impl Rerank {
+    /// The order of the scores, for searches by these metrics.
+    pub(crate) fn order(&self, metrics: &[Metric]) -> Order {
+        match self {
+            Self::Scores { ranker, .. } => ranker.order(metrics.iter().copied()),
+            Self::Model(..) | Self::Chain(_) => Order::Descending,
+        }
+    }
+
     /// Ranks the hits of each query, best first. What takes time with many hits runs on the CPU pool.
     pub(crate) async fn rank(
         &self,

@@ -1,7 +1,6 @@
 //! The answer of a search: keys, scores, groups and output fields of the hits.
 
 use bytes::Bytes;
-use holdfast_meta::CollectionMeta;
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::{
     field_data, ids,
@@ -9,13 +8,16 @@ use holdfast_proto::{
     status,
 };
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_segment::{Explanation, GroupValue, Hit, RowRef};
-use holdfast_types::{Code, Coded, DataType, Failure, PkList};
+use holdfast_segment::{Explanation, Hit, RowRef};
+use holdfast_types::{Coded, Failure, PkList};
 use prost::Message;
 
 use crate::{
     Proxy,
-    read::{columns::AnswerColumns, explain, output::Output, plan::SearchPlan, view::View},
+    read::{
+        columns::AnswerColumns, explain, groups::Grouping, output::Output, plan::SearchPlan,
+        view::View,
+    },
     reply::Reply,
 };
 
@@ -41,6 +43,31 @@ pub(crate) struct Results {
 }
 
 impl Results {
+    /// Results that are all in `data`.
+    pub(crate) fn without_columns(data: schema::SearchResultData) -> Self {
+        Self {
+            data,
+            columns: None,
+            highlights: None,
+        }
+    }
+
+    /// Adds the group of each hit.
+    pub(crate) fn add_groups(
+        &mut self,
+        grouping: &Grouping,
+        view: &View,
+        found: &[Vec<Hit>],
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let mut columns = grouping.columns(found, &view.meta.schema, &output.times)?;
+        match grouping.is_legacy {
+            true => self.data.group_by_field_value = columns.pop(),
+            false => self.data.group_by_field_values = columns,
+        }
+        Ok(())
+    }
+
     /// Adds highlighted texts, and the memory that they take.
     pub(crate) fn add_highlights(&mut self, results: Vec<HighlightResult>, memory: Reservation) {
         self.data.highlight_results = results;
@@ -99,15 +126,10 @@ pub(crate) async fn answer(
         .map(|h| plan.score(h.distance))
         .collect();
     let mut results = collect(proxy, view, &found, output, scores).await?;
-    let data = &mut results.data;
-    if let Some(group_by) = &plan.group_by {
-        let values = group_values(found.iter().flatten(), group_by, &view.meta)?;
-        if plan.legacy_group {
-            data.group_by_field_value = Some(values);
-        } else {
-            data.group_by_field_values = vec![values];
-        }
+    if let Some(grouping) = &plan.grouping {
+        results.add_groups(grouping, view, &found, output)?;
     }
+    let data = &mut results.data;
     if let Some(iterator) = &plan.iterator {
         let last = found.last().and_then(|list| list.last());
         let exhausted = if plan.metric.larger_is_closer() {
@@ -194,87 +216,4 @@ async fn output_columns(
             return Ok(columns.finish(FIELDS_DATA));
         }
     }
-}
-
-/// The group of each hit, as a column.
-fn group_values<'a>(
-    hits: impl Iterator<Item = &'a Hit>,
-    group_by: &holdfast_segment::GroupBy,
-    meta: &CollectionMeta,
-) -> Result<schema::FieldData, Failure> {
-    use schema::{field_data::Field, scalar_field::Data};
-    let field = meta
-        .schema
-        .field_by_id(group_by.access.field)
-        .ok_or_else(|| {
-            Failure::new(
-                Code::InvalidArgument,
-                "the field to group by was dropped during the search",
-            )
-        })?;
-    let groups: Vec<Option<&GroupValue>> = hits
-        .map(|h| h.group.as_ref().filter(|g| **g != GroupValue::Null))
-        .collect();
-    let int = |g: &Option<&GroupValue>| {
-        if let Some(GroupValue::Int(i)) = g {
-            *i
-        } else {
-            0
-        }
-    };
-    let text = |g: &Option<&GroupValue>| match g {
-        Some(GroupValue::Str(s) | GroupValue::Json(s)) => s.to_string(),
-        Some(GroupValue::Int(i)) => i.to_string(),
-        Some(GroupValue::Bool(b)) => b.to_string(),
-        Some(GroupValue::Null | GroupValue::Tuple(_)) | None => String::new(),
-    };
-    // The groups of JSON are sent as text.
-    let data_type = group_by.access.result_type().unwrap_or(&DataType::VarChar);
-    let data = match data_type {
-        DataType::Bool => {
-            let data = groups
-                .iter()
-                .map(|g| matches!(g, Some(GroupValue::Bool(true))))
-                .collect();
-            Data::BoolData(schema::BoolArray { data })
-        }
-        DataType::Int8 | DataType::Int16 | DataType::Int32 => {
-            let data = groups
-                .iter()
-                .map(|g| i32::try_from(int(g)).unwrap_or_default())
-                .collect();
-            Data::IntData(schema::IntArray { data })
-        }
-        DataType::Int64 => Data::LongData(schema::LongArray {
-            data: groups.iter().map(int).collect(),
-        }),
-        DataType::Timestamptz => Data::TimestamptzData(schema::TimestamptzArray {
-            data: groups.iter().map(int).collect(),
-        }),
-        DataType::VarChar | DataType::Text => Data::StringData(schema::StringArray {
-            data: groups.iter().map(text).collect(),
-        }),
-        DataType::Float
-        | DataType::Double
-        | DataType::Geometry
-        | DataType::Json
-        | DataType::Array(_)
-        | DataType::Vector(_) => return Err(Failure::internal(format!("groups of {data_type}"))),
-    };
-    let nullable = field.nullable || groups.iter().any(Option::is_none);
-    Ok(schema::FieldData {
-        r#type: data_type.wire_number(),
-        field_name: field.name.clone(),
-        field_id: field.id.0,
-        valid_data: if nullable {
-            groups.iter().map(Option::is_some).collect()
-        } else {
-            Vec::new()
-        },
-        field: Some(Field::Scalars(schema::ScalarField {
-            data: Some(data),
-            valid_data: Vec::new(),
-        })),
-        ..Default::default()
-    })
 }

@@ -23,8 +23,9 @@ use crate::{
     Proxy, past,
     read::{
         boost::Boosts,
+        buckets::SearchAggregation,
         chain::Chain,
-        filter,
+        filter, groups,
         guarantee::{ConsistencyRequest, guarantee},
         highlight::Highlighter,
         hybrid, isolation,
@@ -55,6 +56,7 @@ pub(crate) struct Search {
     pub(crate) boosts: Option<Arc<Boosts>>,
     pub(crate) rerank: Option<Rerank>,
     pub(crate) highlighter: Option<Highlighter>,
+    pub(crate) aggregation: Option<Arc<SearchAggregation>>,
 }
 
 impl Search {
@@ -149,9 +151,6 @@ pub(crate) fn parse(
     memory: &mut ReadMemory,
 ) -> Result<Search, Failure> {
     check_namespace(request.namespace.as_deref())?;
-    if request.search_aggregation.is_some() {
-        return Err(unsupported("search_aggregation"));
-    }
     if !request.sub_reqs.is_empty() {
         return Err(Failure::invalid(
             "sub_reqs: several searches are sent as a HybridSearch",
@@ -160,9 +159,15 @@ pub(crate) fn parse(
     let Functions { rerank, boosts } = functions(meta, &request, memory)?;
     let Planned { plan, filter } =
         plans.get_or_plan(meta, &mut request, |r| plan(meta, r, memory))?;
-    if (rerank.is_some() || boosts.is_some()) && (plan.is_iterator || plan.group_by.is_some()) {
+    let is_ranked = rerank.is_some() || boosts.is_some();
+    if is_ranked && plan.is_iterator {
         return Err(unsupported(
-            "ranking by functions together with an iterator or a group_by_field",
+            "ranking by functions together with an iterator",
+        ));
+    }
+    if is_ranked && plan.order_by.is_some() {
+        return Err(Failure::invalid(
+            "order_by and function rerank cannot be used together: they specify conflicting sort criteria",
         ));
     }
     let input = match request.search_input {
@@ -204,14 +209,20 @@ pub(crate) fn parse(
     };
     let highlighter = request.highlighter.as_ref();
     let highlighter = highlighter.map(|request| Highlighter::of(request, meta, texts));
-    let search = Search {
+    let mut search = Search {
         plan,
         filter,
         input,
         boosts: boosts.map(Arc::new),
         rerank,
         highlighter: highlighter.transpose()?,
+        aggregation: None,
     };
+    groups::check_ranking(&search)?;
+    if let Some(spec) = &request.search_aggregation {
+        let aggregation = SearchAggregation::of(spec, &meta.schema, &mut search)?;
+        search.aggregation = Some(Arc::new(aggregation));
+    }
     // Some clients leave the count to the server and send 0.
     if request.nq != 0 && usize::try_from(request.nq) != Ok(search.queries()) {
         return Err(Failure::invalid(format!(
@@ -291,15 +302,34 @@ async fn run(
     if search.plan.is_iterator {
         protect(proxy, view.meta.id, view.ts).await;
     }
-    let found = hits(proxy, view, search).await?;
+    let mut found = hits(proxy, view, search).await?;
+    if let Some(aggregation) = &search.aggregation {
+        let results = aggregation.answer(proxy, view, found, (&search.plan, output));
+        return Ok((Box::pin(results).await?, view.ts));
+    }
+    if let Some(order) = &search.plan.order_by {
+        found = order.sort(proxy, view, found).await?;
+    }
     if let Some(rerank) = &search.rerank {
         let metric = search.plan.metric;
         let queries = found.into_iter().map(|hits| vec![(metric, hits)]);
         let ranked = rerank.rank(proxy, view, queries.collect()).await?;
-        let (found, scores) = hybrid::page(ranked, search.plan.offset, search.plan.limit);
+        let (offset, limit) = (search.plan.offset, search.plan.limit);
+        let (found, scores) = match &search.plan.grouping {
+            None => hybrid::page(ranked, offset, limit),
+            Some(grouping) => {
+                let order = rerank.order(&[metric]);
+                grouping
+                    .pages(proxy, ranked, order, (offset, limit))
+                    .await?
+            }
+        };
         let digits = search.plan.round_decimal;
         let scores = scores.into_iter().map(|s| plan::round(s, digits)).collect();
         let mut results = collect(proxy, view, &found, output, scores).await?;
+        if let Some(grouping) = &search.plan.grouping {
+            results.add_groups(grouping, view, &found, output)?;
+        }
         highlight(proxy, view, search, &found, &mut results).await?;
         return Ok((results, view.ts));
     }
@@ -376,6 +406,9 @@ pub(crate) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<
     let compared = Compared::of(proxy, view, search).await?;
     let filter = search.filter.clone();
     let found = compared.nearest_hits(proxy, view, filter).await?;
+    if let Some(group_by) = &search.plan.group_by {
+        groups::check_cast(group_by, &found)?;
+    }
     match &search.boosts {
         None => Ok(found),
         Some(boosts) => boosts.apply(proxy, view, search, &compared, found).await,
@@ -384,16 +417,7 @@ pub(crate) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<
 
 /// The hits after the offset. With grouping, the offset and the limit count groups.
 fn page(list: &[Hit], plan: &SearchPlan) -> Vec<Hit> {
-    if plan.group_by.is_none() {
-        return list
-            .iter()
-            .skip(plan.offset)
-            .take(plan.limit)
-            .cloned()
-            .collect();
-    }
-    let groups = list.chunk_by(|a, b| a.group == b.group);
-    groups
+    groups::each(list)
         .skip(plan.offset)
         .take(plan.limit)
         .flatten()

@@ -8,14 +8,14 @@ use holdfast_meta::{CollectionMeta, collection_not_loaded};
 use holdfast_node_api::{
     placement::SegmentFilter,
     read::{
-        Guarantee, HitLists, NodeFetch, NodeQuery, NodeSearch, NodeTerms, ReadPoint, ReadView,
-        ShardView, TermStatistics,
+        Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
+        PartialGroups, ReadPoint, ReadView, ShardView, SortedRows, TermStatistics,
     },
 };
 use holdfast_runtime::trace_context::child_span;
 use holdfast_segment::{
-    Holder, QuerySpec, RowRef, Rows, SearchSpec, TermSpec, merge_fetched, merge_hit_lists,
-    merge_rows,
+    AggregateSpec, Holder, QuerySpec, RowRef, Rows, SearchSpec, SortKey, TermSpec, merge_fetched,
+    merge_hit_lists, merge_rows,
 };
 use holdfast_types::{Code, Failure, FieldId, ManifestVersion, PartitionId, Timestamp};
 use tracing::Instrument;
@@ -327,12 +327,7 @@ impl View {
         spec: QuerySpec,
         ignore_growing: bool,
     ) -> Result<u64, Failure> {
-        let request = NodeQuery {
-            view: self.narrowed(spec.filter.as_deref())?,
-            segment_filter: SegmentFilter::default(),
-            spec: Arc::new(spec),
-            bytes_max: None,
-        };
+        let request = self.node_query(spec)?;
         if ignore_growing {
             return proxy
                 .queries
@@ -351,6 +346,64 @@ impl View {
                 .instrument(child_span("query-node: count"))
         )?;
         Ok(fresh + flushed)
+    }
+
+    /// The first matching rows that each node has, in the order of `keys`.
+    pub(crate) async fn sort(
+        &self,
+        proxy: &Proxy,
+        spec: QuerySpec,
+        keys: &Arc<[SortKey]>,
+        ignore_growing: bool,
+    ) -> Result<SortedRows, Failure> {
+        let request = NodeSort {
+            query: self.node_query(spec)?,
+            keys: Arc::clone(keys),
+        };
+        let flushed = proxy.queries.sort(request.clone());
+        let flushed = flushed.instrument(child_span("query-node: sort"));
+        if ignore_growing {
+            return flushed.await;
+        }
+        let fresh = proxy.streams.sort(request);
+        let fresh = fresh.instrument(child_span("stream-node: sort"));
+        let (fresh, mut rows) = tokio::try_join!(fresh, flushed)?;
+        rows.extend(fresh);
+        Ok(rows)
+    }
+
+    /// The groups of the matching rows that each node has, with their partial aggregates.
+    pub(crate) async fn aggregate(
+        &self,
+        proxy: &Proxy,
+        rows: QuerySpec,
+        spec: &Arc<AggregateSpec>,
+        ignore_growing: bool,
+    ) -> Result<PartialGroups, Failure> {
+        let request = NodeAggregate {
+            query: self.node_query(rows)?,
+            spec: Arc::clone(spec),
+        };
+        let flushed = proxy.queries.aggregate(request.clone());
+        let flushed = flushed.instrument(child_span("query-node: aggregate"));
+        if ignore_growing {
+            return flushed.await;
+        }
+        let fresh = proxy.streams.aggregate(request);
+        let fresh = fresh.instrument(child_span("stream-node: aggregate"));
+        let (fresh, mut groups) = tokio::try_join!(fresh, flushed)?;
+        groups.extend(fresh);
+        Ok(groups)
+    }
+
+    /// A query of the view whose answer is never cut.
+    fn node_query(&self, spec: QuerySpec) -> Result<NodeQuery, Failure> {
+        Ok(NodeQuery {
+            view: self.narrowed(spec.filter.as_deref())?,
+            segment_filter: SegmentFilter::default(),
+            spec: Arc::new(spec),
+            bytes_max: None,
+        })
     }
 
     /// What a read with this filter covers: if it names values of the partition key, only their

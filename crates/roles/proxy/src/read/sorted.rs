@@ -1,0 +1,146 @@
+//! Queries with `order_by_fields`. Each node returns its first rows with the values that they are sorted
+//! by. Output fields are fetched only for the rows of the answer.
+
+use std::sync::Arc;
+
+use holdfast_proto::{kv::Params, milvus::milvus};
+use holdfast_segment::{Direction, RowRef, SortKey, SortedRow, Summary, TopRows};
+use holdfast_types::{CollectionSchema, Failure, FieldSchema};
+
+use crate::{
+    Proxy,
+    read::{
+        cells::FieldReader,
+        columns::AnswerColumns,
+        elements::ElementPage,
+        memory::ReadMemory,
+        order_by::{self, ORDER_BY, is_sortable, type_name},
+        output::Output,
+        query::{FIELDS_DATA, QueryPlan, REMEDY, results},
+        view::View,
+    },
+    reply::Reply,
+};
+
+/// The items of a query's `order_by_fields`.
+pub(super) fn items(params: &Params) -> Result<Vec<(&str, Direction)>, Failure> {
+    let items = order_by::items(params, "must be")?;
+    if items.is_empty() {
+        return Ok(items);
+    }
+    if params.text("limit").is_none() {
+        return Err(params.invalid(ORDER_BY, "ORDER BY requires explicit limit"));
+    }
+    if params.boolean("iterator")? == Some(true) {
+        return Err(params.invalid(
+            ORDER_BY,
+            "ORDER BY with iterator is not supported: use limit and offset",
+        ));
+    }
+    Ok(items)
+}
+
+/// What the rows of a query are sorted by. The primary key breaks ties. `None` if they stay in key
+/// order.
+pub(super) fn keys(
+    schema: &CollectionSchema,
+    params: &Params,
+) -> Result<Option<Arc<[SortKey]>>, Failure> {
+    let mut keys = Vec::new();
+    for (name, direction) in items(params)? {
+        let field = field(schema, name).map_err(|problem| params.invalid(ORDER_BY, problem))?;
+        keys.push(SortKey {
+            field: field.id,
+            direction,
+        });
+    }
+    if keys.is_empty() {
+        return Ok(None);
+    }
+    keys.push(SortKey {
+        field: schema.primary().id,
+        direction: Direction::ASCENDING,
+    });
+    Ok(Some(keys.into()))
+}
+
+fn field<'s>(schema: &'s CollectionSchema, name: &str) -> Result<&'s FieldSchema, String> {
+    match schema.field(name) {
+        Some(field) if is_sortable(&field.data_type) => Ok(field),
+        Some(field) => Err(format!(
+            "order_by field '{name}' has type {} which is not sortable",
+            type_name(&field.data_type)
+        )),
+        None => Err(format!(
+            "order_by field '{name}' does not exist in collection schema: a query is sorted by declared fields, not by JSON paths or dynamic keys"
+        )),
+    }
+}
+
+/// The answer: the rows that the query asks for, with their output fields.
+pub(super) async fn rows(
+    proxy: &Proxy,
+    view: &View,
+    plan: &QueryPlan,
+    keys: &Arc<[SortKey]>,
+    output: &Output,
+) -> Result<Reply<milvus::QueryResults>, Failure> {
+    let mut rows = first_rows(proxy, view, plan, keys).await?;
+    let mut fields = output.fields.clone();
+    // By element, it is the page that skips: each row has at least one element.
+    let elements = plan.elements.as_ref();
+    let mut page = elements.map(|elements| elements.page(proxy, plan.offset, plan.limit));
+    match &page {
+        Some(page) => page.add_fields(&mut fields),
+        None => rows = rows.split_off(plan.offset.min(rows.len())),
+    }
+    let schema = &view.meta.schema;
+    let mut columns = AnswerColumns::new(proxy, output, schema, rows.len() as u64, REMEDY)?;
+    if rows.is_empty() {
+        // An answer without rows still has its columns.
+        columns.push(view.fetch(proxy, &[], &fields).await?).await?;
+    }
+    let mut reader = FieldReader::new(proxy, view, &rows, &fields);
+    while let Some((mut batch, step)) = reader.next().await? {
+        drop(step);
+        if let Some(page) = &mut page {
+            batch = page.take(proxy, schema, batch).await?;
+        }
+        columns.push(batch).await?;
+        if page.as_ref().is_some_and(ElementPage::is_full) {
+            break;
+        }
+    }
+    Ok(Reply {
+        message: milvus::QueryResults {
+            element_indices: page.map_or_else(Vec::new, ElementPage::into_indices),
+            ..results(view, plan, Vec::new(), output.names.clone())
+        },
+        encoded: Some(columns.finish(FIELDS_DATA)),
+    })
+}
+
+/// The first rows of all nodes, including those before the offset.
+async fn first_rows(
+    proxy: &Proxy,
+    view: &View,
+    plan: &QueryPlan,
+    keys: &Arc<[SortKey]>,
+) -> Result<Vec<RowRef>, Failure> {
+    let wanted = plan.limit.unwrap_or(0) + plan.offset;
+    let mut spec = plan.spec(proxy, view, Vec::new(), Some(wanted));
+    if plan.elements.is_some() {
+        spec.filter = spec.filter.map(|filter| Arc::new(filter.by_rows()));
+    }
+    let found = view.sort(proxy, spec, keys, plan.ignore_growing).await?;
+    let bytes: u64 = found.iter().map(SortedRow::bytes).sum();
+    let mut memory = ReadMemory::new(&proxy.budget);
+    memory.reserve(bytes, TopRows::REMEDY)?;
+    let mut first = TopRows::new(Arc::clone(keys), wanted);
+    let merge = move || {
+        first.add_rows(found)?;
+        let rows = first.into_rows().into_iter();
+        Ok::<Vec<RowRef>, Failure>(rows.map(|sorted| sorted.row).collect())
+    };
+    proxy.pool.run_sized(bytes, merge).await?
+}
