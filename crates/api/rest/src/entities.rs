@@ -6,12 +6,14 @@
 //! | [`columns`]   | the rows of a request as columns                        |
 //! | [`search`]    | search and hybrid search                                |
 //! | [`ranking`]   | function chains and highlighters of a search            |
+//! | [`aggregation`] | aggregations of searches, and their buckets           |
 //! | [`query`]     | query and get                                           |
 //! | [`templates`] | values for the placeholders of a filter                 |
 //! | [`rows`]      | the rows of an answer as JSON, written as they are sent |
 //! | [`cell`]      | one value of them                                       |
 //! | [`structs`]   | one that is an array of structs                         |
 
+mod aggregation;
 mod cell;
 mod columns;
 pub(crate) mod query;

@@ -30,7 +30,8 @@ pub const MAX_TEXT_BYTES: usize = limits::MAX_MESSAGE_BYTES;
 ///
 /// # Errors
 /// The text does not parse, names a field that does not exist, compares values that cannot be
-/// compared, or exceeds a limit.
+/// compared, or exceeds a limit. With `Code::Unsupported`: it uses a feature of Milvus that
+/// Holdfast does not have.
 pub fn parse(
     text: &str,
     schema: &CollectionSchema,

@@ -15,6 +15,9 @@ pub struct ExprError {
     pub position: usize,
     /// What was expected or is wrong. Its length is limited, even for a long text.
     pub message: String,
+    /// [`Code::InvalidArgument`], or [`Code::Unsupported`] for features that Milvus has and
+    /// Holdfast does not.
+    pub code: Code,
 }
 
 impl ExprError {
@@ -22,13 +25,22 @@ impl ExprError {
         Self {
             position,
             message: message.into(),
+            code: Code::InvalidArgument,
+        }
+    }
+
+    pub(crate) fn unsupported(position: usize, what: impl std::fmt::Display) -> Self {
+        Self {
+            position,
+            message: format!("{what} is not supported by Holdfast"),
+            code: Code::Unsupported,
         }
     }
 }
 
 impl Coded for ExprError {
     fn code(&self) -> Code {
-        Code::InvalidArgument
+        self.code
     }
 }
 

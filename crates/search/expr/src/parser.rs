@@ -7,7 +7,6 @@
 
 mod elements;
 mod operand;
-mod spatial;
 mod time;
 
 use std::collections::HashMap;

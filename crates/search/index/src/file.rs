@@ -44,7 +44,6 @@ pub(crate) enum Kind {
     Sparse = 2,
     Scalar = 3,
     Ivf = 4,
-    RTree = 7,
 }
 
 impl Kind {
@@ -52,7 +51,7 @@ impl Kind {
     fn newest(self) -> u32 {
         match self {
             Self::Hnsw | Self::Sparse => 2,
-            Self::RTree | Self::Scalar | Self::Ivf => FIRST_VERSION,
+            Self::Scalar | Self::Ivf => FIRST_VERSION,
         }
     }
 }

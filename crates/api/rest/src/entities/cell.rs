@@ -135,7 +135,7 @@ pub(super) fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
 }
 
 /// Writes a large integer as the client wants it.
-fn put_int64(out: &mut Vec<u8>, number: i64, int64: Int64) {
+pub(super) fn put_int64(out: &mut Vec<u8>, number: i64, int64: Int64) {
     match int64 {
         Int64::Number => put(out, &number),
         Int64::Text => put(out, &number.to_string()),

@@ -42,7 +42,7 @@ pub(crate) struct Query {
     /// Values for the placeholders of the filter.
     #[serde(default)]
     expr_params: Raw,
-    /// `["count(*)"]` asks for the number of rows.
+    /// Fields, or aggregates such as `count(*)` and `sum(price)`.
     #[serde(default = "all_fields")]
     output_fields: Vec<String>,
     /// 0 for no limit.
@@ -50,6 +50,12 @@ pub(crate) struct Query {
     limit: i64,
     #[serde(default)]
     offset: i64,
+    /// What rows are sorted by, each like `price:desc`.
+    #[serde(default)]
+    order_by_fields: Vec<String>,
+    /// The fields whose values are the groups of the aggregates.
+    #[serde(default)]
+    group_by_fields: Vec<String>,
     /// `Strong`, `Session`, `Bounded` or `Eventually`.
     #[serde(default)]
     consistency_level: Option<String>,
@@ -57,9 +63,18 @@ pub(crate) struct Query {
 
 /// Returns the rows that pass a filter.
 pub(crate) async fn query(call: Call, request: Query) -> Result<RowsReply, Refusal> {
-    let counts =
-        matches!(&*request.output_fields, [only] if only.trim().eq_ignore_ascii_case(COUNT));
+    // The default limit would make the count of all rows an error.
+    let is_count = |name: &String| name.trim().eq_ignore_ascii_case(COUNT);
+    let counts = request.group_by_fields.is_empty() && request.output_fields.iter().any(is_count);
     let mut params = Vec::new();
+    for (key, fields) in [
+        ("order_by_fields", &request.order_by_fields),
+        ("group_by_fields", &request.group_by_fields),
+    ] {
+        if !fields.is_empty() {
+            params.push(pair(key, fields.join(",")));
+        }
+    }
     if request.offset != 0 {
         params.push(pair("offset", request.offset.to_string()));
     }

@@ -20,7 +20,10 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use crate::{
     call::Call,
     caller::Int64,
-    entities::cell::{self, Cells, put},
+    entities::{
+        aggregation,
+        cell::{self, Cells, put},
+    },
     json,
     refusal::Refusal,
     reply::{self, Reply},
@@ -72,6 +75,9 @@ impl RowsReply {
         found: SearchResultData,
         memory: Reservation,
     ) -> Result<Self, Refusal> {
+        if !found.agg_topks.is_empty() {
+            return Self::of_buckets(call, found, memory).await;
+        }
         let mut rows = Rows::new(call, found.fields_data, &found.output_fields, memory);
         rows.count = found.scores.len();
         let primary = match found.primary_field_name {
@@ -102,6 +108,27 @@ impl RowsReply {
         let counts: Vec<String> = found.topks.iter().map(i64::to_string).collect();
         rows.tail = format!("],\"topks\":[{}]}}", counts.join(","));
         Self::new(call, rows).await
+    }
+
+    /// The buckets of a search with an aggregation, in one piece.
+    async fn of_buckets(
+        call: &Call,
+        found: SearchResultData,
+        mut memory: Reservation,
+    ) -> Result<Self, Refusal> {
+        let bytes = usize::try_from(memory.bytes()).unwrap_or(usize::MAX);
+        let int64 = call.caller.int64;
+        let text = call.compute(bytes, move || Ok(aggregation::answer(&found, int64)));
+        let text = text.await?;
+        memory.resize(text.len() as u64);
+        Ok(Self {
+            first: Bytes::from_owner(Accounted {
+                text,
+                _memory: memory,
+            }),
+            rest: None,
+            pool: Arc::clone(&call.server.pool),
+        })
     }
 
     async fn new(call: &Call, rows: Rows) -> Result<Self, Refusal> {
@@ -145,7 +172,7 @@ impl Reply for RowsReply {
                 "data": {
                     "type": "array",
                     "items": { "type": "object" },
-                    "description": "One object per row, with its output fields. A query with an `element_filter` has one per element, with its `offset`. Hits of a search also have `distance`, `offset` if they are elements, and `highlight` if the search has a highlighter.",
+                    "description": "One object per row, with its output fields. A query with an `element_filter` has one per element, with its `offset`. Hits of a search also have `distance`, `offset` if they are elements, and `highlight` if the search has a highlighter. With `searchAggregation`, one object with `buckets` per query vector.",
                 },
                 "topks": {
                     "type": "array",

@@ -20,6 +20,7 @@ use crate::{
     call::Call,
     collections::functions::{FunctionScore, function_score},
     entities::{
+        aggregation::SearchAggregation,
         consistency, primary,
         ranking::{self, FunctionChain, Highlighter},
         rows::RowsReply,
@@ -39,7 +40,7 @@ const ENTRY_BYTES: usize = 64;
 const COPIES: usize = 2;
 
 /// Parameters of a search that clients also write in camel case.
-const PARAMETERS: [&str; 14] = [
+const PARAMETERS: [&str; 17] = [
     "params",
     "metric_type",
     "ignore_growing",
@@ -53,6 +54,9 @@ const PARAMETERS: [&str; 14] = [
     "group_by_fields",
     "group_size",
     "strict_group_size",
+    "json_path",
+    "json_type",
+    "strict_cast",
     "order_by_fields",
 ];
 
@@ -115,9 +119,12 @@ pub(crate) struct Search {
     consistency_level: Option<String>,
     #[serde(default)]
     function_score: Option<FunctionScore>,
-    /// Not built.
+    /// What the hits are sorted by in place of their scores, each like `price:desc`.
     #[serde(default)]
-    search_aggregation: Raw,
+    order_by_fields: Vec<String>,
+    /// Divides the hits into buckets, which the answer has in their place.
+    #[serde(default)]
+    search_aggregation: Option<SearchAggregation>,
     /// Steps that rank the hits, in place of `functionScore`.
     #[serde(default)]
     function_chains: Option<Vec<FunctionChain>>,
@@ -136,7 +143,14 @@ fn check_built(parameters: &[(&str, &Raw)]) -> Result<(), Refusal> {
 
 /// Finds the nearest rows for each query vector.
 pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Refusal> {
-    check_built(&[("searchAggregation", &request.search_aggregation)])?;
+    let aggregation = request.search_aggregation.map(SearchAggregation::into_spec);
+    let aggregation = aggregation.transpose()?;
+    let groups = !request.grouping_field.is_empty() || request.group_size != 0;
+    if aggregation.is_some() && (groups || request.strict_group_size) {
+        return Err(Refusal::invalid(
+            "groupingField/groupSize/strictGroupSize and searchAggregation cannot be used simultaneously",
+        ));
+    }
     let (level, is_default) = consistency(request.consistency_level.as_deref())?;
     let schema = schema(&call, &request.db_name, &request.collection_name).await?;
     let mut params = parameters("searchParams", &request.search_params)?;
@@ -147,6 +161,14 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
     ]);
     if request.offset != 0 {
         params.push(pair("offset", request.offset.to_string()));
+    }
+    if !request.order_by_fields.is_empty() {
+        if get(&params, "order_by_fields").is_some() {
+            return Err(Refusal::invalid(
+                "ambiguous order by: use either orderByFields or searchParams.order_by_fields, not both",
+            ));
+        }
+        params.push(pair("order_by_fields", request.order_by_fields.join(",")));
     }
     params.extend(options(&request.metric_type, request.ignore_growing));
     params.extend(grouping(
@@ -188,6 +210,7 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
         dsl_type: DslType::BoolExprV1.into(),
         search_input: Some(input),
         search_by_primary_keys: is_by_key,
+        search_aggregation: aggregation,
         output_fields: request.output_fields,
         search_params: params,
         consistency_level: level.into(),
@@ -234,6 +257,9 @@ pub(crate) struct HybridSearch {
     group_size: i64,
     #[serde(default)]
     strict_group_size: bool,
+    /// How the scores of its hits become that of a group: `max`, `sum` or `avg`.
+    #[serde(default)]
+    rank_group_scorer: String,
     /// `Strong`, `Session`, `Bounded` or `Eventually`.
     #[serde(default)]
     consistency_level: Option<String>,
@@ -335,6 +361,9 @@ pub(crate) async fn hybrid(call: Call, request: HybridSearch) -> Result<RowsRepl
     }
     if let Some(params) = &request.rerank.params {
         rank_params.push(pair("params", params.get()));
+    }
+    if !request.rank_group_scorer.is_empty() {
+        rank_params.push(pair("rank_group_scorer", request.rank_group_scorer));
     }
     rank_params.extend(grouping(
         &request.grouping_field,

@@ -181,12 +181,9 @@ async fn a_search_sends_its_vectors_and_parameters() {
 #[tokio::test]
 async fn a_parameter_of_a_search_that_is_not_built_is_not_ignored() {
     let server = server(Fake::default());
-    for route in ["search", "hybrid_search"] {
-        let request =
-            json!({"collectionName": "c", "data": [], "search": [], "searchAggregation": {}});
-        let refused = server.post(&format!("entities/{route}"), &request).await;
-        assert_eq!(refused["code"], 3000, "{refused}");
-    }
+    let request = json!({"collectionName": "c", "data": [], "search": [], "searchAggregation": {}});
+    let refused = server.post("entities/hybrid_search", &request).await;
+    assert_eq!(refused["code"], 3000, "{refused}");
 }
 
 #[tokio::test]

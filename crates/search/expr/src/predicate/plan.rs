@@ -82,7 +82,6 @@ impl Predicate {
             | Self::Exists { access }
             | Self::Contains { access, .. }
             | Self::BoolColumn(access)
-            | Self::Spatial { access, .. }
             | Self::TextMatch { access, .. } => visit(access),
         }
     }
@@ -172,7 +171,6 @@ impl Predicate {
             | Self::Call { .. }
             | Self::IsNull { .. }
             | Self::Exists { .. }
-            | Self::Spatial { .. }
             | Self::Contains { .. }
             | Self::BoolColumn(_)
             | Self::TextMatch { .. } => None,

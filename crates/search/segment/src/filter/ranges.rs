@@ -103,7 +103,6 @@ impl Judge<'_> {
             | Predicate::Exists { .. }
             | Predicate::Contains { .. }
             | Predicate::BoolColumn(_)
-            | Predicate::Spatial { .. }
             | Predicate::TextMatch { .. } => Possible::BOTH,
         }
     }
