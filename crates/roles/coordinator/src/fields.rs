@@ -239,7 +239,7 @@ fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), 
     }
     let refuse = |why: String| Err(Failure::invalid(why));
     if !schema.fields_named(name).is_empty() {
-        return refuse(format!("duplicate field name: {name}"));
+        return refuse(format!("duplicated field name {name}"));
     }
     if field.is_primary {
         return refuse(format!("not support to add pk field, field name = {name}"));
@@ -252,6 +252,11 @@ fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), 
     if field.is_partition_key {
         return refuse(format!(
             "not support to add partition key field, field name = {name}"
+        ));
+    }
+    if field.is_clustering_key && schema.fields.iter().any(|f| f.is_clustering_key) {
+        return refuse(format!(
+            "already has another clustering key field, field name: {name}"
         ));
     }
     if field.is_clustering_key {
@@ -327,7 +332,7 @@ fn remove_from_schema(
     }
     let Some(field) = meta.schema.field(name).filter(|f| !f.is_dynamic) else {
         return refuse(format!(
-            "field {name} does not exist in collection {collection}"
+            "field not found: {name} in collection {collection}"
         ));
     };
     if field.parent.is_some() {
@@ -353,8 +358,13 @@ fn remove_from_schema(
     let mut functions = meta.schema.functions.iter();
     if let Some(function) = functions.find(|f| f.input == field.id || f.output == field.id) {
         return refuse(format!(
-            "cannot drop field {name}: function {} uses it, drop the function first",
-            function.name
+            "cannot drop field {name}: field is referenced by function {} as {}, drop function first",
+            function.name,
+            if function.input == field.id {
+                "input"
+            } else {
+                "output"
+            }
         ));
     }
     if field.data_type.is_vector() && meta.schema.vectors().count() == 1 {

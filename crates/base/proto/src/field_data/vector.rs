@@ -24,6 +24,9 @@ pub(super) fn to_column(
     presence: &Presence<'_>,
 ) -> Result<ArrayRef, Failure> {
     let field = presence.field;
+    if data.is_none() && presence.present() > 0 && !field.nullable {
+        return Err(no_vectors(kind, &field.name));
+    }
     if kind == VectorType::Sparse {
         return match data {
             None => sparse(&[], presence),
@@ -72,6 +75,21 @@ pub(super) fn to_column(
             _,
         ) => Err(wrong_payload(field)),
     }
+}
+
+/// What a client gets that sends `None` for a field that can't be null.
+fn no_vectors(kind: VectorType, field: &str) -> Failure {
+    let kind = match kind {
+        VectorType::Float => "float",
+        VectorType::Float16 => "float16",
+        VectorType::BFloat16 => "bfloat16",
+        VectorType::Int8 => "int8",
+        VectorType::Binary => "binary",
+        VectorType::Sparse => "sparse float",
+    };
+    Failure::invalid(format!(
+        "{kind} vector field '{field}' is illegal, array type mismatch: invalid parameter[expected=need {kind} vector][actual=got nil]: every row needs a vector, because the field is not nullable"
+    ))
 }
 
 fn sparse(contents: &[Bytes], presence: &Presence<'_>) -> Result<ArrayRef, Failure> {

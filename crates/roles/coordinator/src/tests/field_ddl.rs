@@ -50,7 +50,7 @@ async fn fields_that_existing_rows_could_not_lack_are_refused() {
     let int = || nullable("age", DataType::Int64);
     let named = |name: &str| nullable(name, DataType::Int64);
     for (field, message) in [
-        (named("name"), "duplicate field name: name"),
+        (named("name"), "duplicated field name name"),
         (
             named("a b"),
             "Invalid field name: a b. field name can only contain numbers, letters and underscores, and $ after the first",
@@ -168,8 +168,8 @@ async fn fields_that_rows_need_are_not_dropped() {
         ("vec", "cannot drop the last vector field: vec"),
         ("name", "cannot drop partition key field: name"),
         ("day", "cannot drop clustering key field: day"),
-        ("$meta", "field $meta does not exist in collection c"),
-        ("x", "field x does not exist in collection c"),
+        ("$meta", "field not found: $meta in collection c"),
+        ("x", "field not found: x in collection c"),
     ] {
         refused(w.service.drop_field(&on("c"), name).await, message);
     }

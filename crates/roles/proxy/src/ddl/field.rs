@@ -16,7 +16,8 @@ use holdfast_proto::{
     schema, status,
 };
 use holdfast_types::{
-    Code, CollectionSchema, Failure, FieldId, FieldSchema, schema::FIRST_USER_FIELD,
+    Code, CollectionSchema, Failure, FieldId, FieldSchema,
+    schema::{DYNAMIC_FIELD, FIRST_USER_FIELD},
 };
 use prost::Message;
 
@@ -240,6 +241,9 @@ fn field_to_drop(
             "drop_request: neither field_name nor field_id is given",
         )),
         Some(Identifier::FunctionName(_)) => Err(Failure::internal("a function is no field")),
+        Some(Identifier::FieldName(name)) if name == DYNAMIC_FIELD => Err(Failure::invalid(
+            "cannot drop system field: $meta, set the property dynamicfield.enabled to false instead",
+        )),
         Some(Identifier::FieldName(name)) => {
             check_field_name(&name)?;
             Ok(name)
@@ -254,7 +258,7 @@ fn field_to_drop(
                 .schema
                 .field_by_id(FieldId(id))
                 .filter(|f| !f.is_dynamic);
-            let not_found = || Failure::invalid(format!("field_id: field {id} not exist"));
+            let not_found = || Failure::invalid(format!("field not found with id: {id}"));
             field.map(|f| f.name.clone()).ok_or_else(not_found)
         }
     }

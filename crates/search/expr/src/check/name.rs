@@ -153,8 +153,8 @@ fn unknown(schema: &CollectionSchema, name: &str) -> String {
         ""
     };
     format!(
-        "field {} does not exist; declared fields are {}{more}",
-        excerpt(name),
+        "field {} not exist; declared fields are {}{more}",
+        excerpt(name).trim_matches('"'),
         listed.join(", ")
     )
 }

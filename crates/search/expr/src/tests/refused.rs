@@ -83,7 +83,7 @@ fn names_that_do_not_exist() {
     let error = crate::parse("i64 > 1 and x > 5", &schema(), &params()).expect_err("no such field");
     assert_eq!(
         error.to_string(),
-        "cannot parse expression: position 12: field \"x\" does not exist; declared fields are id, tenant, i8, \
+        "cannot parse expression: position 12: field x not exist; declared fields are id, tenant, i8, \
          i32, i64, f, d, b, ..."
     );
     check(&[
