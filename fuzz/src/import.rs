@@ -60,10 +60,26 @@ fn schema() -> CollectionSchema {
             field(102, "text", DataType::VarChar),
             field(103, "price", DataType::Double),
             field(104, "sparse", DataType::SPARSE_VECTOR),
+            FieldSchema {
+                parent: Some(FieldId(106)),
+                ..field(107, "parts[n]", DataType::array(DataType::Int64))
+            },
+            FieldSchema {
+                parent: Some(FieldId(106)),
+                dim: Some(2),
+                type_params: vec![("dim".to_owned(), "2".to_owned())],
+                ..field(108, "parts[v]", DataType::array(DataType::FLOAT_VECTOR))
+            },
             FieldSchema::dynamic(FieldId(105)),
         ],
         functions: Vec::new(),
-        structs: Vec::new(),
+        structs: vec![holdfast_types::StructSchema {
+            id: FieldId(106),
+            name: "parts".to_owned(),
+            description: String::new(),
+            nullable: true,
+            type_params: Vec::new(),
+        }],
         enable_dynamic_field: true,
         version: 0,
     }

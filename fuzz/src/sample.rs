@@ -22,9 +22,9 @@ pub const DIM: usize = 4;
 /// A field that is not nullable.
 pub fn field(id: i64, name: &str, data_type: DataType) -> FieldSchema {
     FieldSchema {
-        dim: match data_type {
+        dim: match *data_type.element_or_self() {
             DataType::BINARY_VECTOR => Some(16),
-            _ if data_type.is_dense_vector() => Some(DIM as u32),
+            ref one if one.is_dense_vector() => Some(DIM as u32),
             _ => None,
         },
         max_length: (data_type == DataType::VarChar).then_some(64),

@@ -44,6 +44,14 @@ static FIELDS: LazyLock<Vec<FieldSchema>> = LazyLock::new(|| {
         .into_iter()
         .chain(optional)
         .chain([sample::texts(101, "f")])
+        .chain(
+            [
+                DataType::FLOAT_VECTOR,
+                DataType::FLOAT16_VECTOR,
+                DataType::BINARY_VECTOR,
+            ]
+            .map(|t| sample::nullable(sample::field(101, "f", DataType::array(t)))),
+        )
         .collect()
 });
 

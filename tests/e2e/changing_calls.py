@@ -84,6 +84,10 @@ def changes() -> list[Change]:
         request = Prepare.add_collection_field_request("c", FieldSchema("n", DataType.INT64, nullable=True))
         assert client._get_connection()._stub.AddCollectionField(request).code == 0
 
+    def add_struct(client):
+        struct = client.create_struct_field_schema().add_field("n", DataType.INT64)
+        client.add_collection_struct_field("c", "parts", struct, max_capacity=2, nullable=True)
+
     def restore_role(client):
         request = milvus_pb2.RestoreRBACMetaRequest(RBAC_meta={"roles": [{"name": "restored"}]})
         assert client._get_connection()._stub.RestoreRBAC(request).code == 0
@@ -123,6 +127,7 @@ def changes() -> list[Change]:
         Change("AlterCollection", lambda c: c.alter_collection_properties("c", {"a": "b"}), definition),
         Change("AlterCollectionField", lambda c: c.alter_collection_field("c", "text", {"max_length": 200}), definition),
         Change("AddCollectionField", add_field, definition),
+        Change("AddCollectionStructField", add_struct, definition),
         Change("AlterCollectionSchema", lambda c: c.drop_collection_field("c", "n"), definition),
         Change("AddCollectionFunction", lambda c: c.add_collection_function("c", embedding()), definition),
         Change("AlterCollectionFunction", lambda c: c.alter_collection_function("c", "dense", embedding(ingestion_prompt="a")), definition),

@@ -116,6 +116,11 @@ async def test_collections_are_described_renamed_altered_and_emptied(aclient, na
     rows = await client.query(name, filter="id > 8", output_fields=["later"])
     assert {r["id"]: r["later"] for r in rows} == {9: None, 10: "12345678"}
     await client.drop_collection_field(name, "later")
+    struct = client.create_struct_field_schema().add_field("n", DataType.INT64)
+    await client.add_collection_struct_field(name, "parts", struct, max_capacity=2, nullable=True)
+    await client.insert(name, {"id": 10, "vector": [10, 0], "parts": [{"n": 1}]})
+    assert (await client.get(name, [10], output_fields=["parts"]))[0]["parts"] == [{"n": 1}]
+    await client.drop_collection_field(name, "parts")
     assert [f["name"] for f in (await client.describe_collection(name))["fields"]] == ["id", "vector"]
     renamed = new_name("renamed")
     await client.rename_collection(name, renamed)

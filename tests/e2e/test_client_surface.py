@@ -10,7 +10,7 @@ from pathlib import Path
 import grpc
 import pytest
 from channel import authorization
-from pymilvus import AsyncMilvusClient, DataType, MilvusClient, MilvusException
+from pymilvus import AsyncMilvusClient, MilvusClient, MilvusException
 
 NOT_BUILT = 3000
 HERE = Path(__file__).parent
@@ -18,12 +18,6 @@ HERE = Path(__file__).parent
 BROKEN = {"flush_all", "get_compaction_plans", "get_flush_all_state", "update_replicate_configuration"}
 #: These only create objects, among them those for the calls above.
 LOCAL = {"create_field_schema", "create_struct_field_schema"}
-
-
-def structure(client):
-    schema = client.create_struct_field_schema()
-    schema.add_field("part", DataType.INT64)
-    return schema
 
 
 def everything(messages):
@@ -39,7 +33,6 @@ def everything(messages):
 
 #: Method -> a call that a complete Milvus would accept. `c` is a client of either kind, `n` a collection.
 NOT_BUILT_CALLS = {
-    "add_collection_struct_field": lambda c, n: c.add_collection_struct_field(n, "s", structure(c), 4),
     "add_file_resource": lambda c, n: c.add_file_resource("dictionary", "words.txt"),
     "dump_messages": lambda c, n: everything(c.dump_messages("p", {"id": "1", "wal_name": "RocksMQ"})),
     "get_refresh_external_collection_progress": lambda c, n: c.get_refresh_external_collection_progress(1),

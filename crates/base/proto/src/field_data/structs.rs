@@ -271,3 +271,6 @@ impl Elements<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

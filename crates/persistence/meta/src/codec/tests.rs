@@ -413,3 +413,29 @@ proptest::proptest! {
         drop(decode::<CollectionMeta>("k", &envelope::seal("k", &payload)));
     }
 }
+
+#[test]
+fn golden_bytes_of_a_struct_are_read_and_written() {
+    let parent = holdfast_types::StructSchema {
+        id: FieldId(100),
+        name: "s".to_owned(),
+        description: String::new(),
+        nullable: true,
+        type_params: Vec::new(),
+    };
+    let vectors = DataType::array(DataType::FLOAT_VECTOR);
+    let mut fields = vec![FieldSchema {
+        parent: Some(parent.id),
+        dim: Some(4),
+        max_capacity: Some(8),
+        nullable: true,
+        ..FieldSchema::plain(FieldId(101), "s[v]", vectors)
+    }];
+    let golden = b"\x12\x15\x08\x65\x12\x04\x73\x5b\x76\x5d\x20\x6a\x28\x65\x30\x04\x40\x08\x68\x01\x88\x01\x64\x32\x07\x08\x64\x12\x01\x73\x20\x01";
+    assert_eq!(struct_to_bytes(&parent, &fields)[..], golden[..]);
+    let read = struct_from_bytes(golden).unwrap();
+    assert_eq!((&read.0, &read.1), (&parent, &fields));
+
+    fields[0].parent = None;
+    assert!(struct_from_bytes(&struct_to_bytes(&parent, &fields)).is_err());
+}

@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 use super::*;
 use crate::{SearchSpec, fixture::query_vector};
 
+mod lists;
+
 /// A file that has only the blocks that were fetched.
 #[derive(Debug)]
 struct Remote {

@@ -1,0 +1,97 @@
+//! Arrays of vectors keep their values: in memory, sealed, merged, and read by ranges.
+
+use arrow_array::{ArrayRef, Int64Array, ListArray};
+use arrow_buffer::{NullBuffer, OffsetBuffer};
+use arrow_schema::DataType as Arrow;
+use holdfast_types::columns;
+
+use super::*;
+
+const FIELD: FieldId = FieldId(102);
+
+fn schema(kind: VectorType, dim: u32) -> Arc<CollectionSchema> {
+    let lists = FieldSchema {
+        dim: Some(dim),
+        nullable: true,
+        ..field(FIELD.0, "s[v]", DataType::array(DataType::Vector(kind)))
+    };
+    schema_of(vec![field(ID.0, "id", DataType::Int64), lists])
+}
+
+/// The arrays of the rows with these keys. Some are null, and some empty.
+fn arrays(schema: &CollectionSchema, keys: &[i64]) -> ArrayRef {
+    let count = |key: &i64| (key % 5 != 0).then_some(key % 4);
+    let of_row = |key: &i64| 10 * key..10 * key + count(key).unwrap_or(0);
+    let elements: Vec<i64> = keys.iter().flat_map(of_row).collect();
+    let flat = schema_of(vec![schema.fields[0].clone(), schema.fields[1].element()]);
+    let Arrow::List(item) = columns::arrow_type(&schema.fields[1]) else {
+        panic!("{schema:?}")
+    };
+    let valid = keys.iter().map(|key| count(key).is_some());
+    Arc::new(ListArray::new(
+        item,
+        OffsetBuffer::from_lengths(keys.iter().map(|key| of_row(key).count())),
+        rows(&flat, &elements, 1).column(1).clone(),
+        Some(valid.collect::<NullBuffer>()),
+    ))
+}
+
+/// A growing segment to which slices of one batch were appended.
+fn appended(schema: &Arc<CollectionSchema>, keys: &[i64]) -> crate::GrowingSegment {
+    let ids: ArrayRef = Arc::new(Int64Array::from(keys.to_vec()));
+    let all = vec![ids, arrays(schema, keys)];
+    let all = RecordBatch::try_new(columns::row_schema(schema), all).unwrap();
+    let segment = growing(schema, 1);
+    for at in (0..keys.len()).step_by(30) {
+        let part = all.slice(at, 30.min(keys.len() - at));
+        segment.append(&part, Timestamp(10), Lsn(1)).unwrap();
+    }
+    segment
+}
+
+#[test]
+fn every_type_of_vector_survives() {
+    use VectorType::{BFloat16, Binary, Float, Float16, Int8};
+    let cancel = &Cancel::new();
+    let scattered = [199_u32, 0, 7, 8, 9, 7, 100, 63];
+    let places = scattered.map(RowIdx);
+    for (kind, dim) in [
+        (Float, 256),
+        (Float16, 4),
+        (BFloat16, 4),
+        (Int8, 4),
+        (Binary, 16),
+    ] {
+        let schema = schema(kind, dim);
+        let check = |found: RecordBatch, keys: &[i64]| {
+            let found = columns::column(&found, FIELD).unwrap();
+            assert_eq!(found, &arrays(&schema, keys), "{kind}");
+        };
+        let keys = scattered.map(i64::from);
+        let fresh = appended(&schema, &(0..200).collect::<Vec<_>>());
+        check(fresh.fetch(&places, &[FIELD]).unwrap(), &keys);
+
+        let halves = [0, 1].map(|first| {
+            let keys: Vec<i64> = descending(200).into_iter().skip(first).step_by(2).collect();
+            open(&schema, 1, appended(&schema, &keys).seal(cancel).unwrap())
+        });
+        let merged = merge(&halves, Timestamp::ZERO, &schema, None, cancel).unwrap();
+        let pair = Pair::new(&schema, &merged.files, None);
+        check(pair.same(|s, _| s.fetch(&places, &[FIELD])), &keys);
+        assert_eq!(pair.rounds.load(Relaxed), 1, "the offsets are at hand");
+        check(pair.same(|s, _| s.fetch(&[RowIdx(5)], &[FIELD])), &[5]);
+    }
+}
+
+#[test]
+fn rows_that_are_older_than_the_field_are_null() {
+    let (new, cancel) = (schema(VectorType::Float, 4), &Cancel::new());
+    let old = schema_of(vec![new.fields[0].clone()]);
+    let old = open(&new, 1, sealed_files(&old, &[0, 5], 1));
+    let later = open(&new, 2, appended(&new, &[3]).seal(cancel).unwrap());
+    let merged = merge(&[old, later], Timestamp::ZERO, &new, None, cancel).unwrap();
+    let all = [0, 1, 2].map(RowIdx);
+    let found = open(&new, 3, merged.files).fetch(&all, &[FIELD]).unwrap();
+    let found = columns::column(&found, FIELD).unwrap();
+    assert_eq!(found, &arrays(&new, &[0, 3, 5]));
+}
