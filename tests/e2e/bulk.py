@@ -13,11 +13,15 @@ def insert_request(collection: str, ids, vectors: np.ndarray) -> milvus_pb2.Inse
     request.fields_data.add(field_name="id", type=DataType.INT64).scalars.long_data.data.extend(ids)
     column = request.fields_data.add(field_name="v", type=DataType.FLOAT_VECTOR).vectors
     column.dim = vectors.shape[1]
+    column.float_vector.ParseFromString(_float_array(vectors))
+    return request
+
+
+def _float_array(vectors: np.ndarray) -> bytes:
     floats = vectors.astype("<f4").tobytes()
     # Field 1 of FloatArray, packed; its length as a varint of five bytes.
     length = bytes(len(floats) >> 7 * i & 0x7F | (0x80 if i < 4 else 0) for i in range(5))
-    column.float_vector.ParseFromString(b"\x0a" + length + floats)
-    return request
+    return b"\x0a" + length + floats
 
 
 def insert(
@@ -27,6 +31,24 @@ def insert(
     request = insert_request(collection, range(first_id, first_id + len(vectors)), vectors)
     if texts:
         request.fields_data.add(field_name="t", type=DataType.VARCHAR).scalars.string_data.data.extend(texts)
+    _send(client, request, timeout)
+
+
+def insert_lists(client: MilvusClient, collection: str, first_id: int, lists, timeout: float = 600) -> None:
+    """Like `insert`, for a collection with `id` and an array of structs `s` whose only field is the vector `v`."""
+    request = milvus_pb2.InsertRequest(collection_name=collection, num_rows=len(lists))
+    ids = request.fields_data.add(field_name="id", type=DataType.INT64).scalars.long_data
+    ids.data.extend(range(first_id, first_id + len(lists)))
+    struct = request.fields_data.add(field_name="s", type=DataType._ARRAY_OF_STRUCT).struct_arrays
+    column = struct.fields.add(field_name="v", type=DataType._ARRAY_OF_VECTOR).vectors
+    column.dim = column.vector_array.dim = lists[0].shape[1]
+    column.vector_array.element_type = DataType.FLOAT_VECTOR
+    for vectors in lists:
+        column.vector_array.data.add(dim=column.dim).float_vector.ParseFromString(_float_array(vectors))
+    _send(client, request, timeout)
+
+
+def _send(client: MilvusClient, request: milvus_pb2.InsertRequest, timeout: float) -> None:
     deadline = time.monotonic() + timeout
     while (status := client._get_connection()._stub.Insert(request, timeout=timeout).status).code:
         if "reason=memory" not in status.reason or time.monotonic() > deadline:

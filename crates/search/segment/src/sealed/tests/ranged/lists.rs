@@ -3,9 +3,11 @@
 use arrow_array::{ArrayRef, Int64Array, ListArray};
 use arrow_buffer::{NullBuffer, OffsetBuffer};
 use arrow_schema::DataType as Arrow;
+use holdfast_index::QueryVector;
 use holdfast_types::columns;
 
 use super::*;
+use crate::{Method, fixture::floats};
 
 const FIELD: FieldId = FieldId(102);
 
@@ -94,4 +96,46 @@ fn rows_that_are_older_than_the_field_are_null() {
     let found = open(&new, 3, merged.files).fetch(&all, &[FIELD]).unwrap();
     let found = columns::column(&found, FIELD).unwrap();
     assert_eq!(found, &arrays(&new, &[0, 3, 5]));
+}
+
+#[test]
+fn searches_by_element_and_by_lists_find_the_same_by_ranges() {
+    let mut schema = Arc::unwrap_or_clone(schema(VectorType::Float, 16));
+    "v".clone_into(&mut schema.fields[1].name);
+    let (schema, cancel) = (Arc::new(schema), &Cancel::new());
+    let fresh = appended(&schema, &descending(4_000));
+    let files = fresh.seal(cancel).unwrap();
+    let by_element = search_spec(&schema.fields[1].element(), Metric::L2, 3);
+    let mut by_list = SearchSpec {
+        metric: Metric::MaxSimL2,
+        queries: [QueryVector::F32(floats(2, 1, 1, 2 * 16))].into(),
+        ..by_element.clone()
+    };
+    // So little that the index is used.
+    by_list.params.ef = Some(4);
+    by_list.params.max_sim.ann_ratio = Some(1.0);
+    by_list.params.max_sim.candidates = Some(8);
+    let clustered = IvfParams {
+        nlist: Some(8),
+        refine: false,
+    };
+    let found = |hits: &[Vec<Hit>]| -> Vec<_> {
+        let hits = hits[0].iter();
+        hits.map(|hit| (hit.pk.clone(), hit.element, hit.distance))
+            .collect()
+    };
+    for lists in [None, Some(clustered)] {
+        let pair = Pair::new(&schema, &files, lists);
+        for spec in [&by_element, &by_list] {
+            let (hits, work) = pair.same(|s, cancel| s.search_explained(spec, cancel));
+            assert_eq!(work.method == Method::ClusteredLists, lists.is_some());
+            assert_eq!(hits[0].len(), 3);
+            assert_eq!(hits[0][0].element.is_none(), spec.metric.is_max_sim());
+            let stepped = pair.same(|s, cancel| in_steps(s, spec, cancel));
+            if lists.is_none() {
+                assert_eq!(found(&stepped), found(&hits));
+                assert_eq!(found(&fresh.search(spec, cancel).unwrap()), found(&hits));
+            }
+        }
+    }
 }
