@@ -25,7 +25,7 @@ from pathlib import Path
 from setup import CASES, Setup
 
 # Each of these files registers its cases. They run in this order.
-for file in ("latency", "budget", "tenants", "growth", "partition_key", "bucket", "everything"):
+for file in ("latency", "budget", "tenants", "growth", "partition_key", "max_sim", "bucket", "everything"):
     importlib.import_module(file)
 
 
