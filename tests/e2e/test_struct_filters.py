@@ -62,6 +62,8 @@ def comparison(rng, name):
     if field == "w":
         choices += [
             (f"{at} like 'r%'", lambda e: e["w"].startswith("r")),
+            (f"{at} =~ '^[rb].*e$'", lambda e: e["w"] in ("rose", "blue")),
+            (f"{at} !~ 'e'", lambda e: "e" not in e["w"]),
             (f"{at} in ['blue', {value!r}]", lambda e: e["w"] in ("blue", value)),
         ]
     return rng.choice(choices)

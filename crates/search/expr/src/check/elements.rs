@@ -6,7 +6,7 @@ use super::{Checker, Typed};
 use crate::{
     ast::{ELEMENT, Elements, Expr, Function, Kind, UnresolvedAccess},
     error::{ExprError, excerpt},
-    predicate::{FieldAccess, Operand, Predicate, Quantifier},
+    predicate::{self, FieldAccess, Operand, Predicate, Quantifier},
 };
 
 /// Refuses an `element_filter` that is not the last condition of the filter's `and`: it selects
@@ -187,6 +187,13 @@ fn refusal(condition: &Predicate, quantifier: Quantifier) -> Option<&'static str
             Some("bloom_match is not supported inside conditions on elements; use `in`")
         }
         Predicate::TextMatch { .. } => Some("terms are not matched in elements; use `like`"),
+        Predicate::Call {
+            function: predicate::Function::BloomMatch(_),
+            ..
+        } => Some("bloom_match is not supported inside element predicates; use `in`"),
+        Predicate::Call { .. } if is_match => {
+            Some("function calls are not supported inside MATCH predicate; use element_filter")
+        }
         Predicate::Const(_) if is_match => {
             Some("it must use element-level fields, but is the same for every element")
         }
