@@ -170,6 +170,7 @@ def test_lists_show_what_the_user_may_see(root, books, new_user):
         reader, *_ = new_user(("Search", books))
         assert reader.list_collections() == [books]
         assert reader.list_databases() == ["default"]
+        assert new_user()[0].list_databases() == []
         assert hidden in root.list_collections() and database in root.list_databases()
         messages = []
         for name in (hidden, "absent_collection"):

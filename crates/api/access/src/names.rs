@@ -10,7 +10,7 @@ const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 6..=72;
 const DESCRIPTION_BYTES_MAX: usize = 1_024;
 
 /// Refuses a user name that is empty, too long, does not begin with a letter, or contains anything
-/// but ASCII letters, digits and underscores.
+/// but ASCII letters, digits, underscores, dots and hyphens.
 ///
 /// # Errors
 /// `InvalidArgument`.
@@ -30,15 +30,18 @@ pub fn check_user_name(name: &str) -> Result<(), Failure> {
             "invalid user name {shown}, the first character must be a letter"
         )));
     }
-    if !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+    if !name
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
+    {
         return Err(Failure::invalid(format!(
-            "invalid user name {shown}, username must contain only numbers, letters and underscores"
+            "invalid user name {shown}, username must contain only numbers, letters, underscores, dots, and hyphens"
         )));
     }
     Ok(())
 }
 
-/// Refuses the name of a role or of a privilege group (`what`) that no collection could have.
+/// Refuses the name of a role or of an object (`what`) that no collection could have.
 ///
 /// # Errors
 /// `InvalidArgument`.
@@ -49,7 +52,7 @@ pub fn check_name(what: &str, name: &str) -> Result<(), Failure> {
     }
     if name.len() > MAX_NAME_LENGTH {
         return Err(Failure::invalid(format!(
-            "the length of {what} must be not greater than {MAX_NAME_LENGTH}: {shown}"
+            "the length of {what} must be not greater than limit, {MAX_NAME_LENGTH}: {shown}"
         )));
     }
     if !name.starts_with(letters::begins) {
@@ -57,12 +60,31 @@ pub fn check_name(what: &str, name: &str) -> Result<(), Failure> {
             "the first character of {what} must be an underscore or letter: {shown}"
         )));
     }
-    if !name.chars().all(letters::continues) {
+    if let Some((at, c)) = name.char_indices().find(|(_, c)| !letters::continues(*c)) {
         return Err(Failure::invalid(format!(
-            "{what} can only contain numbers, letters, dollars and underscores: {shown}"
+            "{what} can only contain numbers, letters, underscores, and allowed characters ($), found {c} at {at}: {shown}"
         )));
     }
     Ok(())
+}
+
+/// Like [`check_name`], in the words that Milvus has for privilege groups.
+///
+/// # Errors
+/// `InvalidArgument`.
+pub fn check_group_name(name: &str) -> Result<(), Failure> {
+    let what = format!("privilege group name {}", shorten(name));
+    Err(Failure::invalid(if name.is_empty() {
+        "privilege group name should not be empty".to_owned()
+    } else if name.len() > MAX_NAME_LENGTH {
+        format!("the length of a {what} must be less than {MAX_NAME_LENGTH} characters")
+    } else if !name.starts_with(letters::begins) {
+        format!("the first character of a {what} must be an underscore or letter")
+    } else if !name.chars().all(letters::continues) {
+        format!("{what} can only contain numbers, letters and underscores")
+    } else {
+        return Ok(());
+    }))
 }
 
 /// Refuses a password that is too short or too long. Never echoes it.
@@ -74,7 +96,7 @@ pub fn check_password(password: &str) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::invalid(format!(
-        "invalid password length: it has {} bytes, which is not in {}..={}",
+        "invalid password length: invalid parameter[{} out of range {} <= value <= {}]",
         password.len(),
         PASSWORD_BYTES.start(),
         PASSWORD_BYTES.end()
@@ -109,7 +131,7 @@ mod tests {
 
     #[test]
     fn names_that_milvus_refuses_are_refused() {
-        for name in ["a", "Bob_7", &"x".repeat(32)] {
+        for name in ["a", "Bob_7", "a.b-c", &"x".repeat(32)] {
             assert_eq!(check_user_name(name), Ok(()), "{name}");
         }
         for name in ["", "7up", "_a", "a b", "a/b", "é", "a:b", &"x".repeat(33)] {

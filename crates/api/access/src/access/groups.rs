@@ -6,7 +6,7 @@ use super::{Access, Change};
 use crate::{
     Privilege,
     model::PrivilegeGroup,
-    names::{check_name, shorten},
+    names::{check_group_name, shorten},
     privilege::{Level, built_in_group},
 };
 
@@ -19,7 +19,7 @@ impl Access {
     /// # Errors
     /// `InvalidArgument` for a bad or taken name, `QuotaExceeded`; any error of the store.
     pub async fn create_group(&self, name: &str) -> Result<(), Failure> {
-        check_name("privilege group name", name)?;
+        check_group_name(name)?;
         if is_defined(name) {
             return Err(Failure::invalid(format!(
                 "privilege group name [{name}] is defined by built in privileges or privilege groups in system"
@@ -43,14 +43,18 @@ impl Access {
         .await
     }
 
-    /// Drops a group that no role has.
+    /// Drops a group that no role has. Dropping a missing one succeeds.
     ///
     /// # Errors
-    /// `InvalidArgument` if it does not exist or a role has it; any error of the store.
+    /// `InvalidArgument` if it is built in or a role has it; any error of the store.
     pub async fn drop_group(&self, name: &str) -> Result<(), Failure> {
+        check_group_name(name)?;
+        if is_defined(name) {
+            return Err(no_group(name));
+        }
         self.change::<PrivilegeGroup>(name, |old| {
             if old.is_none() {
-                return Err(no_group(name));
+                return Ok(Change::Keep);
             }
             let directory = self.directory();
             let has_it = |grants: &[crate::model::Grant]| grants.iter().any(|g| g.privilege == name);
@@ -71,6 +75,7 @@ impl Access {
     /// `InvalidArgument` if the group or a privilege does not exist, or the levels differ; any
     /// error of the store.
     pub async fn add_to_group(&self, name: &str, privileges: &[String]) -> Result<(), Failure> {
+        check_group_name(name)?;
         check_privileges(privileges)?;
         self.change::<PrivilegeGroup>(name, |old| {
             let mut group = old.ok_or_else(|| no_group(name))?;
@@ -96,6 +101,7 @@ impl Access {
         name: &str,
         privileges: &[String],
     ) -> Result<(), Failure> {
+        check_group_name(name)?;
         check_privileges(privileges)?;
         self.change::<PrivilegeGroup>(name, |old| {
             let mut group = old.ok_or_else(|| no_group(name))?;

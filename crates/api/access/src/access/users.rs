@@ -10,7 +10,7 @@ use crate::{
     codec::PREFIX,
     credentials::KEY_PREFIX,
     model::{ADMIN, ApiKey, PUBLIC, ROOT, RoleId, User},
-    names::{check_description, check_user_name, shorten},
+    names::{check_description, check_name, check_user_name},
     operator::hex,
 };
 
@@ -94,17 +94,17 @@ impl Access {
         .await
     }
 
-    /// Drops a user with its API keys.
+    /// Drops a user with its API keys. Dropping a missing one succeeds.
     ///
     /// # Errors
-    /// `InvalidArgument` if it does not exist, and for `root`; any error of the store.
+    /// `InvalidArgument` for `root`; any error of the store.
     pub async fn drop_user(&self, name: &str) -> Result<(), Failure> {
         if name == ROOT {
-            return Err(Failure::invalid("user root cannot be deleted"));
+            return Err(Failure::invalid("root user cannot be deleted"));
         }
         self.change::<User>(name, |old| match old {
             Some(_) => Ok(Change::Delete),
-            None => Err(no_user(name)),
+            None => Ok(Change::Keep),
         })
         .await
     }
@@ -249,12 +249,15 @@ fn existing(stored: Option<User>, name: &str) -> Result<User, Failure> {
 }
 
 pub(super) fn no_user(name: &str) -> Failure {
-    Failure::invalid(format!("user not found: {}", shorten(name)))
+    let missing = || Failure::invalid(format!("user {name:?} not found"));
+    check_user_name(name).err().unwrap_or_else(missing)
 }
 
 pub(super) fn no_role(name: &str) -> Failure {
-    Failure::invalid(format!(
-        "not found the role, maybe the role isn't existed: {}",
-        shorten(name)
-    ))
+    let missing = || {
+        Failure::invalid(format!(
+            "the role {name:?} does not exist (not found the role, maybe the role isn't existed or internal system error)"
+        ))
+    };
+    check_name("role name", name).err().unwrap_or_else(missing)
 }

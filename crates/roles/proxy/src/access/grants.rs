@@ -238,10 +238,10 @@ pub(crate) async fn select(
         .ok_or_else(|| Failure::invalid("the grant entity in the request is nil"))?;
     let name = entity.role.unwrap_or_default().name;
     let directory = proxy.entrance.gate.access().directory();
+    check_name("role name", &name)?;
     let role = directory.role(&name).ok_or_else(|| {
         Failure::invalid(format!(
-            "not found the role, maybe the role isn't existed: {}",
-            shorten(&name)
+            "the role {name:?} does not exist (not found the role, maybe the role isn't existed or internal system error)"
         ))
     })?;
     let database = or_default(&entity.db_name);

@@ -55,7 +55,9 @@ pub(crate) async fn update(
     if changes_password {
         check_password(new.reveal())?;
     } else if request.description.is_none() {
-        return Err(Failure::invalid("newPassword: it must not be empty"));
+        return Err(Failure::invalid(
+            "newPassword: it must not be empty: must update either password or description",
+        ));
     }
     let by_other = caller
         .principal()
@@ -71,8 +73,11 @@ pub(crate) async fn update(
             Err(other) => return Err(Failure::invalid(other.to_string())),
         },
     };
-    let account: Arc<Account> =
-        account.ok_or_else(|| Failure::invalid(format!("old password not correct for {name}")))?;
+    let account: Arc<Account> = account.ok_or_else(|| {
+        Failure::invalid(format!(
+            "old password not correct for {name}: not authenticated"
+        ))
+    })?;
     let hash = match changes_password {
         true => Some(gate.hash(new.reveal()).await?),
         false => None,

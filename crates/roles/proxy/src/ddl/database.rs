@@ -39,7 +39,7 @@ pub(crate) async fn drop(
     Ok(status::ok())
 }
 
-/// All databases that the caller may know, by name.
+/// All databases in which the caller has a privilege, by name.
 pub(crate) async fn list(
     proxy: &Proxy,
     caller: &Caller,
@@ -51,7 +51,7 @@ pub(crate) async fn list(
     };
     let snapshot = proxy.snapshot();
     let known = snapshot.databases();
-    for database in known.filter(|database| caller.sees_database(&database.name)) {
+    for database in known.filter(|database| caller.principal().sees_database(&database.name)) {
         answer.db_names.push(database.name.clone());
         answer.db_ids.push(database.id.0);
         answer.created_timestamp.push(unix_ns(database.created));
