@@ -55,6 +55,7 @@ def test_other_index_types_name_the_graph_that_serves_them_and_keep_their_effort
     vectors = fill(client, name, index_type, layout="fast")
     described = client.describe_index(name, "v")
     assert described["served_by"] == "HNSW (M 16, efConstruction 200, layout fast)"
+    assert "served_by" not in client.describe_index(name, ""), "a listing shows what was asked for"
     # Tools copy a definition from its description.
     again = client.prepare_index_params()
     again.add_index("v", **{key: described[key] for key in ("index_type", "metric_type", "layout", "served_by")})

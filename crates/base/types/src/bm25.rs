@@ -38,7 +38,7 @@ impl Bm25Params {
         for (name, value, max) in [("bm25_k1", k1, Self::K1_MAX), ("bm25_b", b, 1.0)] {
             if !(0.0..=max).contains(&value) {
                 return Err(format!(
-                    "param '{name}' ({value}) should be in range [0, {max}]"
+                    "Out of range in json: param '{name}' ({value:?}) should be in range [0.000000, {max:.6}]"
                 ));
             }
         }

@@ -8,6 +8,7 @@
 //! |----------|-----------------------------------------------------------|
 //! | `vector` | index types of vectors, with their parameters and metrics |
 //! | `vector_array` | the metrics and parameters for arrays of vectors    |
+//! | `faiss`  | the factory strings of the index type `FAISS`             |
 //! | `auto`   | what `AUTOINDEX` builds for dense vectors                 |
 //! | `scalar` | index types of scalars, arrays and JSON paths             |
 //! | `json`   | the path and the cast of an index on JSON                 |
@@ -21,6 +22,7 @@ use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, Metric};
 use crate::properties::{MMAP, WARMUP, check_bool, check_field};
 
 pub(crate) mod auto;
+mod faiss;
 mod json;
 mod ngram;
 mod scalar;
@@ -198,28 +200,41 @@ fn integer(params: &ParamMap, key: &str, min: i64, max: i64) -> Result<Option<i6
     let Some(text) = params.get(key) else {
         return Ok(None);
     };
-    let value: i64 = text.trim().parse().map_err(|_| {
+    let refused = |what: &str| {
         Failure::invalid(format!(
-            "wrong data type in json, key: '{key}', value: '{text}', expected: integer"
+            "{what}, key: '{key}', value: '{text}', expected: integer"
         ))
-    })?;
+    };
+    let digits = text.trim().trim_start_matches(['-', '+']);
+    let value = match text.trim().parse::<i64>() {
+        Ok(value) if i32::try_from(value).is_ok() => value,
+        Ok(_) => return Err(refused("integer value out of range")),
+        Err(_) if digits.starts_with(|c: char| c.is_ascii_digit()) => {
+            return Err(refused("wrong data type in json"));
+        }
+        Err(_) => return Err(refused("invalid integer value")),
+    };
     if !(min..=max).contains(&value) {
         return Err(Failure::invalid(format!(
-            "param '{key}' ({value}) should be in range [{min}, {max}]"
+            "Out of range in json: param '{key}' ({value}) should be in range [{min}, {max}]"
         )));
     }
     Ok(Some(value))
 }
 
+/// The value of a parameter, if it is none of `names`, ignoring case.
+fn other_than<'p>(params: &'p ParamMap, key: &str, names: &[&str]) -> Option<&'p str> {
+    let value = params.get(key).map(String::as_str);
+    value.filter(|value| !names.iter().any(|name| name.eq_ignore_ascii_case(value)))
+}
+
 /// Refuses a value that is none of `names`, ignoring case.
 fn one_of(params: &ParamMap, key: &str, names: &[&str]) -> Result<(), Failure> {
-    match params.get(key) {
-        Some(value) if !names.iter().any(|n| n.eq_ignore_ascii_case(value)) => {
-            Err(Failure::invalid(format!(
-                "param '{key}' ({value}) should be one of [{}]",
-                names.join(", ")
-            )))
-        }
-        _ => Ok(()),
+    match other_than(params, key, names) {
+        Some(value) => Err(Failure::invalid(format!(
+            "param '{key}' ({value}) should be one of [{}]",
+            names.join(", ")
+        ))),
+        None => Ok(()),
     }
 }

@@ -1,7 +1,9 @@
 //! DDL of indexes.
 
 use holdfast_expr::{name_of_path, parse_json_path};
-use holdfast_meta::{CollectionMeta, FormatLevel, IndexMeta, JsonPathMeta, NameOf, check_name};
+use holdfast_meta::{
+    CollectionMeta, FormatLevel, IndexMeta, JsonPathMeta, NameOf, check_name,
+};
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateIndexRequest, Pair};
 use holdfast_types::{
     Code, DataType, Failure, FieldSchema, IndexId, Timestamp, limits::MAX_NAME_LENGTH,
@@ -94,7 +96,7 @@ impl CoordinatorService {
                 let shown: String = index.chars().take(MAX_NAME_LENGTH).collect();
                 Failure::new(
                     Code::IndexNotFound,
-                    format!("index not found[index={shown}]"),
+                    format!("index not found[indexName={shown}]"),
                 )
             })?;
             for Pair { key, value } in &change.set {

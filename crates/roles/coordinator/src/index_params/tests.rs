@@ -97,6 +97,28 @@ fn from_level_two_the_types_with_lists_are_clustered() {
         ("float", "GPU_IVF_FLAT", "ivf None false COSINE"),
         ("float", "IVF_FLAT layout=compact", "hnsw 16 200 COSINE"),
         ("float", "GPU_CAGRA", "hnsw 16 200 COSINE"),
+        (
+            "float",
+            "FAISS faiss_index_name=OPQ4,IVF64,PQ4x4fs,RFlat",
+            "ivf Some(64) false COSINE",
+        ),
+        (
+            "float",
+            "FAISS faiss_index_name=HNSW24_SQ8",
+            "hnsw 24 200 COSINE",
+        ),
+        ("float", "FAISS faiss_index_name=SQ8", "flat COSINE"),
+        ("binary", "FAISS faiss_index_name=BIVF8", "bin_flat HAMMING"),
+        (
+            "binary",
+            "AUTOINDEX metric_type=MHJACCARD",
+            "minhash MHJACCARD",
+        ),
+        (
+            "sparse",
+            "SPARSE_INVERTED_INDEX inverted_index_algo=BLOCK_MAX_WAND block_max_block_size=64",
+            "sparse IP",
+        ),
         ("binary", "BIN_IVF_FLAT", "bin_flat HAMMING"),
     ] {
         let resolved = resolved_at(FormatLevel::V2, field, asked).unwrap();
@@ -310,12 +332,12 @@ fn invalid_parameters_are_refused_by_name() {
         (
             "float",
             "HNSW M=1",
-            "param 'M' (1) should be in range [2, 2048]",
+            "Out of range in json: param 'M' (1) should be in range [2, 2048]",
         ),
         (
             "float",
             "HNSW M=2049",
-            "param 'M' (2049) should be in range [2, 2048]",
+            "Out of range in json: param 'M' (2049) should be in range [2, 2048]",
         ),
         (
             "float",
@@ -330,62 +352,62 @@ fn invalid_parameters_are_refused_by_name() {
         (
             "float",
             "HNSW params={\"M\":true}",
-            "wrong data type in json, key: 'M', value: 'true', expected: integer",
+            "invalid integer value, key: 'M', value: 'true', expected: integer",
         ),
         (
             "float",
             "HNSW efConstruction=0",
-            "param 'efConstruction' (0) should be in range [1, 2147483647]",
+            "Out of range in json: param 'efConstruction' (0) should be in range [1, 2147483647]",
         ),
         (
             "float",
             "HNSW efConstruction=-1",
-            "param 'efConstruction' (-1) should be in range [1, 2147483647]",
+            "Out of range in json: param 'efConstruction' (-1) should be in range [1, 2147483647]",
         ),
         (
             "float",
             "HNSW efConstruction=2147483648",
-            "param 'efConstruction' (2147483648) should be in range [1, 2147483647]",
+            "integer value out of range, key: 'efConstruction', value: '2147483648', expected: integer",
         ),
         (
             "float",
             "IVF_FLAT nlist=0",
-            "param 'nlist' (0) should be in range [1, 65536]",
+            "Out of range in json: param 'nlist' (0) should be in range [1, 65536]",
         ),
         (
             "float",
             "SCANN nlist=65537",
-            "param 'nlist' (65537) should be in range [1, 65536]",
+            "Out of range in json: param 'nlist' (65537) should be in range [1, 65536]",
         ),
         (
             "binary",
             "BIN_IVF_FLAT nlist=0",
-            "param 'nlist' (0) should be in range [1, 65536]",
+            "Out of range in json: param 'nlist' (0) should be in range [1, 65536]",
         ),
         (
             "float",
             "IVF_PQ m=3",
-            "dimension must be able to be divided by `m`, dimension: 8, m: 3",
+            "The dimension of a vector (dim) should be a multiple of the number of subquantizers (m). Dimension: 8, m: 3",
         ),
         (
             "float",
             "IVF_PQ m=0",
-            "param 'm' (0) should be in range [1, 65536]",
+            "Out of range in json: param 'm' (0) should be in range [1, 65536]",
         ),
         (
             "float",
             "IVF_PQ nbits=65",
-            "param 'nbits' (65) should be in range [1, 24]",
+            "Out of range in json: param 'nbits' (65) should be in range [1, 24]",
         ),
         (
             "float",
             "HNSW_SQ sq_type=SQ7",
-            "param 'sq_type' (SQ7) should be one of [SQ4U, SQ6, SQ8, FP16, BF16, FP32]",
+            "invalid scalar quantizer type: invalid parameter[expected=SQ4U, SQ6, SQ8, FP16, BF16 or FP32][actual=SQ7]",
         ),
         (
             "float",
             "IVF_RABITQ refine=perhaps",
-            "invalid refine value: perhaps, expected: true, false",
+            "Type conflict in json: param 'refine' (\"perhaps\") should be a boolean",
         ),
         (
             "float",
@@ -425,22 +447,37 @@ fn invalid_parameters_are_refused_by_name() {
         (
             "sparse",
             "SPARSE_WAND drop_ratio_build=1",
-            "param 'drop_ratio_build' (1) should be in range [0.0, 1.0)",
+            "Out of range in json: param 'drop_ratio_build' (1.0) should be in range [0.000000, 1.000000)",
         ),
         (
             "sparse",
             "SPARSE_WAND drop_ratio_build=NaN",
-            "param 'drop_ratio_build' (NaN) should be in range [0.0, 1.0)",
+            "Out of range in json: param 'drop_ratio_build' (NaN) should be in range [0.000000, 1.000000)",
         ),
         (
             "sparse",
             "SPARSE_WAND drop_ratio_build=x",
-            "wrong data type in json, key: 'drop_ratio_build', value: 'x', expected: float",
+            "invalid float value, key: 'drop_ratio_build', value: 'x', expected: float",
         ),
         (
             "sparse",
             "SPARSE_INVERTED_INDEX inverted_index_algo=FAST",
-            "param 'inverted_index_algo' (FAST) should be one of [TAAT_NAIVE, DAAT_WAND, DAAT_MAXSCORE, SINDI]",
+            "sparse inverted index algo FAST not found or not supported, supported: [TAAT_NAIVE DAAT_WAND DAAT_MAXSCORE BLOCK_MAX_MAXSCORE BLOCK_MAX_WAND SINDI]",
+        ),
+        (
+            "sparse",
+            "SPARSE_WAND quant_type=u16",
+            "quant_type for IP metric must be 'fp16' or 'fp32', got 'u16'",
+        ),
+        (
+            "sparse",
+            "SPARSE_WAND sindi_window_size=8",
+            "Out of range in json: param 'sindi_window_size' (8) should be in range [1024, 65535]",
+        ),
+        (
+            "float",
+            "FAISS faiss_index_name=Tree",
+            "faiss_index_name: could not parse index string Tree: use Flat, IVF or HNSW, as in \"IVF256,Flat\"",
         ),
         ("float", "HNSWX", "invalid index type: HNSWX"),
         ("float", "hnsw", "invalid index type: hnsw"),
@@ -453,7 +490,7 @@ fn invalid_parameters_are_refused_by_name() {
         (
             "float",
             "INVERTED",
-            "data type FloatVector can't build with this index INVERTED",
+            "data type FloatVector can't build with this index INVERTED, and metric type not set for vector index",
         ),
         (
             "binary",
@@ -570,29 +607,29 @@ fn the_output_of_a_bm25_function_is_indexed_by_bm25() {
         ),
         (
             "SPARSE_WAND bm25_k1=4",
-            "param 'bm25_k1' (4) should be in range [0, 3]",
+            "Out of range in json: param 'bm25_k1' (4.0) should be in range [0.000000, 3.000000]",
         ),
         (
             "SPARSE_WAND bm25_b=NaN",
-            "param 'bm25_b' (NaN) should be in range [0, 1]",
+            "Out of range in json: param 'bm25_b' (NaN) should be in range [0.000000, 1.000000]",
         ),
         (
             "SPARSE_WAND bm25_b=x",
-            "wrong data type in json, key: 'bm25_b', value: 'x', expected: float",
+            "invalid float value, key: 'bm25_b', value: 'x', expected: float",
         ),
     ] {
         assert_eq!(texts(asked), expect, "{asked}");
     }
     let other_metric = texts("SPARSE_INVERTED_INDEX metric_type=IP");
     assert!(
-        other_metric.contains("must be BM25, not IP"),
+        other_metric.contains("must be BM25, got IP"),
         "{other_metric}"
     );
     let other_field = resolved("sparse", "SPARSE_INVERTED_INDEX metric_type=BM25").unwrap_err();
     assert!(
         other_field
             .message
-            .contains("only the output field of a BM25 function")
+            .contains("only BM25 Function output field")
     );
 }
 

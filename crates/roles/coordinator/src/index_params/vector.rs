@@ -10,8 +10,8 @@ use holdfast_types::{
 };
 
 use super::{
-    AUTOINDEX, INDEX_TYPE, METRIC_TYPE, ParamMap, ResolvedIndex, integer, is_alterable, one_of,
-    scalar, unknown_type, vector_array, wrong_field,
+    AUTOINDEX, INDEX_TYPE, METRIC_TYPE, ParamMap, ResolvedIndex, faiss, integer, is_alterable,
+    one_of, other_than, scalar, unknown_type, vector_array, wrong_field,
 };
 use crate::properties::check_bool;
 
@@ -19,11 +19,14 @@ const M_DEFAULT: u32 = 16;
 const EF_CONSTRUCTION_DEFAULT: u32 = 200;
 /// How a graph is laid out: `compact`, or `fast`, which takes several times the memory.
 pub(super) const LAYOUT: &str = "layout";
+/// How other engines store the vectors of an index, or those that refine its distances.
+const QUANTIZERS: [&str; 7] = ["sq4u", "sq6", "sq8", "fp16", "bf16", "fp32", "flat"];
 pub(super) const INT_MAX: i64 = i32::MAX as i64;
 
 /// Index types of dense vectors of numbers.
-const DENSE: [&str; 18] = [
+const DENSE: [&str; 19] = [
     AUTOINDEX,
+    FAISS,
     "FLAT",
     "HNSW",
     "HNSW_SQ",
@@ -43,7 +46,8 @@ const DENSE: [&str; 18] = [
     "GPU_BRUTE_FORCE",
 ];
 const MINHASH_LSH: &str = "MINHASH_LSH";
-const BINARY: [&str; 4] = [AUTOINDEX, "BIN_FLAT", "BIN_IVF_FLAT", MINHASH_LSH];
+const FAISS: &str = "FAISS";
+const BINARY: [&str; 5] = [AUTOINDEX, FAISS, "BIN_FLAT", "BIN_IVF_FLAT", MINHASH_LSH];
 const SPARSE: [&str; 3] = [AUTOINDEX, "SPARSE_INVERTED_INDEX", "SPARSE_WAND"];
 
 /// Whether this is an index type of vectors.
@@ -70,12 +74,23 @@ pub(super) fn resolve(
     };
     if !types.contains(&index_type) {
         let known = is_known(index_type) || scalar::is_known(index_type);
-        return Err(if known {
-            wrong_field(field, index_type)
-        } else {
-            unknown_type(index_type)
-        });
+        if !known {
+            return Err(unknown_type(index_type));
+        }
+        if schema.function_of(field.id).is_none() {
+            metric(vector, params)?;
+        }
+        let mut failure = wrong_field(field, index_type);
+        if scalar::is_known(index_type) && !params.contains_key(METRIC_TYPE) {
+            failure.message += ", and metric type not set for vector index";
+        }
+        return Err(failure);
     }
+    let closest = (index_type == FAISS).then(|| faiss::closest(params));
+    let closest = closest.transpose()?;
+    let (index_type, params) = closest
+        .as_ref()
+        .map_or((index_type, params), |(name, params)| (*name, params));
     if index_type == AUTOINDEX {
         let mut others = params.keys().map(String::as_str);
         if others.any(|key| ![INDEX_TYPE, METRIC_TYPE, LAYOUT].contains(&key) && !is_alterable(key))
@@ -117,7 +132,7 @@ pub(super) fn resolve(
             IndexKind::BinFlat
         }
         VectorType::Sparse => {
-            check_sparse(params)?;
+            check_sparse(params, metric)?;
             match metric {
                 Metric::Bm25 => IndexKind::SparseBm25(bm25_params(params)?),
                 _ => IndexKind::SparseInverted,
@@ -153,7 +168,7 @@ fn metric(data_type: VectorType, params: &ParamMap) -> Result<Metric, Failure> {
     match name.to_ascii_uppercase().as_str() {
         "BM25" if data_type == VectorType::Sparse => {
             return Err(Failure::invalid(
-                "only the output field of a BM25 function supports the metric type BM25",
+                "only BM25 Function output field support BM25 metric type",
             ));
         }
         "SUBSTRUCTURE" | "SUPERSTRUCTURE" if data_type == VectorType::Binary => {
@@ -191,7 +206,7 @@ fn metric_of_texts(field: &FieldSchema, params: &ParamMap) -> Result<Metric, Fai
         Some(name) if !name.is_empty() && !name.eq_ignore_ascii_case("BM25") => {
             let shown: String = name.chars().take(64).collect();
             Err(Failure::invalid(format!(
-                "the index metric type of field {}, the output of a BM25 function, must be BM25, not {shown}",
+                "field {}: index metric type of BM25 function output field must be BM25, got {shown}",
                 field.name
             )))
         }
@@ -224,7 +239,11 @@ fn bands_of_function(field: &FieldSchema) -> MinHashParams {
 }
 
 fn minhash_params(field: &FieldSchema, params: &ParamMap) -> Result<MinHashParams, Failure> {
-    for key in ["with_raw_data", "mh_lsh_code_in_mem"] {
+    for key in [
+        "with_raw_data",
+        "mh_lsh_code_in_mem",
+        "mh_lsh_shared_bloom_filter",
+    ] {
         params
             .get(key)
             .map_or(Ok(()), |value| check_bool(key, value))?;
@@ -259,7 +278,7 @@ pub(super) fn float<T: FromStr>(params: &ParamMap, key: &str) -> Result<Option<T
     };
     text.trim().parse().map(Some).map_err(|_| {
         Failure::invalid(format!(
-            "wrong data type in json, key: '{key}', value: '{text}', expected: float"
+            "invalid float value, key: '{key}', value: '{text}', expected: float"
         ))
     })
 }
@@ -276,20 +295,23 @@ fn dense(
     match index_type {
         "FLAT" | "GPU_BRUTE_FORCE" => return Ok(IndexKind::Flat),
         "HNSW_SQ" => {
-            one_of(
-                params,
-                "sq_type",
-                &["SQ4U", "SQ6", "SQ8", "FP16", "BF16", "FP32"],
-            )?;
-            check_refine(params)?;
+            if let Some(other) = other_than(params, "sq_type", &QUANTIZERS[..6]) {
+                return Err(Failure::invalid(format!(
+                    "invalid scalar quantizer type: invalid parameter[expected=SQ4U, SQ6, SQ8, FP16, BF16 or FP32][actual={other}]"
+                )));
+            }
+            check_refine(params, &QUANTIZERS)?;
         }
         "HNSW_PQ" | "HNSW_PRQ" => {
-            check_quantizer(field, params, 24)?;
+            check_quantizer(field, index_type, params)?;
             integer(params, "nrq", 1, 16)?;
-            check_refine(params)?;
+            check_refine(params, &QUANTIZERS)?;
         }
-        "IVF_PQ" | "GPU_IVF_PQ" => check_quantizer(field, params, 24)?,
-        "IVF_RABITQ" => check_refine(params)?,
+        "IVF_PQ" | "GPU_IVF_PQ" => check_quantizer(field, index_type, params)?,
+        "IVF_RABITQ" => {
+            integer(params, "rbq_bits", 1, 9)?;
+            check_refine(params, &QUANTIZERS[1..])?;
+        }
         "SCANN" | "SCANN_DVR" => {
             if let Some(value) = params.get("with_raw_data") {
                 check_bool("with_raw_data", value)?;
@@ -347,37 +369,79 @@ fn graph_params(params: &ParamMap) -> Result<(u32, u32), Failure> {
 }
 
 /// Checks the parameters of a product quantizer.
-fn check_quantizer(field: &FieldSchema, params: &ParamMap, nbits_max: i64) -> Result<(), Failure> {
-    integer(params, "nbits", 1, nbits_max)?;
+fn check_quantizer(
+    field: &FieldSchema,
+    index_type: &str,
+    params: &ParamMap,
+) -> Result<(), Failure> {
+    integer(params, "nbits", 1, 24)?;
     let dim = i64::from(field.dim.unwrap_or(0));
+    // Clients look for the text of the index type.
+    let article = if index_type == "HNSW_PQ" { "the" } else { "a" };
     match integer(params, "m", 1, 65_536)? {
         Some(m) if dim % m != 0 => Err(Failure::invalid(format!(
-            "dimension must be able to be divided by `m`, dimension: {dim}, m: {m}"
+            "The dimension of {article} vector (dim) should be a multiple of the number of subquantizers (m). Dimension: {dim}, m: {m}"
         ))),
         _ => Ok(()),
     }
 }
 
-fn check_refine(params: &ParamMap) -> Result<(), Failure> {
-    if let Some(value) = params.get("refine") {
-        check_bool("refine", value)?;
+fn check_refine(params: &ParamMap, types: &[&str]) -> Result<(), Failure> {
+    if let Some(other) = other_than(params, "refine", &["true", "false"]) {
+        return Err(Failure::invalid(format!(
+            "Type conflict in json: param 'refine' ({other:?}) should be a boolean"
+        )));
     }
-    one_of(
-        params,
-        "refine_type",
-        &["SQ6", "SQ8", "FP16", "BF16", "FP32", "FLAT"],
-    )
+    match other_than(params, "refine_type", types) {
+        None => Ok(()),
+        Some(other) => Err(Failure::invalid(format!(
+            "invalid refine type : {other}, optional types are [{}]",
+            types.join(", ")
+        ))),
+    }
 }
 
-fn check_sparse(params: &ParamMap) -> Result<(), Failure> {
-    one_of(
-        params,
-        "inverted_index_algo",
-        &["TAAT_NAIVE", "DAAT_WAND", "DAAT_MAXSCORE", "SINDI"],
-    )?;
+/// Every algorithm is served by the same inverted lists, whose scores are exact. So their parameters
+/// are only checked.
+fn check_sparse(params: &ParamMap, metric: Metric) -> Result<(), Failure> {
+    const ALGORITHMS: [&str; 6] = [
+        "TAAT_NAIVE",
+        "DAAT_WAND",
+        "DAAT_MAXSCORE",
+        "BLOCK_MAX_MAXSCORE",
+        "BLOCK_MAX_WAND",
+        "SINDI",
+    ];
+    const CODECS: [&str; 3] = ["block_streamvbyte", "block_maskedvbyte", "block_adaptive"];
+    for (key, what, names) in [
+        (
+            "inverted_index_algo",
+            "sparse inverted index algo",
+            &ALGORITHMS[..],
+        ),
+        ("inverted_index_codec", "inverted_index_codec", &CODECS[..]),
+    ] {
+        if let Some(other) = other_than(params, key, names) {
+            return Err(Failure::invalid(format!(
+                "{what} {other} not found or not supported, supported: [{}]",
+                names.join(" ")
+            )));
+        }
+    }
+    let [narrow, wide] = match metric == Metric::Bm25 {
+        true => ["u16", "u32"],
+        false => ["fp16", "fp32"],
+    };
+    if let Some(other) = other_than(params, "quant_type", &["", narrow, wide]) {
+        return Err(Failure::invalid(format!(
+            "quant_type for {metric} metric must be '{narrow}' or '{wide}', got '{other}'"
+        )));
+    }
+    integer(params, "block_max_block_size", 1, INT_MAX)?;
+    integer(params, "sindi_window_size", 1_024, 65_535)?;
     match float::<f64>(params, "drop_ratio_build")? {
         Some(ratio) if !(0.0..1.0).contains(&ratio) => Err(Failure::invalid(format!(
-            "param 'drop_ratio_build' ({ratio}) should be in range [0.0, 1.0)"
+            "Out of range in json: param 'drop_ratio_build' ({ratio:?}) should be in range [0.000000, 1.000000)"
         ))),
         _ => Ok(()),
     }

@@ -85,7 +85,7 @@ async fn one_distinct_index_per_field() {
     );
     refused(
         w.named_index("vec", "1x", &HNSW).await,
-        "Invalid index name: 1x. the first character of a index name must be an underscore or letter",
+        "Invalid index name: 1x. The first character of a index name must be an underscore or letter.",
     );
     assert_eq!(w.c().indexes.len(), 1);
 }
@@ -240,6 +240,6 @@ async fn only_parameters_that_change_no_file_can_be_altered() {
         .unwrap_err();
     assert_eq!(
         (missing.code, &*missing.message),
-        (Code::IndexNotFound, "index not found[index=x]")
+        (Code::IndexNotFound, "index not found[indexName=x]")
     );
 }

@@ -65,7 +65,7 @@ pub(crate) async fn alter(
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     if request.index_name.is_empty() {
-        return Err(Failure::invalid("index_name: it must not be empty"));
+        return Err(Failure::invalid("index_name: index name is empty"));
     }
     let change = change("extra_params", &request.extra_params, request.delete_keys)?;
     proxy
@@ -144,7 +144,12 @@ impl Selection<'_> {
             .filter(is_wanted)
             .filter_map(|index| {
                 let progress = progress.iter().find(|p| p.index == index.id.0)?;
-                Some(description(meta, index, progress))
+                let mut described = description(meta, index, progress);
+                // Clients compare the parameters in a listing with those that they asked for.
+                if self.index.is_empty() {
+                    described.params.retain(|p| p.key != IndexMeta::SERVED_BY);
+                }
+                Some(described)
             })
             .collect();
         if found.is_empty() {
