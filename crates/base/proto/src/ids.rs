@@ -51,7 +51,7 @@ fn no_keys(primary: &FieldSchema) -> PkList {
 
 fn wrong_kind(got: &str, primary: &FieldSchema) -> Failure {
     Failure::invalid(format!(
-        "ids: the primary key {} is {}, but the ids are {got}",
+        "ids: the primary key {} is {}, but the ids are {got}: IDs type mismatch",
         primary.name, primary.data_type
     ))
 }

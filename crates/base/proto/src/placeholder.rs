@@ -217,7 +217,7 @@ fn queries(bytes: &[u8]) -> Result<(i32, Vec<Bytes>), Failure> {
     } = placeholder;
     if values.is_empty() || values.len() > MAX_NQ {
         return Err(Failure::invalid(format!(
-            "nq [{}] is invalid, it should be in range [1, {MAX_NQ}]",
+            "nq [{0}] is invalid, nq (number of search vector per search request) should be in range [1, {MAX_NQ}], but got {0}",
             values.len()
         )));
     }

@@ -124,7 +124,9 @@ pub fn check_fields(schema: &CollectionSchema) -> Result<(), Failure> {
     let structs = schema.structs.iter().map(|s| &s.name);
     for name in structs.chain(schema.fields.iter().map(|f| &f.name)) {
         if !names.insert(name) {
-            return Err(Failure::invalid(format!("duplicated field name {name}")));
+            return Err(Failure::invalid(format!(
+                "duplicated field name {name} found"
+            )));
         }
     }
     let declared = schema.declared_count();

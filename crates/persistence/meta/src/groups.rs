@@ -214,14 +214,12 @@ impl ResourceGroups {
                 "resource group's limits node num is not 0[rg={name}]: update it so that it has no nodes"
             )));
         }
-        let names = |size: &ResourceGroupSize| {
-            let mut named = size.transfer_from.iter().chain(&size.transfer_to);
-            named.any(|n| n == name)
-        };
-        if let Some((other, _)) = self.iter().find(|(_, size)| names(size)) {
-            return Err(Failure::invalid(format!(
-                "resource group {name} is used by {other}'s `transfer_from` or `transfer_to`, remove that configuration first"
-            )));
+        for (other, size) in self.iter() {
+            if let Some((list, _)) = transfers(size).find(|(_, named)| *named == name) {
+                return Err(Failure::invalid(format!(
+                    "resource group {name} is used by {other}'s `{list}`, remove that configuration first"
+                )));
+            }
         }
         let mut next = self.clone();
         next.sizes.remove(name);
@@ -239,14 +237,14 @@ impl ResourceGroups {
         if size.limits < size.requests {
             return illegal("limits node num should not less than requests node num");
         }
-        for other in size.transfer_from.iter().chain(&size.transfer_to) {
+        for (list, other) in transfers(size) {
             if other == name {
-                return illegal("it can't transfer nodes from or to itself");
+                return illegal(&format!(
+                    "resource group in `{list}` {name} should not be itself"
+                ));
             }
             if !self.sizes.contains_key(other) {
-                return illegal(&format!(
-                    "resource group {other} of `transfer_from` or `transfer_to` not exist"
-                ));
+                return illegal(&format!("resource group in `{list}` {other} not exist"));
             }
         }
         Ok(())
@@ -308,6 +306,19 @@ pub fn not_enough_nodes(group: &str, has: usize, needed: usize) -> Failure {
         format!(
             "resource group node not enough[rg={group}][currentNodeNum={has}][expectedNodeNum={needed}]"
         ),
+    )
+}
+
+/// The groups that one takes nodes from or gives nodes to, each with the name of its list.
+fn transfers(size: &ResourceGroupSize) -> impl Iterator<Item = (&'static str, &str)> {
+    let from = size
+        .transfer_from
+        .iter()
+        .map(|group| ("TransferFrom", group.as_str()));
+    from.chain(
+        size.transfer_to
+            .iter()
+            .map(|group| ("TransferTo", group.as_str())),
     )
 }
 

@@ -67,7 +67,7 @@ pub use model::{
     DatabaseMeta, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, Moment, NewCollection,
     PartitionMeta, SegmentIndex,
 };
-pub use names::{NameOf, check_field_name, check_name};
+pub use names::{NameOf, check_field_name, check_name, check_sought_name};
 pub use schedule::{Retention, Schedule, ScheduleStatus, ScheduleStep, Tiering, Timing};
 pub use store::{
     Changes, Compare, Event, Expect, MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned,

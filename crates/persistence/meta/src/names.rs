@@ -50,42 +50,88 @@ impl fmt::Display for NameOf {
 /// # Errors
 /// `InvalidArgument`.
 pub fn check_name(of: NameOf, name: &str) -> Result<(), Failure> {
-    // Limits how much of a hostile name gets into the message.
-    let refuse = |why: String| {
-        let shown: String = name.chars().take(MAX_NAME_LENGTH).collect();
-        Err(Failure::invalid(format!("Invalid {of}: {shown}. {why}")))
-    };
-    let Some(first) = name.chars().next() else {
-        return refuse(format!("the {of} should not be empty"));
-    };
-    if name.len() > MAX_NAME_LENGTH {
-        return refuse(format!(
-            "the length of a {of} must be less than {MAX_NAME_LENGTH} characters"
-        ));
-    }
     let is_partition = of == NameOf::Partition;
-    if !(letters::begins(first) || is_partition && first.is_ascii_digit()) {
-        return refuse(format!(
-            "the first character of a {of} must be an underscore or letter"
-        ));
-    }
+    let begins = |c: char| letters::begins(c) || is_partition && c.is_ascii_digit();
     // An index is named after its field by default, which may be `struct[field]`.
-    let is_good = |c: char| {
+    let continues = |c: char| {
         letters::continues(c)
             || (is_partition && c == '-')
             || (of == NameOf::Index && matches!(c, '[' | ']'))
     };
-    if !name.chars().all(is_good) {
-        let also = if is_partition {
-            "hyphens and $"
-        } else {
-            "and $ after the first"
+    let rule = if name.trim().is_empty() {
+        match of {
+            NameOf::Database | NameOf::ResourceGroup => format!("{of} couldn't be empty"),
+            NameOf::Snapshot => format!("{of} should be not empty"),
+            NameOf::Partition => "Partition name should not be empty.".to_owned(),
+            NameOf::Collection | NameOf::Alias | NameOf::Field | NameOf::Index => {
+                format!("the {of} should not be empty")
+            }
+        }
+    } else if name.len() > MAX_NAME_LENGTH {
+        of.sentence(match of {
+            NameOf::Snapshot => {
+                format!("the length of {of} must be not greater than limit, {MAX_NAME_LENGTH}")
+            }
+            _ => format!("the length of a {of} must be less than {MAX_NAME_LENGTH} characters"),
+        })
+    } else if !name.starts_with(begins) {
+        let article = if of == NameOf::Snapshot { "" } else { "a " };
+        of.sentence(format!(
+            "the first character of {article}{of} must be an underscore or letter"
+        ))
+    } else if !name.chars().all(continues) {
+        let others = match of {
+            NameOf::Field | NameOf::Index => "letters, and underscores",
+            NameOf::Snapshot => "letters, underscores, and allowed characters ($)",
+            _ => "letters and underscores",
         };
-        return refuse(format!(
-            "{of} can only contain numbers, letters and underscores, {also}"
-        ));
+        of.sentence(format!("{of} can only contain numbers, {others}"))
+    } else {
+        return Ok(());
+    };
+    let shown = shown(name);
+    Err(Failure::invalid(match of {
+        NameOf::Database => format!("{rule}: invalid database name[database={shown}]"),
+        NameOf::ResourceGroup => format!("Invalid {of} {shown}. {rule}"),
+        _ => format!("Invalid {of}: {shown}. {rule}"),
+    }))
+}
+
+/// Like [`check_name`], for a name that is only looked up. The message begins like that for one that
+/// does not exist, because clients expect it there.
+///
+/// # Errors
+/// `InvalidArgument`.
+pub fn check_sought_name(of: NameOf, name: &str) -> Result<(), Failure> {
+    check_name(of, name).map_err(|failure| {
+        let shown = shown(name);
+        failure.within(match of {
+            NameOf::Database => format!("database not found[database={shown}]"),
+            NameOf::Collection => format!("collection not found[collection={shown}]"),
+            NameOf::Alias => format!("alias not found[alias={shown}]"),
+            NameOf::Partition => format!("partition not found[partition={shown}]"),
+            NameOf::Field => format!("field not found[field={shown}]"),
+            NameOf::Index => format!("index not found[indexName={shown}]"),
+            NameOf::ResourceGroup => format!("resource group not found[rg={shown}]"),
+            NameOf::Snapshot => format!("snapshot not found[snapshot={shown}]"),
+        })
+    })
+}
+
+/// As much of a name as gets into a message.
+fn shown(name: &str) -> &str {
+    &name[..name.floor_char_boundary(2 * (MAX_NAME_LENGTH + 1))]
+}
+
+impl NameOf {
+    /// Milvus writes the rules for some names as sentences.
+    fn sentence(self, mut rule: String) -> String {
+        if matches!(self, Self::Partition | Self::Field | Self::Index) {
+            rule[..1].make_ascii_uppercase();
+            rule.push('.');
+        }
+        rule
     }
-    Ok(())
 }
 
 /// Refuses a name that refers neither to a field nor, as `struct[field]`, to a field of a struct.
@@ -146,20 +192,20 @@ mod tests {
         check(
             NameOf::Alias,
             "a-b",
-            "Invalid collection alias: a-b. collection alias can only contain numbers, letters and underscores, and $ after the first",
+            "Invalid collection alias: a-b. collection alias can only contain numbers, letters and underscores",
         );
         check(
             NameOf::Partition,
             "a/b",
-            "Invalid partition name: a/b. partition name can only contain numbers, letters and underscores, hyphens and $",
+            "Invalid partition name: a/b. Partition name can only contain numbers, letters and underscores.",
         );
-        let long = "x".repeat(256);
+        let long = "x".repeat(600);
         check(
             NameOf::Database,
             &long,
             &format!(
-                "Invalid database name: {}. the length of a database name must be less than 255 characters",
-                "x".repeat(255)
+                "the length of a database name must be less than 255 characters: invalid database name[database={}]",
+                "x".repeat(512)
             ),
         );
     }

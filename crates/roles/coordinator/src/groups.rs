@@ -171,7 +171,7 @@ fn groups_after(load: &LoadSpec, transfer: &TransferRequest) -> Result<Vec<Strin
     let has = replicas.get(from.as_str()).copied().unwrap_or(0);
     if *count == 0 || has < *count {
         return Err(Failure::invalid(format!(
-            "num_replica: {count} replicas can't be transferred, {from} has {has} of the collection"
+            "num_replica: {count} replicas can't be transferred, {from} has {has} of the collection: invalid parameter[expected=NumReplica not greater than the number of replica in source resource group][actual={count}]"
         )));
     }
     replicas.insert(from, has - count);

@@ -110,7 +110,7 @@ pub(crate) fn partitions(
     }
     if meta.schema.partition_key().is_some() {
         return Err(Failure::invalid(
-            "partition_names: not supported to manually specify the partition names if partition key mode is used",
+            "partition_names: not support manually specifying the partition names if partition key mode is used",
         ));
     }
     names

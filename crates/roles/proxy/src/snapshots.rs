@@ -21,6 +21,8 @@ use crate::{Proxy, access, resolve, session::Caller};
 const DESCRIPTION_BYTES_MAX: usize = 4 << 10;
 /// The longest time for which a pin lasts, and the time if the client gives none.
 const PIN_SECONDS_MAX: u64 = 30 * 24 * 3_600;
+/// Milvus's limit for the time in which merges leave the segments of a snapshot alone.
+const PROTECTION_SECONDS_MAX: i64 = 7 * 24 * 3_600;
 /// The initial and the maximum pause between two polls for a snapshot's completion.
 const POLL_MIN: Duration = Duration::from_millis(5);
 const POLL_MAX: Duration = Duration::from_millis(500);
@@ -46,8 +48,13 @@ pub(crate) async fn create(
     // No merge harms a snapshot, so it needs no protection.
     if request.compaction_protection_seconds < 0 {
         return Err(Failure::invalid(
-            "compaction_protection_seconds: it must not be negative",
+            "compaction_protection_seconds must be non-negative",
         ));
+    }
+    if request.compaction_protection_seconds > PROTECTION_SECONDS_MAX {
+        return Err(Failure::invalid(format!(
+            "compaction_protection_seconds must not exceed {PROTECTION_SECONDS_MAX}"
+        )));
     }
     let task = BackupTask::CreateSnapshot(NewSnapshot {
         id: proxy.catalog.allocate_ids(1).await?,
@@ -174,6 +181,11 @@ pub(crate) async fn restore(
         &request.collection_name,
         &request.name,
     )?;
+    if request.target_collection_name.is_empty() {
+        return Err(Failure::invalid(
+            "target_collection_name is required for restore snapshot",
+        ));
+    }
     let to = resolve::target(
         caller,
         &request.target_db_name,
@@ -221,7 +233,7 @@ pub(crate) async fn restore_state(
     let info =
         info.filter(|it| access::may_restore(proxy, caller, &it.db_name, &it.collection_name));
     let info =
-        info.ok_or_else(|| Failure::invalid(format!("job_id: restore job {id} not found")))?;
+        info.ok_or_else(|| Failure::invalid(format!("restore job not found: jobID={id}")))?;
     Ok(milvus::GetRestoreSnapshotStateResponse {
         status: Some(status::ok()),
         info: Some(info),
@@ -262,12 +274,12 @@ pub(crate) async fn pin(
     let seconds = match u64::try_from(request.ttl_seconds) {
         Ok(0) => PIN_SECONDS_MAX,
         Ok(seconds @ 1..=PIN_SECONDS_MAX) => seconds,
-        _ => {
+        Ok(_) => {
             return Err(Failure::invalid(format!(
-                "ttl_seconds: {} is not in 0..={PIN_SECONDS_MAX}",
-                request.ttl_seconds
+                "ttl_seconds exceeds maximum of {PIN_SECONDS_MAX} (30 days)"
             )));
         }
+        Err(_) => return Err(Failure::invalid("ttl_seconds must be non-negative")),
     };
     let now_ms = proxy.clock.unix_ms();
     let pin = SnapshotPin {
@@ -290,6 +302,11 @@ pub(crate) async fn unpin(
     _caller: &Caller,
     request: milvus::UnpinSnapshotDataRequest,
 ) -> Result<common::Status, Failure> {
+    if request.pin_id == 0 {
+        return Err(Failure::invalid(
+            "pin_id is required for unpin snapshot data",
+        ));
+    }
     proxy.catalog.unpin_snapshot(request.pin_id).await?;
     Ok(status::ok())
 }
@@ -303,6 +320,11 @@ fn owner(
     snapshot: &str,
 ) -> Result<CollectionId, Failure> {
     check_name(NameOf::Snapshot, snapshot)?;
+    if collection.is_empty() {
+        return Err(Failure::invalid(
+            "collection_name is required, because a snapshot belongs to a collection",
+        ));
+    }
     Ok(resolve::collection(proxy, caller, database, collection)?.id)
 }
 

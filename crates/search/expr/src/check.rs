@@ -62,7 +62,7 @@ impl Checker<'_> {
             Typed::Const(value) => Err(ExprError::new(
                 at,
                 format!(
-                    "{} is not a condition; compare it with a field",
+                    "predicate is not a boolean expression: {} is not a condition; compare it with a field",
                     literal::describe(&value)
                 ),
             )),
@@ -74,7 +74,7 @@ impl Checker<'_> {
             Typed::Operand(operand) => Err(ExprError::new(
                 at,
                 format!(
-                    "{} is not a condition; compare it with a value",
+                    "predicate is not a boolean expression: {} is not a condition; compare it with a value",
                     self.describe(&operand)
                 ),
             )),

@@ -73,7 +73,8 @@ pub(super) fn to_column(
             check_dynamic(text, declared).map_err(|problem| bad_row(field, row, problem))
         }),
         DataType::Json => reader.texts(jsons, |row, text| {
-            let checked = check_json(text).map_err(|problem| bad_row(field, row, problem));
+            let checked =
+                check_json(text, Some(&field.name)).map_err(|problem| bad_row(field, row, problem));
             checked.map(drop)
         }),
         DataType::Array(element) => reader.arrays(element),
@@ -298,7 +299,7 @@ impl<'a> Lists<'a, '_> {
             };
             if list.len() > max {
                 let problem = format!(
-                    "the length ({}) of array exceeds max capacity ({max})",
+                    "the length ({}) of {row}th array exceeds max capacity ({max})",
                     list.len()
                 );
                 return Err(bad_row(field, row, problem));
@@ -380,10 +381,13 @@ fn check_length(field: &str, text: &str, max: usize) -> Result<(), String> {
 
 /// Checks JSON text, which is stored unchanged. It must be complete, and not nested deeper than
 /// later readers accept.
-fn check_json(text: &bytes::Bytes) -> Result<serde_json::Value, String> {
+fn check_json(text: &bytes::Bytes, field: Option<&str>) -> Result<serde_json::Value, String> {
     if text.len() > MAX_JSON_BYTES {
+        let what = field.map_or("dynamic field".to_owned(), |name| {
+            format!("json field ({name})")
+        });
         return Err(format!(
-            "the length ({}) of json exceeds max length ({MAX_JSON_BYTES})",
+            "the length ({}) of {what} exceeds max length ({MAX_JSON_BYTES})",
             text.len()
         ));
     }
@@ -391,18 +395,16 @@ fn check_json(text: &bytes::Bytes) -> Result<serde_json::Value, String> {
 }
 
 fn check_dynamic(text: &bytes::Bytes, declared: &HashSet<&str>) -> Result<(), String> {
-    let serde_json::Value::Object(members) = check_json(text)? else {
-        return Err("dynamic field should only contain JSON objects".to_owned());
+    let serde_json::Value::Object(members) = check_json(text, None)? else {
+        return Err("invalid dynamic field data, only json map is supported: it should only contain JSON objects".to_owned());
     };
     for key in members.keys() {
         if key == DYNAMIC_FIELD {
-            return Err(format!(
-                "cannot set key {DYNAMIC_FIELD} in the dynamic field"
-            ));
+            return Err(format!("cannot set json key to: {DYNAMIC_FIELD}"));
         }
         if declared.contains(key.as_str()) {
             return Err(format!(
-                "dynamic field can not include the static field name: {key}"
+                "dynamic field name cannot include the static field name: {key}"
             ));
         }
     }

@@ -363,7 +363,7 @@ fn scalars_out_of_bounds_are_refused() {
     check(
         DataType::Json,
         jsons(&["1", &format!("\"{}\"", "x".repeat(65_535))]),
-        "the length (65537) of json exceeds max length (65536)",
+        "the length (65537) of json field (f) exceeds max length (65536)",
     );
     let not_text = Scalars::JsonData(JsonArray {
         data: vec![Bytes::from_static(b"\"\xff\""), "1".into()],
@@ -385,7 +385,7 @@ fn arrays_are_checked_by_length_and_by_element() {
     check(
         DataType::Int64,
         vec![longs(&[1, 2, 3, 4])],
-        "the length (4) of array exceeds max capacity (3)[field=f][row number=0]",
+        "the length (4) of 0th array exceeds max capacity (3)[field=f][row number=0]",
     );
     check(
         DataType::Int64,
@@ -591,8 +591,8 @@ fn the_dynamic_field_holds_objects_whose_keys_are_free() {
     assert_eq!(column.as_string::<i32>().value(0), good);
     for (text, expect) in [
         ("[1]", "should only contain JSON objects"),
-        (r#"{"$meta": 1}"#, "cannot set key $meta"),
-        (r#"{"f": 1}"#, "can not include the static field name: f"),
+        (r#"{"$meta": 1}"#, "cannot set json key to: $meta"),
+        (r#"{"f": 1}"#, "cannot include the static field name: f"),
     ] {
         let failure = dynamic_to_column(data(text), &schema, 1).expect_err(text);
         assert!(failure.message.contains(expect), "{failure}");

@@ -44,8 +44,11 @@ pub(super) fn to_column(
         && !(given == 0 && presence.present() == 0)
     {
         return Err(Failure::invalid(format!(
-            "the dim ({given}) of field data({}) is not equal to schema dim ({dim})",
-            field.name
+            "the dim ({given}) of field data({}) is not equal to schema dim ({dim}){}",
+            field.name,
+            data.as_ref()
+                .and_then(|data| remainder(data, dim as usize))
+                .unwrap_or_default()
         )));
     }
     let dense = Dense {
@@ -90,6 +93,24 @@ fn no_vectors(kind: VectorType, field: &str) -> Failure {
     Failure::invalid(format!(
         "{kind} vector field '{field}' is illegal, array type mismatch: invalid parameter[expected=need {kind} vector][actual=got nil]: every row needs a vector, because the field is not nullable"
     ))
+}
+
+/// Milvus's words for data that does not consist of whole vectors.
+fn remainder(data: &Data, dim: usize) -> Option<String> {
+    let (what, length, of, whole) = match data {
+        Data::FloatVector(floats) => ("float", floats.data.len(), "dim", dim),
+        Data::Int8Vector(bytes) => ("int8", bytes.len(), "dim", dim),
+        Data::Float16Vector(bytes) => ("float16", bytes.len(), "row width", 2 * dim),
+        Data::Bfloat16Vector(bytes) => ("bfloat", bytes.len(), "row width", 2 * dim),
+        Data::BinaryVector(bytes) => {
+            let bits = 8 * bytes.len();
+            return (!bits.is_multiple_of(dim))
+                .then(|| format!(": the num({bits}) of all bits should divide the dim({dim})"));
+        }
+        Data::SparseFloatVector(_) | Data::VectorArray(_) => return None,
+    };
+    (!length.is_multiple_of(whole))
+        .then(|| format!(": the length({length}) of {what} data should divide the {of}({whole})"))
 }
 
 fn sparse(contents: &[Bytes], presence: &Presence<'_>) -> Result<ArrayRef, Failure> {

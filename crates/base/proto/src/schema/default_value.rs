@@ -64,7 +64,7 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
         )))
     };
     if field.is_primary {
-        return refused("a primary key can not have one");
+        return refused("primary field not support default_value");
     }
     let mismatch = || {
         refused(&format!(
@@ -146,7 +146,7 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
             _,
         ) => mismatch(),
         (DataType::Json | DataType::Array(_) | DataType::Vector(_), _) => refused(&format!(
-            "type not support default_value: {}",
+            "type not support default_value, type:{}, name:{name}",
             field.data_type
         )),
     }

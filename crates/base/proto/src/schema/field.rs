@@ -154,7 +154,7 @@ fn check_roles(field: &FieldSchema) -> Result<(), Failure> {
     } else if field.is_partition_key && field.nullable {
         format!("partition key field not support nullable, field name = {name}")
     } else if field.is_clustering_key && !data_type.is_primitive() {
-        format!("the data type of clustering key can not be {data_type}, field name = {name}")
+        format!("clustering key field {name} has unsupported data type {data_type}")
     } else {
         return Ok(());
     };
@@ -178,10 +178,12 @@ fn check_text(field: &FieldSchema) -> Result<(), Failure> {
             "field {name}: enable_analyzer and enable_match are for VarChar, not for {data_type}: use VarChar or Text"
         )
     } else if !field.enables_analyzer() {
-        format!("field {name}: enable_match also needs enable_analyzer")
+        format!(
+            "field {name} which has enable_match or is input of BM25 function must also enable_analyzer"
+        )
     } else if field.enables_match() && has_several {
         format!(
-            "field {name}: enable_match needs one analyzer for all rows, not multi_analyzer_params"
+            "field {name}: enable_match needs one analyzer for all rows, not multi_analyzer_params (multi analyzer now only support for bm25, but now field {name} enable match)"
         )
     } else {
         return Ok(());
@@ -197,6 +199,9 @@ fn type_name(name: &str, what: &str, number: i32) -> Result<&'static str, Failur
     match Wire::try_from(number) {
         Ok(Wire::String) => Err(Failure::invalid(format!(
             "field {name}: string data type not supported yet, please use VarChar type instead"
+        ))),
+        Ok(Wire::None) if what == "element_type" => Err(Failure::invalid(format!(
+            "field {name}: element data type None is not valid: {what} {number} is not a data type"
         ))),
         Ok(Wire::None) | Err(_) => Err(Failure::invalid(format!(
             "field {name}: {what} {number} is not a data type"
@@ -221,27 +226,30 @@ fn read_dim(
     };
     let Some(text) = given else {
         return Err(Failure::invalid(format!(
-            "dimension is not defined in field type params, check type param `dim` for vector field `{name}`"
+            "dimension is not defined in field type params of field {name}, check type param `dim` for vector field"
         )));
     };
-    let range = MIN_DIM..=max;
-    let dim = text
-        .trim()
-        .parse::<u32>()
-        .ok()
-        .filter(|dim| range.contains(dim));
-    let Some(dim) = dim else {
-        return Err(Failure::invalid(format!(
-            "invalid dimension: {text} of field {name}. {data_type} dimension should be in range {} ~ {}",
-            range.start(),
-            range.end()
-        )));
+    let is_binary = data_type.element_or_self() == &DataType::BINARY_VECTOR;
+    let kind = if is_binary { "binary" } else { "float" };
+    let refuse = |problem: String| Err(Failure::invalid(format!("invalid dimension: {problem}")));
+    let dim = match text.trim().parse::<i64>() {
+        Ok(dim) if dim < MIN_DIM.into() => {
+            return refuse(format!(
+                "{dim}. should be in range {MIN_DIM} ~ {max}[field={name}]"
+            ));
+        }
+        Ok(dim) if is_binary && dim % 8 != 0 => {
+            return refuse(format!(
+                "{dim} of field {name}. binary vector dimension should be multiple of 8."
+            ));
+        }
+        dim => dim.ok().and_then(|dim| u32::try_from(dim).ok()),
     };
-    if *data_type == DataType::BINARY_VECTOR && dim % 8 != 0 {
-        return Err(Failure::invalid(format!(
-            "invalid dimension: {dim} of field {name}. binary vector dimension should be multiple of 8"
-        )));
-    }
+    let Some(dim) = dim.filter(|dim| *dim <= max) else {
+        return refuse(format!(
+            "{text} of field {name}. {kind} vector dimension should be in range {MIN_DIM} ~ {max}"
+        ));
+    };
     Ok(Some(dim))
 }
 
@@ -250,7 +258,7 @@ fn read_max_length(name: &str, params: &[KeyValuePair]) -> Result<u32, Failure> 
         name,
         "max_length",
         "the maximum length",
-        "; it counts bytes, not characters",
+        ": invalid parameter; it counts bytes, not characters",
         params,
         1..=MAX_VARCHAR_LENGTH,
     )
@@ -261,7 +269,9 @@ fn read_max_capacity(name: &str, params: &[KeyValuePair]) -> Result<u32, Failure
         name,
         "max_capacity",
         "the maximum capacity",
-        "",
+        &format!(
+            " (the maximum capacity specified for a Array should be in (0, {MAX_ARRAY_CAPACITY}])"
+        ),
         params,
         1..=MAX_ARRAY_CAPACITY,
     )
@@ -276,9 +286,12 @@ fn bounded(
     range: RangeInclusive<u32>,
 ) -> Result<u32, Failure> {
     let Some(text) = kv::get(params, key) else {
-        return Err(Failure::invalid(format!(
-            "type param({key}) should be specified for the field({name})"
-        )));
+        return Err(Failure::invalid(match key {
+            "max_capacity" => {
+                format!("type param({key}) should be specified for array field {name}")
+            }
+            _ => format!("type param({key}) should be specified for the field({name})"),
+        }));
     };
     text.trim()
         .parse::<u32>()

@@ -26,7 +26,10 @@ pub(super) fn to_domain(
             return Err(Failure::invalid(format!("duplicate function name: {name}")));
         }
         if !outputs.insert(*output) {
-            return Err(refused(name, "another function has the same output field"));
+            return Err(refused(
+                name,
+                "duplicate function output field: another function has the same output field",
+            ));
         }
         checked.push(function);
     }
@@ -177,7 +180,7 @@ fn only_field<'a>(
     found.ok_or_else(|| {
         refused(
             function,
-            &format!("{what} field {name} not found in the schema"),
+            &format!("function {what} field not found: {name}"),
         )
     })
 }
@@ -191,25 +194,25 @@ fn check_bm25(
     let refuse = |problem: String| Err(refused(function, &problem));
     if let Some((key, _)) = params.first() {
         return refuse(format!(
-            "a BM25 function takes no parameters, but {key} is given"
+            "BM25 function accepts no params, but {key} is given"
         ));
     }
     check_text(function, "BM25", input)?;
     if !input.enables_analyzer() {
         return refuse(format!(
-            "the input field {} of a BM25 function must set enable_analyzer to true",
+            "BM25 function input field must set enable_analyzer to true, but {} does not",
             input.name
         ));
     }
     if output.data_type != DataType::SPARSE_VECTOR {
         return refuse(format!(
-            "the output of a BM25 function must be a SparseFloatVector field, but {} is {}",
-            output.name, output.data_type
+            "BM25 function output field must be a SparseFloatVector field, but got {}",
+            output.data_type
         ));
     }
     if output.nullable {
         return refuse(format!(
-            "its output field {} cannot be nullable",
+            "function output field cannot be nullable: function {function}, field {}",
             output.name
         ));
     }
@@ -275,7 +278,7 @@ fn check_text(function: &str, kind: &str, input: &FieldSchema) -> Result<(), Fai
         return Ok(());
     }
     let problem = format!(
-        "the input of a {kind} function must be a VARCHAR field, but {} is {}",
+        "{kind} function input field must be a VARCHAR/TEXT field, but {} is {}",
         input.name, input.data_type
     );
     Err(refused(function, &problem))

@@ -37,18 +37,20 @@ pub fn check_name(what: &str, name: &str) -> Result<(), Failure> {
     }
     if name.len() > MAX_NAME_LENGTH {
         return Err(Failure::invalid(format!(
-            "the length of {what} name must be not greater than limit, {} bytes are more than {MAX_NAME_LENGTH}",
-            name.len()
+            "Invalid {what} name: {}. The length of a {what} name must be less than {MAX_NAME_LENGTH} characters.",
+            &name[..name.floor_char_boundary(2 * (MAX_NAME_LENGTH + 1))]
         )));
     }
     if !name.starts_with(letters::begins) {
         return invalid(format!(
-            "The first character of a {what} name must be an underscore or letter"
+            "The first character of a {what} name must be an underscore or letter."
         ));
     }
     if !name.chars().all(letters::continues) {
+        let (first, rest) = what.split_at(1);
         return invalid(format!(
-            "{what} name can only contain numbers, letters and underscores, and $ after the first"
+            "{}{rest} name can only contain numbers, letters, and underscores.",
+            first.to_ascii_uppercase()
         ));
     }
     Ok(())

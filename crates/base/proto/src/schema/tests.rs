@@ -221,7 +221,7 @@ fn keys_need_a_suitable_type() {
             is_clustering_key: true,
             ..field("x", 23, &[])
         }),
-        "clustering key can not be JSON",
+        "has unsupported data type JSON",
     );
 }
 
@@ -230,7 +230,7 @@ fn dimensions_are_checked_per_type() {
     let dim = |t: i32, dim: &str| with(field("x", t, &[("dim", dim)]));
     refused(
         &with(field("x", 101, &[])),
-        "check type param `dim` for vector field `x`",
+        "of field x, check type param `dim` for vector field",
     );
     for text in [
         "1",
@@ -260,7 +260,7 @@ fn text_and_arrays_need_a_maximum_length() {
         refused(
             &with(field("x", 21, &[("max_length", bad)])),
             &format!(
-                "the maximum length specified for the field(x) should be in (0, 65535], but got {bad} instead; it counts bytes"
+                "the maximum length specified for the field(x) should be in (0, 65535], but got {bad} instead: invalid parameter; it counts bytes"
             ),
         );
     }
@@ -381,7 +381,7 @@ fn defaults_are_of_the_field_s_type_and_in_range() {
     on_key.fields[0].default_value = Some(wire::ValueField {
         data: Some(Data::LongData(1)),
     });
-    refused(&on_key, "a primary key can not have one");
+    refused(&on_key, "primary field not support default_value");
     let mut empty = with(field("x", 5, &[]));
     empty.fields[2].default_value = Some(wire::ValueField { data: None });
     assert_eq!(
@@ -449,7 +449,7 @@ fn texts_are_matched_only_where_an_analyzer_divides_them() {
     }
     refused(
         &text(&[matched]),
-        "field x: enable_match also needs enable_analyzer",
+        "field x which has enable_match or is input of BM25 function must also enable_analyzer",
     );
     let several = ("multi_analyzer_params", "{}");
     refused(&text(&[on, matched, several]), "needs one analyzer");
@@ -519,11 +519,11 @@ fn a_function_that_could_not_run_is_refused_by_name() {
             bm25("", "text", "sparse"),
             "function name should not be empty",
         ),
-        (bm25("f", "nope", "sparse"), "input field nope not found"),
-        (bm25("f", "text", "nope"), "output field nope not found"),
+        (bm25("f", "nope", "sparse"), "input field not found: nope"),
+        (bm25("f", "text", "nope"), "output field not found: nope"),
         (
             bm25("f", "sparse", "sparse"),
-            "must be a VARCHAR field, but sparse",
+            "must be a VARCHAR/TEXT field, but sparse",
         ),
         (bm25("f", "plain", "sparse"), "enable_analyzer"),
         (
@@ -536,7 +536,7 @@ fn a_function_that_could_not_run_is_refused_by_name() {
                 params: vec![pair("k1", "1")],
                 ..bm25("f", "text", "sparse")
             },
-            "no parameters, but k1",
+            "no params, but k1",
         ),
         (
             wire::FunctionSchema {
@@ -597,7 +597,7 @@ fn embeddings_are_float_vectors_of_texts() {
     );
     refused(
         &embedding("dense", "dense", 101),
-        "must be a VARCHAR field, but dense",
+        "must be a VARCHAR/TEXT field, but dense",
     );
     refused(
         &embedding("missing", "dense", 101),

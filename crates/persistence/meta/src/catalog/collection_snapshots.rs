@@ -115,7 +115,7 @@ impl Catalog {
             match found.and_then(|found| found.pins_at(now_ms).next()) {
                 None => Ok(None),
                 Some(pin) => Err(Failure::invalid(format!(
-                    "snapshot {name} is pinned until {}: unpin {} first",
+                    "snapshot is pinned[snapshot={name}] until {}: unpin {} first",
                     Timestamp::from_unix_ms(pin.expires_ms).to_utc(),
                     pin.id
                 ))),

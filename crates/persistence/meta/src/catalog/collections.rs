@@ -230,7 +230,7 @@ impl Catalog {
                 self.snapshot().check_same_group(database, to_database)?;
                 if !found.meta.aliases.is_empty() {
                     return Err(Failure::invalid(format!(
-                        "fail to rename collection to different database, must drop all aliases of collection {name} before rename"
+                        "fail to rename db name, must drop all aliases of this collection before rename: collection {name}"
                     )));
                 }
                 self.check_limit(&target)?;

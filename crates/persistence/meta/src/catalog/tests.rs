@@ -438,7 +438,7 @@ async fn a_rename_keeps_everything_but_the_name() {
     refused(
         catalog.rename_collection(DB, "c", "d", "c", at(3)).await,
         Code::InvalidArgument,
-        "fail to rename collection to different database, must drop all aliases of collection c before rename",
+        "fail to rename db name, must drop all aliases of this collection before rename: collection c",
     );
     refused(
         catalog.rename_collection(DB, "c", DB, "c", at(3)).await,

@@ -53,7 +53,7 @@ async fn fields_that_existing_rows_could_not_lack_are_refused() {
         (named("name"), "duplicated field name name"),
         (
             named("a b"),
-            "Invalid field name: a b. field name can only contain numbers, letters and underscores, and $ after the first",
+            "Invalid field name: a b. Field name can only contain numbers, letters, and underscores.",
         ),
         (
             FieldSchema {

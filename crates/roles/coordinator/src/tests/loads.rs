@@ -386,7 +386,7 @@ async fn replicas_are_in_the_named_groups_and_can_be_transferred() {
     assert_eq!(groups(), [default, "y"]);
     refused(
         transfer("x", "y", Some(on("c"))).await,
-        "num_replica: 1 replicas can't be transferred, x has 0 of the collection",
+        "num_replica: 1 replicas can't be transferred, x has 0 of the collection: invalid parameter[expected=NumReplica not greater than the number of replica in source resource group][actual=1]",
     );
     transfer("y", default, Some(on("c"))).await.unwrap();
     assert!(groups().is_empty(), "all copies are in the default group");

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_meta::{
-    CollectionMeta, DatabaseMeta, NameOf, check_name, collection_not_loaded, database_not_found,
+    CollectionMeta, DatabaseMeta, NameOf, check_name, check_sought_name, collection_not_loaded,
+    database_not_found,
     model::CONSISTENCY_MAX,
     property::{DYNAMIC, TIMEZONE},
 };
@@ -162,7 +163,7 @@ fn shards(asked: i32) -> Result<u32, Failure> {
         Ok(0) => Ok(1),
         Ok(shards) if shards <= MAX_SHARDS => Ok(shards),
         _ => Err(Failure::invalid(format!(
-            "shards_num: {asked} is not in 0..={MAX_SHARDS}"
+            "shards_num: {asked} is not in 0..={MAX_SHARDS}: maximum shards's number should be limited to {MAX_SHARDS}"
         ))),
     }
 }
@@ -177,9 +178,14 @@ fn key_partitions(asked: i64, has_key: bool) -> Result<Option<u32>, Failure> {
         .ok()
         .filter(|&n| n as usize <= MAX_PARTITIONS);
     let Some(partitions) = in_range else {
-        return Err(Failure::invalid(format!(
-            "num_partitions: {asked} is not in 1..={MAX_PARTITIONS}"
-        )));
+        return Err(Failure::invalid(match asked > 0 {
+            true => format!(
+                "num_partitions: {asked} is too many: partition number ({asked}) exceeds max configuration ({MAX_PARTITIONS})"
+            ),
+            false => format!(
+                "num_partitions: {asked} is too few: the specified partitions should be greater than 0 if partition key is used"
+            ),
+        }));
     };
     if !has_key {
         return Err(Failure::invalid(
@@ -420,6 +426,8 @@ pub(crate) async fn rename(
     caller: &Caller,
     request: milvus::RenameCollectionRequest,
 ) -> Result<Status, Failure> {
+    past::refuse(&request.old_name)?;
+    check_sought_name(NameOf::Collection, &request.old_name)?;
     let from = resolve::target(caller, &request.db_name, &request.old_name)?;
     let database = if request.new_db_name.is_empty() {
         &from.database

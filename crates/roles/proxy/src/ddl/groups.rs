@@ -5,7 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_meta::{CollectionMeta, DEFAULT_RESOURCE_GROUP, NameOf, check_name};
+use holdfast_meta::{
+    CollectionMeta, DEFAULT_RESOURCE_GROUP, NameOf, check_name, check_sought_name,
+};
 use holdfast_node_api::{
     coordinator::{self, ChangeGroupsRequest, GroupChange, ResourceGroups, TransferRequest},
     query_node::node_names,
@@ -87,7 +89,7 @@ pub(crate) async fn transfer_node(
     let transfer = TransferRequest {
         from: request.source_resource_group,
         to: request.target_resource_group,
-        count: count("num_node", request.num_node)?,
+        count: count("num_node: invalid NumNode", request.num_node)?,
         collection: None,
     };
     send(proxy, transfer).await
@@ -103,7 +105,7 @@ pub(crate) async fn transfer_replica(
     let transfer = TransferRequest {
         from: request.source_resource_group,
         to: request.target_resource_group,
-        count: count("num_replica", request.num_replica)?,
+        count: count("num_replica: invalid NumReplica", request.num_replica)?,
         collection: Some(collection),
     };
     send(proxy, transfer).await
@@ -137,7 +139,7 @@ pub(crate) async fn describe(
     request: milvus::DescribeResourceGroupRequest,
 ) -> Result<milvus::DescribeResourceGroupResponse, Failure> {
     let name = request.resource_group;
-    check_name(NameOf::ResourceGroup, &name)?;
+    check_sought_name(NameOf::ResourceGroup, &name)?;
     let snapshot = proxy.catalog.snapshot();
     let groups = snapshot.resource_groups();
     let size = groups.get(&name)?;
@@ -198,10 +200,10 @@ fn number(n: usize) -> i32 {
     i32::try_from(n).unwrap_or(i32::MAX)
 }
 
-fn count(field: &str, n: impl TryInto<u32> + Copy + std::fmt::Display) -> Result<u32, Failure> {
+fn count(what: &str, n: impl TryInto<u32> + Copy + std::fmt::Display) -> Result<u32, Failure> {
     match n.try_into() {
         Ok(count) if count > 0 => Ok(count),
-        _ => Err(Failure::invalid(format!("{field}: {n} is not above 0"))),
+        _ => Err(Failure::invalid(format!("{what} {n}, it must be above 0"))),
     }
 }
 

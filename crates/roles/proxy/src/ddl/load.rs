@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use holdfast_meta::{NameOf, check_name, collection_not_loaded};
+use holdfast_meta::{NameOf, check_name, check_sought_name, collection_not_loaded};
 use holdfast_node_api::{
     coordinator::{CollectionName, LoadRequest, LoadState, RelocateRequest},
     query_node::node_names,
@@ -80,8 +80,18 @@ pub(super) fn load(
     replicas: i32,
     groups: &[String],
 ) -> Result<LoadRequest, Failure> {
+    // The coordinator checks this too, but only of valid names.
+    if let Ok(replicas @ 1..) = usize::try_from(replicas)
+        && groups.len() > 1
+        && groups.len() != replicas
+    {
+        return Err(Failure::invalid(format!(
+            "resource group num can only be 0, 1 or same as replica number, but there are {} groups for {replicas} replicas",
+            groups.len()
+        )));
+    }
     for group in groups {
-        check_name(NameOf::ResourceGroup, group)?;
+        check_sought_name(NameOf::ResourceGroup, group)?;
     }
     for field in &fields {
         holdfast_meta::check_field_name(field)?;
@@ -99,7 +109,9 @@ pub(super) fn load(
 
 fn check_named(partitions: &[String]) -> Result<(), Failure> {
     if partitions.is_empty() {
-        return Err(Failure::invalid("partition_names: it must not be empty"));
+        return Err(Failure::invalid(
+            "partition_names: it must not be empty, but there is no partition specified",
+        ));
     }
     Ok(())
 }
@@ -107,7 +119,7 @@ fn check_named(partitions: &[String]) -> Result<(), Failure> {
 fn check_partitions(names: &[String]) -> Result<(), Failure> {
     names
         .iter()
-        .try_for_each(|name| check_name(NameOf::Partition, name))
+        .try_for_each(|name| check_sought_name(NameOf::Partition, name))
 }
 
 /// The replicas of a loaded collection. Each is a copy of every segment, spread over the

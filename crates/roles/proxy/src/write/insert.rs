@@ -147,7 +147,7 @@ pub(crate) fn generates_keys(meta: &CollectionMeta, data: &[FieldData]) -> Resul
         .is_some_and(|v| v.eq_ignore_ascii_case("true"));
     if brings_keys && !allowed {
         return Err(Failure::invalid(format!(
-            "field {}: the server generates the primary key (auto_id), so rows must not bring one unless {ALLOW_GIVEN_KEYS} is set",
+            "field {}: the server generates the primary key (auto_id), so rows must not bring one unless {ALLOW_GIVEN_KEYS} is set (can not assign primary field data when auto id enabled)",
             primary.name
         )));
     }

@@ -106,7 +106,7 @@ pub(super) fn refuse_lone_key(
     Err(ExprError::new(
         access.at,
         format!(
-            "{name} is no field and no condition; to ask whether the dynamic key is true, compare it with `== true`"
+            "predicate is not a boolean expression: {name} is no field and no condition; to ask whether the dynamic key is true, compare it with `== true`"
         ),
     ))
 }

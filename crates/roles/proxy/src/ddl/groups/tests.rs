@@ -40,7 +40,7 @@ async fn valid_changes_reach_the_coordinator_and_others_are_refused() {
         ..sized(0, 0)
     };
     for (request, says) in [
-        (new("a b", None), "Invalid resource group name: a b."),
+        (new("a b", None), "Invalid resource group name a b."),
         (
             new("g", Some(sized(-1, 0))),
             "config: node num in `requests` or `limits` should not less than 0",
@@ -65,7 +65,10 @@ async fn valid_changes_reach_the_coordinator_and_others_are_refused() {
         ..Default::default()
     };
     let failure = transfer_node(&proxy, &caller, transfer(-1)).await;
-    assert_eq!(failure.unwrap_err().message, "num_node: -1 is not above 0");
+    assert_eq!(
+        failure.unwrap_err().message,
+        "num_node: invalid NumNode -1, it must be above 0"
+    );
     transfer_node(&proxy, &caller, transfer(1)).await.unwrap();
     let calls = &parts.script().calls;
     assert_eq!(calls.len(), 2);
