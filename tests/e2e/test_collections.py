@@ -207,7 +207,6 @@ def test_properties_are_altered_and_dropped(client, simple):
 PROMISES = {
     "cipher.enabled": "true",
     "collection.insertRate.max.mb": "1",
-    "query_mode": "large_topk",
     "rls.enabled": "true",
 }
 
@@ -217,6 +216,26 @@ def test_a_property_without_effect_is_refused(client, simple, key):
     with refused(UNSUPPORTED, re.escape(key)):
         client.alter_collection_properties(simple, {key: PROMISES[key]})
     assert key not in client.describe_collection(simple)["properties"]
+
+
+def test_the_query_mode_raises_the_limits_of_reads(client, name, simple):
+    with refused(PARAMETER, r"topk \[16385\] is invalid.*query_mode"):
+        client.search(simple, [simple_rows([0])[0]["vector"]], limit=16_385)
+    with refused(PARAMETER, "already has a vector index"):
+        client.alter_collection_properties(simple, {"query_mode": "large_topk"})
+    large, rows = f"{name}_large", 17_000
+    with refused(PARAMETER, "valid values"):
+        client.create_collection(large, 2, properties={"query_mode": "huge"})
+    client.create_collection(large, 2, metric_type="L2", properties={"query_mode": "large_topk"})
+    try:
+        client.insert(large, [{"id": i, "vector": [i, 0]} for i in range(rows)])
+        page = {"limit": 20_000, "offset": rows - 2, "consistency_level": "Strong"}
+        assert [hit["id"] for hit in client.search(large, [[0, 0]], **page)[0]] == [rows - 2, rows - 1]
+        assert [row["id"] for row in client.query(large, "id >= 0", **page)] == [rows - 2, rows - 1]
+        with refused(PARAMETER, r"\[1, 1000000\]"):
+            client.query(large, "id >= 0", limit=1_000_001)
+    finally:
+        client.drop_collection(large)
 
 
 def test_the_dynamic_field_is_switched_on_and_off(client, simple):

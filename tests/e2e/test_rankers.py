@@ -138,6 +138,23 @@ def test_a_chain_computes_sorts_and_limits(client, filled):
     assert scores == pytest.approx([want[i] for i in ids], abs=2e-3)
 
 
+def test_a_chain_of_the_first_stage_changes_the_scores_that_order_the_hits(client, filled):
+    first = FunctionChain(FunctionChainStage.L0_RERANK).map(
+        "$score", fn.num_combine(col("$score"), col("$id"), mode="weighted", weights=[1, 5.5])
+    )
+
+    def hits(chains):
+        found = client.search(filled, [[0.0, 0.0]], anns_field="far", limit=5, function_chains=chains)[0]
+        return [(hit["id"], hit["distance"]) for hit in found]
+
+    # The distance of row i is i², and the chain sees it negated.
+    expected = sorted(((i, i * i - 5.5 * i) for i in range(5)), key=lambda hit: hit[1])
+    assert hits(first) == expected
+    assert hits([FunctionChain(FunctionChainStage.L2_RERANK).limit(2), first]) == expected[:2]
+    with refused(PARAMETER, "appears more than once"):
+        hits([first, first])
+
+
 def test_hybrid_searches_take_boosts_and_a_decay(client, filled):
     requests = [
         AnnSearchRequest([[1.0, 0.0]], "v", {"metric_type": "COSINE"}, 20),

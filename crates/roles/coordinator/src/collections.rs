@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_meta::{
-    CollectionMeta, NewCollection,
-    property::{DYNAMIC, ISOLATION, KEY_FLOOR, is_on},
+    CollectionMeta, FormatLevel, NewCollection,
+    property::{DYNAMIC, ISOLATION, KEY_FLOOR, QUERY_MODE, is_on},
 };
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateCollection, Pair, Params};
 use holdfast_types::{
@@ -90,9 +90,11 @@ impl CoordinatorService {
         }
         check_schema_supports(&schema, &properties)?;
         properties::check_ttl_field(&schema, &BTreeMap::new(), &properties)?;
+        let level = self.parts.catalog.snapshot().format_level();
         for function in &schema.functions {
-            functions::check_level(function, self.parts.catalog.snapshot().format_level())?;
+            functions::check_level(function, level)?;
         }
+        check_query_mode_level(&properties, level)?;
         let (num_partitions, partitions) = match (schema.partition_key(), key_partitions) {
             (None, None | Some(0)) => (0, vec![DEFAULT_PARTITION.to_owned()]),
             (None, Some(_)) => {
@@ -187,6 +189,7 @@ impl CoordinatorService {
                 }
             }
         }
+        check_query_mode_level(&kept, self.parts.catalog.snapshot().format_level())?;
         let id = self.resolve(name)?.id;
         let timestamp = Some(self.hlc.next());
         let changed = self.parts.catalog.update_collection(id, timestamp, |old| {
@@ -202,6 +205,7 @@ impl CoordinatorService {
                 let floor = old.key_floor().to_string();
                 new.properties.insert(KEY_FLOOR.to_owned(), floor);
             }
+            check_query_mode_change(old, &new)?;
             new.consistency = consistency.unwrap_or(old.consistency);
             if let Some(description) = &description {
                 let schema = Arc::make_mut(&mut new.schema);
@@ -356,6 +360,25 @@ fn check_schema_supports(
         )));
     }
     Ok(())
+}
+
+/// Nodes of level 1 refuse the large limits of a query mode.
+fn check_query_mode_level(set: &[(String, String)], level: FormatLevel) -> Result<(), Failure> {
+    match set.iter().any(|(key, _)| key == QUERY_MODE) {
+        true => level.require(FormatLevel::V2, "the property query_mode"),
+        false => Ok(()),
+    }
+}
+
+/// Milvus refuses this because its index depends on the mode.
+fn check_query_mode_change(old: &CollectionMeta, new: &CollectionMeta) -> Result<(), Failure> {
+    let has_vector_index = old.indexes.iter().any(|index| index.metric.is_some());
+    match has_vector_index && old.has_large_top_k() != new.has_large_top_k() {
+        true => Err(Failure::invalid(format!(
+            "can not alter {QUERY_MODE} if the collection already has a vector index. Please drop the index first"
+        ))),
+        false => Ok(()),
+    }
 }
 
 /// Refuses a change of properties that would have no effect on this collection.

@@ -10,6 +10,8 @@
 //! | `isolation`   | searches that see only one tenant                                  |
 //! | `output`      | output fields: from names to columns, and from columns to the wire |
 //! | `plan`        | the parameters of a search                                         |
+//! | `window`      | limits and offsets                                                 |
+//! | `effort`      | how much effort a search asks of an index                          |
 //! | `plan_cache`  | the plans and filters of recent searches                           |
 //! | `search`      | one search                                                         |
 //! | `nearest`     | the nearest rows for the queries of a search                       |
@@ -46,6 +48,7 @@ pub(crate) mod chain;
 pub(crate) mod collapse;
 mod columns;
 pub(crate) mod decay;
+mod effort;
 pub(crate) mod elements;
 mod explain;
 pub(crate) mod filter;
@@ -73,3 +76,4 @@ pub(crate) mod terms;
 pub(crate) mod times;
 mod vector_arrays;
 pub(crate) mod view;
+mod window;

@@ -16,7 +16,7 @@ use holdfast_segment::{
 use holdfast_types::{
     CollectionId, Failure, FieldId, Lsn, ManifestVersion, MinHashParams, PartitionId, SegmentId,
     Timestamp,
-    limits::{MAX_NQ, MAX_TOP_K},
+    limits::{MAX_LARGE_TOP_K, MAX_NQ},
 };
 
 use super::{
@@ -473,7 +473,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         candidates,
     } = wire;
     // An iterator's search looks for one more hit than it returns.
-    if top_k > MAX_TOP_K + 1 {
+    if top_k > MAX_LARGE_TOP_K + 1 {
         return Err(Malformed::new("top_k", format!("{top_k} is too many")));
     }
     if queries.len() > MAX_NQ {

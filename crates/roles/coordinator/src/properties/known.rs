@@ -6,7 +6,8 @@
 //! to the client.
 
 use holdfast_meta::property::{
-    COLLECTIONS_MAX, DYNAMIC, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, parse_key_floor,
+    COLLECTIONS_MAX, DYNAMIC, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K, QUERY_MODE,
+    parse_key_floor,
 };
 use holdfast_types::{Code, Failure, Zone};
 
@@ -42,6 +43,7 @@ enum ValueKind {
     Replicas,
     Groups,
     Window,
+    QueryMode,
 }
 
 use Support::{Applied, Stored, Unsupported};
@@ -80,7 +82,7 @@ const COLLECTION: &[(&str, Support)] = &[
     ("disable_func_runtime_check", Stored(ValueKind::Bool)),
     // It is checked against the schema.
     (TTL_FIELD, Applied(ValueKind::Any)),
-    ("query_mode", Unsupported("another query mode")),
+    (QUERY_MODE, Applied(ValueKind::QueryMode)),
     ("collection.shardNum", Unsupported(RESHARDING)),
     ("collection.shardSplitMode", Unsupported(RESHARDING)),
     ("collection.external_source", Unsupported(EXTERNAL)),
@@ -175,6 +177,10 @@ impl ValueKind {
                     "invalid {key} value: {value}, expected: a number from 0"
                 ))),
             },
+            Self::QueryMode if value == LARGE_TOP_K => Ok(()),
+            Self::QueryMode => Err(Failure::invalid(format!(
+                "invalid {key} value {value:?}, valid values: [{LARGE_TOP_K}]"
+            ))),
             Self::Ttl => check_ttl(value),
             Self::Zone => Zone::named(value).map(drop),
             Self::Warmup => check_warmup(key, value),

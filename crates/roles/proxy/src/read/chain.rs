@@ -1,6 +1,9 @@
 //! Function chains: steps that compute values from the scores and fields of hits, and sort and limit
 //! the hits by them.
 //!
+//! A search has at most one chain of each stage. That of L0 changes the scores by which hits are
+//! ordered and paged; that of L2 comes after it, and decides the order by itself.
+//!
 //! | module   | what it knows                                 |
 //! |----------|-----------------------------------------------|
 //! | `parse`  | reads a chain, and checks its names and types |
@@ -33,6 +36,13 @@ pub(crate) struct Chain {
     steps: Vec<Step>,
     /// Number of columns, computed ones included.
     columns: usize,
+}
+
+/// The chains of a search, by stage.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Chains {
+    pub(crate) l0: Option<Arc<Chain>>,
+    pub(crate) l2: Option<Arc<Chain>>,
 }
 
 /// The number of a column: first the score, then the key, the fields, and computed values.

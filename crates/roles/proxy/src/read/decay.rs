@@ -34,15 +34,20 @@ impl Decay {
             Some("gauss") => Curve::Gauss,
             Some("exp") => Curve::Exponential,
             Some("linear") => Curve::Linear,
-            other => {
+            Some(other) => {
                 return Err(Failure::invalid(format!(
-                    "function: a decay is \"gauss\", \"exp\" or \"linear\", not {}",
-                    other.map_or("missing".to_owned(), |name| format!("{name:?}"))
+                    "function: decay: invalid function {other:?}, must be one of [gauss, exp, linear]"
                 )));
+            }
+            None => {
+                return Err(Failure::invalid(
+                    "function: decay function not specified, choose gauss, exp or linear",
+                ));
             }
         };
         let required = |key: &str| {
-            number(key)?.ok_or_else(|| Failure::invalid(format!("{key}: a decay needs it")))
+            let missing = || format!("{key}: a decay needs it (decay {key} not specified)");
+            number(key)?.ok_or_else(|| Failure::invalid(missing()))
         };
         let decay = Self {
             curve,
@@ -51,16 +56,29 @@ impl Decay {
             offset: number("offset")?.unwrap_or(0.0),
             at_scale: number("decay")?.unwrap_or(0.5),
         };
-        let in_range = |key: &str, is_valid: bool, value: f64, expected: &str| match is_valid {
-            true => Ok(()),
-            false => Err(Failure::invalid(format!(
-                "{key}: {value} is not {expected}"
-            ))),
-        };
-        in_range("scale", decay.scale > 0.0, decay.scale, "greater than 0")?;
-        in_range("offset", decay.offset >= 0.0, decay.offset, "at least 0")?;
-        let between = decay.at_scale > 0.0 && decay.at_scale < 1.0;
-        in_range("decay", between, decay.at_scale, "between 0 and 1")?;
+        let Self {
+            scale,
+            offset,
+            at_scale,
+            ..
+        } = decay;
+        for (key, value, is_valid, expected, rule) in [
+            ("scale", scale, scale > 0.0, "greater than 0", "> 0"),
+            ("offset", offset, offset >= 0.0, "at least 0", ">= 0"),
+            (
+                "decay",
+                at_scale,
+                at_scale > 0.0 && at_scale < 1.0,
+                "between 0 and 1",
+                "0 < decay < 1",
+            ),
+        ] {
+            if !is_valid {
+                return Err(Failure::invalid(format!(
+                    "{key}: {value} is not {expected} (decay: {key} must be {rule}, got {value:.6})"
+                )));
+            }
+        }
         Ok(decay)
     }
 

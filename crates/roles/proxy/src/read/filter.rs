@@ -2,18 +2,22 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use holdfast_expr::{Blobs, Predicate, Sample};
+use holdfast_expr::{Blobs, ExprError, Predicate, Sample};
 use holdfast_proto::{
     milvus::schema::{TemplateValue, template_value::Val},
     template,
 };
 use holdfast_runtime::blocking::run_in_place;
-use holdfast_types::{Coded, CollectionSchema, Failure, Zone};
+use holdfast_types::{CollectionSchema, Failure, Zone};
 
 use crate::read::memory::ReadMemory;
 
 /// What a client can do if there is no memory for a filter.
 const REMEDY: &str = "filter: send fewer values or conditions at a time, or raise memory_budget";
+/// What the message for a wrong filter begins with.
+pub(crate) const NO_PLAN: &str = "failed to create query plan";
+/// That message repeats this much of the filter.
+const SHOWN_BYTES_MAX: usize = 256;
 /// Parsing a longer text may take more than a tenth of a millisecond.
 const SHORT_TEXT: usize = 4 << 10;
 
@@ -34,9 +38,19 @@ pub(crate) fn parse(
         let params = template::to_domain(templates)?;
         memory.reserve(holdfast_expr::parse_bytes(text, &params), REMEDY)?;
         let predicate = holdfast_expr::parse_in(text, schema, &params, &blobs, zone)
-            .map_err(|e| e.to_failure().within("failed to create query plan"))?;
+            .map_err(|e| refused(text, &e))?;
         Ok((!predicate.is_always_true()).then(|| Arc::new(seeded(predicate))))
     })
+}
+
+fn refused(text: &str, error: &ExprError) -> Failure {
+    let shown = &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)];
+    let more = if shown.len() < text.len() { "…" } else { "" };
+    let message = format!(
+        "{NO_PLAN}: cannot parse expression: {shown}{more}, error: position {}: {}",
+        error.position, error.message
+    );
+    Failure::new(error.code, message)
 }
 
 /// Removes the templates whose values are bytes, and returns these.

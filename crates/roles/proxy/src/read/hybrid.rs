@@ -27,6 +27,7 @@ use crate::{
         search::{self, Search},
         vector_arrays,
         view::{Scope, View, with_view},
+        window,
     },
     reply::Reply,
     resolve,
@@ -49,7 +50,10 @@ pub(crate) async fn hybrid_search(
     let output = Output::resolve(&meta, &request.output_fields)?;
     check_namespace(request.namespace.as_deref())?;
     if !request.function_chains.is_empty() {
-        return Err(unsupported("function_chains"));
+        return Err(Failure::new(
+            holdfast_types::Code::Unsupported,
+            "function_chains is not supported for hybrid search yet: pass a ranker",
+        ));
     }
     let params = ranker_params("rank_params", &request.rank_params)?;
     if params.boolean("iterator")? == Some(true) {
@@ -60,9 +64,12 @@ pub(crate) async fn hybrid_search(
     }
     let times = super::times::format_of_hybrid(&meta, &params, &mut request.requests)?;
     let output = output.with_times(times);
-    let offset = params.number::<u64>("offset")?.unwrap_or(0);
+    let limit = window::number(&params, "limit")?;
+    let limit = limit.ok_or_else(|| params.invalid("limit", "it is required"))?;
+    let offset = window::number(&params, "offset")?.unwrap_or(0);
+    let (limit, offset) = window::of_result(&meta, limit, offset)?;
     let mut parsed = ReadMemory::new(&proxy.budget);
-    let mut searches = parse(proxy, &meta, request.requests, offset, &mut parsed)?;
+    let mut searches = parse(proxy, &meta, request.requests, offset as u64, &mut parsed)?;
     if params.boolean("ignore_growing")? == Some(true) {
         for search in &mut searches {
             search.plan.ignore_growing = true;
@@ -84,10 +91,6 @@ pub(crate) async fn hybrid_search(
     ) {
         return Err(params.invalid("strategy", "a decay needs a field: pass it as a function"));
     }
-    let limit = params
-        .number::<u64>("limit")?
-        .ok_or_else(|| params.invalid("limit", "it is required"))?;
-    let (limit, offset) = plan::window(limit, offset)?;
     let digits = plan::round_decimal(&params)?;
     let grouping = Grouping::of(&meta.schema, &params)?;
     if let Some(grouping) = &grouping {
@@ -192,7 +195,7 @@ fn parse(
 ) -> Result<Vec<Search>, Failure> {
     if requests.is_empty() || requests.len() > MAX_HYBRID_REQUESTS {
         return Err(Failure::invalid(format!(
-            "requests: {} sub-requests, but a hybrid search has 1 to {MAX_HYBRID_REQUESTS}",
+            "requests: {} sub-requests, but a hybrid search has 1 to {MAX_HYBRID_REQUESTS}: maximum of ann search requests is {MAX_HYBRID_REQUESTS}",
             requests.len()
         )));
     }
@@ -240,7 +243,7 @@ fn parse(
     match queries.iter().find(|n| **n != queries[0]) {
         None => Ok(searches),
         Some(other) => Err(Failure::invalid(format!(
-            "requests: all sub-requests must have the same nq, but one has {} and another {other}",
+            "requests: sub search request nq should be the same, but one has {} and another {other}",
             queries[0]
         ))),
     }

@@ -253,7 +253,7 @@ async fn vectors_of(
     for (place, key) in keys.iter().enumerate() {
         let row = *at.get(&key).ok_or_else(|| {
             Failure::invalid(format!(
-                "ids: primary key {key} not found in collection {}",
+                "some of the provided primary key IDs do not exist: primary key {key} not found in collection {}",
                 view.meta.name
             ))
         })?;

@@ -7,11 +7,9 @@ use holdfast_index::{DistanceRange, QueryVector, SparseScoring};
 use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_proto::kv::Params;
 use holdfast_segment::{Explanation, GroupBy, SearchParams, SearchSpec};
-use holdfast_types::{
-    Bm25Params, Failure, FieldSchema, Metric, Timestamp, TtlCutoff, VectorType, limits::MAX_TOP_K,
-};
+use holdfast_types::{Bm25Params, Failure, FieldSchema, Metric, Timestamp, TtlCutoff, VectorType};
 
-use crate::read::{collapse::Collapse, groups::Grouping, order_by::HitOrder};
+use crate::read::{collapse::Collapse, effort, groups::Grouping, order_by::HitOrder, window};
 
 /// The position of a search iterator.
 #[derive(Clone, Debug, PartialEq)]
@@ -62,26 +60,22 @@ impl SearchPlan {
         let is_iterator = params.boolean("iterator")?.unwrap_or(false);
         let iterator = iterator(params, is_iterator)?;
         let batch = match &iterator {
-            Some(_) => params.number::<u64>("search_iter_batch_size")?,
+            Some(_) => window::number(params, "search_iter_batch_size")?,
             None => None,
         };
-        let limit = match batch {
-            Some(batch) if batch == 0 || batch > MAX_TOP_K => {
-                return Err(params.invalid(
-                    "search_iter_batch_size",
-                    format_args!("batch size {batch} is not in 1..={MAX_TOP_K}"),
-                ));
-            }
-            Some(batch) => batch,
-            None => params
-                .number::<u64>("topk")?
-                .ok_or_else(|| params.invalid("topk", "it is required: pass limit"))?,
-        };
-        let offset = params.number::<u64>("offset")?.unwrap_or(0);
-        let (limit, offset) = window(limit, offset)?;
+        if let Some(batch) = batch {
+            window::within(meta, batch).map_err(|range| {
+                let problem = format!("batch size is invalid, it should be {range}");
+                params.invalid("search_iter_batch_size", problem)
+            })?;
+        }
+        let limit = batch.map_or_else(|| window::number(params, "topk"), |n| Ok(Some(n)))?;
+        let limit = limit.ok_or_else(|| params.invalid("topk", "topk is required: pass limit"))?;
+        let offset = window::number(params, "offset")?.unwrap_or(0);
+        let (limit, offset) = window::of_search(meta, limit, offset)?;
         if iterator.is_some() && offset > 0 {
             return Err(Failure::invalid(
-                "offset: it can't be used with a search iterator",
+                "offset: Setting an offset is not permitted when using a search iterator v2",
             ));
         }
         let within = within(metric, params, iterator.as_ref())?;
@@ -168,30 +162,17 @@ pub(crate) fn round_number(number: f64, digits: u32) -> f64 {
 
 /// The requested number of decimal places; `None` for -1.
 pub(crate) fn round_decimal(params: &Params) -> Result<Option<u32>, Failure> {
-    match params.number::<i64>("round_decimal")? {
-        None | Some(-1) => Ok(None),
-        Some(digits @ 0..=6) => Ok(u32::try_from(digits).ok()),
-        Some(other) => {
-            Err(params.invalid("round_decimal", format_args!("{other} is not in -1..=6")))
+    match params.number::<i64>("round_decimal") {
+        Ok(None | Some(-1)) => Ok(None),
+        Ok(Some(digits @ 0..=6)) => Ok(u32::try_from(digits).ok()),
+        _ => {
+            let given = params.text("round_decimal").unwrap_or("");
+            let shown: String = given.chars().take(80).collect();
+            Err(Failure::invalid(format!(
+                "round_decimal [{shown}] is invalid, should be -1 or an integer in range [0, 6]"
+            )))
         }
     }
-}
-
-/// Checks limit and offset.
-pub(crate) fn window(limit: u64, offset: u64) -> Result<(usize, usize), Failure> {
-    if limit == 0 || limit > MAX_TOP_K {
-        return Err(Failure::invalid(format!(
-            "topk [{limit}] is invalid, it should be in range [1, {MAX_TOP_K}]: choose another limit"
-        )));
-    }
-    if limit.saturating_add(offset) > MAX_TOP_K {
-        return Err(Failure::invalid(format!(
-            "(offset+limit) should be in range [1, {MAX_TOP_K}], but got {}",
-            limit.saturating_add(offset)
-        )));
-    }
-    let size = |n: u64| usize::try_from(n).expect("at most MAX_TOP_K");
-    Ok((size(limit), size(offset)))
 }
 
 /// Refuses a request that was meant for an earlier collection of the same name.
@@ -200,7 +181,7 @@ pub(crate) fn check_collection(meta: &CollectionMeta, params: &Params) -> Result
         Some(id) if id != 0 && id != meta.public_id().0 => Err(params.invalid(
             "collection_id",
             format_args!(
-                "{id} is not collection {} ({}): it was dropped or renamed while it was iterated",
+                "{id} is not collection {} ({}), alias or database may have been changed: it was dropped or renamed while it was iterated",
                 meta.name,
                 meta.public_id()
             ),
@@ -225,7 +206,7 @@ pub(crate) fn vector_field<'a>(
     }
     let field = meta.schema.field(name).ok_or_else(|| {
         Failure::invalid(format!(
-            "anns_field: failed to get field schema by name: fieldName({name}) not found"
+            "anns_field: failed to create query plan: failed to get field schema by name: fieldName({name}) not found"
         ))
     })?;
     vector_type(field).map(|_| field)
@@ -234,7 +215,7 @@ pub(crate) fn vector_field<'a>(
 fn vector_type(field: &FieldSchema) -> Result<VectorType, Failure> {
     field.data_type.element_or_self().vector().ok_or_else(|| {
         Failure::invalid(format!(
-            "anns_field: field ({}) to search is not of vector data type but {}",
+            "anns_field: failed to create query plan: field ({}) to search is not of vector data type but {}",
             field.name, field.data_type
         ))
     })
@@ -295,37 +276,8 @@ fn search_params(
     field: &FieldSchema,
     params: &Params,
 ) -> Result<SearchParams, Failure> {
-    let ef = match params.number::<i64>("ef")? {
-        None => None,
-        Some(ef) => Some(
-            usize::try_from(ef)
-                .ok()
-                .filter(|&ef| (1..=i32::MAX as usize).contains(&ef))
-                .ok_or_else(|| {
-                    params.invalid(
-                        "ef",
-                        format_args!("param 'ef' ({ef}) should be in range [1, {}]", i32::MAX),
-                    )
-                })?,
-        ),
-    };
-    let nprobe = params.number::<i64>("nprobe")?;
-    if let Some(nprobe) = nprobe
-        && !(1..=65_536).contains(&nprobe)
-    {
-        return Err(params.invalid("nprobe", format_args!("{nprobe} is not in 1..=65536")));
-    }
-    let ef = match ef {
-        Some(ef) => Some(ef),
-        None => ef_of_other_types(meta, field, params)?,
-    };
-    let drop_ratio_search = params.number::<f32>("drop_ratio_search")?.unwrap_or(0.0);
-    if !(0.0..1.0).contains(&drop_ratio_search) {
-        return Err(params.invalid(
-            "drop_ratio_search",
-            format_args!("{drop_ratio_search} is not in [0, 1)"),
-        ));
-    }
+    let (ef, nprobe) = effort::of(meta, field, params)?;
+    let drop_ratio_search = effort::drop_ratio(params)?;
     let exact = meta
         .indexes_on(field.id)
         .any(|i| matches!(i.kind, IndexKind::Flat | IndexKind::BinFlat));
@@ -345,7 +297,7 @@ fn search_params(
     };
     Ok(SearchParams {
         ef,
-        nprobe: nprobe.and_then(|n| usize::try_from(n).ok()),
+        nprobe,
         drop_ratio_search,
         exact,
         scoring,
@@ -355,23 +307,6 @@ fn search_params(
             _ => None,
         }),
     })
-}
-
-/// The beam width for index types other than HNSW, from their own parameter for search effort.
-/// That never makes it narrower than the default.
-fn ef_of_other_types(
-    meta: &CollectionMeta,
-    field: &FieldSchema,
-    params: &Params,
-) -> Result<Option<usize>, Failure> {
-    let mut asked = meta.indexes_on(field.id).flat_map(|index| &index.asked);
-    let (key, factor) = match asked.find(|(key, _)| key == "index_type") {
-        Some((_, name)) if name.contains("IVF") || name.starts_with("SCANN") => ("nprobe", 4),
-        Some((_, name)) if name == "DISKANN" => ("search_list", 1),
-        _ => return Ok(None),
-    };
-    let ef = params.number::<u32>(key)?.map(|n| n as usize * factor);
-    Ok(ef.filter(|ef| *ef > SearchParams::EF_DEFAULT))
 }
 
 /// The distances that are searched: within the range of a range search, and beyond the last page of
@@ -385,7 +320,9 @@ fn within(
     let range_filter = params.number::<f32>("range_filter")?;
     let mut within = DistanceRange::ALL;
     match (radius, range_filter) {
-        (None, Some(_)) => return Err(params.invalid("range_filter", "it needs radius")),
+        (None, Some(_)) => {
+            return Err(params.invalid("range_filter", "range_filter requires radius to be set"));
+        }
         (Some(radius), Some(range_filter)) => {
             let ordered = if metric.larger_is_closer() {
                 range_filter > radius
@@ -401,7 +338,7 @@ fn within(
                 return Err(params.invalid(
                     "range_filter",
                     format_args!(
-                        "{range_filter} must be {relation} than radius {radius} for metric {metric}"
+                        "metric type ({metric}), range_filter({range_filter}) must be {relation} than radius({radius})"
                     ),
                 ));
             }

@@ -13,7 +13,7 @@ use holdfast_proto::{
 };
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_segment::{QuerySpec, SortKey};
-use holdfast_types::{DataType, Failure, FieldId, FieldSchema, limits::MAX_TOP_K};
+use holdfast_types::{DataType, Failure, FieldId, FieldSchema};
 
 use crate::{
     Proxy, past,
@@ -29,6 +29,7 @@ use crate::{
         protect::protect,
         sorted,
         view::{Scope, View, with_view},
+        window,
     },
     reply::Reply,
     resolve,
@@ -123,7 +124,7 @@ pub(crate) async fn query(
     };
     let plan = QueryPlan {
         elements: ElementQuery::of(filter.as_deref(), &params, &meta.schema)?,
-        ..plan(&params, filter, &request.expr, aggregates)?
+        ..plan(&meta, &params, filter, &request.expr, aggregates)?
     };
     let scope = Scope::of(&meta, partitions)?;
     let requested = ConsistencyRequest {
@@ -142,52 +143,29 @@ pub(crate) async fn query(
 }
 
 fn plan(
+    meta: &CollectionMeta,
     params: &Params,
     filter: Option<Arc<Predicate>>,
     text: &str,
     aggregates: bool,
 ) -> Result<QueryPlan, Failure> {
     let is_iterator = params.boolean("iterator")?.unwrap_or(false);
-    let limit = params.number::<i64>("limit")?;
-    let offset = params.number::<i64>("offset")?.unwrap_or(0);
-    let in_range = |name: &str, n: i64, least: u64| {
-        u64::try_from(n)
-            .ok()
-            .filter(|n| (least..=MAX_TOP_K).contains(n))
-            .ok_or_else(|| {
-                params.invalid(
-                    name,
-                    format_args!(
-                        "{name} [{n}] is invalid, it should be in range [{least}, {MAX_TOP_K}]"
-                    ),
-                )
-            })
+    let offset = window::number(params, "offset")?.unwrap_or(0);
+    let (limit, offset) = match window::number(params, "limit")? {
+        Some(limit) => window::of_result(meta, limit, offset).map(|(l, o)| (Some(l), o))?,
+        None if offset != 0 => return Err(params.invalid("offset", "it needs a limit")),
+        None => (None, 0),
     };
-    let offset = in_range("offset", offset, 0)?;
-    let limit = match limit {
-        Some(limit) => Some(in_range("limit", limit, 1)?),
-        None if offset > 0 => return Err(params.invalid("offset", "it needs a limit")),
-        None => None,
-    };
-    if let Some(limit) = limit
-        && limit + offset > MAX_TOP_K
-    {
-        return Err(Failure::invalid(format!(
-            "(offset+limit) should be in range [1, {MAX_TOP_K}], but got {}",
-            limit + offset
-        )));
-    }
     if text.trim().is_empty() && limit.is_none() && !aggregates {
         return Err(Failure::invalid(
             "empty expression should be used with limit",
         ));
     }
-    let size = |n: u64| usize::try_from(n).expect("at most MAX_TOP_K");
     Ok(QueryPlan {
         filter,
         elements: None,
-        limit: limit.map(size),
-        offset: size(offset),
+        limit,
+        offset,
         is_iterator,
         ignore_growing: params.boolean("ignore_growing")?.unwrap_or(false),
     })

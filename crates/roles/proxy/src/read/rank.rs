@@ -54,22 +54,30 @@ impl Ranker {
         let name = params.text("strategy").or_else(|| params.text("reranker"));
         match name.unwrap_or("rrf").to_ascii_lowercase().as_str() {
             "rrf" => {
-                let k = params.number::<f32>("k")?.unwrap_or(60.0);
+                let k = params.number::<f32>("k");
+                let k = k.map_err(|f| f.within("the type of rank param k should be float"))?;
+                let k = k.unwrap_or(60.0);
                 if k > 0.0 && k < 16_384.0 {
                     Ok(Self::Rrf { k })
                 } else {
                     Err(params.invalid(
                         "k",
                         format_args!(
-                            "the rank params k should be in range (0, 16384), but got {k}"
+                            "The rank params k should be in range (0, 16384), but got {k}"
                         ),
                     ))
                 }
             }
             "weighted" => {
                 let weights: Vec<f32> = params
-                    .list("weights", "numbers", MAX_HYBRID_REQUESTS)?
-                    .ok_or_else(|| params.invalid("weights", "not found"))?;
+                    .list("weights", "numbers", MAX_HYBRID_REQUESTS)
+                    .map_err(|f| f.within("failed to parse weights"))?
+                    .ok_or_else(|| {
+                        params.invalid(
+                            "weights",
+                            "not found: weighted reranker requires weights parameter",
+                        )
+                    })?;
                 if weights.len() != searches {
                     return Err(params.invalid(
                         "weights",
@@ -97,7 +105,9 @@ impl Ranker {
                     Some(other) => {
                         return Err(params.invalid(
                             "score_mode",
-                            format_args!("{other:?} is not one of max, sum, avg"),
+                            format_args!(
+                                "unsupported score_mode: {other}, only supports [max, sum, avg]"
+                            ),
                         ));
                     }
                 },
@@ -105,7 +115,7 @@ impl Ranker {
             }),
             other => Err(params.invalid(
                 "strategy",
-                format_args!("unsupported rank type {other:?}: rrf, weighted and decay are built"),
+                format_args!("unsupported rank type {other}: rrf, weighted and decay are built"),
             )),
         }
     }
@@ -118,9 +128,9 @@ impl Ranker {
         // Each with the number of lists that have it.
         let mut ranked: HashMap<(Pk, Option<u32>), (Ranked, f32)> = HashMap::new();
         for (i, (metric, hits)) in lists.into_iter().enumerate() {
-            for (rank, hit) in (1u16..).zip(hits) {
+            for (rank, hit) in (1u32..).zip(hits) {
                 let more = match self {
-                    Self::Rrf { k } => 1.0 / (k + f32::from(rank)),
+                    Self::Rrf { k } => 1.0 / (k + rank as f32),
                     Self::Weighted { weights, normalize } => {
                         let convert = *normalize || (mixed && !metric.larger_is_closer());
                         weights[i] * converted(metric, &hit, convert)

@@ -1,6 +1,6 @@
 //! The functions of a request that rank its hits.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use holdfast_proto::{
     kv::{self, Params},
@@ -72,24 +72,30 @@ impl Functions {
                 "" => {
                     return Err(params.invalid(
                         "reranker",
-                        "it is missing: rrf, weighted, decay, boost and model are built",
+                        "reranker name not specified, it is missing: rrf, weighted, decay, boost and model are built",
                     ));
                 }
                 _ if rerank.is_some() => {
                     return Err(Failure::invalid(
-                        "function_score: one function ranks the hits, and any number boosts them; this request has two that rank",
+                        "function_score: one function ranks the hits, and any number boosts them; this request has two that rank (currently only supports one rerank function)",
                     ));
                 }
                 "model" => {
                     let ranker = model_ranker(&params).map_err(|f| f.within("function_score"))?;
-                    let field = input(function, schema)?;
+                    let field = input("model", function, schema)?;
                     if !field.data_type.is_text() {
                         return Err(Failure::invalid(format!(
-                            "function_score: a model reads texts, but field {} is {}",
+                            "function_score: a model reads texts: model input field {} must be VarChar, got {}",
                             field.name, field.data_type
                         )));
                     }
                     rerank = Some(Rerank::Model(field.id, ranker));
+                }
+                name if !["rrf", "weighted", "decay"].contains(&name) => {
+                    let problem = format!(
+                        "unsupported reranker {name}: rrf, weighted, decay, boost and model are built"
+                    );
+                    return Err(params.invalid("reranker", problem));
                 }
                 name => {
                     let decay = match name {
@@ -118,18 +124,23 @@ pub(super) fn ranker_params(path: &str, pairs: &[KeyValuePair]) -> Result<Params
 
 /// The only input field of a function.
 fn input<'s>(
+    reranker: &str,
     function: &schema::FunctionSchema,
     schema: &'s CollectionSchema,
 ) -> Result<&'s FieldSchema, Failure> {
     let [name] = function.input_field_names.as_slice() else {
         return Err(Failure::invalid(format!(
-            "function_score: function {:?} has one input field, not {}",
+            "function_score: function {:?}: {reranker} reranker requires exactly 1 input field, got {}",
             function.name,
             function.input_field_names.len()
         )));
     };
     let field = schema.field(name);
-    field.ok_or_else(|| Failure::invalid(format!("function_score: there is no field {name:?}")))
+    field.ok_or_else(|| {
+        Failure::invalid(format!(
+            "function_score: input field {name} not found in collection schema"
+        ))
+    })
 }
 
 fn model_ranker(params: &Params) -> Result<ModelRanker, Failure> {
@@ -151,14 +162,20 @@ fn decay(
     params: &Params,
     schema: &CollectionSchema,
 ) -> Result<(FieldId, Decay), Failure> {
-    let field = input(function, schema)?;
+    let field = input("decay", function, schema)?;
     if !field.data_type.is_numeric() {
         return Err(Failure::invalid(format!(
-            "function_score: a decay reads numbers, but field {} is {}",
+            "function_score: a decay reads numbers: decay input field {} must be numeric, got {}",
             field.name, field.data_type
         )));
     }
-    let decay = Decay::of(params.text("function"), |key| params.number::<f64>(key));
+    let number = |key: &str| {
+        params.number::<f64>(key).map_err(|_| {
+            let shown: String = params.text(key).unwrap_or("").chars().take(80).collect();
+            Failure::invalid(format!("decay param {key}: {shown} is not a number"))
+        })
+    };
+    let decay = Decay::of(params.text("function"), number);
     Ok((field.id, decay.map_err(|f| f.within("function_score"))?))
 }
 
@@ -207,6 +224,35 @@ impl Rerank {
             }
         }
     }
+}
+
+/// Replaces the distances of hits by what a chain of the stage L0 computes, and sorts them again. As in
+/// Milvus, the `$score` of that stage is larger for closer rows whatever the metric: the negated distance.
+pub(super) async fn rescore(
+    proxy: &Proxy,
+    view: &View,
+    chain: &Arc<Chain>,
+    found: Vec<Vec<Hit>>,
+) -> Result<Vec<Vec<Hit>>, Failure> {
+    let queries = found.into_iter().map(|hits| vec![(Metric::Ip, hits)]);
+    let chain = Rerank::Chain(Arc::clone(chain));
+    let scored = chain.rank(proxy, view, queries.collect()).await?;
+    let sorted = move || scored.into_iter().map(by_new_distances).collect();
+    Ok(proxy.pool.run(sorted).await?)
+}
+
+/// The hits with their negated scores as distances, nearest first. The hits of a group follow its best.
+fn by_new_distances(ranked: Vec<Ranked>) -> Vec<Hit> {
+    let mut places = HashMap::new();
+    let hits = best_first(ranked).into_iter().map(|Ranked { score, hit }| {
+        let next = places.len();
+        let place = *places.entry(hit.group.clone()).or_insert(next);
+        let distance = Metric::Ip.score(score);
+        (place, Hit { distance, ..hit })
+    });
+    let mut hits: Vec<(usize, Hit)> = hits.collect();
+    hits.sort_by_key(|(place, _)| *place);
+    hits.into_iter().map(|(_, hit)| hit).collect()
 }
 
 async fn by_scores(

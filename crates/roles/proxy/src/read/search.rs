@@ -24,7 +24,7 @@ use crate::{
     read::{
         boost::Boosts,
         buckets::SearchAggregation,
-        chain::Chain,
+        chain::{Chain, Chains},
         filter, groups,
         guarantee::{ConsistencyRequest, guarantee},
         highlight::Highlighter,
@@ -35,7 +35,7 @@ use crate::{
         plan::{self, SearchPlan, unsupported},
         plan_cache::{PlanCache, Planned},
         protect::protect,
-        rerank::{Functions, Rerank},
+        rerank::{self, Functions, Rerank},
         results::{Results, answer, collect},
         terms::Texts,
         vector_arrays,
@@ -54,6 +54,8 @@ pub(crate) struct Search {
     pub(crate) filter: Option<Arc<Predicate>>,
     pub(crate) input: Input,
     pub(crate) boosts: Option<Arc<Boosts>>,
+    /// The chain of the stage L0, which changes the scores of the nearest rows.
+    pub(crate) rescoring: Option<Arc<Chain>>,
     pub(crate) rerank: Option<Rerank>,
     pub(crate) highlighter: Option<Highlighter>,
     pub(crate) aggregation: Option<Arc<SearchAggregation>>,
@@ -156,13 +158,14 @@ pub(crate) fn parse(
             "sub_reqs: several searches are sent as a HybridSearch",
         ));
     }
-    let Functions { rerank, boosts } = functions(meta, &request, memory)?;
+    let (Functions { rerank, boosts }, rescoring) = functions(meta, &request, memory)?;
     let Planned { plan, filter } =
         plans.get_or_plan(meta, &mut request, |r| plan(meta, r, memory))?;
-    let is_ranked = rerank.is_some() || boosts.is_some();
+    let is_ranked = rerank.is_some() || boosts.is_some() || rescoring.is_some();
     if is_ranked && plan.is_iterator {
-        return Err(unsupported(
-            "ranking by functions together with an iterator",
+        return Err(Failure::new(
+            holdfast_types::Code::Unsupported,
+            "function rerank is not supported with search iterator v2, nor with any other iterator",
         ));
     }
     if is_ranked && plan.order_by.is_some() {
@@ -214,6 +217,7 @@ pub(crate) fn parse(
         filter,
         input,
         boosts: boosts.map(Arc::new),
+        rescoring,
         rerank,
         highlighter: highlighter.transpose()?,
         aggregation: None,
@@ -250,25 +254,24 @@ pub(super) fn plan(
     Ok(Planned { plan, filter })
 }
 
-/// The functions that rank the hits of a search.
+/// The functions that rank the hits of a search, and its chain of the stage L0.
 fn functions(
     meta: &CollectionMeta,
     request: &milvus::SearchRequest,
     memory: &mut ReadMemory,
-) -> Result<Functions, Failure> {
+) -> Result<(Functions, Option<Arc<Chain>>), Failure> {
     let score = request.function_score.as_ref();
     let score = score.filter(|score| !score.functions.is_empty());
     match (score, request.function_chains.as_slice()) {
-        (None, []) => Ok(Functions::default()),
-        (Some(score), []) => Functions::of(score, &meta.schema, 1, memory),
-        (None, [chain]) => Ok(Functions {
-            rerank: Some(Rerank::Chain(Arc::new(Chain::parse(chain, &meta.schema)?))),
-            boosts: None,
-        }),
-        (None, _) => Err(unsupported("function_chains: more than one chain")),
+        (Some(score), []) => Ok((Functions::of(score, &meta.schema, 1, memory)?, None)),
         (Some(_), _) => Err(Failure::invalid(
             "function_score and function_chains cannot be used together",
         )),
+        (None, chains) => {
+            let Chains { l0, l2 } = Chains::parse(chains, &meta.schema)?;
+            let (rerank, boosts) = (l2.map(Rerank::Chain), None);
+            Ok((Functions { rerank, boosts }, l0))
+        }
     }
 }
 
@@ -279,7 +282,7 @@ fn distinct(keys: PkList) -> Result<PkList, Failure> {
     }
     if keys.len() > MAX_NQ {
         return Err(Failure::invalid(format!(
-            "ids: nq [{}] is invalid, it should be in range [1, {MAX_NQ}]",
+            "ids: nq [{0}] is invalid, nq (number of search vector per search request) should be in range [1, {MAX_NQ}], but got {0}",
             keys.len()
         )));
     }
@@ -287,7 +290,7 @@ fn distinct(keys: PkList) -> Result<PkList, Failure> {
     match twice {
         None => Ok(keys),
         Some(twice) => Err(Failure::invalid(format!(
-            "ids: duplicate primary key {twice}"
+            "ids: duplicate IDs found in search request: duplicate primary key {twice}"
         ))),
     }
 }
@@ -382,7 +385,7 @@ async fn keep_ties_together(
         list.truncate(before);
         return Ok(found);
     }
-    let hits_max = usize::try_from(MAX_TOP_K).unwrap_or(usize::MAX);
+    let hits_max = usize::try_from(MAX_TOP_K).map_or(usize::MAX, |max| max.max(limit));
     let mut ties = search.clone();
     ties.plan.limit = hits_max;
     ties.plan.within = DistanceRange {
@@ -408,6 +411,9 @@ pub(crate) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<
     let found = compared.nearest_hits(proxy, view, filter).await?;
     if let Some(group_by) = &search.plan.group_by {
         groups::check_cast(group_by, &found)?;
+    }
+    if let Some(chain) = &search.rescoring {
+        return Box::pin(rerank::rescore(proxy, view, chain, found)).await;
     }
     match &search.boosts {
         None => Ok(found),

@@ -346,10 +346,15 @@ impl SealedSegment {
 }
 
 /// The number of lists that a search asks for, by name or by a beam that is wider than the default.
+/// More than half of them count as all: the answer is then practically exact, so its pages fit together.
 pub(super) fn nprobe(index: &IvfIndex, spec: &SearchSpec) -> Option<usize> {
     let wider = spec.params.ef.filter(|&ef| ef > SearchParams::EF_DEFAULT);
     let widen = |ef| index.nprobe_default().saturating_mul(ef) / SearchParams::EF_DEFAULT;
-    spec.params.nprobe.or(wider.map(widen))
+    let asked = spec.params.nprobe.or(wider.map(widen))?;
+    Some(match asked > index.lists() / 2 {
+        true => asked.max(index.lists()),
+        false => asked,
+    })
 }
 
 /// `None` while `prefetch` does not look at what it is told, because everything is in memory.

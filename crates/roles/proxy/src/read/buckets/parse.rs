@@ -235,7 +235,12 @@ fn check_search(search: &Search) -> Result<(), String> {
         Some(_) => groups::FIELDS,
         None if search.highlighter.is_some() => "highlighter",
         None if plan.order_by.is_some() => "order_by_fields",
-        None if search.rerank.is_some() || search.boosts.is_some() => "function rerank",
+        None if search.rerank.is_some()
+            || search.boosts.is_some()
+            || search.rescoring.is_some() =>
+        {
+            "function rerank"
+        }
         None if plan.explain.is_some() => "explain",
         None if plan.is_iterator => {
             return Err("search iterator is not supported with search_aggregation".to_owned());

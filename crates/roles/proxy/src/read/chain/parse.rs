@@ -1,15 +1,15 @@
 //! Reads a function chain, and checks its names and types.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use holdfast_proto::milvus::schema::{
     self as wire, FunctionChainStage, FunctionParamValue, function_chain_expr_arg::Arg,
     function_param_value::Value,
 };
-use holdfast_types::{Category, CollectionSchema, Failure};
+use holdfast_types::{Category, Code, CollectionSchema, Failure};
 
 use super::{
-    Chain, Column, SCORE, Step,
+    Chain, Chains, Column, SCORE, Step,
     expr::{Combine, Expr, Nulls},
 };
 use crate::read::{
@@ -25,8 +25,48 @@ const ARGUMENTS_MAX: usize = 64;
 
 type Params = HashMap<String, FunctionParamValue>;
 
+impl Chains {
+    /// Reads the chains of a search.
+    ///
+    /// # Errors
+    /// Those of [`Chain::parse`]; a stage is given twice, or is not one of searches.
+    pub(crate) fn parse(
+        chains: &[wire::FunctionChain],
+        schema: &CollectionSchema,
+    ) -> Result<Self, Failure> {
+        let mut parsed = Self::default();
+        for (at, chain) in chains.iter().enumerate() {
+            let stage = chain.stage();
+            let name = stage.as_str_name();
+            let place = if stage == FunctionChainStage::L0Rerank {
+                &mut parsed.l0
+            } else if stage == FunctionChainStage::L2Rerank {
+                &mut parsed.l2
+            } else {
+                let why = match stage == FunctionChainStage::L1Rerank {
+                    true => "yet",
+                    false => "in search request",
+                };
+                return Err(Failure::new(
+                    Code::Unsupported,
+                    format!(
+                        "function chain[{at}] stage {name} is not supported {why}: use L0_RERANK or L2_RERANK"
+                    ),
+                ));
+            };
+            if place.is_some() {
+                return Err(Failure::invalid(format!(
+                    "function chain stage {name} appears more than once"
+                )));
+            }
+            *place = Some(Arc::new(Chain::parse(chain, schema)?));
+        }
+        Ok(parsed)
+    }
+}
+
 impl Chain {
-    /// Reads the chain of a search.
+    /// Reads a chain of the stage L0 or L2.
     ///
     /// # Errors
     /// A step is invalid, or uses something that is not built. The message has its number.
@@ -34,19 +74,13 @@ impl Chain {
         chain: &wire::FunctionChain,
         schema: &CollectionSchema,
     ) -> Result<Self, Failure> {
-        if chain.stage() != FunctionChainStage::L2Rerank {
-            return Err(unsupported(&format!(
-                "function_chains: stage {}: only L2_RERANK",
-                chain.stage().as_str_name()
-            )));
-        }
         if chain.ops.is_empty() || chain.ops.len() > STEPS_MAX {
             return Err(Failure::invalid(format!(
-                "function_chains: a chain has 1 to {STEPS_MAX} steps, not {}",
+                "function_chains: a chain must contain at least one op, and has 1 to {STEPS_MAX} steps, not {}",
                 chain.ops.len()
             )));
         }
-        let mut parser = Parser::new(schema);
+        let mut parser = Parser::new(schema, chain.stage() == FunctionChainStage::L0Rerank);
         parser.declare_fields(chain)?;
         let mut steps = Vec::with_capacity(chain.ops.len());
         for (at, op) in chain.ops.iter().enumerate() {
@@ -64,16 +98,19 @@ impl Chain {
 /// The columns that are known so far.
 struct Parser<'s> {
     schema: &'s CollectionSchema,
+    /// Whether the stage is L0, whose steps only compute values.
+    is_l0: bool,
     fields: Vec<holdfast_types::FieldId>,
     /// Each with its name, and whether it holds numbers.
     columns: Vec<(String, bool)>,
 }
 
 impl<'s> Parser<'s> {
-    fn new(schema: &'s CollectionSchema) -> Self {
+    fn new(schema: &'s CollectionSchema, is_l0: bool) -> Self {
         let key_is_number = !schema.primary().data_type.is_text();
         Self {
             schema,
+            is_l0,
             fields: Vec::new(),
             columns: vec![
                 ("$score".to_owned(), true),
@@ -109,7 +146,7 @@ impl<'s> Parser<'s> {
                     Category::Text => false,
                     Category::Geometry | Category::Json | Category::Array | Category::Vector => {
                         return Err(Failure::invalid(format!(
-                            "function_chains: field {name} is {data_type}; a chain reads numbers and texts"
+                            "function chain input {name:?} has unsupported field type {data_type}; a chain reads numbers and texts"
                         )));
                     }
                 };
@@ -122,6 +159,19 @@ impl<'s> Parser<'s> {
 
     fn step(&mut self, op: &wire::FunctionChainOp) -> Result<Step, Failure> {
         let params = Reader(&op.params);
+        let asks_model = op.expr.as_ref().is_some_and(|e| e.name == "rerank_model");
+        if self.is_l0 && (op.op != "map" || asks_model) {
+            let (what, name) = match asks_model {
+                true => ("function", "rerank_model"),
+                false => ("type", op.op.as_str()),
+            };
+            return Err(Failure::new(
+                Code::Unsupported,
+                format!(
+                    "{what} {name:?} is not supported by L0 rerank function chain: put it into a chain of the stage L2_RERANK"
+                ),
+            ));
+        }
         match (op.op.as_str(), &op.expr, op.outputs.as_slice()) {
             ("map", Some(expr), [output]) if expr.name == "rerank_model" => {
                 let (texts, ranker) = self.model(expr).map_err(|f| f.within("rerank_model"))?;
@@ -152,8 +202,9 @@ impl<'s> Parser<'s> {
             ("limit", None, []) => {
                 let limit = params.size("limit")?.filter(|limit| *limit > 0);
                 Ok(Step::Limit {
-                    limit: limit
-                        .ok_or_else(|| Failure::invalid("limit: limit: it is a number from 1"))?,
+                    limit: limit.ok_or_else(|| {
+                        Failure::invalid("limit: limit must be positive, a number from 1")
+                    })?,
                     offset: params.size("offset")?.unwrap_or(0),
                 })
             }
@@ -175,9 +226,17 @@ impl<'s> Parser<'s> {
         let mut columns = self.columns.iter();
         let at = columns.position(|(known, _)| known == name);
         let at = at.ok_or_else(|| {
-            Failure::invalid(format!(
-                "{name:?} is neither a field nor the output of an earlier step"
-            ))
+            Failure::invalid(match (name.starts_with('$'), self.is_l0) {
+                (true, true) => format!(
+                    "system input {name:?} is not readable by L0 rerank function chain: only $score and $id are"
+                ),
+                (true, false) => format!(
+                    "system input {name:?} is not supported by L2 rerank function chain: only $score and $id are"
+                ),
+                (false, _) => format!(
+                    "{name:?} is neither a field nor the output of an earlier step (function chain input {name:?} is neither a previous output nor a collection field)"
+                ),
+            })
         })?;
         Ok((Column(at), self.columns[at].1))
     }
@@ -187,7 +246,13 @@ impl<'s> Parser<'s> {
         if name == "$score" {
             return Ok(SCORE);
         }
-        if name.is_empty() || name.starts_with('$') || self.schema.field(name).is_some() {
+        if name.starts_with('$') {
+            let stage = if self.is_l0 { "L0" } else { "L2" };
+            return Err(Failure::invalid(format!(
+                "system output {name:?} is not writable by {stage} rerank function chain: only $score is"
+            )));
+        }
+        if name.is_empty() || self.schema.field(name).is_some() {
             return Err(Failure::invalid(format!(
                 "the output {name:?} is not $score, and not a name of its own"
             )));
@@ -215,13 +280,13 @@ impl<'s> Parser<'s> {
                 let digits = digits.and_then(|d| u32::try_from(d).ok());
                 match digits.filter(|digits| *digits <= 6) {
                     Some(digits) => Ok(Expr::Round(column, digits)),
-                    None => Err(Failure::invalid("decimal: it is a number from 0 to 6")),
+                    None => Err(Failure::invalid("decimal must be in range [0, 6]")),
                 }
             }
-            "xgboost" => Err(unsupported("a function with a model of its own")),
-            _ => Err(Failure::invalid(
-                "there is no such function; functions are num_combine, decay, round_decimal and rerank_model",
-            )),
+            "xgboost" => Err(unsupported("scoring by a model from a file resource")),
+            _ => Err(Failure::invalid(format!(
+                "unknown function: {name}: there is no such function; functions are num_combine, decay, round_decimal and rerank_model"
+            ))),
         };
         read().map_err(|failure| failure.within(name))
     }
@@ -267,7 +332,7 @@ impl<'s> Parser<'s> {
             "avg" => Combine::Average,
             other => {
                 return Err(Failure::invalid(format!(
-                    "mode: {other:?} is not one of sum, weighted, multiply, max, min, avg"
+                    "invalid mode {other:?}, must be one of [multiply, sum, max, min, avg, weighted]"
                 )));
             }
         };
@@ -277,7 +342,7 @@ impl<'s> Parser<'s> {
             (false, None) => vec![1.0; columns.len()],
             (true, _) => {
                 return Err(Failure::invalid(format!(
-                    "weights: the mode \"weighted\" needs {} of them, one for each column",
+                    "weighted mode requires {} weights, one for each column",
                     columns.len()
                 )));
             }
