@@ -72,6 +72,21 @@ def test_naming_the_only_partition_needs_no_load(client, simple):
     assert [r["id"] for r in client.query(simple, filter="id >= 0", output_fields=["id"])] == [0, 2]
 
 
+def test_keys_are_deleted_in_one_partition_without_a_load(client, simple):
+    client.create_partition(simple, "red")
+    for first, is_flushed in [(0, True), (4, False)]:
+        client.insert(simple, simple_rows([first, first + 1]))
+        client.insert(simple, simple_rows([first + 2, first + 3]), partition_name="red")
+        if is_flushed:
+            client.flush(simple)
+    # This row moves to the other partition.
+    client.insert(simple, simple_rows([3]))
+    client.release_collection(simple)
+    client.delete(simple, filter="id in [0, 2, 3, 4, 6, 99]", partition_name="red")
+    client.load_collection(simple)
+    assert [r["id"] for r in client.query(simple, filter="id >= 0", output_fields=["id"])] == [0, 1, 3, 4, 5, 7]
+
+
 def test_a_uuid_is_a_valid_partition_name(client, simple):
     uuid = "8c2f6f0e-51f3-4c8b-9d0e-2f6c1c5b7a10"
     client.create_partition(simple, uuid)

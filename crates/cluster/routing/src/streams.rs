@@ -34,7 +34,7 @@ use holdfast_node_api::{
 };
 use holdfast_runtime::Clock;
 use holdfast_segment::{Hit, Holder, RowRef, merge_fetched, merge_hit_lists, merge_rows};
-use holdfast_types::{ChannelId, Code, CollectionId, Failure, PartitionId, Timestamp};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, PartitionId, PkList, Timestamp};
 use tokio::time::{Instant, timeout};
 
 use self::standbys::Standbys;
@@ -470,6 +470,21 @@ impl StreamNode for StreamRouter {
             |node, shards| async move { node.fresh_segments(shards).await }.boxed(),
         );
         Ok(segments.await?.into_iter().flatten().collect())
+    }
+
+    async fn keys_in_partition(
+        &self,
+        shards: Shards,
+        partition: PartitionId,
+        keys: PkList,
+    ) -> Result<PkList, Failure> {
+        let idempotency = calls::KeysInPartition::IDEMPOTENCY;
+        let found = self.call_owners_of(&shards, idempotency, |node, shards| {
+            let keys = keys.clone();
+            async move { node.keys_in_partition(shards, partition, keys).await }.boxed()
+        });
+        let found = found.await?;
+        Ok(found.iter().flat_map(PkList::iter).collect())
     }
 
     async fn point_of_channel(

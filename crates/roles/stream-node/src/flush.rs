@@ -8,6 +8,7 @@
 mod deletes;
 mod early;
 mod imports;
+mod partition_keys;
 mod recent;
 mod segments;
 

@@ -7,7 +7,7 @@ use holdfast_node_api::{
 };
 use holdfast_proto::internal::node as pb;
 use holdfast_types::{
-    CollectionId, Failure, Lsn, ManifestVersion, PartitionId, SegmentId, Timestamp,
+    CollectionId, Failure, Lsn, ManifestVersion, PartitionId, PkList, SegmentId, Timestamp,
 };
 
 use super::{Malformed, WireMessage, list, list_to_wire, optional, present, required};
@@ -243,6 +243,29 @@ impl WireMessage for (Shards, PartitionId) {
     fn from_wire(wire: pb::DropPartitionRequest) -> Result<Self, Malformed> {
         let pb::DropPartitionRequest { shards, partition } = wire;
         Ok((required("shards", shards)?, PartitionId(partition)))
+    }
+}
+
+impl WireMessage for (Shards, PartitionId, PkList) {
+    type Wire = pb::KeysInPartitionRequest;
+
+    fn into_wire(self) -> Result<pb::KeysInPartitionRequest, Failure> {
+        let (shards, partition, keys) = self;
+        Ok(pb::KeysInPartitionRequest {
+            shards: Some(shards.into_wire()?),
+            partition: partition.0,
+            keys: Some(keys.into_wire()?),
+        })
+    }
+
+    fn from_wire(wire: pb::KeysInPartitionRequest) -> Result<Self, Malformed> {
+        let pb::KeysInPartitionRequest {
+            shards,
+            partition,
+            keys,
+        } = wire;
+        let (shards, keys) = (required("shards", shards)?, required("keys", keys)?);
+        Ok((shards, PartitionId(partition), keys))
     }
 }
 

@@ -2,9 +2,13 @@
 //!
 //! A filter that lists keys deletes them, whether they exist or not. For any other filter, matching
 //! rows are read at one point in time, and deleted only if they were not written since. A row that
-//! was changed in between is checked again.
+//! was changed in between is checked again. So are keys in one partition; if that is not loaded, the
+//! owners of the channels say which keys it has.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use holdfast_expr::Predicate;
 use holdfast_meta::CollectionMeta;
@@ -54,8 +58,20 @@ pub(crate) async fn delete(
         ));
     }
     let mut memory = ReadMemory::new(&proxy.budget);
-    let filter = filter::parse(&request.expr, request.expr_template_values, &meta.schema, &meta.zone(), &mut memory)?
-        .ok_or_else(|| Failure::invalid("expr: the filter is always true; a delete of all rows is refused, drop or truncate instead"))?;
+    let filter = filter::parse(
+        &request.expr,
+        request.expr_template_values,
+        &meta.schema,
+        &meta.zone(),
+        &mut memory,
+    );
+    let filter = filter.map_err(|failure| Failure {
+        message: failure
+            .message
+            .replacen(filter::NO_PLAN, "failed to create delete plan", 1),
+        ..failure
+    })?;
+    let filter = filter.ok_or_else(|| Failure::invalid("expr: delete plan can't be empty or always true; a delete of all rows is refused, drop or truncate instead"))?;
 
     if filter.is_approximate() {
         return Err(Failure::invalid(
@@ -64,6 +80,17 @@ pub(crate) async fn delete(
     }
     let (count, ts) = match filter.pk_equals(meta.schema.primary().id) {
         Some(keys) if partitions.is_none() => delete_keys(proxy, &meta, keys).await?,
+        Some(keys) if view::loaded(&meta, partitions.clone()).is_err() => {
+            let delete = DeleteByFilter {
+                proxy,
+                meta: &meta,
+                partitions,
+                filter,
+                batch_rows: BATCH_ROWS_MAX,
+            };
+            // Which of the rows were deleted before is not known.
+            (keys.len() as u64, delete.run().await?.1)
+        }
         _ if filter.is_always_false() => (0, current_timestamp(proxy, &meta).await?),
         _ => {
             let partitions = match partitions {
@@ -263,9 +290,41 @@ impl DeleteByFilter<'_> {
         let primary = self.meta.schema.primary();
         let limit = keys.is_none().then_some(self.batch_rows);
         let keys = keys.or_else(|| self.filter.required_keys(primary.id));
+        if let (Some(&[partition]), Some(keys)) = (self.partitions.as_deref(), &keys)
+            && view::loaded(self.meta, self.partitions.clone()).is_err()
+        {
+            return self.in_unloaded(partition, keys, limit, after).await;
+        }
         with_view!(self.proxy, self.meta, self.partitions, guarantee, |view| {
             self.found_in(view, keys.clone(), limit, after.clone())
         })
+    }
+
+    /// Like [`Self::find`], for a filter that only lists keys, in a partition that is not loaded.
+    async fn in_unloaded(
+        &self,
+        partition: PartitionId,
+        keys: &PkList,
+        limit: Option<usize>,
+        after: Option<Pk>,
+    ) -> Result<FoundKeys, Failure> {
+        // Taken first, so that a row that changes meanwhile is a conflict.
+        let at = current_timestamp(self.proxy, self.meta).await?;
+        let (streams, shards) = (&self.proxy.streams, self.meta.id.into());
+        let found = streams.keys_in_partition(shards, partition, keys.clone());
+        let found = found.await?;
+        let batch = move || {
+            let later = found
+                .iter()
+                .filter(|key| after.as_ref().is_none_or(|last| key > last));
+            let sorted: BTreeSet<Pk> = later.collect();
+            sorted
+                .into_iter()
+                .take(limit.unwrap_or(usize::MAX))
+                .collect()
+        };
+        let keys = self.proxy.pool.run(batch).await?;
+        Ok(FoundKeys { at, keys })
     }
 
     async fn found_in(

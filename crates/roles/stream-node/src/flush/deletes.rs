@@ -26,6 +26,27 @@ pub(super) struct KeyFile {
     bytes: Bytes,
 }
 
+impl KeyFile {
+    /// Calls `found` with the position of each of the keys that the segment has, deleted or not.
+    pub(super) fn find<'k>(
+        &self,
+        keys: impl Iterator<Item = (usize, &'k Pk)>,
+        mut found: impl FnMut(usize),
+    ) -> Result<(), Failure> {
+        for (at, key) in keys {
+            if self.keys.contains(key) {
+                found(at);
+            }
+        }
+        // A lost page reads as zeros, and would hide keys.
+        if holdfast_storage::is_damaged(&self.bytes) {
+            let problem = "a key file could not be read any more while it was in use";
+            return Err(Failure::new(Code::Unavailable, problem));
+        }
+        Ok(())
+    }
+}
+
 /// The open Keys files of a shard.
 pub(super) type KeyFiles = HashMap<ObjectPath, Arc<KeyFile>>;
 
@@ -82,7 +103,7 @@ impl Flusher {
             .map_err(Failure::from)
     }
 
-    async fn open_keys(&self, object: &ObjectInfo) -> Result<Arc<KeyFile>, Failure> {
+    pub(super) async fn open_keys(&self, object: &ObjectInfo) -> Result<Arc<KeyFile>, Failure> {
         let bytes = self.store().map_checked(object).await?;
         let object = object.clone();
         let opening = self.channel.node.components.pool.run(move || {
@@ -94,7 +115,7 @@ impl Flusher {
     }
 }
 
-fn keys_object(segment: &SegmentEntry) -> Result<&ObjectInfo, Failure> {
+pub(super) fn keys_object(segment: &SegmentEntry) -> Result<&ObjectInfo, Failure> {
     let file = segment.files.iter().find(|f| f.role == FileRole::Keys);
     let missing = || Failure::internal(format!("segment {} has no key file", segment.id));
     Ok(&file.ok_or_else(missing)?.object)
@@ -126,14 +147,8 @@ fn found(
 ) -> Result<DeleteLog, Failure> {
     let mut is_found = vec![false; written.len()];
     for (file, within) in lookups {
-        for i in within.clone() {
-            is_found[i] = is_found[i] || file.keys.contains(&written[i].0);
-        }
-        // A lost page reads as zeros, and would hide keys.
-        if holdfast_storage::is_damaged(&file.bytes) {
-            let problem = "a key file could not be read any more while it was in use";
-            return Err(Failure::new(Code::Unavailable, problem));
-        }
+        let keys = within.clone().map(|i| (i, &written[i].0));
+        file.find(keys, |i| is_found[i] = true)?;
     }
     let found = written.into_iter().zip(is_found);
     let mut found: Vec<_> = found.filter_map(|(key, is)| is.then_some(key)).collect();

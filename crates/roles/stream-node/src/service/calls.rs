@@ -23,7 +23,7 @@ use holdfast_scan::{CancelOnDrop, Summarizer};
 use holdfast_segment::{Groups, Summary, TopRows};
 use holdfast_storage::encode_manifest;
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, PartitionId, SegmentId, ShardId, Timestamp,
+    ChannelId, Code, CollectionId, Failure, PartitionId, PkList, SegmentId, ShardId, Timestamp,
 };
 
 use super::StreamNodeService;
@@ -233,6 +233,23 @@ impl StreamNode for StreamNodeService {
             owned.channel.state.forget_collection(collection);
         }
         Ok(())
+    }
+
+    async fn keys_in_partition(
+        &self,
+        shards: Shards,
+        partition: PartitionId,
+        keys: PkList,
+    ) -> Result<PkList, Failure> {
+        let meta = self.meta(shards.collection, |_| true).await?;
+        self.check_complete(&meta)?;
+        let (keys, mut found) = (Arc::new(keys), Vec::new());
+        for (index, id) in Self::requested(&meta, &shards) {
+            let owned = self.owned_channel(id)?;
+            let shard = owned.channel.state.shard_of(&meta, index)?;
+            found.extend(owned.flusher.keys_in(&shard, partition, &keys).await?);
+        }
+        Ok(found.into_iter().collect())
     }
 
     async fn fresh_segments(&self, shards: Shards) -> Result<Vec<FreshSegment>, Failure> {

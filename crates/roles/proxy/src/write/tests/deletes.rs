@@ -297,19 +297,23 @@ async fn a_filter_finds_rows_only_in_loaded_partitions() {
         ..Setup::of(plain())
     })
     .await;
-    for request in [deleting("n > 1"), named("_default", "id in [1]")] {
+    for request in [deleting("n > 1"), named("_default", "n == 1")] {
         assert_eq!(
             none.delete(request).await.unwrap_err().code,
             Code::CollectionNotLoaded
         );
     }
+    none.delete(named("red", "id in [1, 2]")).await.unwrap();
+    none.delete(named("_default", "id in [2]")).await.unwrap();
+    let partitions = [1, 2].map(|id| none.node.state().partition_of(&holdfast_types::Pk::Int(id)));
+    assert_eq!(partitions, [Some(none.partition("_default")), None]);
     let setup = Setup {
         partitions: vec!["_default", "red"],
         loaded: Some(vec!["_default"]),
         ..Setup::of(plain())
     };
     let some = hundred_rows(setup).await;
-    for request in [deleting("n > 1"), named("red", "id in [1]")] {
+    for request in [deleting("n > 1"), named("red", "n == 1")] {
         assert_eq!(
             some.delete(request).await.unwrap_err().code,
             Code::PartitionNotLoaded

@@ -191,6 +191,17 @@ impl fake::StreamNode for Node {
         Ok(ReadPoint { ts, shards })
     }
 
+    async fn keys_in_partition(
+        &self,
+        _: Shards,
+        partition: PartitionId,
+        keys: PkList,
+    ) -> Result<PkList, Failure> {
+        let state = self.state();
+        let inside = |key: &Pk| state.partition_of(key) == Some(partition);
+        Ok(keys.iter().filter(inside).collect())
+    }
+
     async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
         let meta = self.meta(query.view.collection);
         let wanted = |p: &PartitionId| {
