@@ -1,10 +1,10 @@
-"""MinHash signatures: the index MINHASH_LSH and the metric MHJACCARD."""
+"""MinHash signatures: the index MINHASH_LSH, the metric MHJACCARD, and the function that computes them."""
 
 import numpy as np
 import pytest
 from conftest import wait_for_indexes
 from expect import PARAMETER, refused
-from pymilvus import DataType
+from pymilvus import DataType, Function, FunctionType
 from server import wait_until
 
 VALUES, BANDS = 32, 8
@@ -66,3 +66,66 @@ def test_rows_that_share_a_band_are_found_with_their_similarity(client, name, bi
 def test_parameters_that_do_not_fit_are_refused(client, name, wrong, message):
     with refused(PARAMETER, message):
         create(client, name, 32, **wrong)
+
+
+FOX = "The quick brown fox, naïve as ever"
+
+
+def function(**params):
+    return Function("hashes", FunctionType.MINHASH, ["text"], ["signature"], params=params)
+
+
+def texts_schema(client, vector, data_type, dim):
+    schema = client.create_schema()
+    schema.add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("text", DataType.VARCHAR, max_length=200, nullable=True)
+    schema.add_field(vector, data_type, dim=dim)
+    index = client.prepare_index_params()
+    index.add_index(vector, index_type="AUTOINDEX")
+    return schema, index
+
+
+def test_a_function_gives_rows_and_queries_the_signatures_of_milvus(client, name):
+    schema, index = texts_schema(client, "signature", DataType.BINARY_VECTOR, 64 * 32)
+    schema.add_function(function(num_hashes=64))
+    client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong")
+    texts = [FOX, FOX + " today", "something else altogether", None]
+    client.insert(name, [{"id": i, "text": text} for i, text in enumerate(texts)])
+
+    def values(key):
+        return np.frombuffer(client.get(name, key, output_fields=["signature"])[0]["signature"][0], "<u4")
+
+    # Those of the formula in Python, with the package xxhash.
+    assert list(values(0)[:2]) == [534_354_451, 61_252_675]
+    assert set(values(3)) == {2**32 - 1}
+    for _ in ("in memory", "flushed"):
+        hits = client.search(name, [FOX.upper()])[0]
+        assert [(hit["id"], hit["distance"]) for hit in hits] == [(0, 1), (1, (values(0) == values(1)).mean())]
+        client.flush(name)
+    client.upsert(name, [{"id": 2, "text": FOX}], partial_update=True)
+    assert list(values(2)) == list(values(0))
+    with refused(PARAMETER, "must use MHJACCARD"):
+        client.search(name, [FOX], search_params={"metric_type": "JACCARD"})
+    with refused(PARAMETER, "please provide text"):
+        client.search(name, [values(0).tobytes()])
+
+
+def test_a_function_that_is_added_later_fills_the_rows_that_exist(client, name):
+    schema, index = texts_schema(client, "v", DataType.FLOAT_VECTOR, 2)
+    client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong")
+    client.insert(name, [{"id": 0, "text": FOX, "v": [1, 0]}])
+    client.flush(name)
+    client.insert(name, [{"id": 1, "text": FOX, "v": [1, 0]}])
+    output = client.create_field_schema("signature", DataType.BINARY_VECTOR, dim=256)
+    index = client.prepare_index_params()
+    index.add_index("signature", index_type="MINHASH_LSH", metric_type="MHJACCARD", params={"mh_lsh_band": 4})
+    for wrong, message in [
+        ({"num_hashes": 9}, "does not match expected dim 288"),
+        ({"shingle_size": 0}, "must be positive"),
+        ({"hash_function": "md5"}, "unknown hash function"),
+    ]:
+        with refused(PARAMETER, message):
+            client.add_function_field(name, output, function(**wrong), index)
+    client.add_function_field(name, output, function(token_level="char", hash_function="sha1"), index)
+    client.insert(name, [{"id": 2, "text": FOX, "v": [1, 0]}])
+    wait_until("all rows have a signature", lambda: len(client.search(name, [FOX], anns_field="signature")[0]) == 3)
