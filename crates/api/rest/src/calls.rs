@@ -102,6 +102,10 @@ calls! {
     DescribeResourceGroup(DescribeResourceGroupRequest) -> milvus::DescribeResourceGroupResponse;
     ListResourceGroups(ListResourceGroupsRequest) -> milvus::ListResourceGroupsResponse;
     TransferReplica(TransferReplicaRequest) -> common::Status;
+    RunAnalyzer(RunAnalyzerRequest) -> milvus::RunAnalyzerResponse;
+    AddFileResource(AddFileResourceRequest) -> common::Status;
+    RemoveFileResource(RemoveFileResourceRequest) -> common::Status;
+    ListFileResources(ListFileResourcesRequest) -> milvus::ListFileResourcesResponse;
     Import(ImportRequest) -> milvus::ImportResponse;
     GetImportState(GetImportStateRequest) -> milvus::GetImportStateResponse;
     ListImportTasks(ListImportTasksRequest) -> milvus::ListImportTasksResponse;
@@ -126,12 +130,14 @@ answers! {
     ListAliasesResponse,
     ListCredUsersResponse,
     ListDatabasesResponse,
+    ListFileResourcesResponse,
     ListImportTasksResponse,
     ListPrivilegeGroupsResponse,
     ListResourceGroupsResponse,
     ManualCompactionResponse,
     MutationResult,
     QueryResults,
+    RunAnalyzerResponse,
     SearchResults,
     SelectGrantResponse,
     SelectRoleResponse,

@@ -20,6 +20,7 @@
 //! | other modules          | one for each further kind of thing that routes are about           |
 
 mod aliases;
+mod analyzers;
 mod body;
 mod call;
 mod caller;

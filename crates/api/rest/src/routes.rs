@@ -6,7 +6,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
 
 use crate::{
-    aliases,
+    aliases, analyzers,
     call::Call,
     collections, databases,
     entities::{query, search, write},
@@ -151,6 +151,11 @@ pub(crate) fn all() -> Vec<Route> {
         route("resource_groups/drop", resource_groups::drop, "Drops a resource group"),
         route("resource_groups/alter", resource_groups::alter, "Changes the sizes of resource groups"),
         route("resource_groups/transfer_replica", resource_groups::transfer_replica, "Moves replicas to another resource group"),
+
+        route("common/run_analyzer", analyzers::run, "Splits texts into terms"),
+        route("file_resources/add", analyzers::add_file, "Gives a file of words a name, for analyzers"),
+        route("file_resources/remove", analyzers::remove_file, "Removes a file resource"),
+        route("file_resources/list", analyzers::list_files, "Lists the file resources"),
 
         route("jobs/import/create", jobs::create, "Imports files into a collection"),
         route("jobs/import/list", jobs::list, "Lists the imports"),

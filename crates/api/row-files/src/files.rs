@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use holdfast_types::{Code, Failure};
 
-use crate::{Options, Place, Source};
+use crate::{Options, Place, Source, place::failure};
 
 /// Opens the place that the settings name. It may block.
 type OpenPlace = dyn Fn() -> Result<Place, Failure> + Send + Sync;
@@ -71,5 +71,29 @@ impl Files {
             )));
         }
         Ok(source.unpacking_to(bytes_max))
+    }
+
+    /// The text of a small file anywhere in the place, for the whole server. It may block.
+    ///
+    /// # Errors
+    /// As [`Self::open`]; and the file is not UTF-8, or has more than `bytes_max`.
+    pub fn read_text(&self, name: &str, bytes_max: u64) -> Result<String, Failure> {
+        if self.options.location.is_empty() {
+            return Err(Failure::new(
+                Code::Unsupported,
+                "this server reads no files: its operator has to name their place in import.location",
+            ));
+        }
+        let source = (self.open)()?.open(name, None)?;
+        let bytes = source.bytes();
+        if bytes > bytes_max {
+            return Err(Failure::invalid(format!(
+                "file {name}: it has {bytes} bytes, and at most {bytes_max} are allowed"
+            )));
+        }
+        let content = source.read_at(0, bytes as usize);
+        let content = content.map_err(|error| failure(name, &error))?;
+        String::from_utf8(content.into())
+            .map_err(|error| Failure::invalid(format!("file {name}: it is not UTF-8: {error}")))
     }
 }

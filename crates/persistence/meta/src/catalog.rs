@@ -28,6 +28,7 @@
 //! | `collection_snapshots` | Milvus's snapshots of collections, and their pins |
 //! | [`jobs`]      | long work that a client has asked for, and how far it is   |
 //! | [`schedules`] | schedules of backups, and what they have done              |
+//! | [`file_resources`] | files of words that analyzers can name                |
 //! | [`imports`]   | the files and rows of a job that imports                   |
 
 mod aliases;
@@ -35,6 +36,7 @@ mod buckets;
 pub(crate) mod collection_snapshots;
 mod collections;
 mod databases;
+pub mod file_resources;
 mod follow;
 mod groups;
 mod hidden;

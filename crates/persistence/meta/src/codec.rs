@@ -5,6 +5,7 @@
 //! be understood is refused with the path of the field, never replaced by a default.
 
 mod collection;
+mod file_resource;
 mod groups;
 mod job;
 mod schedule;

@@ -26,6 +26,7 @@
 //! | `coordinator/report/<id>/…`          | a part of the report of a completed job            |
 //! | `schedule/<name>`                    | a schedule of backups                              |
 //! | `coordinator/schedule/<name>`        | what it has done                                   |
+//! | `file-resource/<name>`               | a file of words that analyzers can name            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
 //! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
 //! | `coordinator/active`                 | the active coordinator, while it is alive          |
@@ -93,6 +94,8 @@ pub const LOG_NODE_LEVELS: &str = "wal/level/";
 pub const SNAPSHOTS: &str = "snapshot/";
 /// Prefix of all schedules.
 pub const SCHEDULES: &str = "schedule/";
+/// Prefix of all file resources. Their names follow.
+pub const FILE_RESOURCES: &str = "file-resource/";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
 

@@ -42,6 +42,7 @@ pub use catalog::{
     Catalog, collection_name_not_found, collection_not_found, collection_not_loaded,
     collection_snapshots::{CollectionSnapshot, SnapshotPin, snapshot_exists, snapshot_not_found},
     database_not_found,
+    file_resources::FileResource,
     ids::{band_above_keys, floor_above_keys, ids_above},
     imports::{Import, ImportFile, KEY_BLOCK_ROWS},
     jobs::{Compaction, Job, JobState, Transition, Work, check_no_secret},

@@ -24,7 +24,7 @@ pub const ID_CLASSES: u32 = crate::channels::CHANNELS_MAX;
 const TERM_EPOCHS: u64 = 1 << 20;
 
 /// Prefixes of the keys that a standby site copies from its primary.
-const FOLLOWED: [&str; 13] = [
+const FOLLOWED: [&str; 14] = [
     keys::DATABASES,
     keys::COLLECTIONS,
     keys::MANIFESTS,
@@ -32,6 +32,7 @@ const FOLLOWED: [&str; 13] = [
     keys::RENAMING,
     keys::IMPORTS,
     keys::SCHEDULES,
+    keys::FILE_RESOURCES,
     "names/",
     "replaced/",
     "access/user/",

@@ -7,6 +7,7 @@
 //! | `collection` | create, describe, list, rename, alter, truncate, drop |
 //! | `field`      | add, alter, drop                                      |
 //! | `analyzer_versions` | which version the analyzers of new fields get  |
+//! | `file_resource` | files of words that analyzers can name             |
 //! | `function`   | functions of an existing collection                   |
 //! | `partition`  | create, list, drop                                    |
 //! | `alias`      | create, describe, list, move, drop                    |
@@ -23,6 +24,7 @@ pub(crate) mod channel;
 pub(crate) mod collection;
 pub(crate) mod database;
 pub(crate) mod field;
+pub(crate) mod file_resource;
 pub(crate) mod function;
 pub(crate) mod groups;
 pub(crate) mod index;

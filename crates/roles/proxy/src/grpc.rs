@@ -18,7 +18,7 @@ use crate::{
     Proxy, access,
     answer::CanFail,
     audit, ddl,
-    ddl::groups,
+    ddl::{file_resource, groups},
     forward::{self, Answered},
     imports, info, jobs, metered, metrics, read, replication, reply, session, slow, snapshots,
     write,
@@ -314,6 +314,12 @@ service! {
             -> milvus::ListImportTasksResponse = imports::calls::list;
         RunAnalyzer run_analyzer(milvus::RunAnalyzerRequest)
             -> milvus::RunAnalyzerResponse = info::analyzer::run;
+        AddFileResource add_file_resource(milvus::AddFileResourceRequest)
+            -> common::Status = file_resource::add;
+        RemoveFileResource remove_file_resource(milvus::RemoveFileResourceRequest)
+            -> common::Status = file_resource::remove;
+        ListFileResources list_file_resources(milvus::ListFileResourcesRequest)
+            -> milvus::ListFileResourcesResponse = file_resource::list;
         ComputePhraseMatchSlop compute_phrase_match_slop(milvus::ComputePhraseMatchSlopRequest)
             -> milvus::ComputePhraseMatchSlopResponse = info::analyzer::phrase_slop;
         GetReplicas get_replicas(milvus::GetReplicasRequest)
@@ -426,9 +432,6 @@ service! {
             -> milvus::GetRefreshExternalCollectionProgressResponse;
         ListRefreshExternalCollectionJobs list_refresh_external_collection_jobs(milvus::ListRefreshExternalCollectionJobsRequest)
             -> milvus::ListRefreshExternalCollectionJobsResponse;
-        AddFileResource add_file_resource(milvus::AddFileResourceRequest) -> common::Status;
-        RemoveFileResource remove_file_resource(milvus::RemoveFileResourceRequest) -> common::Status;
-        ListFileResources list_file_resources(milvus::ListFileResourcesRequest) -> milvus::ListFileResourcesResponse;
         ReplicateMessage replicate_message(milvus::ReplicateMessageRequest) -> milvus::ReplicateMessageResponse;
     }
 }

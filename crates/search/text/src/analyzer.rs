@@ -9,6 +9,7 @@ use crate::{
     chain::{Chain, Tokenizer},
     definition,
     field::ONE,
+    files::Contents,
     params::InvalidAnalyzer,
     recent::Recent,
     stop::Stop,
@@ -40,7 +41,15 @@ impl Analyzer {
     /// # Errors
     /// The definition is not valid, asks for what is not supported, or exceeds a limit.
     pub fn new(params: &str) -> Result<Self, InvalidAnalyzer> {
-        Self::stored(&version::wrap(Some(params)))
+        Self::with_files(params, &Contents::new())
+    }
+
+    /// Like [`Self::new`], with the files that the definition names.
+    ///
+    /// # Errors
+    /// As [`Self::new`]; and a file is missing.
+    pub fn with_files(params: &str, files: &Contents) -> Result<Self, InvalidAnalyzer> {
+        Self::stored(&version::wrap(Some(params), files))
     }
 
     /// The analyzer of a stored definition.

@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::{
     Analyzer, Version,
     chain::{Chain, Tokenizer},
+    files::{self, Contents},
     filters::{
         self, arabic_letters, arabic_vowels, ascii_digits, has_han_or_alphanumeric, lowercase,
         stem, stop_words,
@@ -19,8 +20,8 @@ use crate::{
 /// What is counted, how much of it there may be, and its name.
 type Limit = (fn(&Value) -> bool, usize, &'static str);
 
-/// Maximum size of a definition in bytes, and so of all the words in it.
-const DEFINITION_BYTES_MAX: usize = 256 << 10;
+/// Maximum size of a definition in bytes, without its files.
+pub(crate) const DEFINITION_BYTES_MAX: usize = 256 << 10;
 /// Maximum filters in a chain.
 const FILTERS_MAX: usize = 32;
 /// Maximum `pinyin` filters that a term passes. Each adds the pinyin of all characters again.
@@ -41,6 +42,7 @@ pub(crate) fn json(
     text: &str,
     path: &str,
     mut rules: Rules,
+    contents: &Contents,
 ) -> Result<(Value, Rules), InvalidAnalyzer> {
     if text.len() > DEFINITION_BYTES_MAX {
         let found = text.len();
@@ -64,6 +66,7 @@ pub(crate) fn json(
             InvalidAnalyzer::new(&format!("{path}.version"), problem)
         })?;
     }
+    files::insert(&mut value, path, contents)?;
     if !rules.is_first() {
         compose(&mut value, false);
     }
@@ -86,7 +89,8 @@ fn compose(value: &mut Value, is_compared: bool) {
 
 fn is_extended_dictionary(value: &Value) -> bool {
     let items = value.as_array();
-    items.is_some_and(|items| items.iter().any(|item| item == DEFAULT_DICTIONARY))
+    let by_file = value.get("extra_dict_file").is_some() && value.get("dict").is_none();
+    by_file || items.is_some_and(|items| items.iter().any(|item| item == DEFAULT_DICTIONARY))
 }
 
 fn is_expression(value: &Value) -> bool {
@@ -109,7 +113,7 @@ pub(crate) fn read(stored: &str, path: &str) -> Result<Analyzer, InvalidAnalyzer
     if text.trim().is_empty() {
         return Ok(Analyzer::from_chain(standard(rules), rules.version));
     }
-    let (value, rules) = json(text, path, rules)?;
+    let (value, rules) = json(text, path, rules, &version::files(stored, path)?)?;
     let definition = Param {
         path: path.to_owned(),
         value: &value,

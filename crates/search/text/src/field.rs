@@ -91,7 +91,8 @@ impl MultiAnalyzer {
 
     fn read(params: &str) -> Result<Self, InvalidAnalyzer> {
         let (sent, rules) = version::read(params, SEVERAL)?;
-        let (value, rules) = definition::json(sent, SEVERAL, rules)?;
+        let files = version::files(params, SEVERAL)?;
+        let (value, rules) = definition::json(sent, SEVERAL, rules, &files)?;
         let all = Param {
             path: SEVERAL.to_owned(),
             value: &value,
@@ -112,8 +113,14 @@ impl MultiAnalyzer {
         };
         if let Some(aliases) = params.get("alias") {
             for (alias, name) in aliases.object()?.entries() {
-                let Some(analyzer) = analyzers.get(name.text()?).cloned() else {
-                    return Err(name.invalid("names no analyzer of this field"));
+                let analyzer = match analyzers.get(name.text()?) {
+                    Some(analyzer) => analyzer.clone(),
+                    // Releases without versions refuse it.
+                    None if rules.is_first() => {
+                        return Err(name.invalid("names no analyzer of this field"));
+                    }
+                    // As for a row that has this name itself.
+                    None => default.clone(),
                 };
                 analyzers.entry(alias.to_owned()).or_insert(analyzer);
             }

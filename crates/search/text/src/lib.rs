@@ -4,6 +4,7 @@
 //! |----------------|--------------------------------------------------------------------|
 //! | [`analyzer`]   | [`Analyzer`]: texts to tokens                                      |
 //! | [`field`]      | the analyzers of a field                                           |
+//! | [`files`]      | files of words that definitions name                               |
 //! | [`terms`]      | terms as numbers, and how often a text has them: what BM25 counts  |
 //! | [`minhash`]    | the MinHash signature of a text                                    |
 //! | [`matching`]   | text queries, and whether a text satisfies one                     |
@@ -24,6 +25,7 @@ pub mod analyzer;
 mod chain;
 mod definition;
 pub mod field;
+pub mod files;
 mod filters;
 pub mod highlight;
 pub mod inverted;

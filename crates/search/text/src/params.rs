@@ -159,6 +159,17 @@ impl<'a> Params<'a> {
             .ok_or_else(|| InvalidAnalyzer::new(&self.path, format!("`{key}` is missing")))
     }
 
+    /// A list, and the lines of a file with more of the same. At least one of them is given.
+    pub(crate) fn list_and_file(
+        &self,
+        key: &str,
+    ) -> Result<[Option<Param<'a>>; 2], InvalidAnalyzer> {
+        Ok(match self.get(&format!("{key}_file")) {
+            None => [Some(self.required(key)?), None],
+            file => [self.get(key), file],
+        })
+    }
+
     pub(crate) fn flag(&self, key: &str, default: bool) -> Result<bool, InvalidAnalyzer> {
         self.get(key).map_or(Ok(default), |flag| flag.boolean())
     }
@@ -177,9 +188,6 @@ impl<'a> Params<'a> {
             return Ok(());
         };
         let problem = match key {
-            "stop_words_file" | "word_list_file" | "synonyms_file" | "extra_dict_file" => {
-                "files with words are not supported; list the words here".to_owned()
-            }
             "char_filter" | "char_filter_offset_mode" => {
                 "character filters are not supported; change the text before it is inserted"
                     .to_owned()

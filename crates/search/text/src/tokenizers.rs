@@ -66,7 +66,7 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
         }
         other => {
             return Err(param.invalid(format!(
-                "there is no tokenizer `{other}`; possible are standard, whitespace, jieba, icu, thai, \
+                "unsupported tokenizer: there is no tokenizer `{other}`; possible are standard, whitespace, jieba, icu, thai, \
                  char_group and language_identifier"
             )));
         }

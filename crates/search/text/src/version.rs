@@ -3,7 +3,7 @@
 //! Terms are stored, so a field keeps the rules of its creation. Its stored definition is the
 //! client's within `{"analyzer_version":2,"definition":…}`. A release that knows no versions treats
 //! that as an invalid definition: it refuses to analyze the field's texts, and does not write other
-//! terms.
+//! terms. The contents of the [files](crate::files) that a definition names are stored with it.
 
 use holdfast_types::FieldSchema;
 use serde_json::Value;
@@ -11,11 +11,14 @@ use serde_json::Value;
 use crate::{
     FieldAnalyzer,
     field::{ONE, SEVERAL},
+    files::Contents,
     params::InvalidAnalyzer,
 };
 
 /// What a stored definition begins with, unless it has the first version.
 const OPENING: &str = r#"{"analyzer_version":"#;
+/// What precedes the names and contents of files, if there are any.
+const FILES: &str = r#","files":"#;
 /// What precedes the client's text, if the client sent one.
 const DEFINITION: &str = r#","definition":"#;
 
@@ -57,31 +60,55 @@ impl Rules {
 }
 
 /// The stored form of a new definition.
-pub(crate) fn wrap(sent: Option<&str>) -> String {
-    wrap_as(Version::NEWEST, sent)
+pub(crate) fn wrap(sent: Option<&str>, files: &Contents) -> String {
+    wrap_as(Version::NEWEST, sent, files)
 }
 
-pub(crate) fn wrap_as(version: Version, sent: Option<&str>) -> String {
+fn wrap_as(version: Version, sent: Option<&str>, files: &Contents) -> String {
     let number = version as u64;
+    // Lists have no keys, so `DEFINITION` does not occur in them.
+    let pairs = files
+        .iter()
+        .map(|(name, content)| vec![name.as_str(), content.as_str()]);
+    let files = match files.is_empty() {
+        true => String::new(),
+        false => format!("{FILES}{}", Value::from_iter(pairs)),
+    };
     match sent {
-        Some(sent) => format!("{OPENING}{number}{DEFINITION}{sent}}}"),
+        Some(sent) => format!("{OPENING}{number}{files}{DEFINITION}{sent}}}"),
         None => format!("{OPENING}{number}}}"),
     }
 }
 
-/// The number and the client's text in a result of [`wrap`].
-fn split(stored: &str) -> Option<(u64, Option<&str>)> {
+/// The number, the client's text, and the list of files in a result of [`wrap`].
+fn split(stored: &str) -> Option<(u64, Option<&str>, &str)> {
     let inside = stored.strip_prefix(OPENING)?.strip_suffix('}')?;
-    let (number, sent) = match inside.split_once(DEFINITION) {
-        Some((number, sent)) => (number, Some(sent)),
+    let (head, sent) = match inside.split_once(DEFINITION) {
+        Some((head, sent)) => (head, Some(sent)),
         None => (inside, None),
     };
-    Some((number.parse().ok()?, sent))
+    let (number, files) = head.split_once(FILES).unwrap_or((head, "[]"));
+    Some((number.parse().ok()?, sent, files))
+}
+
+/// The files in the stored definition at `path`.
+pub(crate) fn files(stored: &str, path: &str) -> Result<Contents, InvalidAnalyzer> {
+    let list = split(stored).map_or("[]", |(_, _, files)| files);
+    let pairs = serde_json::from_str::<Vec<(String, String)>>(list);
+    let pairs = pairs.map_err(|e| InvalidAnalyzer::new(path, format!("has damaged files: {e}")))?;
+    Ok(pairs.into_iter().collect())
+}
+
+/// The client's text of the definition of a field, be it stored or not.
+pub(crate) fn as_sent(field: &FieldSchema) -> Option<&str> {
+    let mut params = field.type_params.iter();
+    let (_, text) = params.find(|(key, _)| is_definition(key) && field.enables_analyzer())?;
+    split(text).map_or(Some(text.as_str()), |(_, sent, _)| sent)
 }
 
 /// The client's text in the stored definition at `path`, and how to read it.
 pub(crate) fn read<'a>(stored: &'a str, path: &str) -> Result<(&'a str, Rules), InvalidAnalyzer> {
-    let Some((number, sent)) = split(stored) else {
+    let Some((number, sent, _)) = split(stored) else {
         let first = Rules {
             version: Version::One,
             limits_cost: false,
@@ -105,7 +132,12 @@ fn is_definition(key: &str) -> bool {
 
 /// Gives the analyzers of a new field the newest version, unless their definition names another.
 pub fn assign(field: &mut FieldSchema) {
-    assign_as(Version::NEWEST, field);
+    assign_with_files(field, &Contents::new());
+}
+
+/// Like [`assign`], and stores the files that the definition names with it.
+pub fn assign_with_files(field: &mut FieldSchema, files: &Contents) {
+    assign_as(Version::NEWEST, field, files);
 }
 
 /// Leaves the analyzers of a new field in the form that releases without versions read, which has the first one.
@@ -115,7 +147,7 @@ pub fn assign(field: &mut FieldSchema) {
 /// The definition is not valid, or exceeds a limit of new definitions.
 pub fn assign_first(field: &mut FieldSchema) -> Result<Version, InvalidAnalyzer> {
     let mut checked = field.clone();
-    assign_as(Version::One, &mut checked);
+    assign_as(Version::One, &mut checked, &Contents::new());
     let version = FieldAnalyzer::of(&checked)?.for_name(None).version();
     let params = field.type_params.iter_mut();
     for (_, definition) in params.filter(|(key, _)| is_definition(key)) {
@@ -129,14 +161,14 @@ pub fn assign_first(field: &mut FieldSchema) -> Result<Version, InvalidAnalyzer>
     Ok(version)
 }
 
-fn assign_as(version: Version, field: &mut FieldSchema) {
+fn assign_as(version: Version, field: &mut FieldSchema, files: &Contents) {
     if !field.enables_analyzer() {
         return;
     }
     let params = &mut field.type_params;
     match params.iter_mut().find(|(key, _)| is_definition(key)) {
-        Some((_, definition)) => *definition = wrap_as(version, Some(definition)),
-        None => params.push((ONE.to_owned(), wrap_as(version, None))),
+        Some((_, definition)) => *definition = wrap_as(version, Some(definition), files),
+        None => params.push((ONE.to_owned(), wrap_as(version, None, files))),
     }
 }
 
@@ -148,8 +180,8 @@ pub fn hide(field: &mut FieldSchema) {
     field.type_params.retain_mut(|(key, value)| {
         match split(value).filter(|_| is_definition(key)) {
             None => {}
-            Some((_, None)) => return false,
-            Some((_, Some(sent))) => *value = sent.to_owned(),
+            Some((_, None, _)) => return false,
+            Some((_, Some(sent), _)) => *value = sent.to_owned(),
         }
         true
     });

@@ -32,9 +32,10 @@ use crate::{
 };
 
 /// What keys begin with, and what their definitions are called.
-const KINDS: [(&str, &str); 6] = [
+const KINDS: [(&str, &str); 7] = [
     (keys::DATABASES, "database"),
     (keys::SCHEDULES, "schedule"),
+    (keys::FILE_RESOURCES, "file resource"),
     (keys::IMPORTS, "import"),
     ("access/user/", "user"),
     ("access/role/", "role"),

@@ -24,7 +24,7 @@ const PAGE_ROWS: usize = 50_000;
 const PAGE_BYTES: u64 = 8 << 20;
 const ACCESS: &str = "access/";
 /// Keys that are compared as they are stored. What follows the prefix names them.
-const PREFIXES: [&str; 2] = [ACCESS, keys::SCHEDULES];
+const PREFIXES: [&str; 3] = [ACCESS, keys::SCHEDULES, keys::FILE_RESOURCES];
 
 pub(super) async fn answer(region: &Region, question: Question) -> Result<Value, Failure> {
     match question {

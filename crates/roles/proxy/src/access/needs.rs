@@ -107,6 +107,7 @@ needs! {
         ListRestoreSnapshotJobsRequest: RestoreSnapshot collection_or_database;
         ComputePhraseMatchSlopRequest: - nothing;
         RunAnalyzerRequest: - nothing;
+        ListFileResourcesRequest: ListFileResources cluster;
         GetReplicateConfigurationRequest: GetReplicateConfiguration cluster;
         GetReplicateInfoRequest: GetReplicateConfiguration cluster;
     }
@@ -149,6 +150,8 @@ needs! {
         FlushAllRequest: FlushAll database;
         ManualCompactionRequest: Compaction collection_or_id;
         ImportRequest: Import collection;
+        AddFileResourceRequest: AddFileResource cluster;
+        RemoveFileResourceRequest: RemoveFileResource cluster;
         CreateSnapshotRequest: CreateSnapshot collection;
         DropSnapshotRequest: DropSnapshot collection;
         RestoreSnapshotRequest: RestoreSnapshot source_and_target;
@@ -181,17 +184,6 @@ needs! {
         DropPrivilegeGroupRequest: DropPrivilegeGroup privilege_group;
         ListPrivilegeGroupsRequest: ListPrivilegeGroups cluster;
         OperatePrivilegeGroupRequest: OperatePrivilegeGroup privilege_group;
-    }
-}
-
-// Calls that are not built yet, so that their privileges are decided before they are.
-needs! {
-    Read {
-        ListFileResourcesRequest: ListFileResources cluster;
-    }
-    Definition {
-        AddFileResourceRequest: AddFileResource cluster;
-        RemoveFileResourceRequest: RemoveFileResource cluster;
     }
 }
 

@@ -1,16 +1,19 @@
-//! Gives the analyzers of new fields the newest version that the format level allows.
+//! Gives the analyzers of new fields the newest version that the format level allows, and their files.
 
 use holdfast_meta::FormatLevel;
-use holdfast_text::{Version, version};
+use holdfast_text::{Version, files, version};
 use holdfast_types::{CollectionSchema, Failure, FieldSchema};
 
+use super::file_resource;
 use crate::Proxy;
 
 /// A new field as it is stored.
 pub(super) async fn assign(proxy: &Proxy, mut field: FieldSchema) -> Result<FieldSchema, Failure> {
     let level = proxy.snapshot().format_level();
     if level >= FormatLevel::V2 || !field.enables_analyzer() {
-        version::assign(&mut field);
+        let files = file_resource::contents(proxy, files::named_by(&field)).await;
+        let files = files.map_err(|e| e.within(format_args!("field {}", field.name)))?;
+        version::assign_with_files(&mut field, &files);
         return Ok(field);
     }
     // This may load dictionaries.

@@ -3,22 +3,23 @@
 use holdfast_proto::{milvus::milvus, status};
 use holdfast_runtime::MemoryKind;
 use holdfast_segment::{CancelOnDrop, cancellable};
-use holdfast_text::{Analyzer, FieldAnalyzer, matching::TextQuery, term_id};
+use holdfast_text::{Analyzer, FieldAnalyzer, files, matching::TextQuery, term_id};
 use holdfast_types::{Coded, Failure, limits::MAX_VARCHAR_LENGTH};
 use serde::Deserialize;
 
-use crate::{Proxy, resolve, session::Caller};
+use crate::{Proxy, ddl::file_resource, resolve, session::Caller};
 
-/// Maximum size of all texts of a request, in bytes. These calls are for trying out analyzers, and
-/// their answers are many times as large as the texts.
-const TEXTS_BYTES_MAX: usize = 1 << 20;
-/// Memory per byte of a text: at worst, every other byte is a term.
+/// Maximum size of all texts of `RunAnalyzer`, in bytes.
+const TEXTS_BYTES_MAX: usize = 32 << 20;
+/// Maximum size of one of them, and of all texts of `ComputePhraseMatchSlop`.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+/// Memory per byte of a text while it is analyzed: at worst, every other byte is a term.
 const BYTES_PER_BYTE: u64 = 64;
 /// Memory of a term while its answer is built, besides its text.
 const TERM_BYTES: u64 = 120;
 /// Maximum memory of all terms of a request. Some filters, such as synonyms, produce many terms
 /// from one word.
-const TERMS_BYTES_MAX: u64 = TEXTS_BYTES_MAX as u64 * BYTES_PER_BYTE;
+const TERMS_BYTES_MAX: u64 = 512 << 20;
 
 /// Splits texts into terms.
 pub(crate) async fn run(
@@ -26,8 +27,23 @@ pub(crate) async fn run(
     caller: &Caller,
     request: milvus::RunAnalyzerRequest,
 ) -> Result<milvus::RunAnalyzerResponse, Failure> {
+    let lengths = request.placeholder.iter().map(|text| text.len());
+    let size = check_size(lengths.clone(), TEXTS_BYTES_MAX)?;
+    let longest = lengths.max().unwrap_or(0);
+    if longest > TEXT_BYTES_MAX {
+        return Err(Failure::invalid(format!(
+            "placeholder: a text has {longest} bytes, but {TEXT_BYTES_MAX} are allowed: divide it"
+        )));
+    }
+    let reserve = |bytes| {
+        let memory = proxy.budget.try_reserve(MemoryKind::Query, bytes);
+        memory.map_err(|over| {
+            over.to_failure()
+                .within("placeholder: send fewer texts at a time")
+        })
+    };
+    let _texts = reserve(size as u64 + longest as u64 * BYTES_PER_BYTE)?;
     let texts = texts(&request.placeholder)?;
-    let size = check_size(texts.iter().map(String::len))?;
     let analyzers = Analyzers::of(proxy, caller, &request, texts.len()).await?;
     for (at, text) in texts.iter().enumerate() {
         if let Some(max) = analyzers.of_text(at).text_bytes_max()
@@ -39,31 +55,38 @@ pub(crate) async fn run(
             )));
         }
     }
-    let memory = proxy.budget.try_reserve(MemoryKind::Query, size);
-    let _memory = memory.map_err(|over| over.to_failure().within("placeholder"))?;
     let (with_detail, with_hash) = (request.with_detail, request.with_hash);
     // The flag is set only when nobody is waiting for the results.
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();
-    let results = proxy.pool.run(move || -> Result<Vec<_>, Failure> {
+    // The terms are counted first, so that their memory is reserved before they are kept.
+    let counting = proxy.pool.run(move || {
+        let mut bytes = 0;
+        for (at, text) in texts.iter().enumerate() {
+            if cancel.is_cancelled() || bytes > TERMS_BYTES_MAX {
+                break;
+            }
+            let analyzer = cancellable(analyzers.of_text(at), &cancel);
+            analyzer.for_each_token(text, |term, _| bytes += TERM_BYTES + term.len() as u64);
+        }
+        (bytes, texts, analyzers, cancel)
+    });
+    let (bytes, texts, analyzers, cancel) = counting.await?;
+    if bytes > TERMS_BYTES_MAX {
+        return Err(Failure::invalid(
+            "the texts have too many terms for one answer: send fewer at a time",
+        ));
+    }
+    let _terms = reserve(bytes)?;
+    let results = proxy.pool.run(move || {
         let analyzer = |at: usize| cancellable(analyzers.of_text(at), &cancel);
         let texts = texts.iter().enumerate();
         let texts = texts.take_while(|_| !cancel.is_cancelled());
-        let mut bytes = 0;
-        for (at, text) in texts.clone() {
-            analyzer(at).for_each_token(text, |term, _| bytes += TERM_BYTES + term.len() as u64);
-            if bytes > TERMS_BYTES_MAX {
-                return Err(Failure::invalid(
-                    "the texts have too many terms for one answer: send fewer at a time",
-                ));
-            }
-        }
-        let results = texts.map(|(at, text)| analyze(&analyzer(at), text, with_detail, with_hash));
-        Ok(results.collect())
+        Vec::from_iter(texts.map(|(at, text)| analyze(&analyzer(at), text, with_detail, with_hash)))
     });
     Ok(milvus::RunAnalyzerResponse {
         status: Some(status::ok()),
-        results: results.await??,
+        results: results.await?,
     })
 }
 
@@ -150,7 +173,12 @@ impl Analyzers {
 
 /// The analyzer of a definition, which can take long to build.
 async fn analyzer(proxy: &Proxy, params: String) -> Result<Analyzer, Failure> {
-    let made = proxy.pool.run(move || Analyzer::new(&params)).await?;
+    let files = file_resource::contents(proxy, files::named_in(&params)).await;
+    let files = files.map_err(|e| e.within("analyzer_params"))?;
+    let made = proxy
+        .pool
+        .run(move || Analyzer::with_files(&params, &files))
+        .await?;
     made.map_err(|e| Failure::invalid(format!("analyzer_params: {e}")))
 }
 
@@ -184,15 +212,15 @@ fn texts(bytes: &[bytes::Bytes]) -> Result<Vec<String>, Failure> {
     texts.collect()
 }
 
-/// The memory that the answer may need.
-fn check_size(lengths: impl Iterator<Item = usize>) -> Result<u64, Failure> {
+/// The size of all texts, if it is at most `max`.
+fn check_size(lengths: impl Iterator<Item = usize>, max: usize) -> Result<usize, Failure> {
     let size = lengths.fold(0, usize::saturating_add);
-    if size > TEXTS_BYTES_MAX {
+    if size > max {
         return Err(Failure::invalid(format!(
-            "the texts have {size} bytes, but {TEXTS_BYTES_MAX} are allowed: send fewer at a time"
+            "the texts have {size} bytes, but {max} are allowed: send fewer at a time"
         )));
     }
-    Ok(size as u64 * BYTES_PER_BYTE)
+    Ok(size)
 }
 
 /// Finds the slop with which `phrase_match` would find a phrase in each of some texts.
@@ -208,7 +236,7 @@ pub(crate) async fn phrase_slop(
         data_texts,
     } = request;
     let lengths = data_texts.iter().chain([&query_text]).map(String::len);
-    check_size(lengths.clone())?;
+    check_size(lengths.clone(), TEXT_BYTES_MAX)?;
     if let Some(found) = lengths
         .max()
         .filter(|&len| len > MAX_VARCHAR_LENGTH as usize)

@@ -256,7 +256,7 @@ fn refusals_name_the_parameter() {
     );
     filter_refused(
         r#"{"type": "stop", "stop_words_file": {}}"#,
-        "analyzer_params.filter[0].stop_words_file: files with words are not supported; list the words here",
+        "analyzer_params.filter[0].stop_words_file: must be an object whose `type` is a string",
     );
     filter_refused(
         r#""length""#,

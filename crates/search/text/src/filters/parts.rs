@@ -12,8 +12,12 @@ use crate::{
 
 /// Splits compounds into known words.
 pub(super) fn compounds(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> {
-    let list = params.required("word_list")?;
-    let words = list.known_words()?;
+    let lists = params.list_and_file("word_list")?;
+    let mut words = Vec::new();
+    for list in lists.iter().flatten() {
+        words.extend(list.known_words()?);
+    }
+    let list = lists.iter().flatten().next().expect("one is given");
     if words.is_empty() {
         return Err(list.invalid("must not be empty"));
     }

@@ -8,7 +8,7 @@ use stop_words::lookup;
 use super::characters::normalize_arabic;
 use crate::{
     chain::Filter,
-    params::{InvalidAnalyzer, Param},
+    params::{InvalidAnalyzer, Param, Params},
     version::Rules,
 };
 
@@ -21,12 +21,24 @@ const ENGLISH: [&str; 33] = [
 
 /// Drops the words of a parameter.
 pub(crate) fn read(words: &Param<'_>) -> Result<Filter, InvalidAnalyzer> {
+    Ok(stop_words(&listed(words)?, words.rules))
+}
+
+/// The filter `stop`.
+pub(super) fn read_filter(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> {
+    let [list, file] = params.list_and_file("stop_words")?;
+    let mut words = list.as_ref().map_or(Ok(Vec::new()), listed)?;
+    words.extend(file.as_ref().map_or(Ok(Vec::new()), Param::words)?);
+    Ok(stop_words(&words, params.rules))
+}
+
+fn listed<'a>(words: &Param<'a>) -> Result<Vec<&'a str>, InvalidAnalyzer> {
     words.only_lists(
         |name| list(name).is_some(),
         "possible are _arabic_, _chinese_, _danish_, _dutch_, _english_, _finnish_, _french_, _german_, \
          _hungarian_, _italian_, _norwegian_, _portuguese_, _russian_, _spanish_, _swedish_ and _thai_",
     )?;
-    Ok(stop_words(&words.words()?, words.rules))
+    words.words()
 }
 
 /// Drops these words. Names such as `_english_` stand for lists of frequent words.

@@ -52,12 +52,15 @@ pub(crate) struct Sequence {
 /// `chain` is what comes before the filter.
 pub(super) fn read(params: &Params<'_>, chain: &Chain) -> Result<Filter, InvalidAnalyzer> {
     let expand = params.flag("expand", true)?;
-    let rules = params.required("synonyms")?;
+    let lists = params.list_and_file("synonyms")?;
     let mut synonyms = Synonyms::default();
-    for rule in rules.list()? {
-        let added = synonyms.add_rule(rule.text()?, expand);
-        added.map_err(|problem| rule.invalid(problem))?;
+    for rules in lists.iter().flatten() {
+        for rule in rules.list()? {
+            let added = synonyms.add_rule(rule.text()?, expand);
+            added.map_err(|problem| rule.invalid(problem))?;
+        }
     }
+    let rules = lists.iter().flatten().next().expect("one is given");
     if !params.rules.is_first() {
         for entry in 0..synonyms.entries.len() {
             let added = synonyms.add_sequence(entry, chain);

@@ -8,7 +8,7 @@ use jieba_rs::{Jieba, TokenizeMode};
 use super::Output;
 use crate::{
     chain::{Each, Tokenizer, Traits},
-    params::{InvalidAnalyzer, Params},
+    params::{InvalidAnalyzer, Param, Params},
     stop::Stop,
     token::{Kind, Part},
     unicode::{is_joiner, is_mark},
@@ -39,7 +39,7 @@ impl Chinese {
     }
 
     pub(super) fn read(params: &Params<'_>) -> Result<Self, InvalidAnalyzer> {
-        params.only(&["type", "dict", "mode", "hmm"])?;
+        params.only(&["type", "dict", "extra_dict_file", "mode", "hmm"])?;
         let mut chinese = Self::new(params.rules);
         if let Some(dictionary) = params.get("dict") {
             dictionary.only_lists(
@@ -48,6 +48,9 @@ impl Chinese {
                  knows traditional ones too",
             )?;
             chinese.jieba = with_words(&dictionary.known_words()?);
+        }
+        if let Some(file) = params.get("extra_dict_file") {
+            add_lines(&mut chinese.jieba, &file)?;
         }
         if let Some(mode) = params.get("mode") {
             chinese.mode = match mode.text()? {
@@ -70,6 +73,21 @@ fn with_words(words: &[&str]) -> Jieba {
         jieba.add_word(word, None, None);
     }
     jieba
+}
+
+/// Adds the words of a file. A line has a word, and may have its frequency and its part of speech.
+fn add_lines(jieba: &mut Jieba, file: &Param<'_>) -> Result<(), InvalidAnalyzer> {
+    for (at, line) in file.known_words()?.into_iter().enumerate() {
+        let mut parts = line.split_whitespace();
+        let word = parts.next().unwrap_or_default();
+        let frequency = parts.next().map(str::parse::<u32>).transpose();
+        let frequency = frequency.map_err(|_| {
+            let problem = format!("in `{line}`, the word is not followed by its frequency");
+            InvalidAnalyzer::new(&format!("{}[{at}]", file.path), problem)
+        })?;
+        jieba.add_word(word, frequency.map(|n| n as usize), None);
+    }
+    Ok(())
 }
 
 impl Tokenizer for Chinese {

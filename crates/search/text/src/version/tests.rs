@@ -12,6 +12,10 @@ use crate::{
     matching::TextQuery,
 };
 
+fn wrap(sent: Option<&str>) -> String {
+    super::wrap(sent, &Contents::new())
+}
+
 fn newest(definition: &Value) -> Analyzer {
     Analyzer::new(&definition.to_string()).unwrap()
 }
