@@ -140,7 +140,8 @@ def test_invalid_hybrid_searches_are_refused(client, two):
     with pytest.raises(Exception, match="(?i)no_such"):
         client.hybrid_search(name, [request("no_such", [1.0] * 8, 10, "COSINE")], RRFRanker(), limit=5)
     with refused(UNSUPPORTED, "group"):
-        client.hybrid_search(name, [good, good], RRFRanker(), limit=5, group_by_field="n")
+        grouped = AnnSearchRequest(good.data, good.anns_field, {"group_by_field": "n"}, 10)
+        client.hybrid_search(name, [good, grouped], RRFRanker(), limit=5)
 
 
 def pages_of(iterator):

@@ -627,7 +627,7 @@ TABLE = [
     ("AddCollectionField", "a second primary key", milvus_pb2.AddCollectionFieldRequest(collection_name=GOOD, schema=field("later", T.Int64, is_primary_key=True).SerializeToString()), (PARAMETER,), r"primary|later"),
     ("Search", "a missing collection", search(name="not_there"), (COLLECTION_NOT_FOUND,), "not_there"),
     ("Search", "a template of bytes", search_template(schema_pb2.TemplateValue(bytes_val=b"\x00")), (UNSUPPORTED,), r"\bx\b.*bytes"),
-    ("Query", "another aggregate than count(*)", query("id > 0", output=["count(n)"]), (UNSUPPORTED,), r"count\(n\)"),
+    ("Query", "an unknown aggregate", query("id > 0", output=["median(n)"]), (PARAMETER,), r"median\(n\)"),
     ("Query", "a missing partition", query(partitions=["nope"]), (PARTITION_NOT_FOUND,), "nope"),
     ("Delete", "a missing collection", delete("id in [1]", name="not_there"), (COLLECTION_NOT_FOUND,), "not_there"),
     ("Delete", "a missing partition", delete("id in [1]", partition_name="nope"), (PARTITION_NOT_FOUND,), "nope"),

@@ -34,9 +34,9 @@ def test_keys_that_would_be_lost_are_refused(client, rest, simple):
     client.insert(simple, simple_rows(range(3)))
     search = {"data": QUERY}
     for route, request, code, named in [
-        ("query", {"orderByFields": ["id:desc"]}, UNSUPPORTED, "orderByFields"),
-        ("query", {"GROUPBYFIELDS": ["n"], "outputFields": ["count(*)"]}, UNSUPPORTED, "GROUPBYFIELDS"),
-        ("search", search | {"orderByFields": ["id:desc"]}, UNSUPPORTED, "orderByFields"),
+        ("get", {"id": 1, "orderByFields": ["id:desc"]}, UNSUPPORTED, "orderByFields"),
+        ("get", {"id": 1, "GROUPBYFIELDS": ["n"], "outputFields": ["count(*)"]}, UNSUPPORTED, "GROUPBYFIELDS"),
+        ("hybrid_search", {"search": [search], "orderByFields": ["id:desc"]}, UNSUPPORTED, "orderByFields"),
         ("search", search | {"searchParams": {"metricType": "HAMMING"}}, PARAMETER, "HAMMING"),
         ("search", search | {"ids": [1]}, PARAMETER, "data and ids"),
         ("hybrid_search", {"search": [search | {"groupingField": "n"}]}, UNSUPPORTED, "search: item 0"),
