@@ -8,7 +8,7 @@ mod wire;
 
 use std::{collections::HashMap, ops::Range, sync::Arc};
 
-use arrow_array::{Array, RecordBatch};
+use arrow_array::RecordBatch;
 use holdfast_node_api::read::HitLists;
 use holdfast_segment::{Accumulator, AggregateFunction, Cell, Direction, GroupValue, Hit, RowRef};
 use holdfast_types::{DataType, Failure, FieldSchema, Metric};
