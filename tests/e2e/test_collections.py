@@ -206,7 +206,6 @@ def test_properties_are_altered_and_dropped(client, simple):
 #: Settings that are supposed to protect data, but that have no effect here.
 PROMISES = {
     "cipher.enabled": "true",
-    "collection.insertRate.max.mb": "1",
     "rls.enabled": "true",
 }
 

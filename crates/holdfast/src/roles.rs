@@ -311,7 +311,8 @@ impl Process<'_> {
                 models: model_servers(&config.models)?,
                 files: config.locations().import_files(&config.import),
             },
-        );
+        )
+        .with_limits(config.limits.clone(), reporter.members.clone());
         let region = Region {
             options: config.region.clone(),
             link: Arc::clone(&self.site.link),

@@ -15,6 +15,15 @@ const NOT_JSON: i32 = 1801;
 const PARAMETER_MISSING: i32 = 1802;
 const INVALID_ROWS: i32 = 1804;
 const INVALID_KEY: i32 = 1806;
+const LIMITED: i32 = 1807;
+/// How the proxy's refusals by a rate, a disk quota or a denial begin. Their codes in gRPC also stand
+/// for a lack of memory.
+const LIMITER_REASONS: [&str; 4] = [
+    "request is rejected by grpc RateLimiter",
+    "quota exceeded[reason=rate type",
+    "quota exceeded[reason=disk quota",
+    "quota exceeded[reason=access has been disabled",
+];
 /// The code of a call for which the caller lacks a privilege.
 const NOT_PERMITTED: i32 = 1401;
 /// The code of a call that took too long.
@@ -97,6 +106,10 @@ impl Refusal {
     pub(crate) fn of_status(status: &common::Status) -> Result<(), Self> {
         match (status.code, status.error_code) {
             (0, 0) => Ok(()),
+            _ if LIMITER_REASONS.iter().any(|r| status.reason.starts_with(r)) => Err(Self::new(
+                LIMITED,
+                format!("request is rejected by limiter, error: {}", status.reason),
+            )),
             (0, legacy) => Err(Self::new(legacy, status.reason.clone())),
             (code, _) => Err(Self::new(code, status.reason.clone())),
         }

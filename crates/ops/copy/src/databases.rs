@@ -8,7 +8,7 @@ use holdfast_proto::milvus::milvus::{
 
 use crate::{
     collection,
-    definitions::is_placement,
+    definitions::{is_limit, is_placement},
     report::{CollectionReport, Report},
     server::{Collection, Server, Unreachable},
 };
@@ -179,6 +179,10 @@ async fn create(
             notes.push(format!("{left_out}: the database exists already"));
         } else if is_placement(key) {
             notes.push(format!("{left_out}: it refers to the nodes of the source"));
+        } else if is_limit(key, value) {
+            notes.push(format!(
+                "{left_out}: it would limit the copy; set it afterwards"
+            ));
         } else {
             let alter = AlterDatabaseRequest {
                 db_name: name.clone(),

@@ -186,6 +186,10 @@ impl Definition {
                 request!(AlterCollectionRequest, target, properties: vec![property.clone()]);
             if is_placement(key) {
                 notes.push(format!("{left_out}: it refers to the nodes of the source"));
+            } else if is_limit(key, value) {
+                notes.push(format!(
+                    "{left_out}: it would limit the copy; set it afterwards"
+                ));
             } else if let Err(refused) = target.server.ask(alter).await? {
                 notes.push(format!("{left_out}: {refused}"));
             }
@@ -315,6 +319,12 @@ fn names(schema: &CollectionSchema) -> impl Iterator<Item = &String> {
 /// Whether a property says on which nodes, or on how many, collections are loaded.
 pub(crate) fn is_placement(key: &str) -> bool {
     key.ends_with(".replica.number") || key.ends_with(".resource_groups")
+}
+
+/// Whether a property sets a rate, a disk quota or a denial.
+pub(crate) fn is_limit(key: &str, value: &str) -> bool {
+    let parts = ["Rate.max.", ".diskQuota.", ".force.deny."];
+    parts.iter().any(|part| key.contains(part)) && !value.eq_ignore_ascii_case("false")
 }
 
 pub(crate) async fn describe(of: Collection<'_>) -> anyhow::Result<DescribeCollectionResponse> {

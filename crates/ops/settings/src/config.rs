@@ -174,6 +174,8 @@ pub struct Config {
     pub log_objects: holdfast_log_store::Options,
     /// The proxy role.
     pub proxy: holdfast_proxy::Options,
+    /// The limits of databases, collections and partitions whose properties set none.
+    pub limits: holdfast_proxy::LimitOptions,
     /// Model servers.
     pub models: holdfast_models::Options,
     /// Bulk imports.
@@ -231,6 +233,7 @@ impl Default for Config {
             log_maintenance: holdfast_log_maintenance::Options::default(),
             log_objects: holdfast_log_store::Options::default(),
             proxy: holdfast_proxy::Options::default(),
+            limits: holdfast_proxy::LimitOptions::default(),
             models: holdfast_models::Options::default(),
             import: holdfast_row_files::Options::default(),
             coordinator: holdfast_coordinator::Options::default(),

@@ -60,6 +60,7 @@ impl FormatLevel {
                 "fields of the types Timestamptz, Geometry and Text",
                 "schedules of backups",
                 "NGRAM indexes, indexes of JSON arrays and whole documents, and file resources",
+                "rates, disk quotas and denials as properties",
                 "adding channels",
                 "a standby site in another region",
                 "imports that write segments directly",

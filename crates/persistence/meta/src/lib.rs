@@ -13,6 +13,7 @@
 //! | [`groups`]   | resource groups, and which query-nodes are in which       |
 //! | [`names`]    | which names are allowed                                   |
 //! | [`property`] | properties that more than one role acts on                |
+//! | [`limits`]   | properties that limit databases and collections           |
 //! | [`schedule`] | when backups are made, and which of them stay             |
 //! | [`topology`] | the sites of several regions, and which is primary        |
 //! | `codec`      | converts stored values to domain types and back           |
@@ -29,6 +30,7 @@ pub mod epoch;
 pub mod format_level;
 pub mod groups;
 pub mod keys;
+pub mod limits;
 pub mod model;
 pub mod names;
 pub mod property;

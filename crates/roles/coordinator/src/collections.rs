@@ -28,6 +28,7 @@ impl CoordinatorService {
         let settings = Pair::tuples(settings);
         for (key, value) in &settings {
             properties::check_database(key, value)?;
+            self.check_level_of_limit(key, value)?;
         }
         let now = self.hlc.next();
         let created = self.parts.catalog.create_database(name, settings, now);
@@ -41,6 +42,7 @@ impl CoordinatorService {
     ) -> Result<(), Failure> {
         for Pair { key, value } in &change.set {
             properties::check_database(key, value)?;
+            self.check_level_of_limit(key, value)?;
         }
         let changed = self.parts.catalog.alter_database(name, |old| {
             let mut new = old.to_vec();
@@ -48,6 +50,15 @@ impl CoordinatorService {
             Ok(new)
         });
         changed.await.map(drop)
+    }
+
+    /// Refuses a limit that the previous release would ignore after a rollback.
+    fn check_level_of_limit(&self, key: &str, value: &str) -> Result<(), Failure> {
+        if !holdfast_meta::limits::restricts(key, value) {
+            return Ok(());
+        }
+        let snapshot = self.parts.catalog.snapshot();
+        snapshot.require_level(FormatLevel::V2, &format!("the property {key}"))
     }
 
     pub(crate) async fn drop_database(&self, name: &str) -> Result<(), Failure> {
@@ -75,6 +86,7 @@ impl CoordinatorService {
         }
         for (key, value) in &properties {
             properties::check_collection(key, value)?;
+            self.check_level_of_limit(key, value)?;
         }
         let of_fields = schema.fields.iter().flat_map(|f| &f.type_params);
         for (key, value) in of_fields.chain(schema.structs.iter().flat_map(|s| &s.type_params)) {
@@ -185,6 +197,7 @@ impl CoordinatorService {
                 properties::DESCRIPTION => description = Some(value.clone()),
                 _ => {
                     properties::check_collection(key, value)?;
+                    self.check_level_of_limit(key, value)?;
                     kept.push((key.clone(), value.clone()));
                 }
             }

@@ -26,7 +26,7 @@ use tokio::{
 };
 use tonic::{metadata::MetadataMap, transport::Channel};
 
-use crate::{Proxy, access::Needs, reply::Reply, session::Caller};
+use crate::{Proxy, access::Needs, limits, reply::Reply, session::Caller};
 use route::Route;
 use send::Unanswered;
 pub(crate) use send::{Change, NOT_PRIMARY, Origin};
@@ -139,6 +139,9 @@ where
                 Next::Answer(bytes) => return Ok(forwarded(proxy, bytes)),
             },
         };
+        if let denials @ [_, ..] = limits::denial_of(call) {
+            limits::admit_definition(proxy, caller, denials, &request.target())?;
+        }
         let failure = match function(request).await.map(R::into) {
             Err(failure) => failure,
             Ok(reply) => {

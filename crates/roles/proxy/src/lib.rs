@@ -16,6 +16,7 @@
 //! | [`replication`] | the sites, as Milvus's clients ask for them                                |
 //! | [`answer`]  | how each answer carries a failure                                              |
 //! | [`access`]  | who may do what; users, roles and privileges                                   |
+//! | [`limits`]  | rates, disk quotas and denials of databases and collections                    |
 //! | [`audit`]   | who did what                                                                   |
 //! | [`session`] | the caller, and the calls that open a connection                               |
 //! | [`resolve`] | finds collections, partitions and fields by name; checks that calls share      |
@@ -46,6 +47,7 @@ mod grpc;
 mod imports;
 mod info;
 mod jobs;
+mod limits;
 mod metered;
 mod metrics;
 mod model_waits;
@@ -67,6 +69,7 @@ mod write;
 pub use access::reader::CollectionReader;
 pub use forward::Sites;
 pub use grpc::{BUILT, UNBUILT};
+pub use limits::{DefaultLimits, LimitOptions};
 pub use metered::Metered;
 pub use options::Options;
 pub use service::{Components, Proxy, PublicServer};

@@ -19,6 +19,7 @@ use crate::{
     access::Entrance,
     audit::AuditLog,
     forward::{Running, Sites},
+    limits::Limiter,
     metered::{Metered, RequestReader},
     model_waits::ModelWaits,
     options::Options,
@@ -70,6 +71,7 @@ pub struct Proxy {
     pub(crate) entrance: Entrance,
     pub(crate) models: Arc<ModelServers>,
     pub(crate) model_waits: Arc<ModelWaits>,
+    pub(crate) limiter: Arc<Limiter>,
     pub(crate) files: Files,
     /// Absent if every call runs here.
     pub(crate) sites: Option<Arc<dyn Sites>>,
@@ -124,6 +126,7 @@ impl Proxy {
             files,
             sites: None,
             running: Arc::default(),
+            limiter: Arc::default(),
             model_waits: Arc::default(),
             protected: Arc::default(),
             plans: Arc::default(),

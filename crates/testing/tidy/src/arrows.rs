@@ -92,7 +92,7 @@ pub const ARROWS: &[(&str, &str)] = &[
         scan node-api"),
     // `segment` and `index` for the search that is sent out and the hits that are merged, `row-files` for
     // imports. Never storage or the log.
-    ("proxy", "types text expr index segment runtime proto meta access jobs node-api models \
+    ("proxy", "members types text expr index segment runtime proto meta access jobs node-api models \
         row-files"),
     // REST over the public gRPC service. It knows neither the proxy nor any data.
     ("rest", "types runtime proto"),

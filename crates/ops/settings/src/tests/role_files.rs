@@ -35,6 +35,9 @@ const TABLES: &[Table] = tables! {
     "log" "ops/settings/src/telemetry.rs" Log,
     "trace" "ops/settings/src/telemetry.rs" Trace,
     "proxy" "roles/proxy/src/options.rs" Options,
+    "limits" "roles/proxy/src/limits/options.rs" LimitOptions,
+    "limits.database" "roles/proxy/src/limits/options.rs" DefaultLimits,
+    "limits.collection" "roles/proxy/src/limits/options.rs" DefaultLimits,
     "models" "api/models/src/options.rs" Options,
     "import" "api/row-files/src/options.rs" Options,
     "coordinator" "roles/coordinator/src/options.rs" Options,
@@ -82,7 +85,15 @@ const NO_DELAY: &str = "shutdown_delay";
 const ROLE_FILES: [RoleFile; 6] = [
     RoleFile {
         name: "proxy",
-        tables: &["proxy", "models", "import", "region"],
+        tables: &[
+            "proxy",
+            "limits",
+            "limits.database",
+            "limits.collection",
+            "models",
+            "import",
+            "region",
+        ],
         excluded_prefixes: &[NO_LOG_NODE, "weight"],
     },
     RoleFile {
@@ -91,6 +102,9 @@ const ROLE_FILES: [RoleFile; 6] = [
             "coordinator",
             "recovery",
             "second_bucket",
+            "limits",
+            "limits.database",
+            "limits.collection",
             "region",
             "models",
             "import",

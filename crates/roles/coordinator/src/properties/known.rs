@@ -5,6 +5,7 @@
 //! are or when they are read, and change no answer. They are stored and shown. Unknown keys belong
 //! to the client.
 
+use holdfast_meta::limits::{DENY_DDL, Denial, Limit, PARTITION_QUOTA};
 use holdfast_meta::property::{
     COLLECTIONS_MAX, DYNAMIC, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K, QUERY_MODE,
     parse_key_floor,
@@ -35,6 +36,7 @@ enum ValueKind {
     Any,
     Bool,
     Count,
+    Limit,
     Ttl,
     Zone,
     Warmup,
@@ -48,8 +50,9 @@ enum ValueKind {
 
 use Support::{Applied, Stored, Unsupported};
 
-const QUOTAS: &str = "limits of rates and of disk space of a collection, a partition or a database";
-const DENIALS: &str = "denying the use of a database";
+const LIMIT: Support = Applied(ValueKind::Limit);
+const SWITCH: Support = Applied(ValueKind::Bool);
+
 const ENCRYPTION: &str = "encryption of stored data";
 const EXTERNAL: &str = "external collections";
 const NAMESPACES: &str = "namespaces";
@@ -91,23 +94,21 @@ const COLLECTION: &[(&str, Support)] = &[
         "collection.function.allowInsertNonBM25FunctionOutputs",
         Unsupported("vectors that clients bring for a field that a function fills"),
     ),
-    ("collection.insertRate.max.mb", Unsupported(QUOTAS)),
-    ("collection.insertRate.min.mb", Unsupported(QUOTAS)),
-    ("collection.upsertRate.max.mb", Unsupported(QUOTAS)),
-    ("collection.upsertRate.min.mb", Unsupported(QUOTAS)),
-    ("collection.deleteRate.max.mb", Unsupported(QUOTAS)),
-    ("collection.deleteRate.min.mb", Unsupported(QUOTAS)),
-    ("collection.bulkLoadRate.max.mb", Unsupported(QUOTAS)),
-    ("collection.bulkLoadRate.min.mb", Unsupported(QUOTAS)),
-    ("collection.queryRate.max.qps", Unsupported(QUOTAS)),
-    ("collection.queryRate.min.qps", Unsupported(QUOTAS)),
-    ("collection.searchRate.max.vps", Unsupported(QUOTAS)),
-    ("collection.searchRate.min.vps", Unsupported(QUOTAS)),
-    (
-        "collection.diskProtection.diskQuota.mb",
-        Unsupported(QUOTAS),
-    ),
-    ("partition.diskProtection.diskQuota.mb", Unsupported(QUOTAS)),
+    (Limit::Insert.of_collection(), LIMIT),
+    (Limit::Upsert.of_collection(), LIMIT),
+    (Limit::Delete.of_collection(), LIMIT),
+    (Limit::BulkLoad.of_collection(), LIMIT),
+    (Limit::Search.of_collection(), LIMIT),
+    (Limit::Query.of_collection(), LIMIT),
+    (Limit::Disk.of_collection(), LIMIT),
+    (PARTITION_QUOTA, LIMIT),
+    // Milvus lowers a rate to these when it is busy. Holdfast never lowers one.
+    ("collection.insertRate.min.mb", Stored(ValueKind::Limit)),
+    ("collection.upsertRate.min.mb", Stored(ValueKind::Limit)),
+    ("collection.deleteRate.min.mb", Stored(ValueKind::Limit)),
+    ("collection.bulkLoadRate.min.mb", Stored(ValueKind::Limit)),
+    ("collection.queryRate.min.qps", Stored(ValueKind::Limit)),
+    ("collection.searchRate.min.vps", Stored(ValueKind::Limit)),
     ("namespace.mode", Unsupported(NAMESPACES)),
     ("namespace.sharding.enabled", Unsupported(NAMESPACES)),
     ("rls.enabled", Unsupported(POLICIES)),
@@ -122,15 +123,21 @@ const DATABASE: &[(&str, Support)] = &[
     (DATABASE_REPLICAS, Applied(ValueKind::Replicas)),
     (DATABASE_RESOURCE_GROUPS, Applied(ValueKind::Groups)),
     (TIMEZONE, Applied(ValueKind::Zone)),
-    ("database.diskQuota.mb", Unsupported(QUOTAS)),
-    ("database.force.deny.writing", Unsupported(DENIALS)),
-    ("database.force.deny.reading", Unsupported(DENIALS)),
-    ("database.force.deny.ddl", Unsupported(DENIALS)),
-    ("database.force.deny.collectionDDL", Unsupported(DENIALS)),
-    ("database.force.deny.partitionDDL", Unsupported(DENIALS)),
-    ("database.force.deny.index", Unsupported(DENIALS)),
-    ("database.force.deny.flush", Unsupported(DENIALS)),
-    ("database.force.deny.compaction", Unsupported(DENIALS)),
+    (Limit::Insert.of_database(), LIMIT),
+    (Limit::Upsert.of_database(), LIMIT),
+    (Limit::Delete.of_database(), LIMIT),
+    (Limit::BulkLoad.of_database(), LIMIT),
+    (Limit::Search.of_database(), LIMIT),
+    (Limit::Query.of_database(), LIMIT),
+    (Limit::Disk.of_database(), LIMIT),
+    (DENY_DDL, SWITCH),
+    (Denial::Writing.key(), SWITCH),
+    (Denial::Reading.key(), SWITCH),
+    (Denial::CollectionDdl.key(), SWITCH),
+    (Denial::PartitionDdl.key(), SWITCH),
+    (Denial::Index.key(), SWITCH),
+    (Denial::Flush.key(), SWITCH),
+    (Denial::Compaction.key(), SWITCH),
     ("cipher.enabled", Unsupported(ENCRYPTION)),
     ("cipher.key", Unsupported(ENCRYPTION)),
     ("cipher.ezID", Unsupported(ENCRYPTION)),
@@ -181,6 +188,14 @@ impl ValueKind {
             Self::QueryMode => Err(Failure::invalid(format!(
                 "invalid {key} value {value:?}, valid values: [{LARGE_TOP_K}]"
             ))),
+            Self::Limit => match value.trim().parse::<f64>() {
+                Ok(number) if number.is_finite() => Ok(()),
+                // Like any feature, a limit can be switched off.
+                _ if value.eq_ignore_ascii_case("false") => Ok(()),
+                _ => Err(Failure::invalid(format!(
+                    "invalid {key} value: {value}, expected: a number, or -1 for the default"
+                ))),
+            },
             Self::Ttl => check_ttl(value),
             Self::Zone => Zone::named(value).map(drop),
             Self::Warmup => check_warmup(key, value),
@@ -247,6 +262,8 @@ mod tests {
         for (key, good, bad) in [
             (MMAP, "True", "yes"),
             (ISOLATION, "false", "on"),
+            (Limit::Insert.of_collection(), "0.5", "5 MB"),
+            (PARTITION_QUOTA, "-1", "NaN"),
             (AUTO_MERGE, "false", "2"),
             ("warmup.vectorIndex", "sync", "now"),
             (CONSISTENCY, "Strong", "weak"),

@@ -11,7 +11,7 @@ use super::{PERMISSION_DENIED, sign_in, target::Target};
 use crate::{
     Proxy,
     audit::{Class, Pending},
-    metrics, resolve,
+    limits, metrics, resolve,
     session::Caller,
 };
 
@@ -54,14 +54,18 @@ impl CollectionReader {
     /// The collection of this name or alias, if the caller may query it.
     ///
     /// # Errors
-    /// The caller lacks the privilege, or there is no such collection.
+    /// The caller lacks the privilege, there is no such collection, or its database denies reading.
     pub fn resolve(&self, database: &str, name: &str) -> Result<Arc<CollectionMeta>, Status> {
         let target = Target::collection(database, name);
         if !target.allows(&self.proxy, &self.caller, Privilege::Query) {
             return Err(target.denied(&self.caller, Privilege::Query));
         }
         let found = resolve::collection(&self.proxy, &self.caller, database, name);
-        found.map_err(|failure| tonic_status(&failure))
+        let readable =
+            |meta: Arc<CollectionMeta>| limits::check_reading(&self.proxy, &meta).map(|()| meta);
+        found
+            .and_then(readable)
+            .map_err(|failure| tonic_status(&failure))
     }
 
     /// Checks that the caller may query a collection, which may have been dropped. Privileges for a
@@ -69,7 +73,7 @@ impl CollectionReader {
     /// may.
     ///
     /// # Errors
-    /// The caller may not.
+    /// The caller may not, or the database denies reading.
     pub fn check(&self, meta: &CollectionMeta) -> Result<(), Status> {
         let snapshot = self.proxy.snapshot();
         let is_allowed = snapshot.database_by_id(meta.database).is_some_and(|found| {
@@ -79,7 +83,7 @@ impl CollectionReader {
                 && target.allows(&self.proxy, &self.caller, Privilege::Query)
         });
         if is_allowed || self.caller.is_admin() {
-            return Ok(());
+            return limits::check_reading(&self.proxy, meta).map_err(|f| tonic_status(&f));
         }
         let user = self.caller.principal().name();
         Err(Status::permission_denied(format!(

@@ -7,7 +7,7 @@ use holdfast_proto::{
     milvus::{common::Status, milvus},
     status,
 };
-use holdfast_types::{Failure, Timestamp};
+use holdfast_types::{Failure, Timestamp, limits::MAX_NAME_LENGTH};
 
 use super::change::change;
 use crate::{Proxy, session::Caller};
@@ -81,7 +81,10 @@ pub(crate) async fn describe(
     request: milvus::DescribeDatabaseRequest,
 ) -> Result<milvus::DescribeDatabaseResponse, Failure> {
     let name = caller.database(&request.db_name);
-    check_name(NameOf::Database, name)?;
+    // Any other name is not found, as in Milvus.
+    if name.len() > MAX_NAME_LENGTH {
+        check_name(NameOf::Database, name)?;
+    }
     let snapshot = proxy.snapshot();
     let database = snapshot.database(name)?;
     Ok(milvus::DescribeDatabaseResponse {

@@ -1,7 +1,7 @@
 //! One import. All files are read twice: the first time everything is checked, so that an invalid
 //! row is found before any row is stored.
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use holdfast_jobs::Claim;
 use holdfast_meta::{FormatLevel, Import, ImportFile, Job, KEY_BLOCK_ROWS, Work};
@@ -14,7 +14,7 @@ use super::{
     open,
     rows::{Rows, collection},
 };
-use crate::{Proxy, write::embedding::Paid};
+use crate::{Proxy, limits, write::embedding::Paid};
 
 /// The progress, in percent, once all files are checked.
 const CHECK_PERCENT: u64 = 40;
@@ -22,6 +22,8 @@ const CHECK_PERCENT: u64 = 40;
 /// old values for a while, so imports of many files are saved less often.
 const SAVE_PERIOD_MS: u64 = 1_000;
 const FILES_PER_PERIOD: u64 = 32;
+/// How often an import that waits for its rate asks again.
+const RATE_PAUSE: Duration = Duration::from_millis(100);
 
 /// An import that is being carried out.
 pub(super) struct Importing<'j> {
@@ -156,7 +158,7 @@ impl<'j> Importing<'j> {
             return pieces.end().await.map(drop);
         }
         while let Some(piece) = pieces.next().await {
-            self.check_deadline()?;
+            self.wait_for_limits(&piece).await?;
             let (first, count) = (begin + piece.first, u64::from(piece.rows));
             let rows = Rows {
                 job: self.claim.job().id,
@@ -215,7 +217,7 @@ impl<'j> Importing<'j> {
             chunk.add(piece);
         }
         while let Some(piece) = pieces.next().await {
-            self.check_deadline()?;
+            self.wait_for_limits(&piece).await?;
             let rows = Rows {
                 job: self.claim.job().id,
                 file: &pieces.name,
@@ -230,6 +232,22 @@ impl<'j> Importing<'j> {
             chunk.add(ready);
         }
         Ok(chunk)
+    }
+
+    /// Waits until the limits of the collection allow this piece. Each row counts for an equal share
+    /// of the bytes of all files.
+    async fn wait_for_limits(&self, piece: &Piece) -> Result<(), Failure> {
+        let (proxy, import) = (self.proxy, &self.import);
+        let all: u64 = import.files.iter().map(|file| file.bytes).sum();
+        let bytes = all as f64 * f64::from(piece.rows) / import.rows_total().max(1) as f64;
+        loop {
+            self.check_deadline()?;
+            let meta = collection(proxy, import)?;
+            if limits::admit_import(proxy, &meta, &import.partition, bytes).await? {
+                return Ok(());
+            }
+            tokio::time::sleep(RATE_PAUSE).await;
+        }
     }
 
     /// Records that this many rows are stored.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_meta::CollectionMeta;
+use holdfast_meta::limits::Limit;
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::{
     kv::{self, Params},
@@ -12,7 +13,7 @@ use holdfast_segment::Hit;
 use holdfast_types::{CollectionSchema, Failure, Metric, limits::MAX_HYBRID_REQUESTS};
 
 use crate::{
-    Proxy, past,
+    Proxy, limits, past,
     read::{
         groups::{self, Grouping},
         guarantee::{ConsistencyRequest, guarantee},
@@ -70,6 +71,8 @@ pub(crate) async fn hybrid_search(
     let (limit, offset) = window::of_result(&meta, limit, offset)?;
     let mut parsed = ReadMemory::new(&proxy.budget);
     let mut searches = parse(proxy, &meta, request.requests, offset as u64, &mut parsed)?;
+    let queries = searches.iter().map(Search::queries).sum();
+    limits::admit_read(proxy, &meta, Limit::Search, queries)?;
     if params.boolean("ignore_growing")? == Some(true) {
         for search in &mut searches {
             search.plan.ignore_growing = true;

@@ -5,6 +5,7 @@ use std::{borrow::Cow, sync::Arc};
 use arrow_array::{ArrayRef, Int64Array};
 use holdfast_expr::Predicate;
 use holdfast_meta::CollectionMeta;
+use holdfast_meta::limits::Limit;
 use holdfast_proto::{
     field_data,
     kv::Params,
@@ -16,7 +17,7 @@ use holdfast_segment::{QuerySpec, SortKey};
 use holdfast_types::{DataType, Failure, FieldId, FieldSchema};
 
 use crate::{
-    Proxy, past,
+    Proxy, limits, past,
     read::{
         aggregates::{Aggregation, is_count},
         columns::AnswerColumns,
@@ -83,6 +84,7 @@ pub(crate) async fn query(
     let (database, name) = (&request.db_name, &request.collection_name);
     let (meta, travel_timestamp) =
         past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
+    limits::admit_read(proxy, &meta, Limit::Query, 1)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     check_namespace(request.namespace.as_deref())?;
     let params = Params::new("query_params", &request.query_params)?;

@@ -5,6 +5,7 @@ use std::{ops::Bound, sync::Arc};
 use holdfast_expr::Predicate;
 use holdfast_index::{DistanceRange, QueryVector};
 use holdfast_meta::CollectionMeta;
+use holdfast_meta::limits::Limit;
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::{
     ids,
@@ -20,7 +21,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    Proxy, past,
+    Proxy, limits, past,
     read::{
         boost::Boosts,
         buckets::SearchAggregation,
@@ -127,6 +128,7 @@ pub(crate) async fn search(
     };
     let mut memory = ReadMemory::new(&proxy.budget);
     let mut search = parse(&proxy.plans, &meta, request, &mut memory)?;
+    limits::admit_read(proxy, &meta, Limit::Search, search.queries())?;
     vector_arrays::check(&search, &meta.schema)?;
     let requested = ConsistencyRequest {
         is_iterator: search.plan.is_iterator,

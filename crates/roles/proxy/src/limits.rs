@@ -1,0 +1,281 @@
+//! Limits for tenants: rates, disk quotas, and calls that a database denies.
+//!
+//! A call is checked at the site that runs it, before it does anything. If no limit is set, the
+//! checks only look at properties: they take no lock, allocate nothing and measure no request.
+//!
+//! | module    | what it knows                                    |
+//! |-----------|--------------------------------------------------|
+//! | `options` | the limits of those that set none themselves     |
+//! | `rates`   | token buckets                                    |
+//! | `disk`    | how many bytes collections have, and their quota |
+//! | `denials` | which calls a database denies                    |
+
+mod denials;
+mod disk;
+mod options;
+mod rates;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::HashSet, sync::Arc};
+
+use holdfast_members::{MemberRole, Members};
+use holdfast_meta::{
+    CollectionMeta, DatabaseMeta,
+    limits::{Denial, Limit},
+};
+use holdfast_types::{Code, CollectionId, DatabaseId, Failure};
+use metrics::counter;
+use parking_lot::Mutex;
+use prost::Message;
+
+use crate::Proxy;
+pub(crate) use denials::{admit_definition, denial_of};
+pub use options::{DefaultLimits, LimitOptions};
+
+const MIB: f64 = (1 << 20) as f64;
+/// Databases that the metric of refusals names. Further ones share one label.
+const LABELS_MAX: usize = 100;
+
+/// What a proxy needs to enforce limits.
+#[derive(Default)]
+pub(crate) struct Limiter {
+    options: LimitOptions,
+    /// Absent if this is the only proxy.
+    members: Option<Members>,
+    buckets: rates::Buckets,
+    usage: disk::Usage,
+    labels: Mutex<HashSet<String>>,
+}
+
+/// What has a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Scope {
+    Database(DatabaseId),
+    Collection(CollectionId),
+}
+
+/// A limit that is in force.
+#[derive(Clone, Copy, Debug)]
+struct Rule {
+    scope: Scope,
+    limit: Limit,
+    /// In the unit of its property.
+    value: f64,
+}
+
+/// A collection and its database, with their current properties.
+struct Tenant<'p> {
+    proxy: &'p Proxy,
+    database: Arc<DatabaseMeta>,
+    collection: &'p CollectionMeta,
+}
+
+impl Proxy {
+    /// The same proxy with default limits. It gets an equal share of each rate with the other proxies
+    /// among `members`.
+    #[must_use]
+    pub fn with_limits(mut self, options: LimitOptions, members: Members) -> Self {
+        self.limiter = Arc::new(Limiter {
+            options,
+            members: Some(members),
+            ..Limiter::default()
+        });
+        self
+    }
+}
+
+/// Admits an insert or an upsert into the partition of this name, or a delete.
+pub(crate) async fn admit_write(
+    proxy: &Proxy,
+    collection: &CollectionMeta,
+    limit: Limit,
+    partition: &str,
+    request: &impl Message,
+) -> Result<(), Failure> {
+    let Some(tenant) = Tenant::of(proxy, collection) else {
+        return Ok(());
+    };
+    denials::check(proxy, &tenant.database, Denial::Writing)?;
+    if limit != Limit::Delete {
+        tenant.check_disk(partition).await?;
+    }
+    // In Milvus an upsert is an insert.
+    let limits: &[Limit] = match limit {
+        Limit::Upsert => &[Limit::Insert, Limit::Upsert],
+        _ => &[limit],
+    };
+    tenant.charge(limits, || request.encoded_len() as f64 / MIB)
+}
+
+/// Admits a query, or a search with this many query vectors.
+pub(crate) fn admit_read(
+    proxy: &Proxy,
+    collection: &CollectionMeta,
+    limit: Limit,
+    count: usize,
+) -> Result<(), Failure> {
+    // The past of a collection has the limits of its present.
+    let present = (collection.moment)
+        .and_then(|moment| proxy.snapshot().collection(moment.collection).cloned());
+    let Some(tenant) = Tenant::of(proxy, present.as_deref().unwrap_or(collection)) else {
+        return Ok(());
+    };
+    denials::check(proxy, &tenant.database, Denial::Reading)?;
+    tenant.charge(&[limit], || count as f64)
+}
+
+/// Admits a read of rows that no rate limits.
+pub(crate) fn check_reading(proxy: &Proxy, collection: &CollectionMeta) -> Result<(), Failure> {
+    let tenant = Tenant::of(proxy, collection);
+    tenant.map_or(Ok(()), |t| {
+        denials::check(proxy, &t.database, Denial::Reading)
+    })
+}
+
+/// Admits the next `bytes` of the files of an import. `false` if it has to wait for its rate.
+pub(crate) async fn admit_import(
+    proxy: &Proxy,
+    collection: &CollectionMeta,
+    partition: &str,
+    bytes: f64,
+) -> Result<bool, Failure> {
+    let Some(tenant) = Tenant::of(proxy, collection) else {
+        return Ok(true);
+    };
+    denials::check(proxy, &tenant.database, Denial::Writing)?;
+    tenant.check_disk(partition).await?;
+    let rules: Vec<Rule> = tenant.rules(Limit::BulkLoad).collect();
+    tenant.check_not_zero(&rules)?;
+    // One process runs all imports, so it has the whole rate.
+    let (buckets, now) = (&proxy.limiter.buckets, proxy.clock.monotonic());
+    Ok(rules.is_empty() || buckets.take(&rules, 1.0, bytes / MIB, now).is_ok())
+}
+
+impl<'p> Tenant<'p> {
+    /// `None` if the database has just been dropped.
+    fn of(proxy: &'p Proxy, collection: &'p CollectionMeta) -> Option<Self> {
+        let snapshot = proxy.snapshot();
+        Some(Self {
+            proxy,
+            database: Arc::clone(snapshot.database_by_id(collection.database)?),
+            collection,
+        })
+    }
+
+    /// The limits of this kind that the database and the collection have.
+    fn rules(&self, limit: Limit) -> impl Iterator<Item = Rule> + use<> {
+        let (database, collection) = (&self.database, self.collection);
+        let defaults = &self.proxy.limiter.options;
+        let rule = |scope, own: Option<f64>, defaults: &DefaultLimits| {
+            Some(Rule {
+                scope,
+                limit,
+                value: own.or(defaults.get(limit))?,
+            })
+        };
+        let of_database = rule(
+            Scope::Database(database.id),
+            database.limit(limit.of_database()),
+            &defaults.database,
+        );
+        let of_collection = rule(
+            Scope::Collection(collection.public_id()),
+            collection.limit(limit.of_collection()),
+            &defaults.collection,
+        );
+        of_database.into_iter().chain(of_collection)
+    }
+
+    /// Takes `amount` from the rates of all these kinds, or from none.
+    fn charge(&self, limits: &[Limit], amount: impl FnOnce() -> f64) -> Result<(), Failure> {
+        let rules: Vec<Rule> = limits.iter().flat_map(|limit| self.rules(*limit)).collect();
+        if rules.is_empty() {
+            return Ok(());
+        }
+        self.check_not_zero(&rules)?;
+        let (limiter, now) = (&self.proxy.limiter, self.proxy.clock.monotonic());
+        let share = 1.0 / limiter.proxies() as f64;
+        let taken = limiter.buckets.take(&rules, share, amount(), now);
+        taken.map_err(|rule| {
+            let unit = match rule.limit {
+                Limit::Search | Limit::Query => 1.0,
+                _ => MIB,
+            };
+            let message = format!(
+                "request is rejected by grpc RateLimiter middleware, please retry later: \
+                 rate limit exceeded[rate={}]: {}",
+                rule.value * unit * share,
+                self.describe(rule)
+            );
+            limiter.refuse(&self.database, rule.key(), Code::RateLimited, message)
+        })
+    }
+
+    /// A rate of zero will not allow the call later either, so clients must not retry it.
+    fn check_not_zero(&self, rules: &[Rule]) -> Result<(), Failure> {
+        let Some(&rule) = rules.iter().find(|rule| rule.value == 0.0) else {
+            return Ok(());
+        };
+        let rate_type = match rule.limit {
+            Limit::Delete => "DMLDelete",
+            Limit::BulkLoad => "DMLBulkLoad",
+            Limit::Search => "DQLSearch",
+            Limit::Query => "DQLQuery",
+            Limit::Insert | Limit::Upsert | Limit::Disk => "DMLInsert",
+        };
+        let message = format!(
+            "quota exceeded[reason=rate type: {rate_type}]: {}; raise it or drop the property",
+            self.describe(rule)
+        );
+        let limiter = &self.proxy.limiter;
+        Err(limiter.refuse(&self.database, rule.key(), Code::QuotaExceeded, message))
+    }
+
+    fn describe(&self, rule: Rule) -> String {
+        let (what, name) = match rule.scope {
+            Scope::Database(_) => ("database", &self.database.name),
+            Scope::Collection(_) => ("collection", &self.collection.name),
+        };
+        format!("{} of {what} {name} is {}", rule.key(), rule.value)
+    }
+}
+
+impl Rule {
+    /// The property that sets it, or that would override its default.
+    fn key(self) -> &'static str {
+        match self.scope {
+            Scope::Database(_) => self.limit.of_database(),
+            Scope::Collection(_) => self.limit.of_collection(),
+        }
+    }
+}
+
+impl Limiter {
+    fn proxies(&self) -> usize {
+        let count = |members: &Members| {
+            let all = members.now();
+            all.iter().filter(|m| m.has(MemberRole::Proxy)).count()
+        };
+        self.members.as_ref().map_or(0, count).max(1)
+    }
+
+    /// Counts a refusal by the property `limit`.
+    fn refuse(
+        &self,
+        database: &DatabaseMeta,
+        limit: &'static str,
+        code: Code,
+        message: String,
+    ) -> Failure {
+        let mut labels = self.labels.lock();
+        if labels.len() < LABELS_MAX {
+            labels.insert(database.name.clone());
+        }
+        let database = labels.get(&database.name).map_or("*", String::as_str);
+        let database = database.to_owned();
+        counter!("holdfast_proxy_limited_requests_total", "database" => database, "limit" => limit)
+            .increment(1);
+        Failure::new(code, message)
+    }
+}

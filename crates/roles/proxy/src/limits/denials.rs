@@ -1,0 +1,82 @@
+//! Which calls the properties `database.force.deny.*` refuse.
+
+use holdfast_meta::{DatabaseMeta, limits::Denial};
+use holdfast_types::{Code, Failure};
+
+use crate::{Proxy, access::Target, session::Caller};
+
+/// What denies the call of this name, if it changes definitions. Databases, aliases and access are
+/// never denied, so a denial can always be lifted.
+pub(crate) fn denial_of(call: &str) -> &'static [Denial] {
+    match call {
+        "CreateCollection"
+        | "DropCollection"
+        | "LoadCollection"
+        | "ReleaseCollection"
+        | "AlterCollection"
+        | "AlterCollectionField"
+        | "AlterCollectionSchema"
+        | "AddCollectionField"
+        | "AddCollectionStructField"
+        | "AddCollectionFunction"
+        | "AlterCollectionFunction"
+        | "DropCollectionFunction"
+        | "RenameCollection"
+        | "RestoreSnapshot" => &[Denial::CollectionDdl],
+        "TruncateCollection" => &[Denial::CollectionDdl, Denial::Writing],
+        "CreatePartition" | "DropPartition" | "LoadPartitions" | "ReleasePartitions" => {
+            &[Denial::PartitionDdl]
+        }
+        "CreateIndex" | "AlterIndex" | "DropIndex" => &[Denial::Index],
+        "Flush" => &[Denial::Flush],
+        "ManualCompaction" => &[Denial::Compaction],
+        _ => &[],
+    }
+}
+
+/// Refuses a call that one of the databases which it names denies.
+pub(crate) fn admit_definition(
+    proxy: &Proxy,
+    caller: &Caller,
+    denials: &[Denial],
+    target: &Target<'_>,
+) -> Result<(), Failure> {
+    let name = match target {
+        Target::Database(database) | Target::Collection { database, .. } => {
+            caller.database(database)
+        }
+        Target::Each(targets) => {
+            let mut targets = targets.iter();
+            return targets.try_for_each(|one| admit_definition(proxy, caller, denials, one));
+        }
+        Target::Nothing
+        | Target::Cluster
+        | Target::User(_)
+        | Target::Role(_)
+        | Target::Named(_) => return Ok(()),
+    };
+    let snapshot = proxy.snapshot();
+    match snapshot.database(name) {
+        Ok(database) => denials.iter().try_for_each(|d| check(proxy, database, *d)),
+        // The call says so in its own words.
+        Err(_) => Ok(()),
+    }
+}
+
+pub(super) fn check(proxy: &Proxy, database: &DatabaseMeta, denial: Denial) -> Result<(), Failure> {
+    let Some(property) = database.denied_by(denial) else {
+        return Ok(());
+    };
+    let what = match denial {
+        Denial::Writing => "writing",
+        Denial::Reading => "reading",
+        _ => "DDL",
+    };
+    let message = format!(
+        "quota exceeded[reason=access has been disabled by the administrator: force deny {what} in \
+         database properties]: database {} has {property}; an administrator can drop that property",
+        database.name
+    );
+    let limiter = &proxy.limiter;
+    Err(limiter.refuse(database, denial.key(), Code::QuotaExceeded, message))
+}

@@ -1,0 +1,182 @@
+//! Disk quotas: how many bytes the partitions of collections have, flushed or not, without indexes.
+//!
+//! Only collections that have a quota and are written are measured, about once a second, and writes
+//! go by the last result. So a quota can be exceeded by what is written in that time, and a
+//! coordinator that is down stops no write.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use holdfast_meta::{
+    CollectionMeta,
+    limits::{Limit, PARTITION_QUOTA},
+};
+use holdfast_node_api::coordinator::CollectionName;
+use holdfast_types::{Code, CollectionId, Failure, PartitionId};
+use metrics::counter;
+use parking_lot::Mutex;
+
+use super::{MIB, Rule, Scope, Tenant};
+use crate::{Proxy, resolve::DEFAULT_PARTITION};
+
+/// The time between two measurements is this many times what the first took, within these bounds.
+const PAUSE_FACTOR: u32 = 10;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How long the write that starts a measurement waits for it. The last result may be hours old.
+const WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// The bytes of the partitions of one collection.
+type Partitions = HashMap<PartitionId, u64>;
+
+/// The last measurement of each database that has a quota, and of each collection in another one.
+#[derive(Default)]
+pub(super) struct Usage(Mutex<HashMap<Scope, Measurement>>);
+
+#[derive(Default)]
+struct Measurement {
+    collections: HashMap<CollectionId, Partitions>,
+    total: u64,
+    /// When the next one is due; never while one is running.
+    due: Duration,
+}
+
+impl Tenant<'_> {
+    /// Refuses rows for the partition of this name if it, its collection or its database is full.
+    pub(super) async fn check_disk(&self, partition: &str) -> Result<(), Failure> {
+        let rules: Vec<Rule> = self.rules(Limit::Disk).collect();
+        let limiter = &self.proxy.limiter;
+        let of_partition = self.collection.limit(PARTITION_QUOTA);
+        let of_partition = of_partition.or(limiter.options.partition_quota());
+        let scope = match (rules.first(), of_partition) {
+            (Some(widest), _) => widest.scope,
+            (None, Some(_)) => Scope::Collection(self.collection.id),
+            (None, None) => return Ok(()),
+        };
+        if limiter.usage.begin(scope, self.proxy.clock.monotonic()) {
+            let (proxy, database) = (self.proxy.clone(), self.database.name.clone());
+            let measuring = tokio::spawn(measure(proxy, database, scope));
+            drop(tokio::time::timeout(WAIT_MAX, measuring).await);
+        }
+        let Some((key, what, bytes)) = self.find_full(scope, &rules, of_partition, partition)
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "quota exceeded[reason=disk quota exceeded, please allocate more resources: disk quota \
+             exceeded]: {what}, and {:.2} MiB are used; delete rows and compact, drop data, or \
+             raise the quota",
+            bytes as f64 / MIB
+        );
+        Err(limiter.refuse(&self.database, key, Code::QuotaExceeded, message))
+    }
+
+    /// A quota that is used up: its property, what it is, and the bytes that count.
+    fn find_full(
+        &self,
+        scope: Scope,
+        rules: &[Rule],
+        of_partition: Option<f64>,
+        partition: &str,
+    ) -> Option<(&'static str, String, u64)> {
+        let usage = self.proxy.limiter.usage.0.lock();
+        let measured = usage.get(&scope)?;
+        let own = measured.collections.get(&self.collection.id);
+        for rule in rules {
+            let bytes = match rule.scope {
+                Scope::Database(_) => measured.total,
+                Scope::Collection(_) => own.map_or(0, |partitions| partitions.values().sum()),
+            };
+            if bytes as f64 >= rule.value * MIB {
+                return Some((rule.key(), self.describe(*rule), bytes));
+            }
+        }
+        let quota = of_partition?;
+        // With a partition key, the rows may go to any partition.
+        let has_key = self.collection.schema.partition_key().is_some();
+        let name = Some(partition).filter(|name| !name.is_empty());
+        let partitions = self.collection.partitions.iter();
+        let mut written =
+            partitions.filter(|p| has_key || p.name == name.unwrap_or(DEFAULT_PARTITION));
+        written.find_map(|partition| {
+            let bytes = own.and_then(|own| own.get(&partition.id)).map_or(0, |b| *b);
+            (bytes as f64 >= quota * MIB).then(|| {
+                let name = &partition.name;
+                let what = format!("{PARTITION_QUOTA} of partition {name} is {quota}");
+                (PARTITION_QUOTA, what, bytes)
+            })
+        })
+    }
+}
+
+impl Usage {
+    /// Whether the caller has to measure now. Nobody else will until it is done.
+    fn begin(&self, scope: Scope, now: Duration) -> bool {
+        let mut usage = self.0.lock();
+        // Those of dropped collections go before the map would grow.
+        if usage.len() == usage.capacity() {
+            usage.retain(|_, measured| now < measured.due.saturating_add(PAUSE_MAX));
+            let kept = usage.len();
+            usage.reserve(kept + 1);
+        }
+        let measured = usage.entry(scope).or_default();
+        let is_due = measured.due <= now;
+        if is_due {
+            measured.due = Duration::MAX;
+        }
+        is_due
+    }
+}
+
+/// A collection that can't be measured keeps its last result.
+async fn measure(proxy: Proxy, database: String, scope: Scope) {
+    let began = proxy.clock.monotonic();
+    let collections = match scope {
+        Scope::Database(_) => proxy.snapshot().collections_of(&database).ok(),
+        Scope::Collection(id) => proxy.snapshot().collection(id).map(|c| vec![Arc::clone(c)]),
+    };
+    let mut results = Vec::new();
+    for collection in collections.unwrap_or_default() {
+        let result = partitions_of(&proxy, &database, &collection).await;
+        if let Err(failure) = &result {
+            counter!("holdfast_proxy_disk_usage_failures_total").increment(1);
+            tracing::debug!(collection = collection.id.0, %failure, "disk usage is unknown");
+        }
+        results.push((collection.id, result.ok()));
+    }
+    let now = proxy.clock.monotonic();
+    let mut usage = proxy.limiter.usage.0.lock();
+    let measured = usage.entry(scope).or_default();
+    let mut last = std::mem::take(&mut measured.collections);
+    let known = |(id, result): (CollectionId, Option<Partitions>)| {
+        Some((id, result.or_else(|| last.remove(&id))?))
+    };
+    measured.collections = results.into_iter().filter_map(known).collect();
+    measured.total = measured.collections.values().flat_map(|c| c.values()).sum();
+    measured.due = now + (now.saturating_sub(began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+}
+
+async fn partitions_of(
+    proxy: &Proxy,
+    database: &str,
+    collection: &CollectionMeta,
+) -> Result<Partitions, Failure> {
+    let name = CollectionName {
+        database: database.to_owned(),
+        collection: collection.name.clone(),
+    };
+    let fresh = proxy.streams.fresh_segments(collection.id.into()).await?;
+    let stored = proxy.coordinator.stored_segments(&name).await?;
+    // A segment that is flushed between the two calls is in both.
+    let fresh = fresh
+        .iter()
+        .filter(|fresh| stored.iter().all(|stored| stored.id != fresh.id.0))
+        .map(|segment| (segment.partition, segment.bytes));
+    let stored = stored.iter().map(|s| (PartitionId(s.partition), s.bytes));
+    let mut partitions: Partitions = collection.partitions.iter().map(|p| (p.id, 0)).collect();
+    for (partition, bytes) in fresh.chain(stored) {
+        if let Some(sum) = partitions.get_mut(&partition) {
+            *sum += bytes;
+        }
+    }
+    Ok(partitions)
+}

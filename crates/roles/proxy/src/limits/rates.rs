@@ -1,0 +1,66 @@
+//! Token buckets that can go into debt, as Milvus's do.
+//!
+//! A bucket holds the tokens of one second. A request of any size passes while the bucket is not in
+//! debt, and later ones wait until the debt is paid. So the rate holds on average, and no request is
+//! too large for it.
+
+use std::{collections::HashMap, time::Duration};
+
+use holdfast_meta::limits::Limit;
+use parking_lot::Mutex;
+
+use super::{Rule, Scope};
+
+/// The buckets of a proxy. One that is absent is full.
+#[derive(Default)]
+pub(super) struct Buckets(Mutex<HashMap<(Scope, Limit), Bucket>>);
+
+#[derive(Clone, Copy)]
+struct Bucket {
+    tokens: f64,
+    /// Tokens per second, when it was last used.
+    rate: f64,
+    at: Duration,
+}
+
+impl Bucket {
+    fn tokens_at(self, now: Duration, rate: f64) -> f64 {
+        (self.tokens + now.saturating_sub(self.at).as_secs_f64() * rate).min(rate)
+    }
+}
+
+impl Buckets {
+    /// Takes `amount` from the bucket of each rule, of whose rate this process has `share`. If one is
+    /// in debt, nothing is taken and its rule is the error.
+    pub(super) fn take(
+        &self,
+        rules: &[Rule],
+        share: f64,
+        amount: f64,
+        now: Duration,
+    ) -> Result<(), Rule> {
+        let mut buckets = self.0.lock();
+        let tokens = |buckets: &HashMap<(Scope, Limit), Bucket>, rule: &Rule| {
+            let (bucket, rate) = (buckets.get(&(rule.scope, rule.limit)), rule.value * share);
+            bucket.map_or(rate, |bucket| bucket.tokens_at(now, rate))
+        };
+        if let Some(rule) = rules.iter().find(|rule| tokens(&buckets, rule) < 0.0) {
+            return Err(*rule);
+        }
+        // Those of dropped collections go before the map would grow.
+        if buckets.len() == buckets.capacity() {
+            buckets.retain(|_, bucket| bucket.tokens_at(now, bucket.rate) < bucket.rate);
+            let kept = buckets.len();
+            buckets.reserve(kept + 1);
+        }
+        for rule in rules {
+            let bucket = Bucket {
+                tokens: tokens(&buckets, rule) - amount,
+                rate: rule.value * share,
+                at: now,
+            };
+            buckets.insert((rule.scope, rule.limit), bucket);
+        }
+        Ok(())
+    }
+}
