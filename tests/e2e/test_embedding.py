@@ -72,10 +72,10 @@ def tei(**params) -> Function:
     return Function("dense", FunctionType.TEXTEMBEDDING, ["text"], ["vector"], params={"provider": "tei"} | params)
 
 
-def create(client, name, function, dim=5, **options):
+def create(client, name, function, dim=5, text=DataType.VARCHAR, **options):
     schema = client.create_schema()
     schema.add_field("id", DataType.INT64, is_primary=True)
-    schema.add_field("text", DataType.VARCHAR, max_length=1000, enable_analyzer=True)
+    schema.add_field("text", text, max_length=1000, enable_analyzer=True)
     schema.add_field("vector", DataType.FLOAT_VECTOR, dim=dim)
     schema.add_field("terms", DataType.SPARSE_FLOAT_VECTOR)
     schema.add_field("n", DataType.INT64, nullable=True)
@@ -95,7 +95,7 @@ def vectors(client, name) -> dict[int, list[float]]:
 
 def test_rows_and_queries_get_their_vectors(served, models):
     _, client = served
-    create(client, "c", embedding())
+    create(client, "c", embedding(), text=DataType.TEXT)
     (function,) = [f for f in client.describe_collection("c")["functions"] if f["name"] == "dense"]
     assert function["params"] == {"provider": "openai", "model_name": "vowels"}
     assert models.seen.pop() == ("/v1/embeddings", "Bearer secret", ["check"])

@@ -13,7 +13,7 @@ use arrow_array::{
 use holdfast_index::Cancel;
 use holdfast_text::{FieldAnalyzer, MinHasher, term_frequencies};
 use holdfast_types::{
-    CollectionSchema, FieldId, FieldSchema, FunctionKind, FunctionSchema, MinHashFunction,
+    CollectionSchema, DataType, FieldId, FieldSchema, FunctionKind, FunctionSchema, MinHashFunction,
 };
 
 use crate::{SegmentError, cancellable, fields, vectors::VectorColumn, write::Source};
@@ -36,7 +36,7 @@ pub fn analyzers(
         return Ok((analyzers, None));
     };
     match schema.field(name) {
-        Some(by) if by.data_type.is_text() => Ok((analyzers, Some(by.id))),
+        Some(by) if by.data_type == DataType::VarChar => Ok((analyzers, Some(by.id))),
         Some(by) => Err(invalid(format!(
             "multi_analyzer_params.by_field: {name} must be a VARCHAR field, but is {}",
             by.data_type

@@ -90,11 +90,37 @@ impl Analyzer {
 
     /// The maximum length of a text in bytes, if there is such a limit. One pass of a regular
     /// expression over a term cannot be interrupted, so an analyzer with one is not for texts
-    /// longer than fields allow.
+    /// longer than a `VarChar`.
     #[must_use]
     pub fn text_bytes_max(&self) -> Option<usize> {
         let has_expression = self.chain.traits().has_expression;
         has_expression.then_some(MAX_VARCHAR_LENGTH as usize)
+    }
+
+    /// Checks a text that may be longer than a `VarChar`. `is_matched` says whether a text index keeps
+    /// the positions of its words.
+    ///
+    /// # Errors
+    /// The end of an error message.
+    pub fn check_long_text(&self, text: &str, is_matched: bool) -> Result<(), String> {
+        if let Some(max) = self.text_bytes_max().filter(|max| text.len() > *max) {
+            return Err(format!(
+                "the text has {} bytes, and an analyzer with a regular expression takes at most {max}",
+                text.len()
+            ));
+        }
+        let max = self.numbering.word_max();
+        if !is_matched || text.len() <= max as usize {
+            return Ok(());
+        }
+        let mut last = 0;
+        self.analyze(text, |token| last = last.max(Extent::of(token).start.word));
+        match last <= max {
+            true => Ok(()),
+            false => Err(format!(
+                "the text has more than {max} words, which is the most that enable_match takes with an analyzer that finds parts of words"
+            )),
+        }
     }
 
     /// All tokens of a text, in the order in which the chain finds them.

@@ -187,6 +187,14 @@ pub(crate) enum Numbering {
 }
 
 impl Numbering {
+    /// The last word of a text that gets a number of its own.
+    pub(crate) fn word_max(self) -> u32 {
+        match self {
+            Self::Positions => u32::MAX,
+            Self::Extents => u32::MAX >> (2 * CHARACTER_BITS),
+        }
+    }
+
     pub(crate) fn number(self, extent: Extent) -> u32 {
         let Extent { start, end } = extent;
         if self == Self::Positions {
@@ -196,7 +204,7 @@ impl Numbering {
             0 => (start.character.into(), end.character.into()),
             further => (further.min(END.into()), 0_u32),
         };
-        let word = start.word.min(u32::MAX >> (2 * CHARACTER_BITS));
+        let word = start.word.min(self.word_max());
         (((word << CHARACTER_BITS) | from) << CHARACTER_BITS) | to
     }
 

@@ -17,7 +17,9 @@ use holdfast_proto::{
     },
     schema, status,
 };
-use holdfast_types::{Code, CollectionSchema, Failure, FieldId, FunctionKind, FunctionSchema};
+use holdfast_types::{
+    Code, CollectionSchema, DataType, Failure, FieldId, FunctionKind, FunctionSchema,
+};
 
 use super::collection::NO_FUNCTION_CHECK;
 use crate::{
@@ -181,7 +183,19 @@ pub(super) async fn add_with_output(
     let output = schema::field_to_domain(&field, FieldId(0))?;
     let snapshot = proxy.snapshot();
     let meta = snapshot.resolve(&target.database, &target.collection)?;
+    let kind = function.r#type().as_str_name();
     let function = schema::function_to_add(function, &output, &meta.schema)?;
+    // Merges compute the output for stored rows, in steps that only texts of a VarChar fit into.
+    let input = meta
+        .schema
+        .field_by_id(function.input)
+        .filter(|_| function.kind.is_local());
+    if let Some(input) = input.filter(|input| input.data_type == DataType::Text) {
+        return Err(Failure::invalid(format!(
+            "adding a {kind} function with a TEXT input field ({}) is not supported: its output cannot be backfilled into existing segments; use a VARCHAR input field, or create the collection with the function",
+            input.name
+        )));
+    }
     if !function.kind.is_local() {
         return Err(Failure::new(
             Code::Unsupported,

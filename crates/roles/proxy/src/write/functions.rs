@@ -2,12 +2,13 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use arrow_array::{Array, ArrayRef};
+use arrow_array::{Array, ArrayRef, cast::AsArray};
 use holdfast_index::{Cancel, QueryVector};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_segment::{CancelOnDrop, analyzers, function_output, min_hasher};
 use holdfast_types::{
-    Coded, CollectionSchema, Failure, FieldId, FieldSchema, FunctionKind, FunctionSchema,
+    Coded, CollectionSchema, DataType, Failure, FieldId, FieldSchema, FunctionKind, FunctionSchema,
+    limits::MAX_VARCHAR_LENGTH,
 };
 
 use crate::{
@@ -57,6 +58,36 @@ pub(crate) fn reserve(
         e.to_failure()
             .within("functions: send fewer rows at a time, or raise memory_budget")
     })
+}
+
+/// Refuses the values of `Text` fields that are too long for their analyzers.
+///
+/// # Errors
+/// `InvalidArgument`, with the field and the row.
+pub(crate) fn check_long_texts(
+    schema: &CollectionSchema,
+    columns: &HashMap<FieldId, ArrayRef>,
+) -> Result<(), Failure> {
+    let texts = |id: FieldId| columns.get(&id)?.as_string_opt::<i32>();
+    let fields = schema.fields.iter();
+    for field in fields.filter(|f| f.data_type == DataType::Text && f.enables_analyzer()) {
+        for (row, text) in texts(field.id).into_iter().flatten().enumerate() {
+            let Some(text) = text.filter(|text| text.len() > MAX_VARCHAR_LENGTH as usize) else {
+                continue;
+            };
+            let (analyzers, by) = analyzers(field, schema)?;
+            let names = by.and_then(texts).filter(|names| names.is_valid(row));
+            let analyzer = analyzers.for_name(names.map(|names| names.value(row)));
+            let checked = analyzer.check_long_text(text, field.enables_match());
+            checked.map_err(|problem| {
+                Failure::invalid(format!(
+                    "{problem}: divide it among several rows[field={}][row number={row}]",
+                    field.name
+                ))
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// Adds the outputs of local functions to the other columns of the same rows.

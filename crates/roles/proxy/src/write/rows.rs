@@ -197,6 +197,7 @@ pub(crate) fn batch(
     let mut columns = given
         .map(|field| Ok((field.id, column(field)?)))
         .collect::<Result<HashMap<_, _>, Failure>>()?;
+    functions::check_long_texts(schema, &columns)?;
     functions::add_outputs(schema, &mut columns, cancel)?;
     let all = schema.fields.iter().map(|field| columns[&field.id].clone());
     let all = all.collect();
