@@ -1,6 +1,4 @@
-"""Values of every data type come back unchanged: from growing rows, after a flush, and after a restart."""
-
-import math
+"""Defaults, dynamic keys, generated keys and vectors come back unchanged. `test_all_types.py` has every type."""
 
 import numpy as np
 import pytest
@@ -9,33 +7,6 @@ from pymilvus import DataType
 
 ROWS = 40
 
-#: field, type, options, and row number -> value. None means null.
-SCALARS = [
-    ("bool", DataType.BOOL, {}, lambda i: i % 3 == 0),
-    ("int8", DataType.INT8, {}, lambda i: [-128, 127, 0, -1][i % 4]),
-    ("int16", DataType.INT16, {}, lambda i: [-32768, 32767, 0, i][i % 4]),
-    ("int32", DataType.INT32, {}, lambda i: [-(2**31), 2**31 - 1, 0, i][i % 4]),
-    ("int64", DataType.INT64, {}, lambda i: [-(2**63), 2**63 - 1, 2**53 + 1, i][i % 4]),
-    ("float", DataType.FLOAT, {}, lambda i: float(np.float32([0.1, -3.4e38, 1.2e-38, i / 7][i % 4]))),
-    ("double", DataType.DOUBLE, {}, lambda i: [0.1, -1.7e308, 5e-324, i / 7][i % 4]),
-    ("varchar", DataType.VARCHAR, {"max_length": 400}, lambda i: ["", "ascii", "zwölf 漢字 🦀", "x" * 400][i % 4]),
-    (
-        "json",
-        DataType.JSON,
-        {},
-        lambda i: [{"a": i}, [1, "two", None], {"s": "text", "u": "é"}, 12.5, {"deep": {"er": [{}]}}, True][i % 6],
-    ),
-]
-ARRAYS = [
-    (f"array_{name}", DataType.ARRAY, {"element_type": kind, "max_capacity": 8, **options},
-     lambda i, value=value: [value(j) for j in range(i, i + i % 5)])
-    for name, kind, options, value in SCALARS
-    if name != "json"
-]  # fmt: skip
-NULLABLE = [
-    (f"null_{name}", kind, {**options, "nullable": True}, lambda i, value=value: None if i % 3 == 1 else value(i))
-    for name, kind, options, value in [*SCALARS, *ARRAYS[:2], ARRAYS[-1]]
-]
 DEFAULTED = [
     ("d_int8", DataType.INT8, {"default_value": -5}, -5),
     ("d_int64", DataType.INT64, {"default_value": 2**40}, 2**40),
@@ -44,58 +15,6 @@ DEFAULTED = [
     ("d_double", DataType.DOUBLE, {"default_value": 0.1}, 0.1),
     ("d_varchar", DataType.VARCHAR, {"default_value": "none given", "max_length": 20}, "none given"),
 ]
-
-
-def plain(value):
-    """Converts a value to plain Python: the client's own array types become lists."""
-    if isinstance(value, (list, tuple)) or type(value).__module__.startswith("google"):
-        return [plain(v) for v in value]
-    return value
-
-
-def same(got, want):
-    got = plain(got)
-    if isinstance(want, float) and isinstance(got, float):
-        return math.isclose(got, want, rel_tol=1e-7) or got == want
-    if isinstance(want, list) and isinstance(got, list):
-        return len(got) == len(want) and all(same(g, w) for g, w in zip(got, want, strict=True))
-    return type(got) is type(want) and got == want
-
-
-def collection_of(client, name, fields):
-    schema = client.create_schema(enable_dynamic_field=False)
-    schema.add_field("id", DataType.INT64, is_primary=True)
-    schema.add_field("v", DataType.FLOAT_VECTOR, dim=2)
-    for field, kind, options, _ in fields:
-        schema.add_field(field, kind, **options)
-    index = client.prepare_index_params()
-    index.add_index("v", index_type="FLAT", metric_type="L2")
-    client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong")
-
-
-def check_rows(client, name, fields, stage):
-    names = [f[0] for f in fields]
-    rows = client.query(name, filter="id >= 0", output_fields=["id", *names])
-    assert sorted(r["id"] for r in rows) == list(range(ROWS)), stage
-    for r in rows:
-        for field, _, _, value in fields:
-            assert same(r[field], value(r["id"])), (
-                f"{stage}: {field} of row {r['id']}: {r[field]!r} is not {value(r['id'])!r}"
-            )
-    hits = client.search(name, [[3, 0]], limit=5, output_fields=names)[0]
-    assert next(h["id"] for h in hits) == 3
-    for h in hits:
-        for field, _, _, value in fields:
-            assert same(h["entity"][field], value(h["id"])), f"{stage}: {field} of hit {h['id']}"
-
-
-@pytest.mark.parametrize("fields", [SCALARS, ARRAYS, NULLABLE], ids=["scalars", "arrays", "nullable"])
-def test_scalars_are_returned_unchanged(client, name, fields):
-    collection_of(client, name, fields)
-    client.insert(name, [{"id": i, "v": [i, 0], **{f: value(i) for f, _, _, value in fields}} for i in range(ROWS)])
-    check_rows(client, name, fields, "growing")
-    client.flush(name)
-    check_rows(client, name, fields, "flushed")
 
 
 def test_missing_values_become_the_default_or_null(client, name):
@@ -116,7 +35,7 @@ def test_missing_values_become_the_default_or_null(client, name):
         rows = {r["id"]: r for r in client.query(name, filter="id > 0", output_fields=["*"])}
         for key in (1, 2):
             for field, _, _, want in DEFAULTED:
-                assert same(rows[key][field], want), (stage, key, field, rows[key][field])
+                assert repr(rows[key][field]) == repr(want), (stage, key, field, rows[key][field])
             assert rows[key]["nothing"] is None and rows[key]["both"] == 8, stage
         assert (rows[3]["d_int8"], rows[3]["nothing"], rows[3]["both"], rows[3]["d_varchar"]) == (1, 2, 3, "")
         client.flush(name)
