@@ -83,6 +83,8 @@ pub fn every_type() -> Arc<CollectionSchema> {
         nullable(field(109, "doc", DataType::Json)),
         field(110, "ints", DataType::array(DataType::Int64)),
         nullable(texts(111, "tags")),
+        nullable(field(117, "time", DataType::Timestamptz)),
+        field(118, "long", DataType::Text),
         field(VECTOR.0, "v", DataType::FLOAT_VECTOR),
         meta,
     ])

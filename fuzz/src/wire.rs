@@ -52,6 +52,10 @@ static FIELDS: LazyLock<Vec<FieldSchema>> = LazyLock::new(|| {
             ]
             .map(|t| sample::nullable(sample::field(101, "f", DataType::array(t)))),
         )
+        .chain(
+            [DataType::Timestamptz, DataType::Geometry, DataType::Text]
+                .map(|t| sample::nullable(sample::field(101, "f", t))),
+        )
         .collect()
 });
 

@@ -291,10 +291,10 @@ def check_that_the_table_is_complete(address):
             assert accepted == [known[0]], options
 
 
-def test_every_type_goes_everywhere(tmp_path, _servers):
-    files = tmp_path / "files"
+def test_every_type_goes_everywhere(tmp_path, request):
+    servers, files = request.getfixturevalue("_servers"), tmp_path / "files"
     files.mkdir()
-    with run_regions(tmp_path / "sites", _servers, env={"HOLDFAST_IMPORT__LOCATION": str(files)}) as sites:
+    with run_regions(tmp_path / "sites", servers, env={"HOLDFAST_IMPORT__LOCATION": str(files)}) as sites:
         primary, model, began = sites.east, Model(), moment()
         client, operator = primary.client(), Operator(primary, tmp_path / "backups")
         check_that_the_table_is_complete(primary.grpc_address)
@@ -367,7 +367,7 @@ def test_every_type_goes_everywhere(tmp_path, _servers):
             Model(rows).check_reads(f"import of {form}", client, "restored")
 
         sites.west.kill9()
-        with run_cluster(tmp_path, ALL_ROLES, _servers, share_folder) as cluster:
+        with run_cluster(tmp_path, ALL_ROLES, servers, share_folder) as cluster:
             Operator(cluster.nodes[0], None).run("copy", "--from", primary.uri, "--collection", NAME)
             with closing(MilvusClient(cluster.nodes[1].uri)) as at_cluster:
                 model.check_reads("copy to a cluster", at_cluster)

@@ -54,7 +54,7 @@ def test_keys_that_would_be_lost_are_refused(client, rest, simple):
 
 def test_the_options_of_a_new_collection_take_effect(rest, name):
     create = {"collectionName": name, "dimension": 8}
-    assert rest.refused("collections/create", **create, params={"ttlField": "t"})[0] == UNSUPPORTED
+    assert rest.refused("collections/create", **create, params={"ttlField": "t"})[0] == PARAMETER
     options = {"consistencyLevel": "Strong", "vectorFieldType": "Float16Vector", "properties": {"ttl.seconds": 900}}
     rest("collections/create", **create, **options, autoID=True, params={"ShardsNum": 2})
     found = rest("collections/describe", collectionName=name)

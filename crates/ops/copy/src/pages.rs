@@ -167,6 +167,8 @@ impl<'a> Pages<'a> {
                 kv::pair("limit", self.limit.to_string()),
                 kv::pair("iterator", "True"),
                 kv::pair("reduce_stop_for_best", "True"),
+                // Equal times then have equal texts on both sides, and none loses seconds of its offset.
+                kv::pair("timezone", "UTC"),
             ];
             match rows.of.server.ask(query).await? {
                 Ok(answer) => {

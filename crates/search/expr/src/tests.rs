@@ -8,6 +8,7 @@ mod hostile;
 mod planning;
 mod refused;
 mod round_trip;
+mod times;
 
 use std::collections::HashMap;
 

@@ -107,7 +107,7 @@ struct Settings {
     max_length: Raw,
     #[serde(default, alias = "ttl.seconds", alias = "collection.ttl.seconds")]
     ttl_seconds: Raw,
-    /// Not built.
+    /// The `Timestamptz` field that says when each row expires.
     #[serde(default)]
     ttl_field: Raw,
     #[serde(default)]

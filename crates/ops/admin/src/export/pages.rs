@@ -104,6 +104,8 @@ impl<I: Interceptor> Pages<I> {
         check(described.status.as_ref())?;
         let id = kv::pair("collection_id", described.collection_id.to_string());
         request.query_params.push(id);
+        // In other zones, the text of a time may lack the seconds of its offset.
+        request.query_params.push(kv::pair("timezone", "UTC"));
         let schema = described.schema.unwrap_or_default();
         let (mut fields, mut left_out) = (Vec::new(), Vec::new());
         for field in &schema.fields {

@@ -8,7 +8,7 @@ import { button, checkbox, input, labelled, select } from "../lib/widgets.js";
 
 /** A type of this dialog: a VarChar with an analyzer, and a BM25 function with its index. */
 const TEXT = "Searchable text";
-const TYPES = ["VarChar", TEXT, "Int64", "Double", "Bool", "JSON"];
+const TYPES = ["VarChar", TEXT, "Text", "Int64", "Double", "Bool", "JSON", "Timestamptz", "Geometry"];
 
 /**
  * The request for a collection with the fields `id` and `vector`, indexed and loaded.

@@ -102,6 +102,19 @@ fn a_manifest_without_complete_from_is_complete_only_from_what_it_covers() {
 }
 
 #[test]
+fn the_deciles_of_times_are_kept_and_checked() {
+    let mut segment = manifest().segments.remove(0);
+    let deciles = holdfast_types::TimeDeciles::of(FieldId(101), vec![-5, 7, i64::MAX]);
+    segment.times = Vec::from_iter(deciles);
+    let mut wire = segment_to_wire(&segment);
+    assert_eq!(segment_from_wire(wire.clone()), Ok(segment));
+    wire.times[0].times.reverse();
+    assert!(segment_from_wire(wire.clone()).is_err());
+    wire.times[0].times.clear();
+    assert!(segment_from_wire(wire).is_err());
+}
+
+#[test]
 fn every_flipped_byte_and_every_cut_is_refused() {
     let sealed = encode_manifest(&manifest());
     for i in 0..sealed.len() {

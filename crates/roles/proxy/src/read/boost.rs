@@ -104,6 +104,7 @@ impl Boosts {
         boosts: &[Params],
         all: &Params,
         schema: &CollectionSchema,
+        zone: &Zone,
         memory: &mut ReadMemory,
     ) -> Result<Option<Self>, Failure> {
         if boosts.len() > BOOSTS_MAX {
@@ -114,7 +115,7 @@ impl Boosts {
         }
         let read = boosts
             .iter()
-            .map(|params| Boost::of(params, schema, memory));
+            .map(|params| Boost::of(params, schema, zone, memory));
         let boosts: Vec<Boost> = read.collect::<Result<_, _>>()?;
         let (function_mode, boost_mode) = (
             Mode::of(all, "function_mode")?,
@@ -314,12 +315,13 @@ impl Boost {
     fn of(
         params: &Params,
         schema: &CollectionSchema,
+        zone: &Zone,
         memory: &mut ReadMemory,
     ) -> Result<Self, Failure> {
         let weight = params.number::<f32>("weight")?;
         let weight = weight.ok_or_else(|| params.invalid("weight", "a boost needs it"))?;
         let text = params.text("filter").unwrap_or("");
-        let filter = filter::parse(text, HashMap::new(), schema, &Zone::UTC, memory)
+        let filter = filter::parse(text, HashMap::new(), schema, zone, memory)
             .map_err(|f| f.within("function_score.filter"))?;
         if filter
             .as_ref()

@@ -10,7 +10,7 @@ use holdfast_proto::{
     milvus::{milvus, schema},
 };
 use holdfast_segment::Hit;
-use holdfast_types::{CollectionSchema, Failure, Metric, limits::MAX_HYBRID_REQUESTS};
+use holdfast_types::{CollectionSchema, Failure, Metric, Zone, limits::MAX_HYBRID_REQUESTS};
 
 use crate::{
     Proxy, limits, past,
@@ -266,7 +266,8 @@ fn reranker(
     searches: usize,
     memory: &mut ReadMemory,
 ) -> Result<Rerank, Failure> {
-    match Functions::of(functions, schema, searches, memory)? {
+    // Only boosts have filters, and they are refused here.
+    match Functions::of(functions, schema, &Zone::UTC, searches, memory)? {
         Functions {
             rerank: Some(rerank),
             boosts: None,

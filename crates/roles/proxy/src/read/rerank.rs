@@ -8,7 +8,9 @@ use holdfast_proto::{
 };
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_segment::{Hit, RowRef};
-use holdfast_types::{CollectionSchema, Failure, FieldId, FieldSchema, Metric, limits::MAX_NQ};
+use holdfast_types::{
+    CollectionSchema, Failure, FieldId, FieldSchema, Metric, Zone, limits::MAX_NQ,
+};
 
 use crate::{
     Proxy,
@@ -50,10 +52,12 @@ pub(crate) struct Functions {
 }
 
 impl Functions {
-    /// Reads the functions. `searches` is the number of lists that are ranked.
+    /// Reads the functions. `searches` is the number of lists that are ranked, and `zone` that of the
+    /// times in filters.
     pub(crate) fn of(
         functions: &schema::FunctionScore,
         schema: &CollectionSchema,
+        zone: &Zone,
         searches: usize,
         memory: &mut ReadMemory,
     ) -> Result<Self, Failure> {
@@ -110,7 +114,7 @@ impl Functions {
         let params = ranker_params("function_score", &functions.params)?;
         Ok(Self {
             rerank,
-            boosts: Boosts::of(&boosts, &params, schema, memory)?,
+            boosts: Boosts::of(&boosts, &params, schema, zone, memory)?,
         })
     }
 }

@@ -265,7 +265,10 @@ fn functions(
     let score = request.function_score.as_ref();
     let score = score.filter(|score| !score.functions.is_empty());
     match (score, request.function_chains.as_slice()) {
-        (Some(score), []) => Ok((Functions::of(score, &meta.schema, 1, memory)?, None)),
+        (Some(score), []) => {
+            let zone = super::times::format_of_search(meta, &request.search_params)?.zone;
+            Ok((Functions::of(score, &meta.schema, &zone, 1, memory)?, None))
+        }
         (Some(_), _) => Err(Failure::invalid(
             "function_score and function_chains cannot be used together",
         )),

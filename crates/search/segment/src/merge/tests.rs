@@ -113,3 +113,48 @@ fn rows_are_divided_into_ranges_of_the_clustering_key() {
     ids.sort_unstable();
     assert_eq!((ids, deleted), ((0..500).collect(), 1));
 }
+
+#[test]
+fn rows_expire_by_their_field_in_memory_in_files_and_in_merges() {
+    use holdfast_types::TtlCutoff;
+
+    use crate::{
+        QuerySpec,
+        fixture::{ints_of, query_spec},
+    };
+    let until = FieldSchema {
+        nullable: true,
+        ..field(101, "until", DataType::Timestamptz)
+    };
+    let schema = schema_of(vec![field(ID.0, "id", DataType::Int64), until.clone()]);
+    let time = |key: i64| (key % 5 != 0).then_some(key * 37 % 100 * 1_000);
+    let keys = arrow_array::Int64Array::from_iter_values(0..100);
+    let times: arrow_array::Int64Array = (0..100).map(time).collect();
+    let batch = arrow_array::RecordBatch::try_new(
+        holdfast_types::columns::row_schema(&schema),
+        vec![Arc::new(keys), Arc::new(times)],
+    );
+    let (segment, cancel) = (growing(&schema, 1), &Cancel::new());
+    segment
+        .append(&batch.unwrap(), Timestamp(10), Lsn(1))
+        .unwrap();
+    let files = segment.seal(cancel).unwrap();
+    let deciles = files.stats.clone().unwrap().times;
+    assert_eq!(deciles[0].tenths_up_to(100_000), Some(8));
+    let sealed = open(&schema, 1, files);
+    // The time goes back and forth, so that the answer that is kept is sometimes the wrong one.
+    for ms in [0_u32, 49, 50, 51, 50, 48, 1, 500] {
+        let ttl_before = Some(TtlCutoff::by_field(until.id, ms.into()));
+        let lives = |key: &i64| time(*key).is_none_or(|time| time > i64::from(ms) * 1_000);
+        let expected: Vec<i64> = (0..100).filter(lives).collect();
+        let spec = QuerySpec {
+            ttl_before,
+            ..query_spec()
+        };
+        assert_eq!(ints_of(&segment.query(&spec, cancel).unwrap()), expected);
+        assert_eq!(ints_of(&sealed.query(&spec, cancel).unwrap()), expected);
+        let sources = [Arc::clone(&sealed)];
+        let merged = Merge::new(&sources, Timestamp::ZERO, &schema, ttl_before, cancel);
+        assert_eq!(merged.unwrap().rows(), [expected.len() as u64]);
+    }
+}
