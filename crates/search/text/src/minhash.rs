@@ -112,7 +112,11 @@ fn analyzer(input: &FieldSchema) -> Result<Analyzer, InvalidAnalyzer> {
     // Such a field is stored without a version, so it keeps the first.
     let sent = input.type_params.iter().find(|(key, _)| key == ONE);
     let sent = sent.map(|(_, definition)| definition.as_str());
-    Analyzer::stored(&version::wrap_as(Version::One, sent))
+    Analyzer::stored(&version::wrap_as(
+        Version::One,
+        sent,
+        &crate::files::Contents::new(),
+    ))
 }
 
 /// MT19937-64 (Nishimura, "Tables of 64-bit Mersenne Twisters", 2000): C++'s `std::mt19937_64`.

@@ -64,7 +64,7 @@ pub(crate) fn wrap(sent: Option<&str>, files: &Contents) -> String {
     wrap_as(Version::NEWEST, sent, files)
 }
 
-fn wrap_as(version: Version, sent: Option<&str>, files: &Contents) -> String {
+pub(crate) fn wrap_as(version: Version, sent: Option<&str>, files: &Contents) -> String {
     let number = version as u64;
     // Lists have no keys, so `DEFINITION` does not occur in them.
     let pairs = files
