@@ -74,7 +74,7 @@ impl Catalog {
     /// Any error of the store.
     pub async fn remove_file_resource(&self, name: &str) -> Result<(), Failure> {
         if let Some(key) = key_of(name) {
-            self.store.txn(Txn::new().delete(key)).await?;
+            self.store.txn(Txn::new().delete(key)).await.map(drop)?;
         }
         Ok(())
     }
