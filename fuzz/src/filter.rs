@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use holdfast_expr::{parse, parse_bytes, parse_json_path};
+use holdfast_expr::{BloomFilter, parse, parse_bytes, parse_json_path};
 use holdfast_types::{CollectionSchema, DataType, FieldId, FieldSchema, StructSchema, Value};
 
 use crate::sample;
@@ -51,10 +51,13 @@ fn with_struct() -> Arc<CollectionSchema> {
     Arc::new(schema)
 }
 
-/// Parses the input as a filter and as a path, over a schema with every type, with parameters. An
+/// Reads the input as a Bloom filter. Parses it as a filter and as a path, over a schema with every type, with parameters. An
 /// accepted filter gets every question that a planner asks. The position of an error must be inside
 /// the text.
 pub fn expression(input: &[u8]) {
+    if let Ok(set) = BloomFilter::new(input.into()) {
+        let _found = (set.may_have_int(7), set.may_have_text("a"));
+    }
     let Ok(text) = std::str::from_utf8(input) else {
         return;
     };

@@ -93,7 +93,7 @@ impl Builtin {
         Some(match name.to_ascii_lowercase().as_str() {
             "empty" => (Self::Empty, 1),
             "starts_with" => (Self::StartsWith, 2),
-            "bloom_match" => (Self::BloomMatch, 2),
+            "bloom_match" | "membership_match" => (Self::BloomMatch, 2),
             "random_sample" => (Self::RandomSample, 1),
             _ => return None,
         })

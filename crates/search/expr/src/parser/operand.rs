@@ -262,12 +262,16 @@ impl<'a> Parser<'a> {
         self.nested(at, |parser| {
             let mut arguments = Vec::with_capacity(arity);
             while parser.token != Token::Symbol(Symbol::ParenClose) {
+                if function == Builtin::BloomMatch && arguments.len() == arity {
+                    parser.type_of_set()?;
+                    break;
+                }
                 arguments.push(parser.expression(Precedence::Or)?);
                 if parser.token != Token::Symbol(Symbol::ParenClose) {
                     parser.take(Symbol::Comma)?;
                 }
             }
-            parser.advance()?;
+            parser.take(Symbol::ParenClose)?;
             if arguments.len() != arity {
                 let plural = if arity == 1 { "" } else { "s" };
                 let found = arguments.len();
@@ -282,6 +286,26 @@ impl<'a> Parser<'a> {
             };
             parser.node(at, depth, Kind::Call(Box::new(call)))
         })
+    }
+
+    /// The last argument of `membership_match`, which is the name of `bloom_match` in pymilvus.
+    fn type_of_set(&mut self) -> Result<(), ExprError> {
+        if !self.at_word("type") {
+            return Err(self
+                .wrong("bloom_match requires exactly 2 arguments, which `type=bloom` may follow"));
+        }
+        self.advance()?;
+        self.take(Symbol::Assign)?;
+        if self.at_word("roaring") {
+            return Err(ExprError::unsupported(
+                self.at,
+                "a set of the type `roaring`",
+            ));
+        }
+        if !self.at_word("bloom") {
+            return Err(self.expected("`bloom`"));
+        }
+        self.advance()
     }
 
     /// The arguments of a function that looks for terms.

@@ -104,6 +104,14 @@ fn a_bloom_filter_is_checked_against_its_field() {
         ("bloom_match(d, {ints})", "only supports"),
         ("bloom_match(i8, {short})", "body length 31"),
         ("bloom_match(i8, [1])", "must be a {template}"),
+        (
+            "membership_match(s, {ints}, type=bloom)",
+            "requires the utf8 domain",
+        ),
+        (
+            "membership_match(i8, {ints}, type=roaring)",
+            "is not supported",
+        ),
         ("s == {ints}", "second argument of bloom_match"),
     ] {
         let found = parse(text).expect_err(text).message;
