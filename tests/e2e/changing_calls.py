@@ -113,6 +113,9 @@ def changes() -> list[Change]:
     def snapshots(client):
         return client.list_snapshots("c")
 
+    def file_resources(client):
+        return [resource.name for resource in client.list_file_resources()]
+
     client = MilvusClient
     return [
         Change("CreateDatabase", lambda c: c.create_database("d"), client.list_databases),
@@ -154,6 +157,8 @@ def changes() -> list[Change]:
         Change("TruncateCollection", lambda c: c.truncate_collection("c"), content),
         Change("ReleaseCollection", lambda c: c.release_collection("c"), load_state),
         Change("DropIndex", lambda c: c.drop_index("c", "vector"), index_properties),
+        Change("AddFileResource", lambda c: c.add_file_resource("f", IMPORTED), file_resources),
+        Change("RemoveFileResource", lambda c: c.remove_file_resource("f"), file_resources),
         Change("CreateCredential", lambda c: c.create_user("u", "a-password"), client.list_users),
         Change("UpdateCredential", lambda c: c.update_user("u", "a description"), user),
         Change("CreateRole", lambda c: c.create_role("r"), client.list_roles),

@@ -13,6 +13,7 @@ from pymilvus import (
     DataType,
     Function,
     FunctionType,
+    MilvusException,
     RRFRanker,
     WeightedRanker,
 )
@@ -263,6 +264,13 @@ async def test_hybrid_search_and_sessions(aclient, name):
 async def test_texts_are_analyzed(aclient):
     found = await aclient.run_analyzer(["Running dogs", ""], {"type": "english"})
     assert [list(result.tokens) for result in found] == [["run", "dog"], []]
+
+
+async def test_file_resources_are_asked_for(aclient):
+    with pytest.raises(MilvusException, match="file resource path not exist"):
+        await aclient.add_file_resource("absent", "absent.txt")
+    await aclient.remove_file_resource("absent")
+    assert await aclient.list_file_resources() == []
 
 
 async def test_users_roles_and_privilege_groups(aclient, new_name):

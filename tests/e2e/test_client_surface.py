@@ -33,13 +33,10 @@ def everything(messages):
 
 #: Method -> a call that a complete Milvus would accept. `c` is a client of either kind, `n` a collection.
 NOT_BUILT_CALLS = {
-    "add_file_resource": lambda c, n: c.add_file_resource("dictionary", "words.txt"),
     "dump_messages": lambda c, n: everything(c.dump_messages("p", {"id": "1", "wal_name": "RocksMQ"})),
     "get_refresh_external_collection_progress": lambda c, n: c.get_refresh_external_collection_progress(1),
-    "list_file_resources": lambda c, n: c.list_file_resources(),
     "list_refresh_external_collection_jobs": lambda c, n: c.list_refresh_external_collection_jobs(n),
     "refresh_external_collection": lambda c, n: c.refresh_external_collection(n),
-    "remove_file_resource": lambda c, n: c.remove_file_resource("dictionary"),
 }
 
 

@@ -55,6 +55,8 @@ CASES = [
     ("phrase_match(body, 'quick brown')", has_phrase("quick", "brown")),
     ("phrase_match(body, 'brown quick')", has_phrase("brown", "quick")),
     ("phrase_match(body, 'quick fox', 1)", lambda f: has_phrase("quick", "fox")(f) or has_phrase("quick", "brown", "fox")(f)),
+    ("text_match_fuzzy(body, 'FXO bred', max_edit_distance=1)", has_any("fox", "bread")),
+    ("not text_match_fuzzy(body, 'vetcors', max_edit_distance=2)", lambda found: "vector" not in found),
     ("not text_match(body, 'fox')", lambda found: "fox" not in found),
     ("text_match(body, 'fox') and not phrase_match(body, 'brown fox')", lambda f: "fox" in f and not has_phrase("brown", "fox")(f)),
 ]  # fmt: skip
@@ -139,6 +141,13 @@ def simple_texts(client, name):
 def test_the_analyzer_of_the_field_decides_which_words_are_equal(client, simple_texts):
     found = client.query(simple_texts, filter="text_match(body, 'database jump')", output_fields=["id"])
     assert [row["id"] for row in found] == [0, 3]
+
+
+def test_run_analyzer_takes_megabytes_of_texts(client):
+    results = client.run_analyzer([f"word{i}" + " " * 1000 for i in range(3000)])
+    assert [result.tokens for result in results] == [[f"word{i}"] for i in range(3000)]
+    with refused(PARAMETER, "divide it"):
+        client.run_analyzer(" " * (2**20 + 1))
 
 
 def test_run_analyzer_by_parameters_and_by_field(client, simple_texts):
