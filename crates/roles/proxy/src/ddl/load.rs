@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use holdfast_meta::{NameOf, check_name, check_sought_name, collection_not_loaded};
+use holdfast_meta::{NameOf, check_sought_name, collection_not_loaded};
 use holdfast_node_api::{
     coordinator::{CollectionName, LoadRequest, LoadState, RelocateRequest},
     query_node::node_names,

@@ -33,7 +33,7 @@ use crate::{
         memory::ReadMemory,
         nearest::Compared,
         output::Output,
-        plan::{self, SearchPlan, unsupported},
+        plan::{self, SearchPlan},
         plan_cache::{PlanCache, Planned},
         protect::protect,
         rerank::{self, Functions, Rerank},
