@@ -105,7 +105,7 @@ impl Cells {
             DataType::Float => put(out, payload::floats(values)?.get(at)?),
             DataType::Double => put(out, payload::doubles(values)?.get(at)?),
             DataType::VarChar | DataType::Text | DataType::Timestamptz => {
-                put(out, payload::strings(values)?.get(at)?)
+                put(out, payload::strings(values)?.get(at)?);
             }
             DataType::Geometry => put(out, payload::wkts(values)?.get(at)?),
             // Milvus sends JSON fields as text, and lists in the shape of its protobuf messages.
