@@ -86,6 +86,7 @@ VALUES = {
 #: Further parameters of some routes.
 FURTHER = {
     "collections/create": {"dimension": 2},
+    "collections/struct_fields/add": {"schema": {"fieldName": "parts", "fields": []}},
     "entities/delete": {"filter": "id in [1]"},
     "entities/insert": {"data": [{"id": 1, "vector": [1, 2]}]},
     "entities/search": {"data": [[1, 2]]},

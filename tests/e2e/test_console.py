@@ -7,7 +7,7 @@ import urllib.request
 import pytest
 from browser import button, confirm, enter, field, link, log_in, new_page, run_chromium
 from playwright.sync_api import expect
-from pymilvus import MilvusClient
+from pymilvus import DataType, MilvusClient
 from server import Server, wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
@@ -130,6 +130,22 @@ def test_searches_by_a_row_and_by_a_vector(page, open_server):
     expect(field(page, "What the server did")).to_contain_text("Passed the filter")
     enter(page, "Search for", "[0, 0, 0]")
     expect(page.get_by_role("alert")).to_contain_text("dim")
+
+
+def test_structs_are_in_the_schema_and_in_the_rows(page, open_server):
+    client = books(open_server, "structs")
+    struct = client.create_struct_field_schema()
+    struct.add_field("page", DataType.INT32).add_field("v", DataType.FLOAT_VECTOR, dim=2)
+    client.add_collection_struct_field("books", "parts", struct, max_capacity=4, nullable=True)
+    client.insert("books", {"id": 0, "vector": [0, 0], "parts": [{"page": 7, "v": [0.5, 1]}]})
+    client.close()
+    page.goto(f"{open_server.http}/ui/#/collection?db=structs&name=books")
+    expect(page.get_by_role("cell", name='[{"page":7}]')).to_be_visible()
+    button(page, "Row 0").click()
+    expect(page.get_by_role("dialog", name="Row 0")).to_contain_text('"v":[0.5,1]')
+    page.keyboard.press("Escape")
+    link(page, "Schema").click()
+    expect(page.get_by_role("row").filter(has_text="parts[v]")).to_contain_text("ArrayOfVector<FloatVector(2)>(4)")
 
 
 def test_a_wrong_delete_is_undone_on_the_time_line(page, open_server):

@@ -139,3 +139,25 @@ fn searches_by_element_and_by_lists_find_the_same_by_ranges() {
         }
     }
 }
+
+#[test]
+fn golden_bytes_are_read_and_written() {
+    let golden = Bytes::from_static(include_bytes!("vector-102.arrow"));
+    let stored = crate::file::arrow::read("golden", &golden).unwrap();
+    let (schema, lists) = (schema(VectorType::Float, 2), stored.batches[0].column(0));
+    let column = VectorColumn::from_rows(&schema.fields[1], lists).unwrap();
+    assert_eq!(column.lists().unwrap().offsets(), [0, 0, 0, 2]);
+    assert_eq!(Vec::from_iter(column.null_rows()), [0]);
+    let second = [3_f32, 4.0].map(f32::to_le_bytes);
+    assert_eq!(column.data().unwrap().row_bytes(1), second.as_flattened());
+
+    let ids: ArrayRef = Arc::new(Int64Array::from(vec![0, 1, 2]));
+    let all = RecordBatch::try_new(columns::row_schema(&schema), vec![ids, lists.clone()]);
+    let segment = growing(&schema, 1);
+    segment
+        .append(&all.unwrap(), Timestamp(10), Lsn(1))
+        .unwrap();
+    let files = segment.seal(&Cancel::new()).unwrap().files;
+    let written = files.iter().find(|f| f.role == FileRole::Vector(FIELD));
+    assert!(written.unwrap().bytes == golden);
+}
