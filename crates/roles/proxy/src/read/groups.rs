@@ -77,19 +77,35 @@ impl Grouping {
         let mut group_by = GroupBy::new(accesses.remove(0), size(params)?, strict);
         group_by.others = accesses;
         read_json_params(&mut group_by, schema, params)?;
-        let scorer = match text("rank_group_scorer") {
-            None | Some("max") => ScoreMode::Largest,
-            Some("sum") => ScoreMode::Sum,
-            Some("avg") => ScoreMode::Average,
-            Some(other) => {
-                let problem = format_args!("invalid group scorer {other:?}, must be max/sum/avg");
-                return Err(params.invalid("rank_group_scorer", problem));
-            }
-        };
         Ok(Some(Self {
             group_by,
             is_legacy: text(FIELD).is_some(),
-            scorer,
+            scorer: scorer(params)?,
+        }))
+    }
+
+    /// The grouping of a hybrid search with these parameters. pymilvus copies them into each of its
+    /// searches, and sends `group_by_fields` and those for JSON only there.
+    pub(crate) fn of_hybrid(
+        schema: &CollectionSchema,
+        params: &Params,
+        searches: &[Search],
+    ) -> Result<Option<Self>, Failure> {
+        let given = Self::of(schema, params)?;
+        let Some(copy) = searches.iter().find_map(|s| s.plan.grouping.as_ref()) else {
+            return Ok(given);
+        };
+        let main = |group_by: &GroupBy| (group_by.access.field, group_by.group_size);
+        let is_same = |search: &Search| search.plan.group_by.as_ref() == Some(&copy.group_by);
+        let differs = given.is_some_and(|given| main(&given.group_by) != main(&copy.group_by));
+        if differs || !searches.iter().all(is_same) {
+            return Err(unsupported(
+                "group_by_field: grouping the searches of a hybrid search in different ways",
+            ));
+        }
+        Ok(Some(Self {
+            scorer: scorer(params)?,
+            ..copy.clone()
         }))
     }
 
@@ -288,6 +304,18 @@ pub(super) fn check_type(name: &str, data_type: &DataType) -> Result<(), String>
     Err(format!(
         "unsupported data type {shown} for group by operator: field {name} of type {data_type} can't be grouped by"
     ))
+}
+
+fn scorer(params: &Params) -> Result<ScoreMode, Failure> {
+    match params.text("rank_group_scorer").map_or("", str::trim) {
+        "" | "max" => Ok(ScoreMode::Largest),
+        "sum" => Ok(ScoreMode::Sum),
+        "avg" => Ok(ScoreMode::Average),
+        other => Err(params.invalid(
+            "rank_group_scorer",
+            format_args!("invalid group scorer {other:?}, must be max/sum/avg"),
+        )),
+    }
 }
 
 fn size(params: &Params) -> Result<usize, Failure> {

@@ -95,7 +95,7 @@ pub(crate) async fn hybrid_search(
         return Err(params.invalid("strategy", "a decay needs a field: pass it as a function"));
     }
     let digits = plan::round_decimal(&params)?;
-    let grouping = Grouping::of(&meta.schema, &params)?;
+    let grouping = Grouping::of_hybrid(&meta.schema, &params, &searches)?;
     if let Some(grouping) = &grouping {
         for (i, search) in searches.iter_mut().enumerate() {
             let grouped = grouping.apply_to(&mut search.plan);
@@ -214,11 +214,6 @@ fn parse(
         }
         if search.plan.order_by.is_some() {
             return Err(Failure::invalid(format!("requests[{i}]: {NO_ORDER}")));
-        }
-        if search.plan.group_by.is_some() {
-            return Err(unsupported(&format!(
-                "requests[{i}].group_by_field: grouping one search of a hybrid search (pass it to the hybrid search itself)"
-            )));
         }
         if search.plan.explain.is_some() {
             return Err(unsupported(&format!(
