@@ -15,6 +15,7 @@
 //! | [`node`]      | `node_request`, `log_node`                                                   |
 //! | [`import`]    | `import_text`, `import_numpy`, `import_parquet`                              |
 //! | [`schedule`]  | `schedule_text`                                                              |
+//! | [`geometry`]  | `geometry_forms`, `index_rtree`                                              |
 //! | [`edits`]     | an input as a file: raw, or a valid file with changes                        |
 //! | [`checksums`] | making the checksums of a changed file right, so that deeper code is reached |
 //! | [`caught`]    | panics that are caught where foreign code is called                          |
@@ -24,6 +25,7 @@ pub mod caught;
 pub mod checksums;
 pub mod edits;
 pub mod filter;
+pub mod geometry;
 pub mod import;
 pub mod index;
 pub mod journal;

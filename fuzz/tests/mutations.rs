@@ -252,6 +252,8 @@ targets! {
     placeholder: Form::Edits { head: 1 }, fuzz::wire::placeholder;
     proto_schema: Form::Bytes, fuzz::wire::schema;
     proto_template: Form::Bytes, fuzz::wire::template;
+    geometry_forms: Form::Bytes, fuzz::geometry::forms;
+    index_rtree: Form::Bytes, fuzz::geometry::rtree;
     node_request: Form::Bytes, fuzz::node::request;
     log_node: Form::Bytes, fuzz::node::log_node;
     schedule_text: Form::Text, fuzz::schedule::texts;

@@ -222,6 +222,8 @@ pub enum IndexKind {
     BinFlat,
     /// The bands of MinHash signatures, each with the list of its rows.
     MinHashLsh(MinHashParams),
+    /// A tree of rectangles around geometries.
+    RTree,
     /// Each value of a scalar field, with the list of its rows.
     Inverted,
     /// For few distinct scalar values: each with a bitmap of its rows.

@@ -28,6 +28,7 @@ fn needs_file(
         | IndexKind::SparseInverted
         | IndexKind::SparseBm25(_)
         | IndexKind::MinHashLsh(_)
+        | IndexKind::RTree
         | IndexKind::Inverted
         | IndexKind::Bitmap
         | IndexKind::Ngram { .. }

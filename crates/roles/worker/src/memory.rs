@@ -13,6 +13,8 @@ use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, FileRole};
 const COPIES: u64 = 6;
 /// The same for a prefilter: three entries for each character, or a term for each value of JSON.
 const PREFILTER_COPIES: u64 = 24;
+/// Bytes for each row of an R-tree: its bounds, sorted and by level, then the parts of the file, then the file.
+const RTREE_ROW: u64 = 160;
 /// Bytes of an entry of a sparse vector: its dimension and its value.
 const SPARSE_ENTRY: u64 = 8;
 /// Bytes for each band of a signature: its hash and its row, in all these copies.
@@ -60,6 +62,7 @@ pub(crate) fn of_index_build(
             PREFILTER_COPIES * columns.min(longest.saturating_mul(segment.rows))
         }
         IndexBuild::MinHash(params) => MINHASH_BAND * vectors * u64::from(params.bands),
+        IndexBuild::RTree => RTREE_ROW * segment.rows,
         IndexBuild::Scalar(_) | IndexBuild::JsonPath { .. } | IndexBuild::Text => {
             COPIES * file_bytes(segment, FileRole::Columns)
         }

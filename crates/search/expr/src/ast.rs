@@ -65,6 +65,7 @@ pub(crate) enum Kind<'a> {
         negated: bool,
     },
     Exists(Box<Expr<'a>>),
+    Spatial(Box<SpatialCall<'a>>),
     Elements(Box<Elements<'a>>),
     Contains(ContainsMode, Box<[Expr<'a>; 2]>),
     ArrayLength(Box<Expr<'a>>),
@@ -135,6 +136,15 @@ pub(crate) struct Elements<'a> {
 pub(crate) enum Function {
     Plain(Quantifier),
     WithThreshold(fn(u64) -> Quantifier),
+}
+
+/// `function(column, geometry, distance)`, with as many arguments as were written.
+#[derive(Debug)]
+pub(crate) struct SpatialCall<'a> {
+    pub(crate) function: &'static str,
+    pub(crate) column: Expr<'a>,
+    pub(crate) geometry: Option<Expr<'a>>,
+    pub(crate) distance: Option<Expr<'a>>,
 }
 
 /// A name and the path steps after it, not yet resolved against the schema.

@@ -13,6 +13,7 @@ mod literal;
 pub(crate) mod logic;
 mod name;
 mod pattern;
+mod spatial;
 mod text_match;
 mod time;
 
@@ -117,6 +118,7 @@ impl Checker<'_> {
             Kind::Blob(_) => Err(literal::blob(at)),
             Kind::IsNull { access, negated } => self.is_null(access, negated),
             Kind::Exists(inner) => self.exists(inner),
+            Kind::Spatial(call) => self.spatial(at, call),
             Kind::Elements(call) => self.elements(at, call),
             Kind::Contains(mode, sides) => self.contains(mode, sides),
             Kind::TextMatch(call) => self.text_match(call),

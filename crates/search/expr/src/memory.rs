@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use holdfast_geometry::SpatialCondition;
 use holdfast_types::Value;
 
 use crate::{
@@ -22,6 +23,8 @@ const INTERVAL_BYTES: u64 = 2_048;
 const OPERATOR_BYTES: u64 = 192;
 /// A list, or a path: each begins with room for four.
 const BRACKET_BYTES: u64 = 384;
+/// A byte of WKT: every fourth one may begin a member of a collection.
+const GEOMETRY_BYTE_BYTES: u64 = 48;
 /// A byte of a string: the string may be half empty, and is copied.
 const STRING_BYTE_BYTES: u64 = 3;
 /// A byte of a `like` pattern: every other one may begin a piece.
@@ -37,8 +40,10 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
     let mut lexer = Lexer::new(text);
     let (mut total, mut before, mut is_pattern) = (0_u64, None, false);
     let mut is_regex = false;
+    let mut is_geometry = false;
     // The parser ends at the same error.
     while let Ok((_, token)) = lexer.next() {
+        total = total.saturating_add(geometry_bytes(&token, params, &mut is_geometry));
         let mut string = |text: &str| match std::mem::take(&mut is_pattern) {
             _ if std::mem::take(&mut is_regex) => Regex::bytes_max(text) as u64,
             true => LITERAL_BYTES + PATTERN_BYTE_BYTES * text.len() as u64,
@@ -82,6 +87,22 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
         };
     }
     total
+}
+
+/// The memory of the geometry that this token is: the first string after a spatial function.
+fn geometry_bytes(token: &Token<'_>, params: &HashMap<String, Value>, is_next: &mut bool) -> u64 {
+    let text = match token {
+        Token::Str(text) => text,
+        Token::Word(word) => {
+            *is_next |= SpatialCondition::function_named(word).is_some();
+            return match params.get(*word) {
+                Some(Value::Str(text)) if *is_next => GEOMETRY_BYTE_BYTES * text.len() as u64,
+                _ => 0,
+            };
+        }
+        _ => return 0,
+    };
+    u64::from(std::mem::take(is_next)) * GEOMETRY_BYTE_BYTES * text.len() as u64
 }
 
 /// The memory of one use of a template.

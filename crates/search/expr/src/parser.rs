@@ -7,6 +7,7 @@
 
 mod elements;
 mod operand;
+mod spatial;
 mod time;
 
 use std::collections::HashMap;

@@ -16,6 +16,9 @@ mod plan;
 mod regex;
 mod text;
 
+use std::sync::Arc;
+
+use holdfast_geometry::SpatialCondition;
 use holdfast_types::{Category, DataType, FieldId, Value};
 
 pub use self::regex::{MAX_REGEX_BYTES, Regex};
@@ -121,6 +124,13 @@ pub enum Predicate {
     },
     /// The value of a `Bool` column or of a JSON path. False for a JSON value of another type.
     BoolColumn(FieldAccess),
+    /// One of the `st_…` functions. Unknown for a row without a geometry.
+    Spatial {
+        /// A `Geometry` column.
+        access: FieldAccess,
+        /// What is asked about it.
+        condition: Arc<SpatialCondition>,
+    },
     /// The column's text contains the terms of another text. The field's analyzer splits both into
     /// terms.
     TextMatch {

@@ -44,6 +44,7 @@ pub(crate) enum Kind {
     Sparse = 2,
     Scalar = 3,
     Ivf = 4,
+    RTree = 7,
 }
 
 impl Kind {
@@ -51,7 +52,7 @@ impl Kind {
     fn newest(self) -> u32 {
         match self {
             Self::Hnsw | Self::Sparse => 2,
-            Self::Scalar | Self::Ivf => FIRST_VERSION,
+            Self::RTree | Self::Scalar | Self::Ivf => FIRST_VERSION,
         }
     }
 }

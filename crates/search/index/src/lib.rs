@@ -15,6 +15,7 @@
 //! | [`ivf`]     | the clustered index over dense vectors       |
 //! | [`sparse`]  | inverted lists over sparse vectors           |
 //! | [`scalar`]  | indexes over scalar and array columns        |
+//! | [`rtree`]   | the index over the bounds of geometries      |
 //! | [`ranges`]  | files of which only some blocks are at hand  |
 //! | [`error`]   | why building or opening an index failed      |
 //! | `aligned`   | arrays on cache lines and huge pages         |
@@ -35,6 +36,7 @@ pub mod max_sim;
 pub mod ranges;
 mod rotation;
 mod rows;
+pub mod rtree;
 pub mod scalar;
 pub mod search;
 pub mod sparse;
@@ -51,6 +53,7 @@ pub use hnsw::{
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf};
 pub use max_sim::ListQuery;
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
+pub use rtree::{RTreeIndex, build_rtree};
 pub use scalar::{ScalarIndex, ScalarIndexKind, build_scalar};
 pub use search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats};
 pub use sparse::{

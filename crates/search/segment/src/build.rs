@@ -154,6 +154,11 @@ fn build_from(
             let signatures = Signatures::of(column, *params).map_err(|e| column_error(&e))?;
             build_scalar(ScalarIndexKind::Sorted, &signatures.band_hashes())?
         }
+        IndexBuild::RTree => {
+            let bounds = segment.geometry_bounds(field, cancel);
+            cancel.check()?;
+            holdfast_index::build_rtree(segment.len(), bounds.map_err(|e| column_error(&e))?)?
+        }
         IndexBuild::Scalar(kind) => {
             let is_indexed = match definition.data_type.element_or_self().category() {
                 Category::Bool

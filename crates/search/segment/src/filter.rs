@@ -17,6 +17,7 @@
 //! | `elements`  | evaluates conditions on the elements of structs      |
 //! | [`ranges`]  | rules out all rows by the ranges of their values     |
 //! | [`json`]    | extracts paths from JSON text                        |
+//! | [`spatial`] | evaluates conditions on geometries                   |
 //! | [`text`]    | looks for terms in texts                             |
 
 pub(crate) mod elements;
@@ -25,6 +26,7 @@ mod leaf;
 mod members;
 mod operand;
 pub(crate) mod ranges;
+pub(crate) mod spatial;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
@@ -305,6 +307,7 @@ pub(crate) fn cost(predicate: &Predicate) -> u32 {
             let mut sum = match leaf {
                 Predicate::Like { pattern, .. } if pattern.is_regex() => 50,
                 Predicate::Like { .. } | Predicate::Call { .. } => 10_u32,
+                Predicate::Spatial { .. } => 500,
                 Predicate::In { .. } => 4,
                 Predicate::TextMatch { .. } => 1_000,
                 _ => 0,

@@ -11,6 +11,7 @@
 //! | `ranged`     | segments whose files are read by ranges                     |
 //! | `visibility` | the deleted rows, and which rows are visible at a timestamp |
 //! | `indexes`    | opens index files, and evaluates conditions with them       |
+//! | `spatial`    | finds the candidates of spatial conditions in R-trees       |
 //! | `filtering`  | finds the rows that pass a filter                           |
 //! | `elements`   | finds the elements of structs that pass a filter            |
 //! | `filter_cache` | the rows that passed recent filters                       |
@@ -35,6 +36,7 @@ mod query;
 mod ranged;
 mod scalars;
 mod search;
+mod spatial;
 #[cfg(test)]
 mod tests;
 mod visibility;

@@ -423,6 +423,8 @@ pub enum IndexBuild {
     SparseBm25,
     /// Inverted lists over the bands of MinHash signatures.
     MinHash(MinHashParams),
+    /// An R-tree over the bounds of geometries.
+    RTree,
     /// An index over a scalar field, or over the elements of an array field.
     Scalar(ScalarIndexKind),
     /// The terms of a field with `enable_match`, with the rows and positions where they occur.

@@ -19,11 +19,13 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("tonic-prost-build", ""),
     // The protocol of the quorum log: values and state machines without I/O.
     ("wal-protocol", "types"),
-    ("expr", "types"),
-    ("index", "types"),
+    ("expr", "geometry types"),
+    ("index", "geometry types"),
     // A separate crate for its dictionaries and tokenizers.
     ("text", "types"),
-    ("segment", "types geometry expr index text"),
+    // A separate crate for `geo`, whose generic code is then compiled once.
+    ("spatial", "geometry"),
+    ("segment", "types geometry expr index spatial text"),
     ("runtime", "types"),
     // Connections with and without TLS. A separate crate, so that only what opens connections must
     // build the tools for certificates.
@@ -77,7 +79,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("routing", "types segment runtime meta members node-api"),
     // The same traits over gRPC. `meta` because nodes wait for each other's catalogs, `wal-protocol` for
     // the cluster's id.
-    ("node-rpc", "tls types expr index segment runtime proto meta wal-protocol node-api"),
+    ("node-rpc", "geometry tls types expr index segment runtime proto meta wal-protocol node-api"),
     // Connections to the public ports of other regions. `node-rpc` for how a failure travels.
     ("sites", "types node-rpc"),
     // Shared by the nodes that have segments: the rows that a read sees at a manifest version.
@@ -99,7 +101,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("testkit", "types expr index segment runtime proto meta wal storage node-api members \
         routing scan stream-node query-node worker"),
     // Fuzz targets for code that parses untrusted bytes.
-    ("fuzz", "types disk journal wal-protocol expr index text segment proto meta wal storage \
+    ("fuzz", "geometry spatial types disk journal wal-protocol expr index text segment proto meta wal storage \
         node-rpc log-node row-files runtime"),
     // Operations: what the command line, the HTTP endpoints and a console share.
     ("stores", "*"),

@@ -8,6 +8,7 @@ use holdfast_expr::{
     MAX_DEPTH, MAX_EDIT_DISTANCE, MAX_MINIMUM_MATCH, MatchMode, Operand, PathStep, Predicate,
     Quantifier, Regex, Sample,
 };
+use holdfast_geometry::{Geometry, SpatialCondition};
 use holdfast_proto::internal::node::{self as pb, filter_node::Node, text_match::Mode};
 use holdfast_runtime::blocking::run_in_place;
 use holdfast_types::{DataType, Failure, FieldId, Value};
@@ -92,6 +93,15 @@ fn condition_to_wire(predicate: &Predicate, nodes: &mut Vec<pb::FilterNode>) {
         Predicate::Like { pattern, .. } => Node::Like(pattern.to_pattern()),
         Predicate::IsNull { access } => Node::IsNull(access_to_wire(access)),
         Predicate::Exists { access } => Node::Exists(access_to_wire(access)),
+        Predicate::Spatial { access, condition } => {
+            let (function, geometry, metres) = condition.call();
+            Node::Spatial(pb::Spatial {
+                access: Some(access_to_wire(access)),
+                function: function.to_owned(),
+                geometry: geometry.map(|geometry| geometry.to_wkb().into()),
+                metres,
+            })
+        }
         Predicate::Contains {
             access,
             mode,
@@ -136,6 +146,7 @@ fn condition_to_wire(predicate: &Predicate, nodes: &mut Vec<pb::FilterNode>) {
         Predicate::Const(_)
         | Predicate::IsNull { .. }
         | Predicate::Exists { .. }
+        | Predicate::Spatial { .. }
         | Predicate::Contains { .. }
         | Predicate::BoolColumn(_)
         | Predicate::TextMatch { .. } => {}
@@ -227,6 +238,7 @@ impl NodeReader {
                 mode: mode_from_wire(mode)?,
                 values: values_from_wire(present("contains.values", values)?)?,
             },
+            Node::Spatial(wire) => spatial_from_wire(wire)?,
             Node::Truth(access) => {
                 Predicate::BoolColumn(access_from_wire(access, AllowedFields::Scalars)?)
             }
@@ -342,6 +354,7 @@ impl NodeReader {
             | Node::Call(_)
             | Node::IsNull(_)
             | Node::Exists(_)
+            | Node::Spatial(_)
             | Node::Contains(_)
             | Node::Truth(_)
             | Node::TextMatch(_) => {
@@ -377,6 +390,25 @@ fn function_from_wire(wire: pb::FilterFunction) -> Result<Function, Malformed> {
         }
         Wire::RandomSample(_) => Err(Malformed::new("call.random_sample", "not from 0 to 1")),
     }
+}
+
+fn spatial_from_wire(wire: pb::Spatial) -> Result<Predicate, Malformed> {
+    let pb::Spatial {
+        access,
+        function,
+        geometry,
+        metres,
+    } = wire;
+    let access = access_from_wire(present("spatial.access", access)?, AllowedFields::Scalars)?;
+    if access.data_type != DataType::Geometry {
+        return Err(Malformed::new("spatial.access", "not a geometry"));
+    }
+    let geometry = geometry.map(|bytes| Geometry::from_wkb(&bytes)).transpose();
+    let geometry = geometry.map_err(|e| Malformed::new("spatial.geometry", e.to_string()))?;
+    let condition = SpatialCondition::new(&function, geometry, metres)
+        .map_err(|problem| Malformed::new("spatial.function", problem))?;
+    let condition = condition.into();
+    Ok(Predicate::Spatial { access, condition })
 }
 
 fn text_match_from_wire(wire: pb::TextMatch) -> Result<Predicate, Malformed> {

@@ -10,11 +10,11 @@ use super::{
 };
 
 /// Index types that Holdfast builds for scalars.
-const BUILT: [&str; 8] = [
-    NGRAM, FMINDEX, AUTOINDEX, "INVERTED", "BITMAP", "STL_SORT", "Trie", "TRIE",
+const BUILT: [&str; 9] = [
+    NGRAM, FMINDEX, AUTOINDEX, "RTREE", "INVERTED", "BITMAP", "STL_SORT", "Trie", "TRIE",
 ];
 /// Index types of other engines for scalars that Holdfast does not build.
-const UNSUPPORTED: [&str; 2] = ["RTREE", "HYBRID"];
+const UNSUPPORTED: [&str; 1] = ["HYBRID"];
 
 /// Whether this is an index type of scalars.
 pub(super) fn is_known(index_type: &str) -> bool {
@@ -41,6 +41,12 @@ pub(super) fn resolve(
         } else {
             unknown_type(index_type)
         });
+    }
+    if index_type == "RTREE" && field.data_type != DataType::Geometry {
+        return Err(Failure::invalid(format!(
+            "RTREE index can only be built on geometry field, got {}",
+            field.data_type
+        )));
     }
     let is_json = field.data_type == DataType::Json;
     let kind = match index_type {
@@ -71,8 +77,10 @@ fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
             Category::Bool => IndexKind::Bitmap,
             Category::Integer | Category::Floating | Category::Timestamp => IndexKind::StlSort,
             Category::Text | Category::Json | Category::Array => IndexKind::Inverted,
-            Category::Geometry | Category::Vector => return Err(wrong_field(field, index_type)),
+            Category::Geometry => IndexKind::RTree,
+            Category::Vector => return Err(wrong_field(field, index_type)),
         }),
+        "RTREE" => Ok(IndexKind::RTree),
         "INVERTED" if is_time_or_shape => {
             refuse(&format!("INVERTED are not supported on {data_type} field"))
         }

@@ -73,6 +73,7 @@ fn shown(r: &ResolvedIndex) -> String {
         IndexKind::SparseInverted => "sparse".to_owned(),
         IndexKind::SparseBm25(Bm25Params { k1, b }) => format!("bm25 k1={k1} b={b}"),
         IndexKind::Inverted => "inverted".to_owned(),
+        IndexKind::RTree => "rtree".to_owned(),
         IndexKind::Bitmap => "bitmap".to_owned(),
         IndexKind::StlSort => "sort".to_owned(),
         IndexKind::Ngram { min_gram, max_gram } => format!("ngram {min_gram} {max_gram}"),
@@ -637,7 +638,6 @@ fn the_output_of_a_bm25_function_is_indexed_by_bm25() {
 fn features_that_are_not_built_are_refused_as_unsupported() {
     for (field, asked) in [
         ("int", "HYBRID"),
-        ("json", "RTREE"),
         ("binary", "BIN_FLAT metric_type=SUBSTRUCTURE"),
     ] {
         let failure = resolved(field, asked).expect_err(asked);

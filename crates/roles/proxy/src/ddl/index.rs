@@ -264,6 +264,7 @@ fn name_of(kind: &IndexKind) -> &'static str {
         IndexKind::SparseInverted | IndexKind::SparseBm25(_) => "SPARSE_INVERTED_INDEX",
         IndexKind::BinFlat => "BIN_FLAT",
         IndexKind::MinHashLsh(_) => "MINHASH_LSH",
+        IndexKind::RTree => "RTREE",
         IndexKind::Inverted => "INVERTED",
         IndexKind::Bitmap => "BITMAP",
         IndexKind::StlSort => "STL_SORT",

@@ -83,6 +83,7 @@ fn way(condition: &Predicate, key: FieldId) -> &'static str {
         | Predicate::Exists { .. }
         | Predicate::Contains { .. }
         | Predicate::BoolColumn(_)
+        | Predicate::Spatial { .. }
         | Predicate::TextMatch { .. } => "such a condition",
     }
 }

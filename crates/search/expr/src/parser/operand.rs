@@ -1,6 +1,7 @@
 //! Parses the operands of binary operators: values, names, functions, brackets and prefix
 //! operators.
 
+use holdfast_geometry::SpatialCondition;
 use holdfast_types::Value;
 
 use super::{Parser, Precedence, elements};
@@ -197,6 +198,9 @@ impl<'a> Parser<'a> {
     }
 
     fn call(&mut self, at: usize, name: &str) -> Result<Expr<'a>, ExprError> {
+        if let Some(function) = SpatialCondition::function_named(name) {
+            return self.spatial(at, function);
+        }
         if let Some(function) = elements::function(name) {
             return self.elements(at, function);
         }
@@ -217,12 +221,6 @@ impl<'a> Parser<'a> {
             _ if let Some(builtin) = Builtin::named(name) => {
                 return self.builtin(at, name, builtin);
             }
-            _ if is_milvus_function(name) => {
-                return Err(ExprError::unsupported(
-                    at,
-                    format_args!("the function {}", excerpt(name)),
-                ));
-            }
             _ => {
                 return Err(ExprError::new(
                     at,
@@ -230,7 +228,7 @@ impl<'a> Parser<'a> {
                         "there is no function {}; functions are json_contains, array_contains (each also with \
                          _all and _any), array_length, element_filter, match_any (_all, _least, _most, _exact), \
                          text_match, text_match_fuzzy, phrase_match, \
-                         empty, starts_with, bloom_match and random_sample",
+                         empty, starts_with, bloom_match, random_sample, and the spatial ones such as st_within",
                         excerpt(name)
                     ),
                 ));
@@ -442,10 +440,4 @@ fn inverted(inner: Box<Expr<'_>>) -> Kind<'_> {
         kind: Kind::Literal(Value::Int(-1)),
     };
     Kind::Arith(ArithOp::BitXor, Box::new([*inner, all_bits]))
-}
-
-/// Whether Milvus has a function of this name that Holdfast does not support.
-fn is_milvus_function(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    name.starts_with("st_")
 }

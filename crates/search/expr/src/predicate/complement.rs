@@ -48,6 +48,7 @@ impl Predicate {
             }
             Self::Contains { access, .. }
             | Self::BoolColumn(access)
+            | Self::Spatial { access, .. }
             | Self::TextMatch { access, .. } => missing(access, &mut cases),
         }
         cases.push(match truth {

@@ -82,6 +82,7 @@ impl Predicate {
             | Self::Exists { access }
             | Self::Contains { access, .. }
             | Self::BoolColumn(access)
+            | Self::Spatial { access, .. }
             | Self::TextMatch { access, .. } => visit(access),
         }
     }
@@ -171,6 +172,7 @@ impl Predicate {
             | Self::Call { .. }
             | Self::IsNull { .. }
             | Self::Exists { .. }
+            | Self::Spatial { .. }
             | Self::Contains { .. }
             | Self::BoolColumn(_)
             | Self::TextMatch { .. } => None,

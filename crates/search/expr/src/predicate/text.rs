@@ -178,6 +178,14 @@ impl Printer<'_> {
                 f.write_char(')')
             }
             Predicate::BoolColumn(access) => self.access(access, f),
+            Predicate::Spatial { access, condition } => {
+                let (function, geometry, metres) = condition.call();
+                write!(f, "{function}(")?;
+                self.access(access, f)?;
+                geometry.map_or(Ok(()), |geometry| write!(f, ", \"{geometry}\""))?;
+                metres.map_or(Ok(()), |metres| write!(f, ", {metres:?}"))?;
+                f.write_char(')')
+            }
             Predicate::TextMatch { access, text, mode } => {
                 f.write_str(match mode {
                     MatchMode::Terms { .. } => "text_match(",

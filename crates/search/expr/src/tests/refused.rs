@@ -387,19 +387,14 @@ fn texts_to_look_for_that_no_field_can_have() {
 }
 
 #[test]
-fn features_that_only_milvus_has_are_unsupported() {
-    for (text, position, what) in [(
-        "st_within(s, 'POINT(1 1)')",
-        0,
-        "the function \"st_within\"",
-    )] {
-        let error = parse(text).expect_err(text);
-        assert_eq!(error.code(), Code::Unsupported, "{text}: {}", error.message);
-        assert!(error.message.contains(what), "{text}: {}", error.message);
-        assert!(
-            error.message.ends_with("is not supported by Holdfast"),
-            "{text}"
-        );
-        assert_eq!(error.position, position, "{text}");
-    }
+fn spatial_functions_need_a_geometry_field() {
+    check(&[
+        (
+            "st_within(s, 'POINT(1 1)')",
+            10,
+            "only supported on geometry fields",
+        ),
+        ("ST_ISVALID(1)", 11, "only supported on geometry fields"),
+        ("st_area(s)", 0, "there is no function"),
+    ]);
 }

@@ -39,6 +39,7 @@ impl Evaluation<'_> {
                 mode,
                 values,
             } => self.contains(access, *mode, values, selected),
+            Predicate::Spatial { access, condition } => self.spatial(access, condition, selected),
             Predicate::BoolColumn(access) => {
                 let reader = self.access(access)?;
                 Ok(self.each(selected, |row| match reader.get(row)? {

@@ -103,6 +103,7 @@ impl Judge<'_> {
             | Predicate::Exists { .. }
             | Predicate::Contains { .. }
             | Predicate::BoolColumn(_)
+            | Predicate::Spatial { .. }
             | Predicate::TextMatch { .. } => Possible::BOTH,
         }
     }

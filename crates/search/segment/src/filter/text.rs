@@ -132,6 +132,7 @@ fn collect<'p>(predicate: &'p Predicate, found: &mut Vec<&'p Predicate>) {
         | Predicate::Call { .. }
         | Predicate::IsNull { .. }
         | Predicate::Exists { .. }
+        | Predicate::Spatial { .. }
         | Predicate::Contains { .. }
         | Predicate::BoolColumn(_) => {}
     }

@@ -137,6 +137,9 @@ impl SealedSegment {
                 if has_prefilter && let Some(candidates) = self.candidates_of(condition, cancel) {
                     bits.and(&BitSet::from_rows(&candidates, rows));
                 }
+                if let Some(candidates) = self.spatial_candidates(condition, cancel) {
+                    bits.and(&candidates);
+                }
                 rest.push(condition.clone());
                 1
             };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_expr::{
     CompareOp, ContainsMode, FieldAccess, LikePattern, Operand, PathStep, Predicate,
 };
-use holdfast_index::{Cancel, HnswIndex, IvfIndex, ScalarIndex, SparseIndex};
+use holdfast_index::{Cancel, HnswIndex, IvfIndex, RTreeIndex, ScalarIndex, SparseIndex};
 use holdfast_text::inverted::TextIndex;
 use holdfast_types::{DataType, FieldId, IndexId, Metric, MinHashParams, Value};
 use roaring::RoaringBitmap;
@@ -28,6 +28,7 @@ pub(super) struct OpenIndex {
 #[derive(Debug)]
 enum Kind {
     Vectors(VectorIndex),
+    RTree(Box<RTreeIndex>),
     Scalar(Box<ScalarIndex>),
     Text(Box<TextIndex>),
     Prefilter(Prefilter, Box<TextIndex>),
@@ -106,6 +107,9 @@ impl OpenIndex {
             IndexBuild::MinHash(params) => {
                 Kind::Vectors(VectorIndex::MinHash(scalar(file.bytes)?, params))
             }
+            IndexBuild::RTree => {
+                Kind::RTree(RTreeIndex::open(file.bytes, rows).map_err(broken)?.into())
+            }
             IndexBuild::Scalar(_) => Kind::Scalar(scalar(file.bytes)?),
             IndexBuild::Text => Kind::Text(terms(file.bytes)?),
             IndexBuild::Prefilter(prefilter) => Kind::Prefilter(prefilter, terms(file.bytes)?),
@@ -181,6 +185,14 @@ impl OpenIndex {
     pub(super) fn prefilter(&self) -> Option<(FieldId, &Prefilter, &TextIndex)> {
         match &self.kind {
             Kind::Prefilter(prefilter, index) => Some((self.field, prefilter, index)),
+            _ => None,
+        }
+    }
+
+    /// The R-tree, if it is one over this field.
+    pub(super) fn rtree(&self, field: FieldId) -> Option<&RTreeIndex> {
+        match &self.kind {
+            Kind::RTree(index) if self.field == field => Some(index),
             _ => None,
         }
     }
@@ -308,6 +320,8 @@ impl SealedSegment {
             Predicate::IsNull { access } => self.ask_indexes(access, |index, cast| {
                 cast.is_none().then(|| index.is_null())
             }),
+            // An R-tree only finds candidates.
+            Predicate::Spatial { .. } => None,
             Predicate::BoolColumn(access) => {
                 self.ask_indexes(access, |index, _| index.equal(&Value::Bool(true)))
             }

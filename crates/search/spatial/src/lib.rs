@@ -1,0 +1,21 @@
+//! Evaluates the spatial conditions of filters, in the plane: Z and M are ignored.
+//!
+//! | module     | responsibility                                                   |
+//! |------------|------------------------------------------------------------------|
+//! | `matcher`  | one condition, for one row after another                         |
+//! | `shape`    | a geometry as points, lines and areas that do not overlap        |
+//! | `relate`   | how two shapes lie to each other                                 |
+//! | `distance` | distances in metres, as Milvus measures them                     |
+//! | `validity` | the rules of the OGC's simple features                           |
+//! | `work`     | refuses what would take `geo` quadratic time or memory           |
+
+mod distance;
+mod matcher;
+mod relate;
+mod shape;
+#[cfg(test)]
+mod tests;
+mod validity;
+mod work;
+
+pub use matcher::{Matcher, SpatialError, windows};

@@ -1,0 +1,120 @@
+//! Refuses what would take `geo` quadratic time or memory.
+//!
+//! The limits are far above what maps have: they stop scribbles in which every edge crosses every
+//! other one. Finding that one is exceeded takes no more than the work that it allows.
+
+use std::cell::OnceCell;
+
+use geo::{Line, LineString, line_intersection::line_intersection};
+use rstar::RTree;
+
+use crate::SpatialError;
+
+/// Pairs of edges whose bounds intersect.
+const NEAR_PAIRS_MAX: usize = 8_000_000;
+/// Pairs of edges that meet, each of which takes memory; and so many more for each edge.
+const MEETINGS_MAX: usize = 100_000;
+const MEETINGS_PER_EDGE: usize = 8;
+/// Steps of loops that compare a few numbers each.
+const STEPS_MAX: usize = 200_000_000;
+/// So few pairs of edges are compared without an R-tree.
+const FEW_PAIRS: usize = 1_024;
+
+/// Refuses a loop of `inner` steps inside one of `outer` steps, if that is too long.
+pub(crate) fn check_steps(outer: usize, inner: usize) -> Result<(), SpatialError> {
+    match outer.saturating_mul(inner) <= STEPS_MAX {
+        true => Ok(()),
+        false => Err(SpatialError::TooComplex),
+    }
+}
+
+/// Refuses a ring in which too many pairs of edges share an X.
+pub(crate) fn check_sweep(ring: &LineString) -> Result<(), SpatialError> {
+    if check_steps(ring.0.len(), ring.0.len()).is_ok() {
+        return Ok(());
+    }
+    let span = |edge: Line| (edge.start.x.min(edge.end.x), edge.start.x.max(edge.end.x));
+    let mut spans: Vec<(f64, f64)> = ring.lines().map(span).collect();
+    spans.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+    let overlaps = |(i, span): (usize, &(f64, f64))| spans[i..].partition_point(|s| s.0 <= span.1);
+    check_steps(spans.iter().enumerate().map(overlaps).sum(), 1)
+}
+
+/// The edges of some lines or rings.
+pub(crate) struct Segments {
+    edges: Vec<Line>,
+    parts: usize,
+    tree: OnceCell<RTree<Line>>,
+}
+
+impl Segments {
+    pub(crate) fn new<'l>(lines: impl Iterator<Item = &'l LineString>) -> Self {
+        let (mut edges, mut parts) = (Vec::new(), 0);
+        for line in lines {
+            edges.extend(line.lines());
+            parts += 1;
+        }
+        Self {
+            edges,
+            parts,
+            tree: OnceCell::new(),
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.edges.len()
+    }
+
+    pub(crate) fn parts(&self) -> usize {
+        self.parts
+    }
+
+    /// Refuses edges that meet each other too often. Returns how often they cross.
+    pub(crate) fn check_alone(&self) -> Result<usize, SpatialError> {
+        self.check_with(self)
+    }
+
+    /// Refuses edges that meet the others too often. Returns how often they cross.
+    pub(crate) fn check_with(&self, other: &Self) -> Result<usize, SpatialError> {
+        self.crossings(other, usize::MAX)
+    }
+
+    /// Whether two of the edges cross at a point that is an end of neither.
+    pub(crate) fn cross_each_other(&self) -> Result<bool, SpatialError> {
+        Ok(self.crossings(self, 1)? > 0)
+    }
+
+    /// Counts crossings until there are `enough`.
+    fn crossings(&self, other: &Self, enough: usize) -> Result<usize, SpatialError> {
+        let pairs: Box<dyn Iterator<Item = (&Line, &Line)>> =
+            match self.count().saturating_mul(other.count()) <= FEW_PAIRS {
+                true => Box::new(
+                    (self.edges.iter()).flat_map(|a| other.edges.iter().map(move |b| (a, b))),
+                ),
+                false => Box::new(
+                    self.tree()
+                        .intersection_candidates_with_other_tree(other.tree()),
+                ),
+            };
+        let meetings_max = MEETINGS_MAX + MEETINGS_PER_EDGE * self.count().max(other.count());
+        let (mut meetings, mut crossings) = (0, 0);
+        for (near_pairs, (a, b)) in pairs.enumerate() {
+            if let Some(meeting) = line_intersection(*a, *b) {
+                meetings += 1;
+                crossings += usize::from(meeting.is_proper());
+            }
+            if crossings >= enough {
+                break;
+            }
+            if near_pairs > NEAR_PAIRS_MAX || meetings > meetings_max || crossings > MEETINGS_MAX {
+                return Err(SpatialError::TooComplex);
+            }
+        }
+        Ok(crossings)
+    }
+
+    fn tree(&self) -> &RTree<Line> {
+        self.tree
+            .get_or_init(|| RTree::bulk_load(self.edges.clone()))
+    }
+}
