@@ -102,7 +102,12 @@ fn kept(
 ) -> Result<ArrayRef, Failure> {
     let fill = match old.iter().position(Option::is_none) {
         None => None,
-        Some(row) => Some(absent_column(field, 1).map_err(|f| {
+        Some(row) => Some(absent_column(field, 1).map_err(|mut f| {
+            if field.parent.is_none() {
+                let name = &field.name;
+                f.message +=
+                    &format!("; fieldSchema({name}) has no corresponding fieldData pass in");
+            }
             f.within(format_args!(
                 "no row has the key {}, so it is inserted and needs all required fields",
                 keys.get(row)

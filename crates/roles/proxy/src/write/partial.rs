@@ -101,7 +101,8 @@ pub(crate) async fn upsert(
     meta: &Arc<CollectionMeta>,
     partial: PartialUpsert,
 ) -> Result<milvus::MutationResult, Failure> {
-    check_all_loaded(meta)?;
+    check_all_loaded(meta)
+        .map_err(|f| f.within("a partial upsert reads its rows, but failed to query"))?;
     let fields = meta.schema.fields.iter().map(|f| f.id);
     // Local functions recompute theirs.
     let fields = fields.filter(|id| !meta.schema.is_computed(*id));
