@@ -67,7 +67,7 @@ def test_a_collection_keeps_the_words_that_its_file_had(start_server, tmp_path):
         rest("file_resources/remove", name="stop")
         assert rest("file_resources/list") == []
         # The same name, with the other word.
-        rest("file_resources/add", name="stop", path="en/stop.txt")
+        assert rest.send("POST", "file_resources/add", '{"name": "stop", "path": "en/stop.txt"}')[1]["code"] == 0
         create(client, "colors")
         client.insert("colors", [{"id": 1, "v": [0.0, 0.0], "text": "red car"}])
         operator.restore("collection cars", "b")
