@@ -1,7 +1,7 @@
 """The type Text: values beyond those of a VarChar are searched by their terms, and by nothing else."""
 
 from expect import PARAMETER, refused
-from pymilvus import DataType, Function, FunctionType, LexicalHighlighter
+from pymilvus import DataType, FieldSchema, Function, FunctionType, LexicalHighlighter
 
 LIMIT = 16 << 20
 
@@ -39,6 +39,11 @@ def test_the_limits_of_a_text(client, name):
         client.insert(name, {"id": 2, "plain": "x" * (LIMIT + 1)})
     with refused(PARAMETER, "an analyzer with a regular expression takes at most 65535"):
         client.insert(name, {"id": 2, "body": "a" * 65_536})
+    parts = {"tokenizer": "whitespace", "filter": [{"type": "decompounder", "word_list": ["ab", "cd"]}]}
+    options = {"enable_analyzer": True, "enable_match": True, "analyzer_params": parts}
+    client.add_collection_field(name, "parts", DataType.TEXT, nullable=True, **options)
+    with refused(PARAMETER, "the text has more than .* words"):
+        client.insert(name, {"id": 2, "parts": "a " * (2**20 + 1)})
 
 
 def test_what_a_text_is_not_for(client, name):
@@ -54,3 +59,8 @@ def test_what_a_text_is_not_for(client, name):
         client.create_index(name, index)
     with refused(PARAMETER, "default value is not supported when adding TEXT field"):
         client.add_collection_field(name, "more", DataType.TEXT, nullable=True, default_value="x")
+    index = client.prepare_index_params()
+    index.add_index("more", index_type="SPARSE_INVERTED_INDEX", metric_type="BM25")
+    function = Function("later", FunctionType.BM25, ["body"], ["more"])
+    with refused(PARAMETER, "adding a BM25 function with a TEXT input field"):
+        client.add_function_field(name, FieldSchema("more", DataType.SPARSE_FLOAT_VECTOR), function, index_params=index)

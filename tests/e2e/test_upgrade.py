@@ -83,6 +83,9 @@ def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_serve
             check_version(client, name, 1, field)
         with pytest.raises(MilvusException, match=f"version 2 of the analyzer of field text needs .*{FINISH}"):
             create(client, "second", version=2)
+        for kind in (DataType.TIMESTAMPTZ, DataType.GEOMETRY, DataType.TEXT):
+            with pytest.raises(MilvusException, match=f"a field of the type .*{FINISH}"):
+                client.add_collection_field("first", "newer", kind, nullable=True)
         assert importer.run("first", "rows.csv") == ""
         assert FINISH in importer.run("first", "rows.tsv")
         assert FINISH in importer.run("first", "rows.csv", nullkey="NULL")

@@ -118,7 +118,8 @@ impl Analyzer {
         match last <= max {
             true => Ok(()),
             false => Err(format!(
-                "the text has more than {max} words, which is the most that enable_match takes with an analyzer that finds parts of words"
+                "the text has more than {} words, which is the most that enable_match takes with an analyzer that finds parts of words",
+                u64::from(max) + 1
             )),
         }
     }
