@@ -15,6 +15,7 @@ RANDOM = np.random.default_rng(36)
 QUERY = RANDOM.standard_normal((5, DIM), dtype=np.float32)
 #: The vectors of each key. Some rows have none.
 LISTS = {key: RANDOM.standard_normal((key % 5, DIM), dtype=np.float32) for key in range(90)}
+EFFORT = {"HNSW": {"efConstruction": 48}}
 DELETED = [3, 4, 88]
 LIVE = {key: vectors for key, vectors in LISTS.items() if key not in DELETED}
 
@@ -30,7 +31,7 @@ def create(client, name, vectors, indexes, scalars=(), **options):
     schema.add_field("s", DataType.ARRAY, element_type=DataType.STRUCT, struct_schema=struct, max_capacity=64)
     index = client.prepare_index_params()
     for field, (index_type, metric) in indexes.items():
-        index.add_index(f"s[{field}]", index_type=index_type, metric_type=metric)
+        index.add_index(f"s[{field}]", index_type=index_type, metric_type=metric, params=EFFORT.get(index_type, {}))
     client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong", **options)
 
 
@@ -211,17 +212,19 @@ def test_rest_searches_by_element_and_by_list(server, docs):
 @pytest.mark.parametrize(("index_type", "method"), [("HNSW", "graph"), ("IVF_FLAT", "clustered lists")])
 def test_an_index_finds_the_rows_that_max_sim_scores(client, name, index_type, method):
     random = np.random.default_rng(2)
-    words = random.standard_normal((2_000, 16), dtype=np.float32)
-    texts = random.integers(len(words), size=(2_400, 10))
+    words = random.standard_normal((6_000, 16), dtype=np.float32)
+    texts = random.integers(len(words), size=(1_200, 10))
+    # Five texts each begin with the same four words.
+    texts[:, :4] = texts[::5, :4].repeat(5, axis=0)
     vectors = words[texts] + 0.1 * random.standard_normal((*texts.shape, 16), dtype=np.float32)
     create(client, name, {"v": (DataType.FLOAT_VECTOR, 16)}, {"v": (index_type, "MAX_SIM_L2")})
     bulk.insert_lists(client, name, 0, vectors)
     client.flush(name)
     wait_for_indexes(client, name)
     client.delete(name, ids=[0])
-    params = {"params": {"ef": 12, "retrieval_ann_ratio": 1, "explain": True}}
+    params = {"params": {"ef": 8, "retrieval_ann_ratio": 1, "explain": True}}
     found = 0
-    for source in range(10):
+    for source in range(0, 50, 5):
         query = words[texts[source, :4]].repeat(4, axis=0)
         distances = ((query[:, None, None] - vectors) ** 2).sum(axis=3).min(axis=2).sum(axis=0)
         hits = client.search(name, [EmbeddingList(query)], limit=5, search_params=params)[0]
@@ -230,4 +233,4 @@ def test_an_index_finds_the_rows_that_max_sim_scores(client, name, index_type, m
         assert [hit["distance"] for hit in hits] == pytest.approx(distances[keys].tolist(), rel=1e-4)
         is_indexed = [segment["method"] for segment in hits[0]["entity"]["$explain"]] == [method]
         found += is_indexed * len(set(keys) & set((1 + np.argsort(distances[1:])[:5]).tolist()))
-    assert found >= 30
+    assert found >= 40
