@@ -113,12 +113,13 @@ impl SealedSegment {
             prefetch,
             cancel,
             work: Cell::new((Method::Skipped, 0)),
+            has_used_index: Cell::new(false),
         };
         let dim = field.dim.unwrap_or(0) as usize;
         let queries = spec.queries.iter();
         let lists = all(queries.map(|list| search.nearest(&ListQuery::new(list, dim, metric))))?;
         let (method, distances) = search.work.get();
-        let is_divided = share < 1.0 && method != Method::ExactScan;
+        let is_divided = share < 1.0 && search.has_used_index.get();
         Ok(Candidates {
             lists: lists.into_iter().map(Estimates::from).collect(),
             hits_max: match is_divided {
@@ -165,6 +166,8 @@ struct ListSearch<'a> {
     cancel: &'a Cancel,
     /// The most expensive method so far, and the number of distances.
     work: Cell<(Method, u64)>,
+    /// Whether the hits of any list may be inexact.
+    has_used_index: Cell<bool>,
 }
 
 impl ListSearch<'_> {
@@ -192,6 +195,7 @@ impl ListSearch<'_> {
                 None => self.settled(query, &ranked, first)?,
             };
             if let Some(hits) = hits {
+                self.has_used_index.set(true);
                 return Ok(hits);
             }
             neighbours = neighbours.max(1).saturating_mul(WIDENING);
@@ -289,18 +293,20 @@ impl ListSearch<'_> {
         first: usize,
     ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
         let (mut hits, mut done, mut wanted) = (Vec::new(), 0, first.min(ranked.len()));
+        // A segment that turns out to have more of the hits than these is searched again.
+        let counted = beam::part(self.spec.top_k, self.share) + 1;
         let mut late = 0;
         while done < wanted {
             hits.extend(self.scored(query, &ranked[done..wanted])?);
             hits = nearest_of(hits, self.spec.top_k);
             done = wanted;
-            let rows: AHashSet<u32> = hits.iter().map(|hit| hit.row).collect();
+            let rows: AHashSet<u32> = hits.iter().take(counted).map(|hit| hit.row).collect();
             let places: Vec<usize> = (0..done).filter(|at| rows.contains(&ranked[*at])).collect();
             late = places.iter().filter(|at| 2 * **at >= ranked.len()).count();
             let last = places.last().map_or(0, |last| last + 1);
             wanted = (SETTLED_DIVISOR * last).min(ranked.len());
         }
-        Ok((LATE_DIVISOR * late <= hits.len()).then_some(hits))
+        Ok((LATE_DIVISOR * late <= hits.len().min(counted)).then_some(hits))
     }
 
     /// The nearest of these rows, with exact distances.
