@@ -108,11 +108,6 @@ impl CoordinatorService {
             to.extend(replica.nodes.iter().map(|&node| node.to_owned()));
         }
         to.retain(|node| *node != what.from);
-        if to.is_empty() {
-            return Err(Failure::invalid(
-                "no destination query node other than source",
-            ));
-        }
         let all: BTreeSet<&str> = serving.iter().flat_map(|part| part.nodes.clone()).collect();
         Ok((to, all.len().min(load.replicas as usize)))
     }
@@ -177,13 +172,22 @@ fn plan(
     if wanted.is_empty() {
         wanted.extend(served_by(segments, &what.from).map(|segment| segment.id));
     }
-    let mut placed = PinnedSegments::new();
-    for id in wanted {
+    let served = |id: SegmentId| {
         let segment = served_by(segments, &what.from).find(|segment| segment.id == id);
-        let segment = segment.ok_or_else(|| {
+        segment.ok_or_else(|| {
             let text = format!("segment not found in source node: segment not found[segment={id}]");
             Failure::new(Code::SegmentNotFound, text)
-        })?;
+        })
+    };
+    let wanted: Vec<_> = wanted.into_iter().map(served).collect::<Result<_, _>>()?;
+    if to.is_empty() {
+        return Err(Failure::invalid(
+            "no destination query node other than source",
+        ));
+    }
+    let mut placed = PinnedSegments::new();
+    for segment in wanted {
+        let id = segment.id;
         // A node does not report its segments.
         if segment.nodes.len() < copies {
             return Err(not_fully_loaded());

@@ -45,7 +45,7 @@ impl RowRouter {
         };
         if !partition.is_empty() {
             return Err(Failure::invalid(
-                "partition_name: not supported to manually specify the partition names if partition key mode is used",
+                "partition_name: not support manually specifying the partition names if partition key mode is used",
             ));
         }
         Ok(Self::ByKey {

@@ -165,10 +165,15 @@ impl Checker<'_> {
         if comparable {
             return Ok(Predicate::Compare { left, op, right });
         }
+        let is_json = |operand: &Operand| matches!(operand, Operand::Column(access) if access.data_type == DataType::Json);
+        let cause = match is_json(&left) || is_json(&right) {
+            true => "two column comparison with JSON type is not supported: ",
+            false => "",
+        };
         Err(ExprError::new(
             at,
             format!(
-                "{} and {} cannot be compared by `{op}`",
+                "{cause}{} and {} cannot be compared by `{op}`",
                 self.describe(&left),
                 self.describe(&right)
             ),
