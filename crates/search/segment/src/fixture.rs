@@ -185,10 +185,15 @@ fn column(field: &FieldSchema, keys: &[i64], seed: u64) -> ArrayRef {
         DataType::Int8 => scalars!(Int8Array, |k| (value(k) % 20) as i8 - 10),
         DataType::Int16 => scalars!(Int16Array, |k| (value(k) % 200) as i16 - 100),
         DataType::Int32 => scalars!(Int32Array, |k| (value(k) % 50) as i32),
-        DataType::Int64 => scalars!(Int64Array, |k| (value(k) % 10) as i64),
+        DataType::Int64 | DataType::Timestamptz => scalars!(Int64Array, |k| (value(k) % 10) as i64),
         DataType::Float => scalars!(Float32Array, |k| (value(k) % 100) as f32 / 10.0),
         DataType::Double => scalars!(Float64Array, |k| (value(k) % 100) as f64 / 10.0),
-        DataType::VarChar => scalars!(StringArray, |k| format!("t{}", value(k) % 30)),
+        DataType::VarChar | DataType::Text => {
+            scalars!(StringArray, |k| format!("t{}", value(k) % 30))
+        }
+        DataType::Geometry => scalars!(BinaryArray, |k| {
+            holdfast_geometry::wkt_to_wkb(&format!("POINT ({} 0)", value(k) % 30)).unwrap()
+        }),
         DataType::Json => scalars!(StringArray, |k| document(value(k))),
         DataType::Array(ref element) if element.is_text() => {
             let item = Arc::new(Field::new("item", arrow_schema::DataType::Utf8, false));

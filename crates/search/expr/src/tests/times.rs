@@ -18,7 +18,9 @@ fn parse(text: &str) -> Result<String, String> {
         holdfast_types::Value::Str("2025-05-01 12:00:00".into()),
     );
     let zone = Zone::named("Asia/Shanghai").unwrap();
-    let predicate = crate::parse_in(text, &schema, &params, &zone).map_err(|e| e.message)?;
+    let blobs = crate::entry::Blobs::new();
+    let predicate =
+        crate::parse_in(text, &schema, &params, &blobs, &zone).map_err(|e| e.message)?;
     let shown = predicate.to_text(&schema).to_string();
     assert_eq!(
         crate::parse(&shown, &schema, &params).ok(),
