@@ -35,7 +35,10 @@ pub(crate) enum Kind<'a> {
         value: &'a Value,
     },
     /// `{name}`, whose value is bytes
-    Blob(&'a Arc<[u8]>),
+    Blob {
+        name: &'a str,
+        bytes: &'a Arc<[u8]>,
+    },
     List(Vec<Expr<'a>>),
     FieldAccess(Box<UnresolvedAccess<'a>>),
     Not(Box<Expr<'a>>),

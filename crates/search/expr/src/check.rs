@@ -115,7 +115,7 @@ impl Checker<'_> {
             Kind::Like(sides) => self.like(sides),
             Kind::Regex { sides, negated } => self.regex(sides, negated),
             Kind::Call(call) => self.call(at, call),
-            Kind::Blob(_) => Err(literal::blob(at)),
+            Kind::Blob { name, .. } => Err(literal::blob(at, name)),
             Kind::IsNull { access, negated } => self.is_null(access, negated),
             Kind::Exists(inner) => self.exists(inner),
             Kind::Spatial(call) => self.spatial(at, call),

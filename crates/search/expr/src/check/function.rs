@@ -107,7 +107,7 @@ impl Checker<'_> {
                 return Err(ExprError::new(at, problem));
             }
         };
-        let Kind::Blob(bytes) = &set.kind else {
+        let Kind::Blob { bytes, .. } = &set.kind else {
             return Err(ExprError::new(
                 set.at,
                 "the second argument of bloom_match must be a {template} placeholder carrying a client pre-built filter blob (bytes)",

@@ -27,9 +27,12 @@ pub(super) fn two_pow_63(at: usize) -> ExprError {
 }
 
 /// The error for bytes where a value is expected.
-pub(super) fn blob(at: usize) -> ExprError {
-    let problem = "a template whose value is bytes can only be the second argument of bloom_match";
-    ExprError::new(at, problem)
+pub(super) fn blob(at: usize, name: &str) -> ExprError {
+    let name = excerpt(name);
+    let what = format!(
+        "the template {name} has bytes, which can be the second argument of bloom_match; any other use"
+    );
+    ExprError::unsupported(at, what)
 }
 
 /// The value of a template. It comes from the client, so it is checked like the text of the filter.

@@ -183,7 +183,7 @@ impl<'a> Parser<'a> {
                 );
                 return Err(ExprError::new(at, problem));
             }
-            return self.leaf(at, Kind::Blob(blob));
+            return self.leaf(at, Kind::Blob { name, bytes: blob });
         }
         let value = self.params.get(name).ok_or_else(|| {
             ExprError::new(
