@@ -323,7 +323,8 @@ impl CoordinatorService {
             return Some(Goal::Ranges { rows_max });
         }
         let dense = meta.schema.vectors();
-        let dense = dense.filter(|f| f.data_type.element_or_self().is_dense_vector());
+        // Arrays of vectors count with their bytes: the limit of rows does not bound their indexes.
+        let dense = dense.filter(|f| f.data_type.is_dense_vector());
         let is_approximate = |index: &IndexMeta| {
             matches!(index.kind, IndexKind::Hnsw { .. } | IndexKind::Ivf { .. })
         };
