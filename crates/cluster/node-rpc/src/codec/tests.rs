@@ -138,6 +138,26 @@ fn coordinators_that_do_not_know_functions_refuse_a_schema_with_some() {
     arrives(create).unwrap();
 }
 
+#[test]
+fn regular_expressions_functions_and_bits_arrive() {
+    let mut schema = schema();
+    let text = FieldSchema::plain(FieldId(900), "a_text", DataType::VarChar);
+    schema.fields.push(text);
+    let mut set = vec![0; 64];
+    set[..8].copy_from_slice(b"MBF1\x01\0\x01\0");
+    (set[24], set[28], set[40]) = (1, 1, 7);
+    let blobs = holdfast_expr::Blobs::from([("set".to_owned(), set.into())]);
+    let text = r"a_text !~ '^a\d%' and starts_with('ab', a_text) and bloom_match(id, {set})
+        and (id << 1 >> 2 & 3 | ~id) == 4 and random_sample(0.25)";
+    let zone = holdfast_types::Zone::UTC;
+    let filter =
+        holdfast_expr::parse_in(text, &schema, &Default::default(), &blobs, &zone).unwrap();
+    let (share, seed) = (0.5, u64::MAX);
+    let filter = filter.with_sample(holdfast_expr::Sample { share, seed });
+    let arrived = Predicate::from_wire(filter.clone().into_wire().unwrap()).unwrap();
+    assert_eq!(arrived, filter);
+}
+
 /// Filters at the depth limit of the parser must arrive as well.
 #[test]
 fn the_deepest_filters_arrive() {

@@ -131,6 +131,7 @@ fn non_literal() -> impl Strategy<Value = Operand> {
 fn match_mode() -> impl Strategy<Value = MatchMode> {
     prop_oneof![
         (1..=1_000u32).prop_map(|minimum| MatchMode::Terms { minimum }),
+        (1..=2u32).prop_map(|distance| MatchMode::Fuzzy { distance }),
         any::<u32>().prop_map(|slop| MatchMode::Phrase { slop }),
     ]
 }
