@@ -38,7 +38,13 @@ impl SealedSegment {
             None if self.deleted() <= self.len() / 2
                 && FilterCache::admits(filter, &schema, self.len()) =>
             {
-                let passing = self.passing(RowSet::All, filter, cancel)?;
+                let passing = match self.passing(RowSet::All, filter, cancel) {
+                    // The row that can't be evaluated may have been deleted for that very reason.
+                    Err(SegmentError::Invalid(_)) if visible.some().is_some() => {
+                        return self.passing(visible, filter, cancel).map(RowSet::Some);
+                    }
+                    passing => passing?,
+                };
                 cache.insert(filter.clone(), schema.version, Arc::clone(&passing));
                 passing
             }

@@ -143,4 +143,30 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn a_row_that_cannot_be_compared_fails_no_filter_once_it_is_deleted() {
+        let place = field(PLACE.0, "place", DataType::Geometry);
+        let schema = schema_of(vec![field(ID.0, "id", DataType::Int64), place]);
+        // So many rows that the answers of filters are cached.
+        let places = (0..2_000).map(|x| match x {
+            0 => wkt_to_wkb("LINESTRING (0 0, 1e200 0)").ok(),
+            x => wkt_to_wkb(&format!("POINT ({x} 0)")).ok(),
+        });
+        let arrays: Vec<ArrayRef> = vec![
+            Arc::new(Int64Array::from_iter_values(0..2_000)),
+            Arc::new(places.collect::<BinaryArray>()),
+        ];
+        let rows = RecordBatch::try_new(columns::row_schema(&schema), arrays).unwrap();
+        let (fresh, cancel) = (growing(&schema, 1), Cancel::new());
+        fresh.append(&rows, Timestamp(10), Lsn(1)).unwrap();
+        let sealed = open(&schema, 2, fresh.seal(&cancel).unwrap());
+        let spec = QuerySpec {
+            filter: Some(predicate(&schema, "st_intersects(place, 'POINT (7 0)')")),
+            ..query_spec()
+        };
+        assert!(sealed.query(&spec, &cancel).is_err());
+        sealed.delete(&holdfast_types::PkList::Int(vec![0]), Timestamp(20));
+        assert_eq!(ints_of(&sealed.query(&spec, &cancel).unwrap()), [7]);
+    }
 }
