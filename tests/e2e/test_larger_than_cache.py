@@ -78,7 +78,7 @@ def _answers(client):
         "search iterator": [plain(page) for page in pages(nearest)],
         "count": list(client.query("c", filter="n >= 5", output_fields=["count(*)"])),
         "order": list(client.query("c", "tag != 1", ["text"], order_by_fields=["n:desc", "text"], limit=20)),
-        "aggregates": list(client.query("c", "", ["tag", "count(n)", "sum(n)", "max(text)"], group_by_fields=["tag"])),
+        "aggregates": list(client.query("c", "", ["n", "count(n)", "sum(id)", "max(text)"], group_by_fields=["n"])),
         "get": list(client.get("c", [1, 3, 50, ROWS - 1], output_fields=["*"])),
         "query iterator": pages(client.query_iterator("c", batch_size=300, filter="tag == 2", output_fields=["text"])),
     }
