@@ -8,7 +8,6 @@ use arrow_array::{
 use arrow_schema::ArrowError;
 use arrow_select::{concat::concat, take::take};
 use holdfast_index::Cancel;
-use holdfast_proto::field_data::absent_column;
 use holdfast_types::{
     CollectionSchema, Failure, FieldId, FieldSchema, Pk, PkList, columns, limits::MAX_JSON_BYTES,
 };
@@ -102,12 +101,7 @@ fn kept(
 ) -> Result<ArrayRef, Failure> {
     let fill = match old.iter().position(Option::is_none) {
         None => None,
-        Some(row) => Some(absent_column(field, 1).map_err(|mut f| {
-            if field.parent.is_none() {
-                let name = &field.name;
-                f.message +=
-                    &format!("; fieldSchema({name}) has no corresponding fieldData pass in");
-            }
+        Some(row) => Some(rows::absent_column(field, 1).map_err(|f| {
             f.within(format_args!(
                 "no row has the key {}, so it is inserted and needs all required fields",
                 keys.get(row)

@@ -179,7 +179,7 @@ impl RequestColumns {
             return Err(too_many(self.rows));
         }
         for field in absent {
-            let column = field_data::absent_column(field, self.rows)?;
+            let column = absent_column(field, self.rows)?;
             self.add(field.id, column)?;
         }
         batch(schema, cancel, |field| Ok(self.columns[&field.id].clone()))
@@ -242,6 +242,18 @@ pub(crate) fn field_of<'a>(
             Some(field) => part_of_struct(field),
             None => format!("field {name} not exist: the collection has no field of this name"),
         })
+    })
+}
+
+/// The values of a field that a request leaves out. The refusal of a required one ends as in Milvus.
+pub(crate) fn absent_column(field: &FieldSchema, rows: usize) -> Result<ArrayRef, Failure> {
+    field_data::absent_column(field, rows).map_err(|mut failure| {
+        if field.parent.is_none() && field.default.is_none() && !field.nullable {
+            let name = &field.name;
+            failure.message +=
+                &format!("; fieldSchema({name}) has no corresponding fieldData pass in");
+        }
+        failure
     })
 }
 
