@@ -56,9 +56,10 @@ def is_exact(text):
     """
     found = shapely.from_wkt(text)
     if found.geom_type == "GeometryCollection":
-        return (
-            found.is_valid and found.geoms[0].disjoint(found.geoms[1]) and all(part.is_simple for part in found.geoms)
-        )
+        first, second = found.geoms
+        # GEOS 3.14 says that a point and a square together don't contain a smaller square inside it.
+        is_misjudged = {first.geom_type, second.geom_type} == {"Point", "Polygon"}
+        return found.is_valid and first.is_simple and second.is_simple and first.disjoint(second) and not is_misjudged
     return found.is_valid and found.is_simple
 
 
