@@ -5,11 +5,13 @@
 //! | `matcher`  | one condition, for one row after another                         |
 //! | `shape`    | a geometry as points, lines and areas that do not overlap        |
 //! | `relate`   | how two shapes lie to each other                                 |
+//! | `lines`    | the same for lines alone, without rounding                       |
 //! | `distance` | distances in metres, as Milvus measures them                     |
 //! | `validity` | the rules of the OGC's simple features                           |
 //! | `work`     | refuses what would take `geo` quadratic time or memory           |
 
 mod distance;
+mod lines;
 mod matcher;
 mod relate;
 mod shape;

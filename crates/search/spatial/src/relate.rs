@@ -65,12 +65,11 @@ impl Contact {
         let mut covered = layers.map(|of_one| vec![false; of_one.len()]);
         for (i, of_row) in layers[0].iter().enumerate() {
             for (j, of_given) in layers[1].iter().enumerate() {
-                let matrix = of_row.relate(of_given)?;
-                let interiors = matrix.get(CoordPos::Inside, CoordPos::Inside);
-                self.meet |= matrix.is_intersects();
-                self.interiors = self.interiors.max(interiors);
-                covered[0][i] |= matrix.is_coveredby();
-                covered[1][j] |= matrix.is_covers();
+                let meeting = of_row.relate(of_given)?;
+                self.meet |= meeting.meet;
+                self.interiors = self.interiors.max(meeting.interiors);
+                covered[0][i] |= meeting.is_covered[0];
+                covered[1][j] |= meeting.is_covered[1];
             }
         }
         for (one, other) in [(0, 1), (1, 0)] {
@@ -81,7 +80,7 @@ impl Contact {
                 && !covered[one][0]
             {
                 let rest = shapes[other].areas.clip(&shapes[one].lines, true);
-                covered[one][0] = Layer::of_lines(&rest)?.relate(other_lines)?.is_coveredby();
+                covered[one][0] = Layer::of_lines(&rest)?.relate(other_lines)?.is_covered[0];
             }
             self.is_covered[one] = covered[one].iter().all(|is_covered| *is_covered);
         }

@@ -11,13 +11,12 @@ use geo::{
     coordinate_position::CoordPos,
     dimensions::Dimensions,
     orient::{Direction, Orient},
-    relate::IntersectionMatrix,
     unary_union,
 };
 use holdfast_geometry::{Bounds, Geometry, Kind, Part};
 
 use crate::{
-    SpatialError, validity,
+    SpatialError, lines, validity,
     work::{self, Segments},
 };
 
@@ -156,10 +155,10 @@ impl Shape {
         if self.lines.0.is_empty() || self.areas.0.is_empty() {
             return Ok(());
         }
-        let matrix = Layer::of_lines(&self.lines)?.relate(&Layer::of_areas(&self.areas)?)?;
-        if matrix.is_coveredby() {
+        let meeting = Layer::of_lines(&self.lines)?.relate(&Layer::of_areas(&self.areas)?)?;
+        if meeting.is_covered[0] {
             self.lines.0.clear();
-        } else if matrix.get(CoordPos::Inside, CoordPos::Inside) != Dimensions::Empty {
+        } else if meeting.interiors != Dimensions::Empty {
             self.lines = self.areas.clip(&self.lines, true);
         }
         Ok(())
@@ -172,6 +171,15 @@ impl Shape {
         self.points = points;
         Ok(())
     }
+}
+
+/// How two layers lie to each other.
+pub(crate) struct Meeting {
+    pub(crate) meet: bool,
+    /// What their interiors have in common.
+    pub(crate) interiors: Dimensions,
+    /// Whether each is covered by the other.
+    pub(crate) is_covered: [bool; 2],
 }
 
 /// The lines or the areas of a shape, as a graph of their edges.
@@ -203,12 +211,20 @@ impl Layer {
         })
     }
 
-    pub(crate) fn relate(&self, other: &Self) -> Result<IntersectionMatrix, SpatialError> {
+    pub(crate) fn relate(&self, other: &Self) -> Result<Meeting, SpatialError> {
         let crossings = self.segments.check_with(&other.segments)?;
+        work::check_steps(crossings, self.segments.parts() + other.segments.parts())?;
+        if self.is_lines && other.is_lines {
+            return Ok(lines::relate(&self.segments, &other.segments));
+        }
         work::check_steps(self.nodes, other.segments.count())?;
         work::check_steps(other.nodes, self.segments.count())?;
-        work::check_steps(crossings, self.segments.parts() + other.segments.parts())?;
-        Ok(self.graph.relate(&other.graph))
+        let matrix = self.graph.relate(&other.graph);
+        Ok(Meeting {
+            meet: matrix.is_intersects(),
+            interiors: matrix.get(CoordPos::Inside, CoordPos::Inside),
+            is_covered: [matrix.is_coveredby(), matrix.is_covers()],
+        })
     }
 }
 
@@ -239,6 +255,8 @@ pub(crate) fn check_coordinates(bounds: Option<Bounds>) -> Result<(), SpatialErr
     }
 }
 
-fn order(a: &Coord, b: &Coord) -> Ordering {
-    a.x.total_cmp(&b.x).then(a.y.total_cmp(&b.y))
+/// By X, then by Y. -0 equals 0.
+pub(crate) fn order(a: &Coord, b: &Coord) -> Ordering {
+    let by = |a: f64, b: f64| (a + 0.0).total_cmp(&(b + 0.0));
+    by(a.x, b.x).then(by(a.y, b.y))
 }

@@ -75,6 +75,19 @@ fn each_relation_holds_where_the_standard_says() {
 }
 
 #[test]
+fn lines_that_cross_themselves_still_overlap_others() {
+    let crossed = "MULTILINESTRING ((3 0, 0 4, 2 1), (3 3, 2 0))";
+    for (given, expected) in [
+        (crossed, "equals contains intersects within"),
+        ("LINESTRING (2 0, 3 3, 4 0)", "overlaps intersects"),
+        ("LINESTRING (2 0, 3 3)", "contains intersects"),
+        ("LINESTRING (3 3, 4 0)", "touches intersects"),
+    ] {
+        assert_eq!(relations(crossed, given), expected, "{given}");
+    }
+}
+
+#[test]
 fn a_point_where_two_members_touch_belongs_to_them() {
     let lines = "MULTILINESTRING ((0 0, 1 1), (1 1, 2 0))";
     assert_eq!(relations("POINT (1 1)", lines), "intersects within");

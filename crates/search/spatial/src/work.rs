@@ -5,7 +5,7 @@
 
 use std::cell::OnceCell;
 
-use geo::{Line, LineString, line_intersection::line_intersection};
+use geo::{Coord, Line, LineString, line_intersection::line_intersection};
 use rstar::RTree;
 
 use crate::SpatialError;
@@ -43,20 +43,21 @@ pub(crate) fn check_sweep(ring: &LineString) -> Result<(), SpatialError> {
 /// The edges of some lines or rings.
 pub(crate) struct Segments {
     edges: Vec<Line>,
-    parts: usize,
+    /// The first and the last point of each part.
+    ends: Vec<Coord>,
     tree: OnceCell<RTree<Line>>,
 }
 
 impl Segments {
     pub(crate) fn new<'l>(lines: impl Iterator<Item = &'l LineString>) -> Self {
-        let (mut edges, mut parts) = (Vec::new(), 0);
+        let (mut edges, mut ends) = (Vec::new(), Vec::new());
         for line in lines {
             edges.extend(line.lines());
-            parts += 1;
+            ends.extend(line.0.first().into_iter().chain(line.0.last()).copied());
         }
         Self {
             edges,
-            parts,
+            ends,
             tree: OnceCell::new(),
         }
     }
@@ -66,7 +67,28 @@ impl Segments {
     }
 
     pub(crate) fn parts(&self) -> usize {
-        self.parts
+        self.ends.len() / 2
+    }
+
+    pub(crate) fn edges(&self) -> &[Line] {
+        &self.edges
+    }
+
+    pub(crate) fn ends(&self) -> &[Coord] {
+        &self.ends
+    }
+
+    /// Pairs of one of these edges and one of the others, among them all that meet.
+    pub(crate) fn near_pairs<'s>(
+        &'s self,
+        other: &'s Self,
+    ) -> Box<dyn Iterator<Item = (&'s Line, &'s Line)> + 's> {
+        if self.count().saturating_mul(other.count()) > FEW_PAIRS {
+            let (own, others) = (self.tree(), other.tree());
+            return Box::new(own.intersection_candidates_with_other_tree(others));
+        }
+        let own = self.edges.iter();
+        Box::new(own.flat_map(move |a| other.edges.iter().map(move |b| (a, b))))
     }
 
     /// Refuses edges that meet each other too often. Returns how often they cross.
@@ -86,19 +108,9 @@ impl Segments {
 
     /// Counts crossings until there are `enough`.
     fn crossings(&self, other: &Self, enough: usize) -> Result<usize, SpatialError> {
-        let pairs: Box<dyn Iterator<Item = (&Line, &Line)>> =
-            match self.count().saturating_mul(other.count()) <= FEW_PAIRS {
-                true => Box::new(
-                    (self.edges.iter()).flat_map(|a| other.edges.iter().map(move |b| (a, b))),
-                ),
-                false => Box::new(
-                    self.tree()
-                        .intersection_candidates_with_other_tree(other.tree()),
-                ),
-            };
         let meetings_max = MEETINGS_MAX + MEETINGS_PER_EDGE * self.count().max(other.count());
         let (mut meetings, mut crossings) = (0, 0);
-        for (near_pairs, (a, b)) in pairs.enumerate() {
+        for (near_pairs, (a, b)) in self.near_pairs(other).enumerate() {
             if let Some(meeting) = line_intersection(*a, *b) {
                 meetings += 1;
                 crossings += usize::from(meeting.is_proper());
