@@ -90,7 +90,7 @@ mod tests {
         let text = refused.expect_err("the types differ").message;
         assert_eq!(
             text,
-            "ids: the primary key f is VarChar, but the ids are integers"
+            "ids: the primary key f is VarChar, but the ids are integers: IDs type mismatch"
         );
     }
 }

@@ -374,7 +374,7 @@ fn defaults_are_of_the_field_s_type_and_in_range() {
     for (data_type, name) in [(22, "Array"), (23, "JSON"), (101, "FloatVector")] {
         refused(
             &with_default(data_type, Data::StringData("x".to_owned())),
-            &format!("type not support default_value: {name}"),
+            &format!("type not support default_value, type:{name}, name:x"),
         );
     }
     let mut on_key = with(field("x", 5, &[]));

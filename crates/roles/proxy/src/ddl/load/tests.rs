@@ -93,7 +93,7 @@ async fn an_invalid_load_is_refused_with_the_name_of_the_field() {
                 resource_groups: vec!["r g".to_owned()],
                 ..valid.clone()
             },
-            "Invalid resource group name r g.",
+            "resource group not found[rg=r g]: Invalid resource group name r g.",
         ),
         (
             milvus::LoadCollectionRequest {
