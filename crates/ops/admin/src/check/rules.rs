@@ -131,7 +131,9 @@ fn backups(facts: &Facts) -> Vec<Gap> {
             "holdfast backup schedule add {name} --every 1d --keep daily=14 --trial-every 7d --to {location}"
         )
     };
-    let Some(newest) = facts.schedules.iter().max_by_key(|it| it.backup.good_ms) else {
+    let all = facts.schedules.iter();
+    let outside = Vec::from_iter(all.filter(|it| !is_in_own_bucket(facts, &it.location)));
+    let Some(newest) = outside.iter().max_by_key(|it| it.backup.good_ms) else {
         return vec![gap(
             "no schedule backs up everything to a location outside the server's own store",
             add("LOCATION"),
@@ -140,7 +142,7 @@ fn backups(facts: &Facts) -> Vec<Gap> {
     if !runs_schedules(facts) {
         return Vec::new();
     }
-    let trials = facts.schedules.iter().map(|it| &it.trial);
+    let trials = outside.iter().map(|it| &it.trial);
     let trial = trials.max_by_key(|it| (it.good_ms, it.started_ms));
     let steps = [
         ("backup", &newest.backup, BACKUP_DAYS_MAX),
@@ -172,6 +174,18 @@ fn backups(facts: &Facts) -> Vec<Gap> {
         }
     }
     gaps
+}
+
+/// Whether a location is another prefix of the store's bucket, and so is lost with it.
+fn is_in_own_bucket(facts: &Facts, location: &str) -> bool {
+    let store = &facts.config.store;
+    let named = store.backup_places.get(location).cloned();
+    let both = store
+        .bucket_options()
+        .zip(store.options_at(location).or(named));
+    both.is_some_and(|(own, other)| {
+        own.bucket == other.bucket && own.endpoint_name() == other.endpoint_name()
+    })
 }
 
 /// Schedules are copied to all sites, and run at the primary.
@@ -314,6 +328,12 @@ fn second_bucket(facts: &Facts) -> Vec<Gap> {
             r#"set second_bucket.location = "s3://BUCKET/PREFIX" in every coordinator"#,
         )];
     };
+    if is_in_own_bucket(facts, &facts.config.second_bucket.location) {
+        return vec![gap(
+            "second_bucket.location is in the bucket of the store",
+            "set it to a bucket in another region, in every coordinator",
+        )];
+    }
     let mut problems = second.problems.clone();
     if second.lag_ms / 1000 > LAG_SECONDS_MAX {
         problems.push(format!("it is {} s behind", second.lag_ms / 1000));

@@ -232,6 +232,30 @@ fn another_region_counts_only_while_it_keeps_up() {
 }
 
 #[test]
+fn another_prefix_of_the_own_bucket_is_lost_with_it() {
+    let over_a_bucket = |it: &mut Facts| {
+        let store = &mut config(it).store;
+        store.kind = serde_json::from_str(r#""s3""#).unwrap();
+        store.s3.bucket = "own".to_owned();
+    };
+    let by_name = |it: &mut Facts| {
+        over_a_bucket(it);
+        let store = &mut config(it).store;
+        let place = store.options_at("s3://own/backups").unwrap();
+        store.backup_places.insert("offsite".to_owned(), place);
+    };
+    check(by_name, Tier::Single, "no schedule");
+    let by_url = |it: &mut Facts| {
+        over_a_bucket(it);
+        it.schedules[0].location = "s3://other/backups".to_owned();
+        it.site = SiteStatus::default();
+        it.status.second_bucket = Some(SecondBucketStatus::default());
+        config(it).second_bucket.location = "s3://own/second".to_owned();
+    };
+    check(by_url, Tier::Zones, "in the bucket of the store");
+}
+
+#[test]
 fn a_tier_has_one_name_in_flags_and_json() {
     for tier in Tier::ALL {
         assert_eq!(tier.name().parse(), Ok(tier));
