@@ -138,12 +138,18 @@ def test_structs_are_in_the_schema_and_in_the_rows(page, open_server):
     struct.add_field("page", DataType.INT32).add_field("v", DataType.FLOAT_VECTOR, dim=2)
     client.add_collection_struct_field("books", "parts", struct, max_capacity=4, nullable=True)
     client.insert("books", {"id": 0, "vector": [0, 0], "parts": [{"page": 7, "v": [0.5, 1]}]})
+    parts = [{"page": 1, "v": [0, 1]}] * 3
+    client.insert("books", [{"id": i, "vector": [i, 0], "parts": parts} for i in range(1, 31)])
     client.close()
     page.goto(f"{open_server.http}/ui/#/collection?db=structs&name=books")
     expect(page.get_by_role("cell", name='[{"page":7}]')).to_be_visible()
     button(page, "Row 0").click()
     expect(page.get_by_role("dialog", name="Row 0")).to_contain_text('"v":[0.5,1]')
     page.keyboard.press("Escape")
+    enter(page, "Filter", "element_filter(parts, $[page] == 1)")
+    expect(page.get_by_text("1\N{EN DASH}20 of 30")).to_be_visible()
+    button(page, "Next").click()
+    expect(page.get_by_text("21\N{EN DASH}30 of 30")).to_be_visible()
     link(page, "Schema").click()
     expect(page.get_by_role("row").filter(has_text="parts[v]")).to_contain_text("ArrayOfVector<FloatVector(2)>(4)")
 

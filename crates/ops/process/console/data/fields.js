@@ -81,6 +81,13 @@ export function scalarOutputs(about) {
 }
 
 /**
+ * A filter that passes the same rows, each once: queries and counts with `element_filter` go by element.
+ * @param {string} filter
+ */
+export const byRows = (filter) =>
+  filter.replace(/("(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*')|\belement_filter(?=\s*\()/gi, (_, text) => text ?? "match_any");
+
+/**
  * The number of rows that pass a filter.
  * @param {Target} target
  * @param {string} filter
@@ -88,7 +95,7 @@ export function scalarOutputs(about) {
 export async function countRows(target, filter) {
   const [row] = await rest("entities/query", {
     ...target,
-    filter,
+    filter: byRows(filter),
     outputFields: ["count(*)"],
     consistencyLevel: "Strong",
   });

@@ -5,7 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { count, number, short } from "../lib/format.js";
 import { load } from "../lib/loading.js";
 import { card, empty, labelled, muted, select, submit, toolbar } from "../lib/widgets.js";
-import { countRows, keyOf, readableVectors, scalarOutputs } from "./fields.js";
+import { byRows, countRows, keyOf, readableVectors, scalarOutputs } from "./fields.js";
 import { neighbourLayout, normalized, principalComponents } from "./projection.js";
 import { filterInput, showRow, textOf } from "./rows.js";
 import { scatter } from "./scatter.js";
@@ -155,7 +155,7 @@ export function mapTab(target, about) {
   const shown = h("div");
   const draw = () => {
     const field = fields[vector.selectedIndex];
-    const fetchIt = () => fetchSample(target, filter.value.trim(), [...scalarOutputs(about), field.name]);
+    const fetchIt = () => fetchSample(target, byRows(filter.value.trim()), [...scalarOutputs(about), field.name]);
     fill(
       shown,
       load(fetchIt, (sample) => map(target, about, field, layout.value, sample)),

@@ -7,7 +7,7 @@ import { count } from "../lib/format.js";
 import { load } from "../lib/loading.js";
 import { hrefOf, refresh, remember } from "../lib/route.js";
 import { button, card, code, empty, input, labelled, muted, pager, submit, table, toolbar } from "../lib/widgets.js";
-import { countRows, isVector, keyOf, readableVectors, scalarOutputs } from "./fields.js";
+import { byRows, countRows, isVector, keyOf, readableVectors, scalarOutputs } from "./fields.js";
 
 const PAGE_ROWS = 20;
 /** Further dynamic keys are only in the details of a row. */
@@ -113,7 +113,8 @@ function fetchPage(target, about, filter, after) {
   const bound = after === undefined ? "" : `${key.name} > ${isText ? "{after}" : after}`;
   return rest("entities/query", {
     ...target,
-    filter: filter && bound ? `(${filter}) and ${bound}` : filter || bound,
+    // The bound comes first, because `random_sample` must be the last condition.
+    filter: filter && bound ? `${bound} and (${byRows(filter)})` : byRows(filter) || bound,
     exprParams: bound && isText ? { after } : undefined,
     outputFields: scalarOutputs(about),
     limit: PAGE_ROWS + 1,
