@@ -108,7 +108,9 @@ fn the_page_states_how_many_calls_work() {
 #[test]
 fn the_listed_data_types_are_those_of_the_code() {
     let rows = rows(section("\n## Data types\n", "\n| of a collection"));
-    let have: BTreeSet<_> = DataType::all().iter().map(ToString::to_string).collect();
+    let mut have: BTreeSet<_> = DataType::all().iter().map(ToString::to_string).collect();
+    // A struct is stored as its fields, and only those can be arrays of vectors.
+    have.extend(["ArrayOfStruct", "ArrayOfVector"].map(String::from));
     let listed = rows.iter().filter(|(_, works, _)| *works != "no");
     assert_eq!(
         listed

@@ -255,8 +255,8 @@ fn an_invalid_field_is_refused_with_its_path() {
         "shards: a collection has at least one",
     );
     refused(
-        |w| first_fields(w)[1].data_type = 24,
-        "schema.fields[1].data_type: data type 24 is not known",
+        |w| first_fields(w)[1].data_type = 27,
+        "schema.fields[1].data_type: data type 27 is not known",
     );
     refused(
         |w| first_fields(w)[1].dim = None,

@@ -531,12 +531,12 @@ fn invalid_parameters_are_refused_by_name() {
         (
             "bool",
             "STL_SORT",
-            "STL_SORT are only supported on numeric, varchar or timestamptz field",
+            "STL_SORT are only supported on numeric, varchar or timestamptz field, got Bool",
         ),
         (
             "ints",
             "STL_SORT",
-            "STL_SORT are only supported on numeric, varchar or timestamptz field",
+            "STL_SORT are only supported on numeric, varchar or timestamptz field, got Array",
         ),
         ("int", "Trie", "TRIE are only supported on varchar field"),
         (

@@ -59,7 +59,7 @@ fn a_column_of_another_type_is_an_internal_error_and_not_a_panic() {
     ];
     for (column, own) in columns.iter().zip([
         &[DataType::Bool][..],
-        &[DataType::VarChar, DataType::Json],
+        &[DataType::VarChar, DataType::Text, DataType::Json],
         &[DataType::INT8_VECTOR],
     ]) {
         for data_type in DataType::all().iter().filter(|t| !own.contains(t)) {
