@@ -212,6 +212,15 @@ def test_rows_are_chosen_and_never_left_out_in_silence(exports, tmp_path):
     assert list(read(tmp_path / "new" / "parts.parquet")["id"]) == [1_000]
 
 
+def test_times_in_the_filter_are_in_utc(exports, tmp_path):
+    client = exports.client
+    create_small(client, "zoned", properties={"timezone": "Asia/Tokyo"})
+    client.add_collection_field("zoned", "seen", DataType.TIMESTAMPTZ, nullable=True)
+    client.insert("zoned", [{"id": hour, "v": [0, 1], "seen": f"2025-01-01T{hour:02}:00:00Z"} for hour in range(24)])
+    done = exports.run("zoned", tmp_path, "--filter", "seen >= ISO '2025-01-01 22:00:00'")
+    assert list(read(done["file"])["id"]) == [22, 23]
+
+
 def test_a_failed_export_leaves_the_folder_as_it_was(exports, tmp_path):
     create_small(exports.client, "small")
     exports.client.insert("small", [{"id": 1, "v": [0, 1]}])
@@ -222,6 +231,7 @@ def test_a_failed_export_leaves_the_folder_as_it_was(exports, tmp_path):
         (tmp_path / "rows.csv", [], r"\.parquet or \.jsonl"),
         (tmp_path / "rows.jsonl", ["--format", "parquet"], "says otherwise"),
         (old, ["--overwrite", "--filter", "absent > 1"], "absent"),
+        (old, ["--overwrite", "--filter", "random_sample(0.5)"], "can't be checked"),
     ]:
         with pytest.raises(RuntimeError, match=why):
             exports.run("small", to, *words)

@@ -222,6 +222,8 @@ def test_files_changes_and_copies_have_the_same_rows(imports, client, server, na
         create(own, form)
         completed(start(form, file))
         assert stored(own, form) == plain(expected)
+    with pytest.raises(RuntimeError, match="use match_any"):
+        operator.run("export", "c", "--to", f"{imports.folder}/some/", "--filter", 'element_filter(s, $[text] != "")')
     assert pd.read_parquet(imports.folder / "c.parquet")["s"][7][2]["text"] == elements(7)[2]["text"]
     exported = [json.loads(line) for line in (imports.folder / "c.jsonl").read_text().splitlines()]
     assert [one["s"] for one in exported] == plain([one["s"] for one in expected])

@@ -1,8 +1,8 @@
 //! Reads a collection at one timestamp in key order, like a client's query iterator.
 
-use std::{error::Error, time::Duration};
+use std::{collections::HashMap, error::Error, time::Duration};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use holdfast_proto::{
     kv,
     milvus::{
@@ -17,7 +17,7 @@ use holdfast_proto::{
     },
     schema::{field_to_domain, struct_to_domain},
 };
-use holdfast_types::{FieldId, FieldSchema, Timestamp, limits::MAX_TOP_K};
+use holdfast_types::{CollectionSchema, FieldId, FieldSchema, Timestamp, limits::MAX_TOP_K};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{
@@ -77,7 +77,9 @@ impl<I: Interceptor> Pages<I> {
             collection_name: export.collection.clone(),
             expr: export.filter.trim().to_owned(),
             partition_names: export.partitions.clone(),
-            query_params: vec![kv::pair("iterator", "true")],
+            // In other zones, the text of a time may lack the seconds of its offset. The count needs
+            // the same zone, for the times in the filter.
+            query_params: vec![kv::pair("iterator", "true"), kv::pair("timezone", "UTC")],
             consistency_level: ConsistencyLevel::Strong.into(),
             ..QueryRequest::default()
         };
@@ -104,8 +106,6 @@ impl<I: Interceptor> Pages<I> {
         check(described.status.as_ref())?;
         let id = kv::pair("collection_id", described.collection_id.to_string());
         request.query_params.push(id);
-        // In other zones, the text of a time may lack the seconds of its offset.
-        request.query_params.push(kv::pair("timezone", "UTC"));
         let schema = described.schema.unwrap_or_default();
         let (mut fields, mut left_out) = (Vec::new(), Vec::new());
         for field in &schema.fields {
@@ -114,13 +114,25 @@ impl<I: Interceptor> Pages<I> {
                 false => fields.push(field_to_domain(field, FieldId(field.field_id))?),
             }
         }
+        let mut structs = Vec::new();
         for parent in &schema.struct_array_fields {
-            fields.extend(struct_to_domain(parent, FieldId(parent.field_id))?.1);
+            let (parent, children) = struct_to_domain(parent, FieldId(parent.field_id))?;
+            structs.push(parent);
+            fields.extend(children);
         }
         if schema.enable_dynamic_field {
             fields.push(FieldSchema::dynamic(FieldId(0)));
         }
         request.output_fields = fields.iter().map(|field| field.name.clone()).collect();
+        let exported = CollectionSchema {
+            description: schema.description,
+            fields: fields.clone(),
+            structs,
+            functions: Vec::new(),
+            enable_dynamic_field: schema.enable_dynamic_field,
+            version: 0,
+        };
+        check_countable(&request.expr, &exported)?;
 
         // A query that names no partitions leaves out those that are not loaded.
         if export.partitions.is_empty() && !fields.iter().any(|field| field.is_partition_key) {
@@ -210,6 +222,24 @@ impl<I: Interceptor> Pages<I> {
             sleep(PAUSE).await;
         }
     }
+}
+
+/// Refuses a filter whose count is not the number of rows in the pages, which shows that an export is
+/// complete.
+fn check_countable(filter: &str, schema: &CollectionSchema) -> anyhow::Result<()> {
+    // The server has accepted the filter. One that names a field that is not exported fails only here.
+    let Ok(filter) = holdfast_expr::parse(filter, schema, &HashMap::new()) else {
+        return Ok(());
+    };
+    ensure!(
+        filter.element_filter().is_none(),
+        "--filter: element_filter selects elements, and an export has whole rows: use match_any"
+    );
+    ensure!(
+        filter.sample().is_none(),
+        "--filter: random_sample passes other rows in each query, so an export can't be checked: choose rows by a field, as in `id % 100 == 0`"
+    );
+    Ok(())
 }
 
 async fn answer<T>(
