@@ -108,6 +108,17 @@ pub fn from_status(status: &Status) -> Option<Failure> {
     })
 }
 
+/// What a client can do about a read that a node of an older release does not understand.
+pub(crate) const UPGRADE_FIRST: &str = "it runs an older release, which lacks a feature of this request: send it again when all nodes are upgraded";
+
+/// Whether the node has refused a request because a part of it is newer than its release. Released
+/// nodes say that only in words, and as an internal error, which no client would see.
+pub(crate) fn is_too_new(failure: &Failure) -> bool {
+    failure.code == Code::Internal
+        && failure.message.starts_with("malformed request from ")
+        && failure.message.contains("this version does not know")
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -137,6 +148,16 @@ mod tests {
         assert_eq!(from_status(&status).unwrap().code, Code::Conflict);
         status.metadata_mut().insert(EXACT, 1_000.into());
         assert_eq!(from_status(&status).unwrap().code, Code::Conflict);
+    }
+
+    #[test]
+    fn a_request_that_is_too_new_is_told_from_other_internal_errors() {
+        let refused = |why| Failure::internal(format!("malformed request from a: {why}"));
+        assert!(is_too_new(&refused(
+            "spec.group_by.access: absent, or of a kind that this version does not know"
+        )));
+        assert!(is_too_new(&refused("op: this version does not know 6")));
+        assert!(!is_too_new(&refused("spec.group_by.group_size: 0")));
     }
 
     #[test]

@@ -25,7 +25,7 @@ use crate::{
     catalog_sync::CatalogSync,
     codec::WireMessage,
     connection::{CallConnection, Connection, origin},
-    failure::from_status,
+    failure::{UPGRADE_FIRST, from_status, is_too_new},
     handshake::{self, Handshake, PROTOCOL},
     large_calls,
     limits::MESSAGE_BYTES_MAX,
@@ -256,16 +256,29 @@ impl Peer {
                     self.failure(code, format_args!("its answer is malformed: {malformed}"))
                 })
             }
-            Err(status) => Err(from_status(&status).unwrap_or_else(|| {
-                let begun = sent.load(Ordering::Acquire)
-                    // A process without this service.
-                    && status.code() != tonic::Code::Unimplemented;
-                let code = match begun && !only_reads {
-                    true => Code::OutcomeUnknown,
-                    false => Code::Unavailable,
-                };
-                self.failure(code, format_args!("{}", status.message()))
-            })),
+            Err(status) => Err(match from_status(&status) {
+                Some(failure) if only_reads && is_too_new(&failure) => {
+                    let why = failure.message;
+                    self.failure(Code::Unsupported, format_args!("{UPGRADE_FIRST} ({why})"))
+                }
+                Some(failure) => failure,
+                // A process without this service or this call. Another node may have it.
+                None if status.code() == tonic::Code::Unimplemented => {
+                    let why = match status.message() {
+                        "" => "it does not know this call: if it runs an older release, upgrade it",
+                        why => why,
+                    };
+                    self.failure(Code::Unavailable, format_args!("{why}"))
+                }
+                None => {
+                    let begun = sent.load(Ordering::Acquire);
+                    let code = match begun && !only_reads {
+                        true => Code::OutcomeUnknown,
+                        false => Code::Unavailable,
+                    };
+                    self.failure(code, format_args!("{}", status.message()))
+                }
+            }),
         }
     }
 
