@@ -102,7 +102,7 @@ fn ngrams_find_the_candidates_of_patterns() {
         "s like 'time_out%Error'",
         "s like '%の手も%'",
         r"s =~ '^error\d+timeout$'",
-        "s =~ 'E(rror|x)+1|手も2'",
+        "s =~ 'E(rror|xx)+1|手も2'",
         "s =~ 'time ?out(猫の)?'",
         "s like '%49%' or (s =~ '(?i:e)rror' and id > 5)",
     ];
