@@ -224,7 +224,15 @@ impl Elements<'_> {
                 self.bytes.extend_from_slice(given);
                 (given.len(), self.kind.bytes(dim).unwrap_or(0))
             }
-            (_, Some(_)) => {
+            (
+                VectorType::Float
+                | VectorType::Float16
+                | VectorType::BFloat16
+                | VectorType::Int8
+                | VectorType::Binary
+                | VectorType::Sparse,
+                Some(_),
+            ) => {
                 return Err(format!(
                     "array of vector field '{name}' is illegal, array type mismatch: need {} array",
                     self.kind
