@@ -346,7 +346,14 @@ def test_every_type_goes_everywhere(tmp_path, request):
         wait_until("merged segments are served", is_merged, TIMEOUT, interval=0.1)
         model.check_reads("merge", client)
         client.insert(NAME, model.written([row(17)]))
-        model.check_reads("standby site", sites.west.client())
+        standby = sites.west.client()
+
+        def follows_again():
+            last = once_loaded(lambda: standby.query(NAME, "id == 17", ["id"], consistency_level="Eventually"))
+            return last and sites.west.get("/readyz")[1] == "ready\n"
+
+        wait_until("the standby follows again", follows_again, TIMEOUT, interval=0.1)
+        model.check_reads("standby site", standby)
         primary.operate("region", "verify")
 
         operator.create("nightly")
