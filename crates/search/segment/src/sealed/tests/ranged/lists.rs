@@ -24,7 +24,8 @@ fn schema(kind: VectorType, dim: u32) -> Arc<CollectionSchema> {
 fn arrays(schema: &CollectionSchema, keys: &[i64]) -> ArrayRef {
     let count = |key: &i64| (key % 5 != 0).then_some(key % 4);
     let of_row = |key: &i64| 10 * key..10 * key + count(key).unwrap_or(0);
-    let elements: Vec<i64> = keys.iter().flat_map(of_row).collect();
+    // One more than needed, because the fixture can't make a column of bytes without rows.
+    let elements: Vec<i64> = keys.iter().flat_map(of_row).chain([0]).collect();
     let flat = schema_of(vec![schema.fields[0].clone(), schema.fields[1].element()]);
     let Arrow::List(item) = columns::arrow_type(&schema.fields[1]) else {
         panic!("{schema:?}")
@@ -33,7 +34,9 @@ fn arrays(schema: &CollectionSchema, keys: &[i64]) -> ArrayRef {
     Arc::new(ListArray::new(
         item,
         OffsetBuffer::from_lengths(keys.iter().map(|key| of_row(key).count())),
-        rows(&flat, &elements, 1).column(1).clone(),
+        rows(&flat, &elements, 1)
+            .column(1)
+            .slice(0, elements.len() - 1),
         Some(valid.collect::<NullBuffer>()),
     ))
 }
