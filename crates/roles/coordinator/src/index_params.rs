@@ -107,16 +107,6 @@ pub(crate) fn add_default_path(asked: &mut Vec<(String, String)>, name: &str) {
     }
 }
 
-/// Refuses to turn on the cache of offsets for an index of vectors.
-pub(crate) fn check_offset_cache(index: &IndexMeta, key: &str, value: &str) -> Result<(), Failure> {
-    if key == OFFSET_CACHE && value.eq_ignore_ascii_case("true") && index.metric.is_some() {
-        return Err(Failure::invalid(format!(
-            "invalid offset cache index params: only bitmap index support {OFFSET_CACHE}"
-        )));
-    }
-    Ok(())
-}
-
 /// Whether two requests ask for the same index. It makes no difference in which order the
 /// parameters are, whether they are inside `params`, and what values the alterable ones have.
 pub(crate) fn same_request(a: &[(String, String)], b: &[(String, String)]) -> bool {

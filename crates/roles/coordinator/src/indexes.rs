@@ -97,9 +97,6 @@ impl CoordinatorService {
                     format!("index not found[indexName={shown}]"),
                 )
             })?;
-            for Pair { key, value } in &change.set {
-                index_params::check_offset_cache(found, key, value)?;
-            }
             alter(&mut found.asked, change);
             Ok(new)
         });

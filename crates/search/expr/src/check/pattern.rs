@@ -17,12 +17,6 @@ impl Checker<'_> {
         let Typed::Const(Value::Str(pattern)) = self.typed(right)? else {
             return Err(ExprError::new(at, "the right side of `like` is a string"));
         };
-        if (pattern.len() - pattern.trim_end_matches('\\').len()) % 2 == 1 {
-            return Err(ExprError::new(
-                at,
-                "the pattern ends with a backslash that escapes nothing; two of them match one",
-            ));
-        }
         let pattern = LikePattern::new(&pattern);
         Ok(Typed::Condition(Predicate::Like { operand, pattern }))
     }

@@ -23,7 +23,6 @@ fn a_regular_expression_keeps_its_escapes() {
         ("s =~ {n}", 5, "should be a string"),
         ("s !~ '(a'", 5, "invalid regex pattern: missing closing )"),
         (&many, many.len() - 6, "more than 128 regular expressions"),
-        (r"s like 'a\\'", 7, "a backslash that escapes nothing"),
     ]);
 }
 
