@@ -26,6 +26,7 @@ OPEN = {
     "collections/get_compaction_state",
     "collections/has",
     "collections/list",
+    "common/run_analyzer",
     "databases/list",
     "jobs/import/describe",
     "jobs/import/get_progress",
@@ -72,6 +73,7 @@ VALUES = {
     "partitionName": "part",
     "partitionNames": ["part"],
     "password": PASSWORD,
+    "path": "words.txt",
     "privilege": "Search",
     "privilegeGroupName": "group",
     "replicaNum": 1,
@@ -81,6 +83,7 @@ VALUES = {
     "search": [{"data": [[1, 2]], "annsField": "vector", "limit": 1}],
     "sourceRgName": "a",
     "targetRgName": "b",
+    "text": ["some words"],
     "userName": "somebody",
 }
 #: Further parameters of some routes.
