@@ -49,13 +49,20 @@ class Notes:
         with closing(MilvusClient(server.uri)) as client:
             return sorted(row["id"] for row in client.query(name or self.name, "id >= 0", timeout=60, **options))
 
+    def check_level(self, server, level):
+        """A query returns all keys. While an owner is slow, a standby may answer a weak one as of a moment ago."""
+        if level in ("Strong", "Session"):
+            assert self.found(server, consistency_level=level) == self.keys, level
+        else:
+            wait_until(f"{level} finds all rows", lambda: self.found(server, consistency_level=level) == self.keys)
+
     def check_reads(self, server):
         """Writes a row, and reads all in every way."""
         self.write(server, 1)
         # First the session's timestamp, which only one shard has seen.
         assert self.keys[-1] in self.found(server, consistency_level="Session")
         for level in LEVELS:
-            assert self.found(server, consistency_level=level) == self.keys, level
+            self.check_level(server, level)
         with closing(MilvusClient(server.uri)) as client:
             for pages in (
                 client.query_iterator(self.name, batch_size=20, filter="id >= 0"),
@@ -188,7 +195,8 @@ def test_jumps_change_nothing_for_a_cluster(clocks, tmp_path):
         set_clocks(wrong, seconds)
         for node in cluster.nodes:
             notes.write(node, 3)
-            assert notes.found(node) == notes.found(node, consistency_level="Bounded") == notes.keys
+            notes.check_level(node, "Strong")
+            notes.check_level(node, "Bounded")
         assert f"the clock of this machine is {abs(seconds)} s" in owner.get("/readyz")[1]
     set_clocks(everyone, 0)
 
