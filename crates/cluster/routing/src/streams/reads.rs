@@ -211,20 +211,22 @@ impl StreamRouter {
         }
         let points = try_join_all(asked).await.ok()?;
         let (mut ts, mut shards, mut is_last_record) = (Timestamp::MAX, Vec::new(), false);
+        let mut newest = Timestamp::ZERO;
         for ((id, _), (point, _)) in channels.iter().zip(&points) {
             let applied = ChannelPoint {
                 lsn: point.shards.first()?.lsn,
                 ts: point.ts,
             };
-            ts = ts.min(self.standbys.complete_upto(*id, applied)?);
+            let complete = self.standbys.complete_upto(*id, applied)?;
+            (ts, newest) = (ts.min(complete), newest.max(complete));
             is_last_record = channels.len() == 1 && point.ts > Timestamp::ZERO;
             shards.extend_from_slice(&point.shards);
         }
         // An idle channel must not hide the writes of others for long. A timestamp that is ahead of
-        // the clock says nothing about its age.
+        // the clock says nothing about its age, so the rows that have it must not be left out either.
         let now_ms = self.clock.unix_ms();
         let is_recent = is_last_record || ts.unix_ms() + DISTANCE_MAX_MS >= now_ms;
-        if ts < at_least || !is_recent || ts.unix_ms() > now_ms + DISTANCE_MAX_MS {
+        if ts < at_least || !is_recent || newest.unix_ms() > now_ms + DISTANCE_MAX_MS {
             return None;
         }
         for ((id, _), (_, address)) in channels.iter().zip(&points) {
