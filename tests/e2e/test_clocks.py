@@ -18,6 +18,14 @@ LEVELS = ("Strong", "Session", "Bounded", "Eventually")
 _backups = itertools.count()
 
 
+def keys_of(iterator) -> list[int]:
+    """The keys on all pages."""
+    keys = []
+    while page := iterator.next():
+        keys += [row["id"] for row in page]
+    return sorted(keys)
+
+
 class Notes:
     """A collection of several shards whose rows live for five minutes, and the keys that it must have."""
 
@@ -64,14 +72,12 @@ class Notes:
         for level in LEVELS:
             self.check_level(server, level)
         with closing(MilvusClient(server.uri)) as client:
-            for pages in (
-                client.query_iterator(self.name, batch_size=20, filter="id >= 0"),
-                client.search_iterator(self.name, ["note"], batch_size=20, anns_field="words"),
+            for start in (
+                lambda: client.query_iterator(self.name, batch_size=20, filter="id >= 0"),
+                lambda: client.search_iterator(self.name, ["note"], batch_size=20, anns_field="words"),
             ):
-                keys = []
-                while page := pages.next():
-                    keys += [row["id"] for row in page]
-                assert sorted(keys) == self.keys
+                # The collection's level is Bounded.
+                wait_until("an iterator finds all rows", lambda start=start: keys_of(start()) == self.keys)
 
     def merge(self, server):
         """Flushes and merges, which deletes expired rows for good."""
