@@ -210,13 +210,7 @@ fn check_bm25(
             output.data_type
         ));
     }
-    if output.nullable {
-        return refuse(format!(
-            "function output field cannot be nullable: function {function}, field {}",
-            output.name
-        ));
-    }
-    Ok(())
+    check_not_nullable(function, output)
 }
 
 fn check_minhash(
@@ -233,12 +227,7 @@ fn check_minhash(
             output.data_type
         ));
     }
-    if output.nullable {
-        return refuse(format!(
-            "function output field cannot be nullable: function {function}, field {}",
-            output.name
-        ));
-    }
+    check_not_nullable(function, output)?;
     MinHashFunction::of(params, output).map_or_else(refuse, |_| Ok(()))
 }
 
@@ -280,6 +269,17 @@ fn check_text(function: &str, kind: &str, input: &FieldSchema) -> Result<(), Fai
     let problem = format!(
         "{kind} function input field must be a VARCHAR/TEXT field, but {} is {}",
         input.name, input.data_type
+    );
+    Err(refused(function, &problem))
+}
+
+fn check_not_nullable(function: &str, output: &FieldSchema) -> Result<(), Failure> {
+    if !output.nullable {
+        return Ok(());
+    }
+    let problem = format!(
+        "function output field cannot be nullable: function {function}, field {}",
+        output.name
     );
     Err(refused(function, &problem))
 }
