@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 from backups import moment
+from fake_clock import FakeClock
 from link import Link
 from regions import TIMEOUT, run_regions
 from server import wait_until
@@ -212,3 +213,22 @@ def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_dam
         replacement.replace(file)
     with pytest.raises(RuntimeError, match=r"the rows of default\.books are damaged at west"):
         east.operate("region", "verify")
+
+
+def test_changes_at_a_standby_have_all_writes_of_a_primary_whose_clock_is_ahead(tmp_path, _servers):
+    def prepare(site):
+        if site.name == "east":
+            FakeClock(site).set(600)
+
+    with run_regions(tmp_path, _servers, env={"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}, prepare=prepare) as regions:
+        east, west = regions.sites
+        create(east, "default")
+        regions.add_standby()
+        copy = Copy("books")
+        copy.read(west)
+        regions.link.round_trip = 0.5
+        put(east, "default", [1])
+        assert [change["key"] for change in copy.read(west)] == [1]
+        east.kill9()
+        with pytest.raises(RuntimeError, match="can't ask its primary"):
+            copy.read(west)

@@ -32,8 +32,6 @@ const REQUEST_BYTES_MAX: usize = 64 << 10;
 const BATCH_BYTES: u32 = 1 << 20;
 const BATCH_BYTES_MAX: u32 = 32 << 20;
 const WAIT_MS_MAX: u32 = 30_000;
-/// How often the channels are asked again before a cursor counts as beyond their ends.
-const CATCH_UPS_MAX: usize = 4;
 /// How often a waiting call looks for changes.
 const POLL: Duration = Duration::from_millis(100);
 
@@ -139,7 +137,8 @@ impl ChangeStream {
         };
         // After every acknowledged write and definition. The time passes for an idle collection too,
         // so that its cursors stay in the window.
-        let ends = self.points(&channels, Timestamp::ZERO).await?;
+        let ends: Vec<_> = channels.iter().map(|id| region.acknowledged(*id)).collect();
+        let ends = try_join_all(ends).await?;
         let now = region.coordinator.timestamp().await?;
         let acknowledged = ends
             .iter()
@@ -151,17 +150,7 @@ impl ChangeStream {
             Start::New(id, moment) => (new_cursor(id, moment, now)?, moment, true),
         };
         let until = now.max(moment.unwrap_or_default());
-        let mut closed = self.points(&channels, until).await?;
-        // A standby site asks its primary only for a timestamp that it has not reached, and the cursor
-        // may be from there.
-        for _ in 0..CATCH_UPS_MAX {
-            let mut ends = cursor.positions.iter().zip(&closed);
-            if ends.any(|(position, end)| position.lsn > end.lsn.0) {
-                let reached = closed.iter().map(|end| end.ts).fold(until, Timestamp::max);
-                let later = Timestamp::from_unix_ms(reached.unix_ms() + 1);
-                closed = self.points(&channels, later).await?;
-            }
-        }
+        let closed = self.points(&channels, until).await?;
         let asked = DefinitionsRequest {
             collection: cursor.collection,
             after: cursor.defined,

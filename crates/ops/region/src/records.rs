@@ -1,20 +1,25 @@
-//! The records of a channel from any position on: from the log, or where that is trimmed, from the
-//! archive.
+//! The records of a channel: where they end, and all from any position on, from the log or, where that
+//! is trimmed, from the archive.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use holdfast_node_api::stream_node::ChannelPoint;
 use holdfast_storage::{
     archive::{Archive, ArchiveError, ArchivedRecord},
     mirror::Position,
 };
-use holdfast_types::{ChannelId, Code, Failure, Lsn};
+use holdfast_stream_node::PrimarySite;
+use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
 use holdfast_wal::{TailStream, WalEntry, WalError};
 
-use crate::Region;
+use crate::{Primaries, Region, terms::within};
+
+/// How long the primary may take to say where a channel ends.
+const ASK_MAX: Duration = Duration::from_secs(10);
 
 enum Source {
     Log(TailStream),
@@ -31,6 +36,32 @@ struct Reader {
 }
 
 impl Region {
+    /// A point of a channel that has every write acknowledged so far, at whichever site.
+    ///
+    /// A standby site always asks its primary. Its own clock does not tell what it lacks, because the
+    /// primary's timestamps may be ahead of it.
+    ///
+    /// # Errors
+    /// `Unavailable` if the channel's owner or its primary does not answer.
+    pub async fn acknowledged(&self, channel: ChannelId) -> Result<ChannelPoint, Failure> {
+        let mut ts = Timestamp::ZERO;
+        if !self.catalog.snapshot().is_home(channel) {
+            let primaries = Primaries {
+                link: Arc::clone(&self.link),
+                catalog: Arc::clone(&self.catalog),
+            };
+            let theirs = within(ASK_MAX, "it", primaries.point(channel, ts)).await;
+            let theirs = theirs.map_err(|failure| {
+                let problem = format!(
+                    "this site is a standby, and can't ask its primary for the newest writes: {failure}; try again, or at the primary"
+                );
+                Failure::new(Code::Unavailable, problem)
+            })?;
+            ts = theirs.ts;
+        }
+        self.streams.point_of_channel(channel, ts).await
+    }
+
     /// The records of a channel from `from` on, without a gap, and then new ones as they come. The
     /// stream ends only after an error.
     ///
