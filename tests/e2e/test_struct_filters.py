@@ -230,3 +230,14 @@ def test_mistakes_are_refused(client, mixed, text, options, words):
     with pytest.raises(MilvusException, match=words) as refused:
         client.query(mixed, text, ["id"], limit=5, **options)
     assert refused.value.code == PARAMETER
+
+
+def test_a_struct_is_no_value_to_sort_group_or_aggregate_by(client, mixed):
+    for read in (
+        lambda: client.query(mixed, "", ["count(s)"]),
+        lambda: client.query(mixed, "", ["id"], limit=5, order_by_fields=["s"]),
+        lambda: client.query(mixed, "", ["count(*)"], limit=5, group_by_fields=["s"]),
+        lambda: client.search(mixed, [[0, 0]], anns_field="vector", order_by_fields="s"),
+    ):
+        with pytest.raises(MilvusException, match=r"s is an array of structs.*name a scalar field"):
+            read()

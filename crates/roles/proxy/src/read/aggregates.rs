@@ -18,7 +18,7 @@ use crate::{
     read::{
         cells, groups,
         memory::ReadMemory,
-        order_by::{ORDER_BY, is_sortable, type_name},
+        order_by::{ORDER_BY, check_not_struct, is_sortable, type_name},
         query::QueryPlan,
         sorted,
         view::View,
@@ -262,6 +262,9 @@ fn aggregate(
         format!("field {name} not exist, and the aggregates are count, sum, min, max and avg")
     })?;
     let (called, is_count) = (called.to_lowercase(), function == AggregateFunction::Count);
+    check_not_struct(schema, argument, "aggregated").map_err(|problem| {
+        format!("{problem}, or count its elements with count(*) and an element_filter")
+    })?;
     let (field, data_type) = match schema.field(argument) {
         // Without nulls there are as many values as rows, and none has to be read.
         Some(field) if is_count && !field.nullable => (None, DataType::Int64),
@@ -310,6 +313,8 @@ fn group_fields<'s>(
     let names = params.text(GROUP_BY).unwrap_or("").split(',');
     let mut fields: Vec<&FieldSchema> = Vec::new();
     for name in names.map(str::trim).filter(|name| !name.is_empty()) {
+        check_not_struct(schema, name, "grouped by")
+            .map_err(|problem| params.invalid(GROUP_BY, problem))?;
         let Some(field) = schema.field(name) else {
             return Err(params.invalid(GROUP_BY, format_args!("field {name} not exist")));
         };

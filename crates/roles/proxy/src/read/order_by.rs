@@ -200,8 +200,23 @@ fn json_values(value: Option<Json>) -> [Cell; 2] {
     [Cell::Int(rank), value]
 }
 
+/// Refuses an array of structs where each row needs one value. `usage` completes "it can't be".
+pub(super) fn check_not_struct(
+    schema: &CollectionSchema,
+    name: &str,
+    usage: &str,
+) -> Result<(), String> {
+    match schema.struct_named(name) {
+        None => Ok(()),
+        Some(_) => Err(format!(
+            "field {name} is an array of structs, so it can't be {usage}: name a scalar field outside it"
+        )),
+    }
+}
+
 /// The field, JSON path or dynamic key with this name.
 fn access(schema: &CollectionSchema, name: &str) -> Result<FieldAccess, String> {
+    check_not_struct(schema, name, "sorted by")?;
     if let Some(field) = schema.field(name) {
         return match is_sortable(&field.data_type) {
             true => Ok(FieldAccess::column(field)),

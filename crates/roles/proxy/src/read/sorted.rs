@@ -65,6 +65,7 @@ pub(super) fn keys(
 }
 
 fn field<'s>(schema: &'s CollectionSchema, name: &str) -> Result<&'s FieldSchema, String> {
+    order_by::check_not_struct(schema, name, "sorted by")?;
     match schema.field(name) {
         Some(field) if is_sortable(&field.data_type) => Ok(field),
         Some(field) => Err(format!(

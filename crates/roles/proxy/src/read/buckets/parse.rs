@@ -10,7 +10,7 @@ use holdfast_types::{CollectionSchema, DataType, Failure, FieldSchema};
 use super::{BucketMetric, BucketOrder, Input, Level, SearchAggregation, TopHits};
 use crate::read::{
     aggregates, groups,
-    order_by::{ITEMS_MAX, is_sortable, type_name},
+    order_by::{ITEMS_MAX, check_not_struct, is_sortable, type_name},
     search::Search,
 };
 
@@ -262,6 +262,7 @@ fn field<'s>(
     usage: &str,
 ) -> Result<&'s FieldSchema, String> {
     let name = name.trim();
+    check_not_struct(schema, name, &format!("used as {usage}"))?;
     let is_json = |path: FieldAccess| path.data_type == DataType::Json;
     match schema.field(name) {
         Some(field) if field.data_type != DataType::Json => Ok(field),
