@@ -1,19 +1,26 @@
 //! The typed filter. Decoding enforces the invariants of [`Predicate`], because evaluation relies
 //! on them.
 
+mod parts;
+
 use std::vec;
 
 use holdfast_expr::{
-    ArithOp, BloomFilter, CompareOp, ContainsMode, FieldAccess, Function, InList, LikePattern,
-    MAX_DEPTH, MAX_EDIT_DISTANCE, MAX_MINIMUM_MATCH, MatchMode, Operand, PathStep, Predicate,
-    Quantifier, Regex, Sample,
+    LikePattern, MAX_DEPTH, MAX_EDIT_DISTANCE, MAX_MINIMUM_MATCH, MatchMode, Operand, Predicate,
+    Regex,
 };
 use holdfast_geometry::{Geometry, SpatialCondition};
 use holdfast_proto::internal::node::{self as pb, filter_node::Node, text_match::Mode};
 use holdfast_runtime::blocking::run_in_place;
-use holdfast_types::{DataType, Failure, FieldId, Value};
+use holdfast_types::{DataType, Failure, FieldId};
 
-use super::{Malformed, WireMessage, present, size, unknown};
+use self::parts::{
+    AllowedFields, access_from_wire, access_to_wire, arith_from_wire, arith_to_wire,
+    compare_from_wire, compare_to_wire, function_from_wire, function_to_wire, in_from_wire,
+    in_to_wire, length, mode_from_wire, mode_to_wire, next_level, quantifier_from_wire,
+    quantifier_to_wire, values_from_wire, values_to_wire,
+};
+use super::{Malformed, WireMessage, present};
 
 /// Converting a filter with more terms takes more than a millisecond.
 const SHORT_TERMS_MAX: usize = 10_000;
@@ -63,11 +70,6 @@ fn terms(predicate: &Predicate) -> usize {
 
 fn push(nodes: &mut Vec<pb::FilterNode>, node: Node) {
     nodes.push(pb::FilterNode { node: Some(node) });
-}
-
-/// Number of children or values in a list. In a parsed filter it is limited to far less.
-fn length<T>(list: &[T]) -> u32 {
-    u32::try_from(list.len()).expect("a filter has at most 2 million operands")
 }
 
 fn condition_to_wire(predicate: &Predicate, nodes: &mut Vec<pb::FilterNode>) {
@@ -364,34 +366,6 @@ impl NodeReader {
     }
 }
 
-fn function_to_wire(function: &Function) -> pb::FilterFunction {
-    use pb::filter_function::Function as Wire;
-    let function = match function {
-        Function::StartsWith => Wire::StartsWith(pb::Done {}),
-        Function::BloomMatch(filter) => Wire::BloomMatch(filter.bytes().to_vec().into()),
-        &Function::RandomSample(Sample { share, seed }) => {
-            Wire::RandomSample(pb::RandomSample { share, seed })
-        }
-    };
-    pb::FilterFunction {
-        function: Some(function),
-    }
-}
-
-fn function_from_wire(wire: pb::FilterFunction) -> Result<Function, Malformed> {
-    use pb::filter_function::Function as Wire;
-    match present("call", wire.function)? {
-        Wire::StartsWith(pb::Done {}) => Ok(Function::StartsWith),
-        Wire::BloomMatch(bytes) => BloomFilter::new(bytes[..].into())
-            .map(Function::BloomMatch)
-            .map_err(|problem| Malformed::new("call.bloom_match", problem)),
-        Wire::RandomSample(pb::RandomSample { share, seed }) if (0.0..=1.0).contains(&share) => {
-            Ok(Function::RandomSample(Sample { share, seed }))
-        }
-        Wire::RandomSample(_) => Err(Malformed::new("call.random_sample", "not from 0 to 1")),
-    }
-}
-
 fn spatial_from_wire(wire: pb::Spatial) -> Result<Predicate, Malformed> {
     let pb::Spatial {
         access,
@@ -434,258 +408,4 @@ fn text_match_from_wire(wire: pb::TextMatch) -> Result<Predicate, Malformed> {
         Mode::Slop(slop) => MatchMode::Phrase { slop },
     };
     Ok(Predicate::TextMatch { access, text, mode })
-}
-
-/// The number of levels left below this one.
-fn next_level(levels: usize) -> Result<usize, Malformed> {
-    let left = levels.checked_sub(1);
-    left.ok_or_else(|| Malformed::new("node", format!("nested deeper than {MAX_DEPTH} levels")))
-}
-
-fn in_to_wire(values: &InList) -> pb::InList {
-    let bools = [false, true].into_iter();
-    pb::InList {
-        bools: bools.filter(|b| values.contains_bool(*b)).collect(),
-        ints: values.ints().to_vec(),
-        floats: values.floats().to_vec(),
-        strings: values.strs().iter().map(|s| s.to_string()).collect(),
-    }
-}
-
-fn in_from_wire(wire: pb::InList) -> Result<InList, Malformed> {
-    let pb::InList {
-        bools,
-        ints,
-        floats,
-        strings,
-    } = wire;
-    if floats.iter().any(|float| !float.is_finite()) {
-        return Err(Malformed::new("in.floats", "not finite"));
-    }
-    let bools = bools.into_iter().map(Value::Bool);
-    let ints = ints.into_iter().map(Value::Int);
-    let floats = floats.into_iter().map(Value::Float);
-    let strings = strings.into_iter().map(Value::Str);
-    Ok(InList::new(bools.chain(ints).chain(floats).chain(strings)))
-}
-
-fn values_to_wire(values: &[Value]) -> pb::Values {
-    fn add(value: &Value, out: &mut Vec<pb::Value>) {
-        use pb::value::Value as Wire;
-        let wire = match value {
-            Value::Null => Wire::Null(pb::Done {}),
-            Value::Bool(truth) => Wire::Bool(*truth),
-            Value::Int(int) => Wire::Int(*int),
-            Value::Float(float) => Wire::Float(*float),
-            Value::Str(string) => Wire::String(string.clone()),
-            Value::List(items) => Wire::List(length(items)),
-        };
-        out.push(pb::Value { value: Some(wire) });
-        if let Value::List(items) = value {
-            items.iter().for_each(|item| add(item, out));
-        }
-    }
-    let mut out = Vec::with_capacity(values.len());
-    values.iter().for_each(|value| add(value, &mut out));
-    pb::Values { values: out }
-}
-
-fn values_from_wire(pb::Values { values }: pb::Values) -> Result<Vec<Value>, Malformed> {
-    fn next(left: &mut vec::IntoIter<pb::Value>, levels: usize) -> Result<Value, Malformed> {
-        use pb::value::Value as Wire;
-        let levels = next_level(levels)?;
-        Ok(match present("value", left.next().and_then(|v| v.value))? {
-            Wire::Null(pb::Done {}) => Value::Null,
-            Wire::Bool(truth) => Value::Bool(truth),
-            Wire::Int(int) => Value::Int(int),
-            Wire::Float(float) if float.is_finite() => Value::Float(float),
-            Wire::Float(_) => return Err(Malformed::new("value.float", "not finite")),
-            Wire::String(string) => Value::Str(string),
-            Wire::List(count) if count as usize <= left.len() => {
-                let items = (0..count).map(|_| next(left, levels));
-                Value::List(items.collect::<Result<_, _>>()?)
-            }
-            Wire::List(count) => {
-                return Err(Malformed::new("value.list", format!("{count} are absent")));
-            }
-        })
-    }
-    let mut left = values.into_iter();
-    let mut found = Vec::with_capacity(left.len());
-    while left.len() > 0 {
-        found.push(next(&mut left, MAX_DEPTH)?);
-    }
-    Ok(found)
-}
-
-impl WireMessage for FieldAccess {
-    type Wire = pb::Access;
-
-    fn into_wire(self) -> Result<pb::Access, Failure> {
-        Ok(access_to_wire(&self))
-    }
-
-    fn from_wire(wire: pb::Access) -> Result<Self, Malformed> {
-        access_from_wire(wire, AllowedFields::Scalars)
-    }
-}
-
-fn access_to_wire(access: &FieldAccess) -> pb::Access {
-    use pb::path_step::Step;
-    let FieldAccess {
-        field,
-        data_type,
-        path,
-    } = access;
-    let step = |step: &PathStep| match step {
-        PathStep::Key(key) => Step::Key(key.clone()),
-        PathStep::Index(index) => Step::Index(*index as u64),
-    };
-    let steps = path.iter().map(step);
-    pb::Access {
-        field: field.0,
-        data_type: data_type.wire_number(),
-        element: data_type.element().map(DataType::wire_number),
-        path: steps
-            .map(|step| pb::PathStep { step: Some(step) })
-            .collect(),
-    }
-}
-
-/// The fields that a condition may read.
-#[derive(Clone, Copy, PartialEq)]
-enum AllowedFields {
-    Scalars,
-    AnyField,
-}
-
-fn access_from_wire(wire: pb::Access, allowed: AllowedFields) -> Result<FieldAccess, Malformed> {
-    let pb::Access {
-        field,
-        data_type,
-        element,
-        path,
-    } = wire;
-    let known = |path, number| DataType::name_of(number).ok_or_else(|| unknown(path, number));
-    known("access.data_type", data_type)?;
-    element.map(|e| known("access.element", e)).transpose()?;
-    let data_type = DataType::from_wire(data_type, element.unwrap_or(0))
-        .filter(|t| t.is_array() == element.is_some())
-        .ok_or_else(|| Malformed::new("access.element", "not that of the type"))?;
-    if data_type.is_vector() && allowed == AllowedFields::Scalars {
-        return Err(Malformed::new("access.data_type", "a vector"));
-    }
-    let steps = path.into_iter().map(step_from_wire);
-    let access = FieldAccess {
-        field: FieldId(field),
-        data_type,
-        path: steps.collect::<Result<_, _>>()?,
-    };
-    match access.has_valid_path() {
-        true => Ok(access),
-        false => Err(Malformed::new("access.path", "not one into the type")),
-    }
-}
-
-fn step_from_wire(pb::PathStep { step }: pb::PathStep) -> Result<PathStep, Malformed> {
-    use pb::path_step::Step;
-    Ok(match present("access.path", step)? {
-        Step::Key(key) => PathStep::Key(key),
-        Step::Index(index) => PathStep::Index(size("access.path.index", index)?),
-    })
-}
-
-fn quantifier_to_wire(quantifier: Quantifier) -> pb::elements::Quantifier {
-    use pb::elements::Quantifier as Wire;
-    match quantifier {
-        Quantifier::Filter => Wire::Filter(pb::Done {}),
-        Quantifier::Any => Wire::Any(pb::Done {}),
-        Quantifier::All => Wire::All(pb::Done {}),
-        Quantifier::AtLeast(threshold) => Wire::AtLeast(threshold),
-        Quantifier::AtMost(threshold) => Wire::AtMost(threshold),
-        Quantifier::Exactly(threshold) => Wire::Exactly(threshold),
-    }
-}
-
-fn quantifier_from_wire(wire: pb::elements::Quantifier) -> Quantifier {
-    use pb::elements::Quantifier as Wire;
-    match wire {
-        Wire::Filter(pb::Done {}) => Quantifier::Filter,
-        Wire::Any(pb::Done {}) => Quantifier::Any,
-        Wire::All(pb::Done {}) => Quantifier::All,
-        Wire::AtLeast(threshold) => Quantifier::AtLeast(threshold),
-        Wire::AtMost(threshold) => Quantifier::AtMost(threshold),
-        Wire::Exactly(threshold) => Quantifier::Exactly(threshold),
-    }
-}
-
-fn compare_to_wire(op: CompareOp) -> pb::CompareOp {
-    match op {
-        CompareOp::Eq => pb::CompareOp::Eq,
-        CompareOp::Ne => pb::CompareOp::Ne,
-        CompareOp::Lt => pb::CompareOp::Lt,
-        CompareOp::Le => pb::CompareOp::Le,
-        CompareOp::Gt => pb::CompareOp::Gt,
-        CompareOp::Ge => pb::CompareOp::Ge,
-    }
-}
-
-fn compare_from_wire(number: i32) -> Result<CompareOp, Malformed> {
-    Ok(match pb::CompareOp::try_from(number) {
-        Ok(pb::CompareOp::Eq) => CompareOp::Eq,
-        Ok(pb::CompareOp::Ne) => CompareOp::Ne,
-        Ok(pb::CompareOp::Lt) => CompareOp::Lt,
-        Ok(pb::CompareOp::Le) => CompareOp::Le,
-        Ok(pb::CompareOp::Gt) => CompareOp::Gt,
-        Ok(pb::CompareOp::Ge) => CompareOp::Ge,
-        Ok(pb::CompareOp::Unset) | Err(_) => return Err(unknown("compare", number)),
-    })
-}
-
-fn arith_to_wire(op: ArithOp) -> pb::ArithOp {
-    match op {
-        ArithOp::Add => pb::ArithOp::Add,
-        ArithOp::Sub => pb::ArithOp::Sub,
-        ArithOp::Mul => pb::ArithOp::Mul,
-        ArithOp::Div => pb::ArithOp::Div,
-        ArithOp::Mod => pb::ArithOp::Mod,
-        ArithOp::BitAnd => pb::ArithOp::BitAnd,
-        ArithOp::BitOr => pb::ArithOp::BitOr,
-        ArithOp::BitXor => pb::ArithOp::BitXor,
-        ArithOp::ShiftLeft => pb::ArithOp::ShiftLeft,
-        ArithOp::ShiftRight => pb::ArithOp::ShiftRight,
-    }
-}
-
-fn arith_from_wire(number: i32) -> Result<ArithOp, Malformed> {
-    Ok(match pb::ArithOp::try_from(number) {
-        Ok(pb::ArithOp::Add) => ArithOp::Add,
-        Ok(pb::ArithOp::Sub) => ArithOp::Sub,
-        Ok(pb::ArithOp::Mul) => ArithOp::Mul,
-        Ok(pb::ArithOp::Div) => ArithOp::Div,
-        Ok(pb::ArithOp::Mod) => ArithOp::Mod,
-        Ok(pb::ArithOp::BitAnd) => ArithOp::BitAnd,
-        Ok(pb::ArithOp::BitOr) => ArithOp::BitOr,
-        Ok(pb::ArithOp::BitXor) => ArithOp::BitXor,
-        Ok(pb::ArithOp::ShiftLeft) => ArithOp::ShiftLeft,
-        Ok(pb::ArithOp::ShiftRight) => ArithOp::ShiftRight,
-        Ok(pb::ArithOp::Unset) | Err(_) => return Err(unknown("arith", number)),
-    })
-}
-
-fn mode_to_wire(mode: ContainsMode) -> pb::ContainsMode {
-    match mode {
-        ContainsMode::One => pb::ContainsMode::One,
-        ContainsMode::All => pb::ContainsMode::All,
-        ContainsMode::Any => pb::ContainsMode::Any,
-    }
-}
-
-fn mode_from_wire(number: i32) -> Result<ContainsMode, Malformed> {
-    Ok(match pb::ContainsMode::try_from(number) {
-        Ok(pb::ContainsMode::One) => ContainsMode::One,
-        Ok(pb::ContainsMode::All) => ContainsMode::All,
-        Ok(pb::ContainsMode::Any) => ContainsMode::Any,
-        Ok(pb::ContainsMode::Unset) | Err(_) => return Err(unknown("contains.mode", number)),
-    })
 }
