@@ -102,6 +102,19 @@ fn a_manifest_without_complete_from_is_complete_only_from_what_it_covers() {
 }
 
 #[test]
+fn a_manifest_with_deciles_of_times_keeps_its_bytes() {
+    let golden = include_bytes!("golden/manifest-1-times.bin");
+    let (late, null) = (1_750_000_000_000_000, i64::MAX);
+    let mut timed = manifest();
+    timed.segments[0].times = vec![TimeDeciles {
+        field: FieldId(101),
+        times: [-5, -1, 0, 0, 1, 7, 300, late, late + 1, null, null],
+    }];
+    assert_eq!(hex(&encode_manifest(&timed)), hex(golden));
+    assert_eq!(decode_manifest(&Bytes::from_static(golden)), Ok(timed));
+}
+
+#[test]
 fn the_deciles_of_times_are_kept_and_checked() {
     let mut segment = manifest().segments.remove(0);
     let deciles = holdfast_types::TimeDeciles::of(FieldId(101), vec![-5, 7, i64::MAX]);
