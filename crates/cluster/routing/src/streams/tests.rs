@@ -44,6 +44,8 @@ struct State {
     points: Vec<Guarantee>,
     /// The last record of channels that get no more writes.
     last_record: Option<ChannelPoint>,
+    /// The applied points of shards whose channel has another last record.
+    applied_points: BTreeMap<u32, ChannelPoint>,
     /// How long it takes to count.
     counts_in: Duration,
     /// For each count, whether it was asked as a standby.
@@ -136,7 +138,10 @@ impl fake::StreamNode for Node {
 
     async fn applied_point(&self, shards: Shards) -> Result<ReadPoint, Failure> {
         self.check_alive()?;
-        let last = self.state.lock().last_record;
+        let state = self.state.lock();
+        let mut only = shards.only.iter().flat_map(|only| only.iter());
+        let own = only.find_map(|shard| state.applied_points.get(shard));
+        let last = own.copied().or(state.last_record);
         Ok(point_at(&shards, last.unwrap_or_default()))
     }
 

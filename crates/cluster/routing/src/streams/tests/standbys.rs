@@ -114,6 +114,23 @@ async fn bounded_reads_of_idle_channels_continue_with_what_the_owner_has_confirm
     assert_eq!(bounded().await, Err(Code::Unavailable));
 }
 
+/// The point would be that of the other channel, and hide rows of any age.
+#[tokio::test(start_paused = true)]
+async fn a_standby_supplies_no_point_if_one_channel_is_ahead_of_the_clock() {
+    let world = world().await;
+    world.a.state.lock().is_dead = true;
+    world.b.state.lock().last_record = Some(record(8, 1));
+    for (ahead_ms, expected) in [(0, Ok(ago(1))), (3_600_000, Err(Code::Unavailable))] {
+        let last = ChannelPoint {
+            lsn: Lsn(9),
+            ts: Timestamp::from_unix_ms(NOW_MS + ahead_ms),
+        };
+        world.b.state.lock().applied_points.insert(1, last);
+        let bounded = point(&world, &[0, 1], Guarantee::AtLeast(ago(5))).await;
+        assert_eq!(bounded, expected, "{ahead_ms} ms ahead");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_standby_that_lacks_a_write_of_this_router_supplies_no_point() {
     let world = world().await;
