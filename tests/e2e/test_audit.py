@@ -8,6 +8,7 @@ import grpc
 import pytest
 from pymilvus import MilvusClient, MilvusException
 from server import run_holdfast
+from test_access import http
 
 pytestmark = pytest.mark.process
 
@@ -36,6 +37,8 @@ def test_definitions_and_access_changes_are_recorded_with_user_and_result(start_
         shown = run_holdfast("ctl", "status", "--server", server.uri, "--token-file", str(token), timeout=60)
         assert (shown.returncode == 0, "books" in shown.stdout) == (is_allowed, is_allowed), shown
         assert ("the role admin" in shown.stderr) != is_allowed, shown
+    assert [http(server, "/slow-requests", login)[0] for login in (f"app:{APP}", f"root:{ROOT}")] == [403, 200]
+    assert http(server, "/api-keys", f"app:{APP}")[0] == 200
     root.close()
     app.close()
     server.stop()
@@ -52,6 +55,8 @@ def test_definitions_and_access_changes_are_recorded_with_user_and_result(start_
     assert recorded["DropCollection", "app"]["result"] != "ok"
     assert recorded["GetClusterStatus", "root"]["result"] == "ok"
     assert recorded["GetClusterStatus", "app"]["result"] != "ok"
+    assert [recorded["ListSlowRequests", user]["result"] for user in ("app", "root")] == ["permission_denied", "ok"]
+    assert recorded["ListApiKeys", "app"]["class"] == "access"
     assert not {"Insert", "Search", "Query"} & {line["call"] for line in lines}
 
 

@@ -8,16 +8,14 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
 };
 use holdfast_access::{Access, Account, Directory, Principal, credentials::Credentials};
-use holdfast_proxy::audit::{Class, Event};
+use holdfast_proxy::audit::Class;
 use holdfast_types::{Code, Failure};
 use serde::{Deserialize, Serialize};
 
-use super::guard::{Guard, Opened, Sender, Visitor};
+use super::guard::{DENIED, Guard, Opened, Sender, Visitor};
 
 /// Longest time until a key expires.
 const EXPIRES_IN_MAX: Duration = Duration::from_secs(3_660 * 24 * 3_600);
-/// The audit log entry for a request that its sender is not allowed to make.
-const DENIED: &str = "permission_denied";
 
 type Refusal = (StatusCode, String);
 
@@ -50,8 +48,10 @@ pub(super) struct WantedKey {
 pub(super) async fn list(
     State(guard): State<Guard>,
     Extension(visitor): Extension<Visitor>,
+    Extension(sender): Extension<Sender>,
 ) -> Result<Json<Vec<ShownKey>>, Refusal> {
     let (opened, user) = (opened(&guard)?, user(&visitor)?);
+    opened.record(("ListApiKeys", Class::Access), &visitor, sender, "", "ok");
     let directory = opened.gate.access().directory();
     let accounts = directory.accounts();
     let shown = accounts.filter(|a| user.is_admin() || a.user.name == user.user.name);
@@ -77,7 +77,8 @@ pub(super) async fn create(
 ) -> Result<Json<ShownKey>, Refusal> {
     let (opened, user) = (opened(&guard)?, user(&visitor)?);
     let name = wanted.user.as_ref().unwrap_or(&user.user.name).clone();
-    let record = |result| record(opened, "CreateApiKey", user, sender, &name, result);
+    let call = ("CreateApiKey", Class::Access);
+    let record = |result| opened.record(call, &visitor, sender, &name, result);
     let sent = headers.get(header::AUTHORIZATION);
     let sent = sent
         .and_then(|value| value.to_str().ok())
@@ -131,10 +132,10 @@ pub(super) async fn drop(
         return Err((StatusCode::NOT_FOUND, why.to_owned()));
     };
     let dropped = access.drop_key(&owner, &id).await;
-    record(
-        opened,
-        "DropApiKey",
-        user,
+    let call = ("DropApiKey", Class::Access);
+    opened.record(
+        call,
+        &visitor,
         sender,
         &owner,
         result(dropped.as_ref().err()),
@@ -187,24 +188,4 @@ fn refusal(failure: Failure) -> Refusal {
 
 fn result(failure: Option<&Failure>) -> &'static str {
     failure.map_or("ok", |failure| failure.code.name())
-}
-
-fn record(
-    opened: &Opened,
-    call: &'static str,
-    user: &Account,
-    Sender(peer): Sender,
-    subject: &str,
-    result: &'static str,
-) {
-    opened.audit.record(&Event {
-        call,
-        class: Class::Access,
-        user: user.user.name.clone(),
-        peer,
-        database: String::new(),
-        collection: String::new(),
-        subject: subject.to_owned(),
-        result,
-    });
 }

@@ -1,14 +1,13 @@
 //! `/channels`: adds channels.
 
 use axum::{Extension, Json, extract::State, http::StatusCode};
-use holdfast_access::Principal;
-use holdfast_proxy::audit::{Class, Event};
+use holdfast_proxy::audit::Class;
 use holdfast_types::Code;
 use serde::{Deserialize, Serialize};
 
 use super::{
     Endpoints,
-    guard::{Sender, Visitor},
+    guard::{DENIED, Sender, Visitor},
 };
 
 /// The number of all channels.
@@ -22,32 +21,20 @@ pub(super) struct Count {
 pub(super) async fn grow(
     State(endpoints): State<Endpoints>,
     Extension(visitor): Extension<Visitor>,
-    Extension(Sender(peer)): Extension<Sender>,
+    Extension(sender): Extension<Sender>,
     Json(wanted): Json<Count>,
 ) -> Result<Json<Count>, (StatusCode, String)> {
     let (Some(admin), Some(opened)) = (endpoints.admin.get(), endpoints.guard.opened()) else {
         let why = "the process is starting, or is only a log-node\n";
         return Err((StatusCode::SERVICE_UNAVAILABLE, why.to_owned()));
     };
-    let (user, is_allowed) = match &visitor {
-        Visitor::User(Principal::Account(account)) => (&*account.user.name, account.is_admin()),
-        Visitor::User(Principal::Anybody) => ("", true),
-        Visitor::Stranger | Visitor::Operator => ("", false),
-    };
-    let record = |result: &'static str| {
-        opened.audit.record(&Event {
-            call: "GrowChannels",
-            class: Class::Definition,
-            user: user.to_owned(),
-            peer,
-            database: String::new(),
-            collection: String::new(),
-            subject: wanted.channels.to_string(),
-            result,
-        });
-    };
-    if !is_allowed {
-        record("permission_denied");
+    let (call, subject) = (
+        ("GrowChannels", Class::Definition),
+        wanted.channels.to_string(),
+    );
+    let record = |result| opened.record(call, &visitor, sender, &subject, result);
+    if !visitor.is_admin() {
+        record(DENIED);
         let why = "only an admin may add channels\n";
         return Err((StatusCode::FORBIDDEN, why.to_owned()));
     }

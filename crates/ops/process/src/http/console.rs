@@ -14,14 +14,14 @@ use axum::{
     routing::{get, post},
 };
 use holdfast_access::Principal;
-use holdfast_proxy::SlowRequest;
+use holdfast_proxy::{SlowRequest, audit::Class};
 use holdfast_settings::Config;
 use serde_json::{Value, json};
 use tonic::{codegen::Service, transport::server::TcpConnectInfo};
 
 use super::{
     Endpoints,
-    guard::{Sender, Visitor},
+    guard::{DENIED, Sender, Visitor},
 };
 
 /// The name, media type and text of each file in `console/`.
@@ -199,7 +199,7 @@ pub(super) async fn session(
     let opened = endpoints.guard.opened();
     Ok(Json(json!({
         "user": user,
-        "is_admin": is_admin(&visitor),
+        "is_admin": visitor.is_admin(),
         "sees_status": visitor.sees_status(),
         "version": endpoints.version,
         "now_ms": opened.map(|opened| opened.gate.clock().unix_ms()),
@@ -210,8 +210,16 @@ pub(super) async fn session(
 pub(super) async fn slow_requests(
     State(endpoints): State<Endpoints>,
     Extension(visitor): Extension<Visitor>,
+    Extension(sender): Extension<Sender>,
 ) -> Result<Json<Vec<SlowRequest>>, Refusal> {
-    if !is_admin(&visitor) {
+    let record = |result| {
+        if let Some(opened) = endpoints.guard.opened() {
+            let call = ("ListSlowRequests", Class::Definition);
+            opened.record(call, &visitor, sender, "", result);
+        }
+    };
+    if !visitor.is_admin() {
+        record(DENIED);
         let why = "only an admin may see the requests of others\n";
         return Err((StatusCode::FORBIDDEN, why));
     }
@@ -219,13 +227,6 @@ pub(super) async fn slow_requests(
         let why = "this process is starting, or is only a log-node\n";
         return Err((StatusCode::SERVICE_UNAVAILABLE, why));
     };
+    record("ok");
     Ok(Json(admin.proxy.slow_requests()))
-}
-
-fn is_admin(visitor: &Visitor) -> bool {
-    match visitor {
-        Visitor::User(Principal::Account(account)) => account.is_admin(),
-        Visitor::User(Principal::Anybody) => true,
-        Visitor::Stranger | Visitor::Operator => false,
-    }
 }

@@ -16,6 +16,9 @@ use holdfast_access::{Gate, Options, Place, Principal, Privilege};
 use holdfast_proxy::audit::{AuditLog, Class, Event};
 use tonic::transport::server::TcpConnectInfo;
 
+/// The result in the audit log of a request that its sender is not allowed to make.
+pub(super) const DENIED: &str = "permission_denied";
+
 /// The address that a request comes from, if that is known.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sender(pub(super) Option<SocketAddr>);
@@ -32,6 +35,15 @@ pub(super) enum Visitor {
 }
 
 impl Visitor {
+    /// Whether this visitor has the role `admin`, or needs none.
+    pub(super) fn is_admin(&self) -> bool {
+        match self {
+            Self::User(Principal::Account(account)) => account.is_admin(),
+            Self::User(Principal::Anybody) => true,
+            Self::Stranger | Self::Operator => false,
+        }
+    }
+
     /// Whether this visitor may know that a collection exists.
     pub(super) fn sees_collection(&self, database: &str, collection: &str) -> bool {
         match self {
@@ -62,7 +74,36 @@ pub(crate) struct Guard {
 /// State that is available only once the metadata store is open.
 pub(super) struct Opened {
     pub(super) gate: Arc<Gate>,
-    pub(super) audit: AuditLog,
+    audit: AuditLog,
+}
+
+impl Opened {
+    /// Writes the audit line of a request that is about no database.
+    pub(super) fn record(
+        &self,
+        (call, class): (&'static str, Class),
+        visitor: &Visitor,
+        Sender(peer): Sender,
+        subject: &str,
+        result: &'static str,
+    ) {
+        let user = match visitor {
+            Visitor::User(Principal::Account(account)) => account.user.name.clone(),
+            Visitor::User(Principal::Anybody) | Visitor::Stranger | Visitor::Operator => {
+                String::new()
+            }
+        };
+        self.audit.record(&Event {
+            call,
+            class,
+            user,
+            peer,
+            database: String::new(),
+            collection: String::new(),
+            subject: subject.to_owned(),
+            result,
+        });
+    }
 }
 
 impl Guard {
