@@ -1,9 +1,14 @@
 //! Collects what the rules of the tiers look at, from within a running process.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{FutureExt, future::BoxFuture};
 use holdfast_access::{Gate, model::ROOT, password};
+use holdfast_members::available_query_nodes;
 use holdfast_meta::{FormatLevel, ScheduleStep};
 use holdfast_region::SiteStatus;
 use holdfast_settings::Config;
@@ -30,8 +35,18 @@ pub(super) struct Facts {
     pub(super) schedules: Vec<FullSchedule>,
     /// Database and name of each collection that is loaded with one replica.
     pub(super) with_one_replica: Vec<(String, String)>,
+    /// The other loaded collections.
+    pub(super) replicated: Vec<Replicated>,
     /// This site, and the others.
     pub(super) site: SiteStatus,
+}
+
+/// A collection with several replicas, and where they can be placed.
+pub(super) struct Replicated {
+    /// As `DATABASE.NAME`.
+    pub(super) name: String,
+    /// For each of its resource groups, the zones of the query-nodes that serve it there.
+    pub(super) zones: Vec<BTreeSet<Arc<str>>>,
 }
 
 /// A schedule of backups of everything, and what it has done.
@@ -80,15 +95,33 @@ impl AdminService {
             }
         }
         let snapshot = catalog.snapshot();
-        let mut with_one_replica = Vec::new();
+        let members = self.reporter.members.now();
+        let nodes = available_query_nodes(&members).map(|it| (&*it.node, &it.zone));
+        let zone_of: BTreeMap<&str, &Arc<str>> = nodes.collect();
+        let assignment = snapshot
+            .resource_groups()
+            .assign_nodes(zone_of.keys().copied());
+        let (mut with_one_replica, mut replicated) = (Vec::new(), Vec::new());
         for meta in snapshot.collections() {
-            if meta.load.as_ref().is_some_and(|load| load.replicas < 2)
-                && let Some(database) = snapshot.database_by_id(meta.database)
-            {
+            let (Some(load), Some(database)) = (&meta.load, snapshot.database_by_id(meta.database))
+            else {
+                continue;
+            };
+            if load.replicas < 2 {
                 with_one_replica.push((database.name.clone(), meta.name.clone()));
+                continue;
             }
+            let zones = assignment.serving(load).into_iter().map(|group| {
+                let nodes = group.nodes.into_iter();
+                nodes.map(|node| Arc::clone(zone_of[node])).collect()
+            });
+            replicated.push(Replicated {
+                name: format!("{}.{}", database.name, meta.name),
+                zones: zones.collect(),
+            });
         }
         with_one_replica.sort();
+        replicated.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(rules::judge(&Facts {
             now_ms: self.gate.clock().unix_ms(),
             config: Arc::clone(&self.config),
@@ -97,6 +130,7 @@ impl AdminService {
             has_default_password,
             schedules,
             with_one_replica,
+            replicated,
             site,
         }))
     }

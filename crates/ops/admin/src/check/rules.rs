@@ -6,7 +6,10 @@ use holdfast_meta::{FormatLevel, topology::DEFAULT_GROUP};
 use holdfast_region::{GroupStatus, Role};
 use holdfast_settings::Kind;
 
-use super::{Check, Finding, Tier, facts::Facts};
+use super::{
+    Check, Finding, Tier,
+    facts::{Facts, Replicated},
+};
 use crate::status::{NodeStatus, Status};
 
 pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -297,7 +300,31 @@ fn serving_nodes(facts: &Facts) -> Vec<Gap> {
             ),
         ));
     }
+    let exposed = facts.replicated.iter().filter(|it| may_share_a_zone(it));
+    let exposed = Vec::from_iter(exposed.map(|it| it.name.clone()));
+    if !exposed.is_empty() && zones_with(status, "query-node").len() >= 2 {
+        gaps.push(gap(
+            format!(
+                "in their resource groups, all replicas can be in one zone: {}",
+                names(&exposed)
+            ),
+            "load each into one group that has nodes in two zones: client.describe_resource_group(GROUP) lists them",
+        ));
+    }
     gaps
+}
+
+/// Whether all replicas of a segment can be in one zone. One group spreads them over its zones.
+/// Several groups have one each, on any of their nodes.
+fn may_share_a_zone(collection: &Replicated) -> bool {
+    match &collection.zones[..] {
+        [] => false,
+        [only] => only.len() < 2,
+        [first, others @ ..] => {
+            let mut zones = first.iter();
+            zones.any(|zone| others.iter().all(|other| other.contains(zone)))
+        }
+    }
 }
 
 /// The zones in which a node with this role works.

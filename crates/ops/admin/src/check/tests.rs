@@ -8,7 +8,7 @@ use holdfast_settings::{Config, Kind};
 
 use super::{
     Tier,
-    facts::{Facts, FullSchedule},
+    facts::{Facts, FullSchedule, Replicated},
     rules::{DAY_MS, judge},
 };
 use crate::status::{ChannelStatus, NodeStatus, SecondBucketStatus, Standby, Status};
@@ -33,6 +33,15 @@ fn site(name: &str, role: Role) -> SiteStatus {
             },
         }],
         ..SiteStatus::default()
+    }
+}
+
+/// A collection whose resource groups have nodes in these zones.
+fn replicated(groups: &[&str]) -> Replicated {
+    let zones = |group: &&str| group.split(' ').map(Arc::from).collect();
+    Replicated {
+        name: "shop.books".to_owned(),
+        zones: groups.iter().map(zones).collect(),
     }
 }
 
@@ -81,6 +90,7 @@ fn flawless() -> Facts {
             trial: done,
         }],
         with_one_replica: Vec::new(),
+        replicated: vec![replicated(&["a b"]), replicated(&["a b", "c"])],
         site: SiteStatus {
             others: vec![site("west", Role::Standby)],
             ..site("east", Role::Primary)
@@ -217,6 +227,14 @@ fn everything_that_serves_must_outlive_a_zone() {
         }
     };
     check(one_proxy, bucket, "proxy is ready only in zone-a");
+}
+
+#[test]
+fn resource_groups_must_keep_replicas_in_different_zones() {
+    for groups in [&["a"][..], &["a", "a"], &["a b", "b c"]] {
+        let defect = |it: &mut Facts| it.replicated.push(replicated(groups));
+        check(defect, Tier::Bucket, "one zone: shop.books");
+    }
 }
 
 #[test]
