@@ -145,6 +145,35 @@ def test_a_second_run_only_compares_and_an_update_makes_equal(client, name, targ
     assert rows(target.client, name) == rows(client, name)
 
 
+def test_an_update_drops_the_properties_and_indexes_that_the_source_has_dropped(client, name, target):
+    def add_index(field, **options):
+        index = client.prepare_index_params()
+        index.add_index(field, **options)
+        client.create_index(name, index)
+
+    create_small(client, name, properties={"collection.ttl.seconds": "86400", "owner": "me"})
+    for key in ("kept", "gone"):
+        add_index("j", index_name=key, index_type="INVERTED", json_path=f'j["{key}"]', json_cast_type="double")
+    target.copy(name)
+    own = {"recovery.window": "7d", "collection.searchRate.max.vps": "1000"}
+    target.client.alter_collection_properties(name, own)
+    client.drop_collection_properties(name, ["collection.ttl.seconds"])
+    client.release_collection(name)
+    for index in ("gone", "v"):
+        client.drop_index(name, index)
+    add_index("v", index_type="FLAT", metric_type="IP")
+
+    ttl, scalar, vector = target.copy(name, "--update", "--load")["notes"]
+
+    assert "collection.ttl.seconds=86400 is dropped" in ttl
+    assert "index gone of j is dropped" in scalar
+    assert "another type or metric" in vector
+    properties = target.client.describe_collection(name)["properties"]
+    assert "collection.ttl.seconds" not in properties
+    assert properties.items() >= (own | {"owner": "me"}).items()
+    assert sorted(target.client.list_indexes(name)) == ["kept", "v"]
+
+
 def test_a_collection_that_is_no_copy_is_not_touched(client, name, target):
     for side in (client, target.client):
         create_small(side, name)

@@ -113,6 +113,9 @@ impl<'a> Steps<'a> {
         let loaded = definitions::load(self.source).await;
         loaded.context("cannot load it in the source")?;
         let is_unfinished = checkpoint.is_some();
+        if updates {
+            definition.prune(target, &mut self.report.notes).await?;
+        }
         if is_unfinished || updates {
             definition.prepare(target, &mut self.report.notes).await?;
         }

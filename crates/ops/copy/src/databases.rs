@@ -26,7 +26,7 @@ pub struct Options {
     pub skipped_fields: Vec<String>,
     /// Load collections of the source that are not loaded, and release them afterwards.
     pub load: bool,
-    /// Make the rows of earlier copies equal to those of the source.
+    /// Make the rows, properties and indexes of earlier copies equal to those of the source.
     pub update: bool,
 }
 

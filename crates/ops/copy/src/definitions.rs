@@ -8,7 +8,7 @@ use holdfast_proto::{
     milvus::{
         common::{KeyValuePair, LoadState},
         milvus::{DescribeCollectionResponse, IndexDescription},
-        schema::{CollectionSchema, DataType, FunctionSchema, FunctionType},
+        schema::{CollectionSchema, DataType, FieldSchema, FunctionSchema, FunctionType},
     },
 };
 use prost::Message;
@@ -16,12 +16,14 @@ use tokio::time::sleep;
 
 use crate::{
     rows::DYNAMIC,
-    server::{Collection, PAUSE, request},
+    server::{Collection, PAUSE, Refused, request},
 };
 
 /// Property that lets rows bring their keys although the server generates them.
 const GIVEN_KEYS: &str = "allow_insert_auto_id";
 const TTL: &str = "collection.ttl.seconds";
+/// Properties that a copy may have although its source does not.
+const OF_TARGET: [&str; 4] = [GIVEN_KEYS, "auto_id.floor", "recovery.window", "timezone"];
 /// The numbers that the protocol keeps for vector types.
 const VECTOR_TYPES: Range<i32> = 100..200;
 /// The `code` and the older `error_code` for a collection without indexes.
@@ -164,6 +166,49 @@ impl Definition {
         self.schema.fields.iter().any(|field| field.auto_id)
     }
 
+    /// Before an update: drops the properties and scalar indexes that the source does not have. A time
+    /// to live that stayed would go on deleting rows.
+    pub(crate) async fn prune(
+        &self,
+        target: Collection<'_>,
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<()> {
+        let mut note = |what: String, refused: Option<Refused>| {
+            notes.push(match refused {
+                None => format!("{what} is dropped, because the source does not have it"),
+                Some(why) => format!("{what} stays, although the source does not have it: {why}"),
+            });
+        };
+        let copy = describe(target).await?;
+        for KeyValuePair { key, value } in &copy.properties {
+            let is_never_copied = is_own(key) || is_placement(key) || is_limit(key, value);
+            let is_in_source = kv::get(&self.described.properties, key).is_some();
+            if is_in_source || is_never_copied || OF_TARGET.contains(&key.as_str()) {
+                continue;
+            }
+            let alter = request!(AlterCollectionRequest, target, delete_keys: vec![key.clone()]);
+            let refused = target.server.ask(alter).await?.err();
+            note(format!("property {key}={value}"), refused);
+        }
+        // A loaded collection needs its vector indexes, and they take long to build.
+        let schema = copy.schema.unwrap_or_default();
+        let vectors = vector_fields(&schema);
+        for index in indexes(target).await? {
+            let (name, field) = (&index.index_name, &index.field_name);
+            let is_in_source = self
+                .indexes
+                .iter()
+                .any(|original| is_copy(&index, original));
+            if is_in_source || vectors.iter().any(|(vector, _)| vector == field) {
+                continue;
+            }
+            let request = request!(DropIndexRequest, target, index_name: name.clone());
+            let refused = target.server.ask(request).await?.err();
+            note(format!("index {name} of {field}"), refused);
+        }
+        Ok(())
+    }
+
     /// Before the rows: properties, partitions and indexes.
     pub(crate) async fn prepare(
         &self,
@@ -176,9 +221,7 @@ impl Definition {
             if key == TTL && value.parse::<i64>().is_ok_and(|seconds| seconds > 0) {
                 notes.push(format!("the time to live of {value} s starts again"));
             }
-            // The schema says whether there is a dynamic field.
-            let is_own = key.starts_with("copy.") || key == "dynamicfield.enabled";
-            if is_own || present.contains(property) {
+            if is_own(key) || present.contains(property) {
                 continue;
             }
             let left_out = format!("property {key}={value} is left out");
@@ -216,7 +259,12 @@ impl Definition {
         for index in &self.indexes {
             let (name, field) = (&index.index_name, &index.field_name);
             let is_it = |i: &IndexDescription| i.index_name == *name && i.field_name == *field;
-            if present.iter().any(is_it) {
+            if let Some(earlier) = present.iter().find(|&i| is_it(i)) {
+                if !is_copy(earlier, index) {
+                    notes.push(format!(
+                        "index {name} of {field} has another type or metric than in the source: to replace it, drop it in the target and run the command with --update"
+                    ));
+                }
                 continue;
             }
             let params = index.params.iter().filter(|p| p.key != "served_by");
@@ -231,15 +279,8 @@ impl Definition {
         }
         // The rows are verified by queries, and a load needs an index on every vector field.
         let present = indexes(target).await?;
-        let plain = self.schema.fields.iter().map(|f| (f.name.clone(), f));
-        let nested = self.schema.struct_array_fields.iter().flat_map(|parent| {
-            let fields = parent.fields.iter();
-            fields.map(|f| (format!("{}[{}]", parent.name, f.name), f))
-        });
-        let fields: Vec<_> = plain.chain(nested).collect();
-        for (name, field) in &fields {
-            let is_indexed = present.iter().any(|index| index.field_name == *name);
-            if is_indexed || !VECTOR_TYPES.contains(&field.data_type) {
+        for (name, field) in &vector_fields(&self.schema) {
+            if present.iter().any(|index| index.field_name == *name) {
                 continue;
             }
             let original = self.indexes.iter().find(|index| index.field_name == *name);
@@ -314,6 +355,34 @@ impl Definition {
 fn names(schema: &CollectionSchema) -> impl Iterator<Item = &String> {
     let structs = schema.struct_array_fields.iter().map(|field| &field.name);
     schema.fields.iter().map(|field| &field.name).chain(structs)
+}
+
+/// The vector fields, also those of structs, with the names by which indexes refer to them.
+fn vector_fields(schema: &CollectionSchema) -> Vec<(String, &FieldSchema)> {
+    let plain = schema.fields.iter().map(|f| (f.name.clone(), f));
+    let nested = schema.struct_array_fields.iter().flat_map(|parent| {
+        let fields = parent.fields.iter();
+        fields.map(|f| (format!("{}[{}]", parent.name, f.name), f))
+    });
+    let all = plain.chain(nested);
+    all.filter(|(_, f)| VECTOR_TYPES.contains(&f.data_type))
+        .collect()
+}
+
+/// Whether an index has the name, field, type and metric of the original. Servers add other parameters.
+fn is_copy(index: &IndexDescription, original: &IndexDescription) -> bool {
+    let agrees = |key: &str| match (kv::get(&index.params, key), kv::get(&original.params, key)) {
+        (Some(own), Some(wanted)) => own.eq_ignore_ascii_case(wanted),
+        _ => true,
+    };
+    index.index_name == original.index_name
+        && index.field_name == original.field_name
+        && ["index_type", "metric_type"].into_iter().all(agrees)
+}
+
+/// Whether a property holds the state of a copy, or repeats that the schema has a dynamic field.
+fn is_own(key: &str) -> bool {
+    key.starts_with("copy.") || key == "dynamicfield.enabled"
 }
 
 /// Whether a property says on which nodes, or on how many, collections are loaded.

@@ -155,6 +155,7 @@ calls! {
     "DescribeDatabase": DescribeDatabaseRequest -> DescribeDatabaseResponse;
     "DescribeIndex": DescribeIndexRequest -> DescribeIndexResponse;
     "DropCollection": DropCollectionRequest;
+    "DropIndex": DropIndexRequest;
     "DropSnapshot": DropSnapshotRequest;
     "GetLoadState": GetLoadStateRequest -> GetLoadStateResponse;
     "GetRestoreSnapshotState": GetRestoreSnapshotStateRequest -> GetRestoreSnapshotStateResponse;
