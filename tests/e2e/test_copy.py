@@ -11,6 +11,7 @@ from server import Server, find_binary, run_holdfast, wait_until
 from test_embedding import create as create_with_function
 from test_embedding import embedding, models  # noqa: F401
 from test_export import create_small, create_with_all_types, row
+from test_file_resources import create as create_with_stop_words
 
 pytestmark = pytest.mark.process
 
@@ -42,7 +43,10 @@ def target(tmp_path_factory, server, _servers):
     root = tmp_path_factory.mktemp("target")
     certs = write_certificates(root / "certs")
     (certs / "token").write_text(f"root:{PASSWORD}\n")
+    (root / "files").mkdir()
+    (root / "files" / "stop.txt").write_text("red\n")
     settings = client_settings(certs) | {
+        "HOLDFAST_IMPORT__LOCATION": str(root / "files"),
         "HOLDFAST_TLS__CLIENT_CA_FILE": str(certs / "ca.pem"),
         "HOLDFAST_AUTH__ENABLED": "true",
         "HOLDFAST_AUTH__ROOT_PASSWORD": PASSWORD,
@@ -252,3 +256,15 @@ def test_a_source_with_tls_and_a_login(client, name, target):
 
     assert done.returncode == 0, done.stdout + done.stderr
     assert rows(client, name) == small([1])
+
+
+def test_a_file_resource_that_the_target_lacks_is_named(client, name, target):
+    target.client.add_file_resource("stop", "stop.txt")
+    create_with_stop_words(target.client, name)
+    command = ["copy", "--from", target.server.grpc_address, "--server", target.source.uri, "--collection", name]
+
+    done = run_holdfast(*command, *target.flags("--from-"), timeout=200)
+
+    assert done.returncode == 1
+    assert "stop not found" in done.stdout and "File resources are not copied" in done.stdout
+    assert not client.has_collection(name)

@@ -133,6 +133,9 @@ impl Definition {
         );
         match target.server.ask(create).await? {
             Ok(_) => Ok(()),
+            Err(refused) if refused.to_string().contains("file resource") => bail!(
+                "{refused}. File resources are not copied: add it to the target with the same words, and run the command again"
+            ),
             Err(refused) if refused.to_string().contains("field") => bail!(
                 "{refused}. To copy the rest without a field, give --skip-field {}.FIELD",
                 target.name

@@ -113,7 +113,10 @@ impl fmt::Display for Report {
         for note in &self.notes {
             writeln!(f, "{note}")?;
         }
-        writeln!(f, "users, roles and resource groups are not copied")
+        writeln!(
+            f,
+            "users, roles, resource groups and file resources are not copied"
+        )
     }
 }
 
