@@ -9,6 +9,7 @@
 //!
 //! The order comes from weighted rendezvous hashing: Thaler and Ravishankar, *Using Name-Based
 //! Mappings to Increase Hit Rates* (1998), with the weights of Schindelhauer and Schomaker (2005).
+//! Every release must compute the same order, because nodes of two releases share a request.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -58,6 +59,24 @@ impl Placement {
         PreparedPlacement {
             placement: self,
             hashes: self.candidates.iter().map(hash).collect(),
+        }
+    }
+
+    /// The same for callers that ask only about one node, which is much cheaper.
+    #[must_use]
+    pub fn of_node(&self, node: &str) -> NodePlacement<'_> {
+        let copies = self.copies.min(self.candidates.len());
+        let mut zones = Vec::new();
+        for Candidate { zone, .. } in &*self.candidates {
+            if zones.len() < copies && !zones.contains(&zone) {
+                zones.push(zone);
+            }
+        }
+        NodePlacement {
+            prepared: self.prepare(),
+            own: self.candidates.iter().position(|c| &*c.node == node),
+            copies,
+            zones: zones.len(),
         }
     }
 }
@@ -123,6 +142,73 @@ impl<'a> PreparedPlacement<'a> {
     }
 }
 
+/// A [`Placement`] as it concerns one node.
+///
+/// The node is compared with others only until enough of them come before it. For a segment among
+/// `n` nodes, that takes about `ln n` comparisons for each copy, on average.
+#[derive(Clone, Debug)]
+pub struct NodePlacement<'a> {
+    prepared: PreparedPlacement<'a>,
+    /// The node's index among the candidates, if it is one.
+    own: Option<usize>,
+    /// Number of holders of each segment.
+    copies: usize,
+    /// Number of zones among them.
+    zones: usize,
+}
+
+impl NodePlacement<'_> {
+    /// Whether the node is one of the segment's [holders](Placement::holders).
+    #[must_use]
+    pub fn holds(&self, segment: SegmentId) -> bool {
+        self.rank(segment, self.copies).is_some()
+    }
+
+    /// Whether the node is the holder that answers at this [turn](Choice::turn).
+    fn answers(&self, segment: SegmentId, turn: u32) -> bool {
+        let turn = (turn as usize).checked_rem(self.copies);
+        turn.is_some_and(|turn| self.rank(segment, turn + 1) == Some(turn))
+    }
+
+    /// The number of holders before the node, if it is one of the first `limit`. That is at most
+    /// `copies`.
+    fn rank(&self, segment: SegmentId, limit: usize) -> Option<usize> {
+        let PreparedPlacement { placement, hashes } = &self.prepared;
+        let own = self.own.filter(|_| limit > 0)?;
+        if placement.placed.contains_key(&segment) {
+            let holders = self.prepared.holders(segment);
+            return holders.iter().take(limit).position(|holder| *holder == own);
+        }
+        let (node, item) = (&placement.candidates[own], segment.0.cast_unsigned());
+        let own_score = score(node.weight, hashes[own], item);
+        // Of the nodes with a better score: their number, and their zones.
+        let (mut better, mut zones) = (0, Vec::new());
+        let mut rank = 0;
+        for (at, other) in placement.candidates.iter().enumerate() {
+            if at == own {
+                continue;
+            }
+            let order = score(other.weight, hashes[at], item).total_cmp(&own_score);
+            if order.then_with(|| node.node.cmp(&other.node)).is_le() {
+                continue;
+            }
+            better += 1;
+            if !zones.contains(&&other.zone) {
+                zones.push(&other.zone);
+            }
+            // The best node of each zone comes first, and then all others. So the rank never falls.
+            rank = match zones.contains(&&node.zone) {
+                false => zones.len(),
+                true => self.zones + better - zones.len(),
+            };
+            if rank >= limit {
+                return None;
+            }
+        }
+        Some(rank)
+    }
+}
+
 /// The logarithmic method: the probability of coming first is proportional to the weight.
 fn score(weight: f64, node: u64, item: u64) -> f64 {
     let mixed = Pk::Int((node ^ item).cast_signed()).stable_hash();
@@ -165,7 +251,7 @@ impl SegmentFilter {
         let choices = self.choices.iter();
         PreparedFilter(
             choices
-                .map(|choice| (choice, choice.placement.prepare()))
+                .map(|choice| (choice.placement.of_node(&choice.chosen), choice.turn))
                 .collect(),
         )
     }
@@ -173,25 +259,20 @@ impl SegmentFilter {
 
 /// A [`SegmentFilter`] with its segment-independent values precomputed.
 #[derive(Clone, Debug)]
-pub struct PreparedFilter<'a>(Vec<(&'a Choice, PreparedPlacement<'a>)>);
+pub struct PreparedFilter<'a>(Vec<(NodePlacement<'a>, u32)>);
 
 impl PreparedFilter<'_> {
     /// See [`SegmentFilter::contains`].
     #[must_use]
     pub fn contains(&self, segment: SegmentId) -> bool {
-        self.0.iter().all(|(choice, prepared)| {
-            let holders = prepared.holders(segment);
-            let turn = (choice.turn as usize).checked_rem(holders.len());
-            turn.is_some_and(|turn| {
-                choice.placement.candidates[holders[turn]].node == choice.chosen
-            })
-        })
+        let mut choices = self.0.iter();
+        choices.all(|(chosen, turn)| chosen.answers(segment, *turn))
     }
 }
 
 /// What recent filters have selected from one list of segments.
 ///
-/// A filter compares all nodes for each segment. Reads keep sending the same few filters, so with
+/// A filter looks at every segment of the list. Reads keep sending the same few filters, so with
 /// this a read costs a node only as much as it has segments.
 #[derive(Debug, Default)]
 pub struct Selections(Mutex<Vec<(SegmentFilter, Arc<[usize]>)>>);
@@ -283,6 +364,40 @@ mod tests {
                     .collect();
                 shares.retain(|segment_filter| segment_filter.contains(segment));
                 assert_eq!(shares.len(), 1, "{segment} at turn {turn}: {shares:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_node_finds_the_rank_that_the_order_of_all_nodes_gives_it() {
+        let layouts = ["a", "aaaaa", "abcde", "aaaab", "abcabcab", "aabbbbbcd"];
+        let cases = layouts.iter().flat_map(|l| (0..6).map(move |c| (l, c)));
+        for (number, (layout, copies)) in cases.enumerate() {
+            let zones: Vec<&str> = (0..layout.len()).map(|at| &layout[at..=at]).collect();
+            let mut all = placement(&zones, copies);
+            let mut candidates = all.candidates.to_vec();
+            candidates[0].weight = 2.5;
+            if number % 5 == 0 {
+                // Their scores overflow, and so are often equal.
+                candidates.iter_mut().for_each(|c| c.weight = f64::MAX);
+                candidates.reverse();
+            }
+            all.candidates = candidates.into();
+            let first = 100 * i64::try_from(number).unwrap();
+            let pinned = vec!["query-3".into(), "gone".into(), "query-1".into()];
+            all.placed = Arc::new([(SegmentId(first), pinned)].into());
+            let nodes = all.candidates.iter().map(|c| &*c.node).chain(["gone"]);
+            let nodes: Vec<_> = nodes.map(|node| (node, all.of_node(node))).collect();
+            for segment in (first..first + 40).map(SegmentId) {
+                let holders = names(&all, segment);
+                for (node, own) in &nodes {
+                    let case = (layout, copies, segment, node);
+                    assert_eq!(own.holds(segment), holders.contains(node), "{case:?}");
+                    for turn in 0..6 {
+                        let asked = holders.iter().cycle().nth(turn as usize);
+                        assert_eq!(own.answers(segment, turn), asked == Some(node), "{case:?}");
+                    }
+                }
             }
         }
     }

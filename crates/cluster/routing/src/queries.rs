@@ -486,7 +486,7 @@ impl QueryNode for QueryRouter {
         // any more.
         let placement = self.0.placement(collection, &nodes);
         let prepared = placement.prepare();
-        for segment in all.values_mut() {
+        for segment in all.values_mut().filter(|segment| segment.nodes.len() > 1) {
             let holders = prepared.nodes(segment.id);
             let (here, spare): (Vec<String>, _) = std::mem::take(&mut segment.nodes)
                 .into_iter()

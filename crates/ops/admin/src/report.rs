@@ -372,8 +372,8 @@ async fn served(
             }
         };
         let placement = placement(members, catalog.resource_groups(), Some(load));
-        let prepared = placement.prepare();
-        segments.retain(|segment| prepared.nodes(segment.id).contains(&me));
+        let own = placement.of_node(me);
+        segments.retain(|segment| own.holds(segment.id));
         served.push(CollectionReport {
             id: meta.id.0,
             database: database(&catalog, meta),

@@ -51,11 +51,8 @@ impl Assignment {
     pub(crate) fn predicate(&self) -> impl Fn(SegmentId) -> bool {
         let shared = match self {
             Self::All => None,
-            Self::Shared { placement, node } => Some((placement.prepare(), &**node)),
+            Self::Shared { placement, node } => Some(placement.of_node(node)),
         };
-        move |segment| {
-            let shared = shared.as_ref();
-            shared.is_none_or(|(prepared, node)| prepared.nodes(segment).contains(node))
-        }
+        move |segment| shared.as_ref().is_none_or(|own| own.holds(segment))
     }
 }
