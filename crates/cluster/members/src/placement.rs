@@ -1,6 +1,6 @@
 //! Chooses the query-nodes among which flushed segments are spread.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_meta::{LoadSpec, ResourceGroups};
 use holdfast_node_api::placement::{Candidate, Placement};
@@ -45,15 +45,18 @@ pub fn placement(
             .map(|candidate| Arc::clone(&candidate.node))
             .collect();
         let serving = groups.assign_nodes(&names).serving(load);
-        let in_use: BTreeSet<&str> = serving.iter().flat_map(|g| g.nodes.clone()).collect();
-        candidates.retain(|candidate| in_use.contains(&*candidate.node));
+        let mut group_of: BTreeMap<&str, &str> = BTreeMap::new();
+        for part in &serving {
+            for node in &part.nodes {
+                group_of.entry(node).or_insert(part.group);
+            }
+        }
+        candidates.retain(|candidate| group_of.contains_key(&*candidate.node));
         if serving.len() > 1 {
             // One copy per group: copies are placed in different zones, so each group is made a
             // zone.
             for candidate in &mut candidates {
-                let own = serving.iter().find(|g| g.nodes.contains(&&*candidate.node));
-                candidate.zone =
-                    own.map_or_else(|| Arc::clone(&candidate.zone), |g| g.group.into());
+                candidate.zone = group_of[&*candidate.node].into();
             }
         }
     }
@@ -67,6 +70,8 @@ pub fn placement(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use holdfast_types::{ResourceGroupSize, SegmentId};
 
     use super::*;

@@ -78,12 +78,20 @@ impl ResourceGroups {
             .iter()
             .map(|(name, size)| (name, hash(name), size, 0))
             .collect();
+        // For each group the nodes that it may ask for, its first choice last.
+        let mut choices: Vec<Vec<&str>> = Vec::with_capacity(groups.len());
+        for (_, order, size, _) in &groups {
+            let mut nodes: Vec<&str> = free.iter().copied().filter(|_| size.requests > 0).collect();
+            nodes.sort_by_cached_key(|node| rank(*order, node));
+            choices.push(nodes);
+        }
         let mut assignment = BTreeMap::new();
         loop {
             let before = free.len();
-            for (name, order, size, has) in &mut groups {
+            for ((name, _, size, has), choices) in groups.iter_mut().zip(&mut choices) {
                 if *has < size.requests
-                    && let Some(node) = free.iter().copied().max_by_key(|n| rank(*order, n))
+                    && let Some(node) =
+                        std::iter::from_fn(|| choices.pop()).find(|node| free.contains(node))
                 {
                     free.remove(node);
                     assignment.insert(node, *name);

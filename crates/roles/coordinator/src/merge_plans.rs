@@ -278,8 +278,8 @@ fn fraction(of: u64, whole: u64) -> f64 {
 }
 
 fn has_pending_deletes(entry: &SegmentEntry, manifest: &Manifest) -> bool {
-    let mut logs = manifest.delete_logs.iter();
-    logs.any(|log| log.last_lsn > entry.deletes_lsn)
+    let newest = manifest.delete_logs.last();
+    newest.is_some_and(|log| log.last_lsn > entry.deletes_lsn)
 }
 
 /// Whether a forced compaction rewrites the segment, also alone. It merges every flushed segment once,

@@ -553,8 +553,9 @@ fn placed(
     let segments = manifests.iter().flat_map(|m| &m.segments);
     let partitions: HashMap<_, _> = segments.map(|s| (s.id, s.partition)).collect();
     // Rows of a partition that is being dropped are not worth merging.
+    let existing: HashSet<_> = meta.partitions.iter().map(|p| p.id).collect();
     let placed = jobs.into_iter().filter_map(|job| {
-        let partition = meta.partition_by_id(*partitions.get(&job.sources[0])?)?.id;
+        let partition = *existing.get(partitions.get(&job.sources[0])?)?;
         Some(PlannedMerge { job, partition })
     });
     placed.collect()

@@ -1,6 +1,6 @@
 //! Finds out what a crash or a failed call left undone, and finishes it.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::StreamExt;
 use holdfast_meta::CollectionMeta;
@@ -150,12 +150,11 @@ impl CoordinatorService {
             .iter()
             .flat_map(|m| &m.segments)
             .map(|s| s.partition);
-        let mut dropped: Vec<PartitionId> = stored
-            .chain(fresh.iter().map(|s| s.partition))
-            .filter(|p| meta.partition_by_id(*p).is_none())
-            .collect();
-        dropped.sort_unstable();
-        dropped.dedup();
+        let mut dropped: BTreeSet<PartitionId> =
+            stored.chain(fresh.iter().map(|s| s.partition)).collect();
+        for partition in &meta.partitions {
+            dropped.remove(&partition.id);
+        }
         for partition in dropped {
             self.parts
                 .streams

@@ -1,7 +1,11 @@
 //! Moves flushed segments between nodes by hand. The new placement is stored in the catalog, and
 //! the nodes follow it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_meta::{CollectionMeta, LoadSpec, collection_not_loaded};
 use holdfast_node_api::{
@@ -125,9 +129,11 @@ impl CoordinatorService {
         meta: &CollectionMeta,
         manifests: &[Arc<Manifest>],
     ) -> Result<(), Failure> {
-        let is_stored = |id: &SegmentId| manifests.iter().any(|m| m.segment(*id).is_some());
         let placed = meta.load.iter().flat_map(|load| load.placed.keys());
-        let gone: BTreeSet<SegmentId> = placed.filter(|id| !is_stored(id)).copied().collect();
+        let mut gone: BTreeSet<SegmentId> = placed.copied().collect();
+        for segment in manifests.iter().flat_map(|m| &m.segments) {
+            gone.remove(&segment.id);
+        }
         if gone.is_empty() {
             return Ok(());
         }
@@ -149,15 +155,6 @@ fn not_fully_loaded() -> Failure {
     )
 }
 
-/// The segments that a node serves.
-fn served_by<'s>(
-    segments: &'s [LoadedSegment],
-    node: &'s String,
-) -> impl Iterator<Item = &'s LoadedSegment> {
-    let segments = segments.iter();
-    segments.filter(move |segment| segment.nodes.contains(node))
-}
-
 /// The nodes of each moved segment. The old node is replaced by the one that has the least data of
 /// the collection, and no copy of this segment yet.
 fn plan(
@@ -166,15 +163,24 @@ fn plan(
     to: &[String],
     copies: usize,
 ) -> Result<PinnedSegments, Failure> {
-    let size = |node| served_by(segments, node).map(|segment| segment.bytes).sum();
+    let mut bytes: HashMap<&String, u64> = HashMap::new();
+    let mut on_source: HashMap<SegmentId, &LoadedSegment> = HashMap::new();
+    for segment in segments {
+        for node in &segment.nodes {
+            *bytes.entry(node).or_default() += segment.bytes;
+        }
+        if segment.nodes.contains(&what.from) {
+            on_source.insert(segment.id, segment);
+        }
+    }
+    let size = |node: &String| bytes.get(node).copied().unwrap_or(0);
     let mut sizes: Vec<(u64, &String)> = to.iter().map(|node| (size(node), node)).collect();
     let mut wanted: BTreeSet<SegmentId> = what.segments.iter().copied().map(SegmentId).collect();
     if wanted.is_empty() {
-        wanted.extend(served_by(segments, &what.from).map(|segment| segment.id));
+        wanted.extend(on_source.keys());
     }
     let served = |id: SegmentId| {
-        let segment = served_by(segments, &what.from).find(|segment| segment.id == id);
-        segment.ok_or_else(|| {
+        on_source.get(&id).copied().ok_or_else(|| {
             let text = format!("segment not found in source node: segment not found[segment={id}]");
             Failure::new(Code::SegmentNotFound, text)
         })

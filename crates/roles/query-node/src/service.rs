@@ -235,16 +235,13 @@ impl Node {
         counter!("holdfast_query_node_reads_total").increment(1);
         let shards = self.shards_to_read(view.collection)?;
         let meta = self.meta(view.collection)?;
-        let existing: Vec<PartitionId>;
-        let partitions = match view.partitions.as_deref() {
-            Some(partitions) => partitions,
-            None => {
-                // The rows of a dropped partition disappear at once, whichever version is served.
-                existing = meta.partitions.iter().map(|p| p.id).collect();
-                &existing
-            }
+        let mut partitions: Vec<PartitionId> = match view.partitions.as_deref() {
+            Some(partitions) => partitions.to_vec(),
+            // The rows of a dropped partition disappear at once, whichever version is served.
+            None => meta.partitions.iter().map(|p| p.id).collect(),
         };
-        let wanted = (share, partitions);
+        partitions.sort_unstable();
+        let wanted = (share, &partitions[..]);
         let parts = view.shards.iter();
         let parts = parts.map(|requested| self.read_shard(&shards, &meta, requested, at, wanted));
         let parts = try_join_all(parts).await?;

@@ -137,10 +137,12 @@ impl View {
         ))
     }
 
-    /// The places of the segments of these partitions that a node answers for.
+    /// The places of the segments of these partitions that a node answers for. `partitions` must be
+    /// sorted.
     pub(crate) fn share(&self, share: &SegmentFilter, partitions: &[PartitionId]) -> Vec<usize> {
         let entries = self.entries();
-        let is_wanted = |place: &usize| partitions.contains(&entries[*place].partition);
+        let is_wanted =
+            |place: &usize| partitions.binary_search(&entries[*place].partition).is_ok();
         if share.choices.is_empty() {
             return (0..entries.len()).filter(is_wanted).collect();
         }

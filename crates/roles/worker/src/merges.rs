@@ -3,7 +3,7 @@
 //! The new segments and their indexes are built in temporary files, and stored only when all are
 //! complete. So garbage collection can't mistake the first ones for garbage, however long it takes.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_node_api::worker::{Compacted, CompactionJob, JobOutcome};
@@ -225,11 +225,9 @@ fn with_merged_segments(
     next.complete_from = next.complete_from.max(dropped.unwrap_or_default());
     let before = next.segments.len();
     // If logs were folded into a source meanwhile, `targets` lack their deletes, and they are gone.
-    let is_merged = |s: &SegmentEntry| {
-        let mut sources = sources.iter();
-        sources.any(|source| (source.id, source.deletes_lsn) == (s.id, s.deletes_lsn))
-    };
-    next.segments.retain(|s| !is_merged(s));
+    let merged: HashSet<_> = sources.iter().map(|s| (s.id, s.deletes_lsn)).collect();
+    next.segments
+        .retain(|s| !merged.contains(&(s.id, s.deletes_lsn)));
     if before - next.segments.len() != sources.len() {
         return Err(no_longer_listed());
     }
