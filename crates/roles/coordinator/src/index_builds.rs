@@ -1,7 +1,7 @@
 //! The loop that schedules index builds.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
     time::Duration,
 };
 
@@ -30,37 +30,72 @@ struct MissingIndex {
 /// The builds in progress, and whether each is small.
 type RunningJobs = HashMap<(SegmentId, IndexId), bool>;
 
+/// The builds that were ready at the last pass and have not started, each with its place in line.
+#[derive(Default)]
+struct Queue {
+    small: VecDeque<(usize, IndexJob)>,
+    large: VecDeque<(usize, IndexJob)>,
+}
+
+impl Queue {
+    fn new<'m>(ready: impl IntoIterator<Item = &'m MissingIndex>) -> Self {
+        let mut queue = Self::default();
+        for (place, MissingIndex { job, is_small }) in ready.into_iter().enumerate() {
+            match is_small {
+                true => queue.small.push_back((place, job.clone())),
+                false => queue.large.push_back((place, job.clone())),
+            }
+        }
+        queue
+    }
+
+    fn len(&self) -> usize {
+        self.small.len() + self.large.len()
+    }
+
+    /// Takes the first build that has a slot, and adds it to `running`.
+    fn start(&mut self, running: &mut RunningJobs, slots: usize) -> Option<IndexJob> {
+        let lines = [(&mut self.small, true), (&mut self.large, false)].into_iter();
+        let (line, is_small) = lines
+            .filter(|(line, is_small)| !line.is_empty() && has_slot(running, slots, *is_small))
+            .min_by_key(|(line, _)| line[0].0)?;
+        let (_, job) = line.pop_front()?;
+        running.insert((job.segment, job.index), is_small);
+        Some(job)
+    }
+}
+
 impl CoordinatorService {
     /// Has workers build missing indexes, at least one per worker at a time, until `shutdown`.
     pub(crate) async fn build_indexes(&self, shutdown: &Shutdown) {
         let mut running = FuturesUnordered::new();
         let mut running_jobs = RunningJobs::new();
         let mut missing = MissingIndexes::new();
+        let (mut queue, mut needs_pass) = (Queue::default(), true);
         while !shutdown.is_triggered() {
             let slots = self.options.index_builds_max.max((self.parts.workers)());
             if has_slot(&running_jobs, slots, true) {
-                self.find_missing_indexes(&mut missing).await;
-                let mut waiting = 0;
-                for MissingIndex { job, is_small } in self.index_jobs_ready(&missing, &running_jobs)
-                {
-                    if has_slot(&running_jobs, slots, *is_small) {
-                        running_jobs.insert((job.segment, job.index), *is_small);
-                        running.push(self.build(job.clone()));
-                    } else {
-                        waiting += 1;
-                    }
+                if std::mem::take(&mut needs_pass) {
+                    self.find_missing_indexes(&mut missing).await;
+                    queue = Queue::new(self.index_jobs_ready(&missing, &running_jobs));
                 }
-                Job::Index.count(waiting, running.len());
+                while let Some(job) = queue.start(&mut running_jobs, slots) {
+                    running.push(self.build(job));
+                }
+                Job::Index.count(queue.len(), running.len());
             }
             let idle = self.index_pause();
             tokio::select! {
                 () = shutdown.triggered() => break,
-                Some(done) = running.next() => {
+                Some((done, is_built)) = running.next() => {
                     running_jobs.remove(&(done.segment, done.index));
                     // What was found before is out of date.
-                    self.index_work.postpone([done.shard.collection]);
+                    let collection = done.shard.collection;
+                    self.index_work.postpone([collection]);
+                    // In a large collection the queue does until the batch of commits is complete.
+                    needs_pass |= !(is_built && self.index_work.is_batched(collection));
                 }
-                () = self.index_work.wait(&self.parts.catalog, idle) => {}
+                () = self.index_work.wait(&self.parts.catalog, idle) => needs_pass = true,
             }
         }
     }
@@ -86,6 +121,7 @@ impl CoordinatorService {
             }
             match self.manifests_of(&meta).await {
                 Ok(manifests) => {
+                    self.index_work.looked_at(meta.id, &manifests);
                     let jobs = index_jobs::missing(&meta, &manifests, self.options.index_rows_min);
                     if !jobs.is_empty() {
                         let segments = manifests.iter().flat_map(|m| &m.segments);
@@ -150,10 +186,12 @@ impl CoordinatorService {
         ready.collect()
     }
 
-    /// Runs a job, and returns it.
-    async fn build(&self, job: IndexJob) -> IndexJob {
+    /// Runs a job, and returns it and whether the index was built.
+    async fn build(&self, job: IndexJob) -> (IndexJob, bool) {
         let key = (job.segment, job.index);
-        match self.parts.worker.build_index(job.clone()).await {
+        let outcome = self.parts.worker.build_index(job.clone()).await;
+        let is_built = matches!(outcome, Ok(JobOutcome::Done));
+        match outcome {
             Ok(JobOutcome::Done) => self.index_failures.lock().note_success(key),
             Ok(JobOutcome::Obsolete) => {
                 // The segment or index is gone, and the next check drops this entry. If it is still
@@ -186,7 +224,7 @@ impl CoordinatorService {
                 }
             }
         }
-        job
+        (job, is_built)
     }
 
     pub(crate) async fn index_progress(
@@ -221,4 +259,37 @@ impl CoordinatorService {
 /// Whether another build may start.
 fn has_slot(running: &RunningJobs, slots: usize, is_small: bool) -> bool {
     running.len() < slots || (is_small && running.values().all(|is_small| !is_small))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::ShardId;
+
+    use super::*;
+
+    #[test]
+    fn builds_start_in_order_and_one_small_build_overtakes() {
+        let missing = |segment| MissingIndex {
+            job: IndexJob {
+                shard: ShardId {
+                    collection: CollectionId(1),
+                    index: 0,
+                },
+                segment: SegmentId(segment),
+                index: IndexId(2),
+            },
+            is_small: segment >= 4 && segment != 6,
+        };
+        let mut queue = Queue::new(&[1, 2, 3, 4, 5, 6].map(missing));
+        let mut start = |running: &mut RunningJobs| -> Vec<i64> {
+            let jobs = std::iter::from_fn(|| queue.start(running, 2));
+            jobs.map(|job| job.segment.0).collect()
+        };
+        let mut running = RunningJobs::new();
+        assert_eq!(start(&mut running), [1, 2, 4]);
+        running.clear();
+        assert_eq!(start(&mut running), [3, 5]);
+        running.clear();
+        assert_eq!(start(&mut running), [6]);
+    }
 }

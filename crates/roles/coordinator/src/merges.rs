@@ -129,6 +129,7 @@ impl CoordinatorService {
                     continue;
                 }
             };
+            self.merge_work.looked_at(meta.id, &manifests);
             let is_automatic = properties::merges_automatically(&meta.properties);
             let mut ready = Vec::new();
             for manifest in manifests.iter().filter(|_| is_automatic) {

@@ -36,7 +36,8 @@ impl CoordinatorService {
                 while let Some(event) = events.next().await {
                     let (ManifestEvent::Moved { shard, .. } | ManifestEvent::Removed { shard }) =
                         event?;
-                    self.announce_segments(shard.collection);
+                    self.index_work.announce_commit(shard.collection);
+                    self.merge_work.announce_commit(shard.collection);
                 }
                 Ok::<_, holdfast_storage::manifests::LoadError>(())
             };

@@ -1,8 +1,13 @@
 //! Which collections a loop of the coordinator looks at: those that changed, and all others in turn.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_meta::{Catalog, CatalogSnapshot, CollectionMeta};
+use holdfast_storage::Manifest;
 use holdfast_types::CollectionId;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
@@ -10,6 +15,9 @@ use tokio::{sync::Notify, time::Instant};
 /// Maximum number of collections that are looked at in turn, once per scheduling
 /// period. Work can appear without a change, for example when rows expire.
 const IN_TURN_MAX: usize = 1_000;
+/// A pass over a collection looks at all its segments. For each this many, one more commit is
+/// collected before the next pass, so the planning for a commit does not grow with the collection.
+const SEGMENTS_PER_COMMIT: usize = 512;
 
 /// Collections that a loop has yet to look at.
 pub(crate) struct Worklist {
@@ -21,6 +29,8 @@ pub(crate) struct Worklist {
 struct Waiting {
     /// Collections in which something changed.
     changed: BTreeSet<CollectionId>,
+    /// For each collection with many segments, how many more commits do not wake the loop.
+    batches: HashMap<CollectionId, usize>,
     /// Whether all have to be looked at, as after a start.
     all: bool,
     /// The last one that was looked at in turn.
@@ -45,6 +55,32 @@ impl Worklist {
     pub(crate) fn announce(&self, collection: CollectionId) {
         self.postpone([collection]);
         self.announced.notify_one();
+    }
+
+    /// Adds a collection of which a manifest has changed. If it has many segments, the loop looks at
+    /// it after several such changes, or when it wakes anyway: within a period.
+    pub(crate) fn announce_commit(&self, collection: CollectionId) {
+        let mut waiting = self.waiting.lock();
+        waiting.changed.insert(collection);
+        match waiting.batches.get_mut(&collection) {
+            Some(left) if *left > 0 => *left -= 1,
+            _ => self.announced.notify_one(),
+        }
+    }
+
+    /// Records a pass over the manifests of a collection, which begins the next batch of commits.
+    pub(crate) fn looked_at(&self, collection: CollectionId, manifests: &[Arc<Manifest>]) {
+        let segments: usize = manifests.iter().map(|m| m.segments.len()).sum();
+        let batches = &mut self.waiting.lock().batches;
+        match segments / SEGMENTS_PER_COMMIT {
+            0 => batches.remove(&collection),
+            commits => batches.insert(collection, commits),
+        };
+    }
+
+    /// Whether the collection has so many segments that its commits are planned for in batches.
+    pub(crate) fn is_batched(&self, collection: CollectionId) -> bool {
+        self.waiting.lock().batches.contains_key(&collection)
     }
 
     /// Adds collections that are looked at together with the next ones.
@@ -81,6 +117,9 @@ impl Worklist {
         let next = next_in_turn(ids, waiting.turn);
         waiting.turn = next.last().copied();
         waiting.changed.extend(next);
+        waiting
+            .batches
+            .retain(|id, _| catalog.collection(*id).is_some());
     }
 
     /// Like [`Self::take`], without the collections that another site maintains.

@@ -117,6 +117,28 @@ async fn each_worker_gets_an_index_to_build() {
 }
 
 #[tokio::test]
+async fn a_collection_that_is_planned_in_batches_gets_each_index_once() {
+    let w = World::with(long_periods()).await;
+    let meta = w.collection().await;
+    let ids: Vec<i64> = (1..=520).collect();
+    // All are too large for a merge, and only three have enough rows for an index.
+    w.store_segments(meta.partitions[0].id, &ids, |s| {
+        (s.rows, s.bytes) = (if s.id.0 <= 3 { 100_000 } else { 10 }, 8 << 30);
+    })
+    .await;
+    w.index("vec", &[]).await.unwrap();
+    let running = w.run();
+    eventually("all three are indexed", async || {
+        w.progress().await.pending_rows == 0
+    })
+    .await;
+    assert!(w.service.index_work.is_batched(meta.id));
+    running.stop().await;
+    let calls = w.calls.take();
+    assert_eq!(calls.iter().filter(|c| c.starts_with("build")).count(), 3);
+}
+
+#[tokio::test]
 async fn an_empty_collection_is_indexed_at_once() {
     let w = World::new().await;
     let partition = w.collection().await.partitions[0].id;
