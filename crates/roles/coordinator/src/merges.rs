@@ -38,6 +38,9 @@ const LOOK_PERIOD: Duration = Duration::from_millis(200);
 /// Bytes of the memory budget for each row that is divided by the clustering key. The merge takes about a
 /// quarter of that.
 const BUDGET_PER_DIVIDED_ROW: u64 = 512;
+/// In a shard with this many segments, merges do not wait for the end of a load: each commit writes
+/// the entries of all.
+const LONG_MANIFEST_SEGMENTS: usize = 128;
 
 impl CoordinatorService {
     /// Has workers merge segments until `shutdown`: one group of full segments at a time, and one
@@ -277,6 +280,7 @@ impl CoordinatorService {
 
     /// The worthwhile merges of full segments. A shard has none while such a segment waits for an
     /// index: more rows may be on their way, and each merge builds the indexes of its rows again.
+    /// Only a shard with many segments goes on with those merges whose result is never merged again.
     fn large_merges(
         &self,
         meta: &CollectionMeta,
@@ -294,7 +298,11 @@ impl CoordinatorService {
         };
         let mode = Mode::Automatic;
         let limits = self.merge_limits(meta, mode, dead_rows);
-        let busy = self.busy_segments(meta, manifests, mode);
+        let mut busy = self.busy_segments(meta, manifests, mode);
+        let only_complete = &Options {
+            small_segments_min: usize::MAX,
+            ..options.clone()
+        };
         let mut jobs = Vec::new();
         for manifest in manifests {
             let planned = large::plan(manifest, options, mode, limits, &goal, &busy);
@@ -307,6 +315,16 @@ impl CoordinatorService {
             let mut segments = manifest.segments.iter();
             if !segments.any(|s| unindexed.contains(&s.id) && large::is_full(s, options, limits)) {
                 jobs.extend(planned);
+            } else if manifest.segments.len() >= LONG_MANIFEST_SEGMENTS {
+                busy.extend(unindexed);
+                jobs.extend(large::plan(
+                    manifest,
+                    only_complete,
+                    mode,
+                    limits,
+                    &goal,
+                    &busy,
+                ));
             }
         }
         placed(meta, manifests, jobs)

@@ -11,6 +11,7 @@ use holdfast_types::{Code, Failure, SegmentId};
 
 use super::{
     ddl::{set, unset},
+    fixtures,
     world::{World, eventually, on},
 };
 use crate::Options;
@@ -301,6 +302,32 @@ async fn small_segments_are_merged_without_being_asked() {
     })
     .await;
     running.stop().await;
+}
+
+#[tokio::test]
+async fn a_long_load_is_merged_on_its_way_but_only_into_final_segments() {
+    // Thirteen fill a large segment.
+    for (segments, indexed, sources) in [(127, 20, 0), (128, 12, 0), (128, 20, 13)] {
+        let w = World::with(long_periods()).await;
+        w.collection().await;
+        let hnsw = [("index_type", "HNSW"), ("metric_type", "L2")];
+        w.index("vec", &hnsw).await.unwrap();
+        let (meta, ids) = (w.c(), Vec::from_iter(1..=segments));
+        let shard = meta.shard_ids().next().unwrap();
+        let is_indexed = |id: i64| id > segments - indexed;
+        w.store_segments(meta.partitions[0].id, &ids, |s| {
+            s.bytes = 300 << 20;
+            if is_indexed(s.id.0) {
+                let index = fixtures::index_entry(shard, s.id, meta.indexes[0].id);
+                s.indexes.push(index);
+            }
+        })
+        .await;
+        w.service.plan_merge().await;
+        let merging = w.service.compactions.lock().sources();
+        assert_eq!(merging.len(), sources, "{indexed} of {segments}");
+        assert!(merging.iter().all(|id| is_indexed(id.0)));
+    }
 }
 
 #[tokio::test]
