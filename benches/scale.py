@@ -17,7 +17,7 @@ import re
 import subprocess
 import sys
 
-STEPS = ("routing", "merges", "forced", "indexes", "commit", "garbage")
+STEPS = ("placement", "routing", "merges", "planning", "forced", "indexes", "commit", "garbage")
 #: By how much more than the segments a step may grow. Sorting and larger tables add a little.
 EXCESS_MAX = 2
 

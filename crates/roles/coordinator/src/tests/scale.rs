@@ -6,6 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::FutureExt;
 use holdfast_node_api::{
     coordinator::CreateCollection,
     placement::{Candidate, Choice, Placement, SegmentFilter, Selections},
@@ -29,8 +30,16 @@ const ROW_BYTES: u64 = 3_100;
 /// What one query-node serves: about 500 GB.
 const SEGMENTS_PER_NODE: usize = 120;
 const SEARCHES: usize = 1_000;
-const STEPS: [&str; 6] = [
-    "routing", "merges", "forced", "indexes", "commit", "garbage",
+const COMMITS: usize = 60;
+const STEPS: [&str; 8] = [
+    "placement",
+    "routing",
+    "merges",
+    "forced",
+    "indexes",
+    "commit",
+    "garbage",
+    "planning",
 ];
 
 struct Simulation {
@@ -82,8 +91,13 @@ impl Simulation {
     async fn run(&self, step: &str) -> usize {
         let (service, meta) = (&self.world.service, self.world.c());
         match step {
+            "placement" => {
+                let placement = self.placement();
+                let own = placement.of_node("query-0");
+                self.segments().filter(|s| own.holds(s.id)).count()
+            }
             "routing" => self.route(),
-            // What the loop does after each commit: it finds the next merge.
+            "planning" => self.plan_after_commits().await,
             "merges" => usize::from(service.plan_merge().await),
             "forced" => {
                 let id = service.compact(&on("c"), true).await.unwrap();
@@ -106,23 +120,43 @@ impl Simulation {
         }
     }
 
-    /// The segments that one query-node looks at for many searches, in a cluster that has grown with
-    /// the collection. The first search with each filter looks at all.
-    fn route(&self) -> usize {
+    /// The segments that the loop for merges looks at because of many commits.
+    async fn plan_after_commits(&self) -> usize {
+        let (service, id) = (&self.world.service, self.world.c().id);
+        let (work, period) = (&service.merge_work, Duration::from_secs(86_400));
+        let mut looked_at = 0;
+        for _ in 0..COMMITS {
+            work.announce_commit(id);
+            let woken = work.wait(&self.world.catalog, period).now_or_never();
+            if woken.is_some() {
+                service.plan_merge().await;
+                looked_at += self.segments().count();
+            }
+        }
+        looked_at
+    }
+
+    /// A cluster that has grown with the collection.
+    fn placement(&self) -> Placement {
         let nodes = self.segments().count().div_ceil(SEGMENTS_PER_NODE).max(2);
         let candidates = (0..nodes).map(|number| Candidate {
             node: format!("query-{number}").into(),
             zone: format!("zone-{}", number % 3).into(),
             weight: 1.0,
         });
-        let placement = Placement {
+        Placement {
             candidates: candidates.collect(),
             copies: 1,
             placed: Arc::default(),
-        };
+        }
+    }
+
+    /// The segments that one query-node looks at for many searches. The first search with each
+    /// filter looks at all.
+    fn route(&self) -> usize {
         let filter = SegmentFilter {
             choices: vec![Choice {
-                placement,
+                placement: self.placement(),
                 turn: 0,
                 chosen: "query-0".into(),
             }],
@@ -183,8 +217,10 @@ async fn work_grows_no_faster_than_the_segments() {
     for step in STEPS {
         let (before, after) = (billion.run(step).await, ten_billion.run(step).await);
         println!("{step}: {before} for 720 segments, {after} for 7,200");
-        // A query-node has as much to do in a cluster that is ten times as large.
-        let growth_max = if step == "routing" { 2 } else { 12 };
+        // A query-node has as much to do in a cluster that is ten times as large, and a commit is
+        // followed by as much planning.
+        let is_constant = ["placement", "routing", "planning"].contains(&step);
+        let growth_max = if is_constant { 2 } else { 12 };
         assert!(before > 0 && after <= before * growth_max, "{step}");
     }
 }
