@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import clients
 import numpy as np
 from container import MIB, Container
 from growth import AMPLE, LIMIT, NAME, QUERIES, RECALL_MIN, ROUNDS, TURN, Searches, evict, fill, flush, settle
@@ -44,6 +45,12 @@ def generate(rows: int, dim: int) -> Iterator[np.ndarray]:
         noise = 0.2 * random.standard_normal((count, dim), np.float32)
         vectors = 0.5 * clusters.centres[members] + inner @ clusters.shared + noise
         yield vectors / np.linalg.norm(vectors, axis=1, keepdims=True)
+
+
+def insert(client: MilvusClient, first: int, vectors: np.ndarray) -> None:
+    """Inserts a chunk, whose keys begin at `first`."""
+    for at in range(0, len(vectors), 1_000):
+        bulk.insert(client, NAME, first + at, vectors[at : at + 1_000])
 
 
 class Nearest:
@@ -89,8 +96,7 @@ def stored(setup: Setup, rows: int, dim: int) -> Stored:
         with setup.container_in(home, AMPLE, stream_node__archive="false") as container:
             client = fill(setup, container, queries[:0])
             for first, vectors in zip(range(0, rows, CHUNK), chunks, strict=True):
-                for at in range(0, len(vectors), 1_000):
-                    bulk.insert(client, NAME, first + at, vectors[at : at + 1_000])
+                insert(client, first, vectors)
                 keys = np.arange(first, first + len(vectors))
                 truth.add(keys, vectors)
                 filtered.add(keys[::ONE_IN], vectors[::ONE_IN])
@@ -173,6 +179,31 @@ def cold_search(setup: Setup) -> Iterator[Finding]:
         yield searches.cost("warm")
         yield target("warm: processor time", statistics.median(searches.cpu), 4, "ms")
         yield filtered_recall(setup, container, data)
+
+
+@case
+def clustered_build(setup: Setup) -> Iterator[Finding]:
+    """How many flushed rows of 768 dimensions get a clustered index in a second of the server's processor time"""
+    rows, rates = setup.rows or setup.size(20_000, 170_000), []
+    with setup.container(AMPLE, stream_node__archive="false") as container:
+        client = MilvusClient(container.uri)
+        clients.create(client, NAME, 768, index=None)
+        chunks = generate(rows, 768)
+        next(chunks)
+        for first, vectors in zip(range(0, rows, CHUNK), chunks, strict=True):
+            insert(client, first, vectors)
+        client.flush(NAME, timeout=3_600)
+        settle(container)
+        yield Finding("rows", f"{rows:,}, segments: {len(client.list_persistent_segments(NAME))}")
+        index = client.prepare_index_params()
+        index.add_index("v", index_type="IVF_RABITQ", metric_type="COSINE")
+        for _ in range(3):
+            before = container.cpu_seconds()
+            client.create_index(NAME, index, timeout=3_600)
+            rates.append(rows / (container.cpu_seconds() - before))
+            client.drop_index(NAME, "v")
+    rate = statistics.median(rates)
+    yield Finding("built", f"{rate:,.0f} rows/s", "at least 20,000 rows/s", rate >= 20_000, is_target=True)
 
 
 def ten_million(setup: Setup) -> tuple[Stored, int]:
