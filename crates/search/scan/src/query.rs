@@ -8,12 +8,14 @@ use std::{collections::BTreeMap, future::ready, ops::Range, sync::Arc};
 use futures::FutureExt;
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind};
 use holdfast_segment::{FoundRow, QuerySpec, Rows, SealedSegment, merge_rows, newest_of_each_key};
-use holdfast_types::{Coded, CollectionSchema, Failure, FieldId, RowIdx};
+use holdfast_types::{Coded, CollectionSchema, DataType, Failure, FieldId, FieldSchema, RowIdx};
 
 use crate::{Readable, fan_out::read_each, ranges};
 
 /// Memory that one step may need if all its values are as large as the schema allows.
 const STEP_BYTES: u64 = 8 << 20;
+/// Bytes of a value in a column of texts besides its own: its offset, and whether it is null.
+const TEXT_OVERHEAD: u64 = 8;
 /// A step that waits for blocks also asks for those of this many rows after it.
 const ROWS_AHEAD: usize = 2_048;
 
@@ -49,36 +51,48 @@ impl Query {
         if let Some(segments) = ranges::if_any(segments.iter()) {
             let found = pool.run(move || newest_of_each_key(found, limit)).await?;
             let step = |rows| self.read_step_by_ranges(pool, &segments, &found, rows);
-            return Box::pin(self.read(found.len(), step)).await;
+            return Box::pin(self.read(found.len(), |_, _| None, step)).await;
         }
         pool.run(move || {
             let found = newest_of_each_key(found, limit);
             let columns = self.spec.columns(&self.schema);
             let step =
                 |rows: Range<usize>| ready(self.read_step(&segments, &found[rows], &columns));
-            let read = self.read(found.len(), step).now_or_never();
+            let text_bytes = |at: usize, field| {
+                let (segment, found) = &found[at];
+                segments[*segment].text_bytes(found.row, field)
+            };
+            let read = self.read(found.len(), text_bytes, step).now_or_never();
             read.expect("no step waits")
         })
         .await?
     }
 
     /// The `found` rows with their fields, as far as `bytes_max` and the memory go. `read_step` reads
-    /// some of them.
+    /// some of them. `text_bytes` gives the length of a text in one of them, where that is known.
     async fn read<F: Future<Output = Result<Rows, Failure>>>(
         &self,
         found: usize,
+        text_bytes: impl Fn(usize, FieldId) -> Option<u64>,
         read_step: impl Fn(Range<usize>) -> F,
     ) -> Result<Rows, Failure> {
         let Some(bytes_max) = self.bytes_max else {
             return read_step(0..found).await;
         };
-        let row_bytes = self.row_bytes_max();
+        let (texts, other_bytes) = self.texts_and_other_bytes();
+        let size_of_row = |at: usize| {
+            let texts = texts.iter().map(|field| match text_bytes(at, field.id) {
+                Some(bytes) => bytes + TEXT_OVERHEAD,
+                None => field.value_bytes_max(),
+            });
+            texts.sum::<u64>() + other_bytes
+        };
         let mut memory = self.budget.charge(MemoryKind::Query, 0);
         let mut steps = Vec::new();
         let mut left = 0..found;
         while !left.is_empty() && memory.bytes() < bytes_max {
             let step_bytes = STEP_BYTES.min(bytes_max);
-            let count = (left.len() as u64).min(step_bytes / row_bytes).max(1);
+            let (count, row_bytes) = next_step(left.clone().map(&size_of_row), step_bytes);
             let reserved = self
                 .budget
                 .try_reserve_items(MemoryKind::Query, count, row_bytes);
@@ -109,10 +123,15 @@ impl Query {
         })
     }
 
-    fn row_bytes_max(&self) -> u64 {
+    /// The `Text` fields that are read, whose limit says nothing about their values, and the maximum size
+    /// of the rest of a row.
+    fn texts_and_other_bytes(&self) -> (Vec<&FieldSchema>, u64) {
         let columns = self.spec.columns(&self.schema);
         let fields = columns.iter().filter_map(|id| self.schema.field_by_id(*id));
-        fields.map(|field| field.value_bytes_max()).sum::<u64>() + 8
+        let (texts, others): (Vec<&FieldSchema>, Vec<&FieldSchema>) =
+            fields.partition(|field| field.data_type == DataType::Text);
+        let others = others.into_iter().map(FieldSchema::value_bytes_max);
+        (texts, others.sum::<u64>() + 8)
     }
 
     /// `found` has the index of each row's segment.
@@ -161,6 +180,20 @@ impl Query {
     }
 }
 
+/// How many of the rows with these sizes are read next, and the size of the largest. That many of this
+/// size fit into `step_bytes`, unless it is a single one.
+fn next_step(sizes: impl Iterator<Item = u64>, step_bytes: u64) -> (u64, u64) {
+    let (mut count, mut largest) = (0, 0);
+    for size in sizes {
+        let bytes = size.max(largest);
+        if count > 0 && (count + 1) * bytes > step_bytes {
+            break;
+        }
+        (count, largest) = (count + 1, bytes);
+    }
+    (count, largest)
+}
+
 /// The rows for each index of a segment.
 fn by_segment(found: &[(usize, FoundRow)]) -> BTreeMap<usize, Vec<RowIdx>> {
     let mut rows_of: BTreeMap<usize, Vec<RowIdx>> = BTreeMap::new();
@@ -168,4 +201,19 @@ fn by_segment(found: &[(usize, FoundRow)]) -> BTreeMap<usize, Vec<RowIdx>> {
         rows_of.entry(*segment).or_default().push(found.row);
     }
     rows_of
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_is_reserved_by_its_largest_row() {
+        let step = |sizes: &[u64]| next_step(sizes.iter().copied(), 100);
+        assert_eq!(step(&[10; 3]), (3, 10));
+        assert_eq!(step(&[10; 30]), (10, 10));
+        assert_eq!(step(&[10, 30, 10, 10]), (3, 30));
+        assert_eq!(step(&[10, 10, 500]), (2, 10));
+        assert_eq!(step(&[500, 10]), (1, 500));
+    }
 }

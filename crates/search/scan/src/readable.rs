@@ -56,6 +56,8 @@ pub trait Readable: Send + Sync + 'static {
     /// # Errors
     /// A row or field that the segment does not have.
     fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, Failure>;
+    /// The length in bytes of a row's text, if that is known without reading it.
+    fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64>;
 }
 
 macro_rules! readable {
@@ -101,6 +103,10 @@ macro_rules! readable {
                     sealed.prefetch_vectors(rows, fields, &|ranges| prefetcher.prefetch(ranges));
                 }
                 $checked(self, || <$segment>::fetch(self, rows, fields))
+            }
+
+            fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {
+                <$segment>::text_bytes(self, row, field)
             }
         }
     };

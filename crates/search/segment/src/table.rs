@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt64Array, new_null_array};
+use arrow_array::{
+    Array, ArrayRef, RecordBatch, RecordBatchOptions, StringArray, UInt64Array, new_null_array,
+};
 use arrow_schema::{Field, Schema};
 use arrow_select::interleave::interleave;
 use holdfast_types::{CollectionSchema, FieldId, Pk, columns, schema::TIMESTAMP_FIELD};
@@ -54,6 +56,15 @@ pub(crate) fn gather<P: RowChunk>(
     Ok(interleave(&arrays, &addresses)?)
 }
 
+/// The length in bytes of a row's text. `None` if there is no such row, or no such column of texts.
+pub(crate) fn text_bytes<P: RowChunk>(chunks: &[P], field: FieldId, row: u32) -> Option<u64> {
+    let row = row as usize;
+    let chunk = chunks[..chunks.partition_point(|chunk| chunk.base() <= row)].last()?;
+    let column = columns::column(chunk.scalars(), field)?;
+    let (texts, at) = (downcast::<StringArray>(&**column).ok()?, row - chunk.base());
+    (at < texts.len()).then(|| texts.value(at).len() as u64)
+}
+
 /// For each row, the index of its chunk and its position in the chunk.
 pub(crate) fn addresses<P: RowChunk>(
     chunks: &[P],
@@ -89,7 +100,7 @@ pub(crate) fn key_at(column: &dyn Array, row: usize) -> Result<Pk, SegmentError>
     if let Some(ints) = column.as_any().downcast_ref::<arrow_array::Int64Array>() {
         return Ok(Pk::Int(ints.value(row)));
     }
-    let text: &arrow_array::StringArray = downcast(column)?;
+    let text: &StringArray = downcast(column)?;
     Ok(Pk::Str(text.value(row).into()))
 }
 

@@ -1,14 +1,14 @@
 //! Memory is accounted for while it is held, and released afterwards.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use holdfast_runtime::MemoryKind;
 use holdfast_testkit::{
     Rig, Settings,
-    rows::{map, rows_of},
+    rows::{self, map, rows_of},
     until,
 };
-use holdfast_types::{Code, Timestamp};
+use holdfast_types::{Code, DataType, Timestamp};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deletes_are_accounted_for_on_both_roles_until_they_are_merged_away() {
@@ -116,4 +116,31 @@ async fn deletes_that_fill_the_memory_can_still_be_merged_away() {
     let mut rows = rows;
     rows.insert(1, 2);
     assert_eq!(rig.strong().await.1, rows);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_query_of_short_texts_needs_little_memory() {
+    let mut rig = Rig::new(Settings::default()).await;
+    let changed = rig.catalog.update_collection(rig.collection, None, |meta| {
+        let mut meta = meta.clone();
+        let schema = Arc::make_mut(&mut meta.schema);
+        let field = schema.fields.iter_mut().find(|f| f.id == rows::TEXT);
+        let field = field.unwrap();
+        (field.data_type, field.max_length) = (DataType::Text, None);
+        schema.version += 1;
+        Ok(meta)
+    });
+    changed.await.unwrap();
+    rig.crash().await;
+    let all = rows_of(0..20, 1);
+    rig.put(&all[..10], 1, false).await.unwrap();
+    rig.flush().await.unwrap();
+    rig.put(&all[10..], 1, false).await.unwrap();
+    assert_eq!(rig.strong().await.1, map(&all));
+    // Less than a text of unknown size is planned with.
+    let kind = MemoryKind::Query;
+    let _taken = rig
+        .budget
+        .charge(kind, rig.budget.available(kind) - (1 << 20));
+    assert_eq!(rig.strong().await.1, map(&all));
 }

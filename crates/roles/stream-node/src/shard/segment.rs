@@ -136,6 +136,10 @@ impl Readable for MemorySegment {
     fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, Failure> {
         Readable::fetch(&self.rows, rows, fields)
     }
+
+    fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {
+        self.rows.text_bytes(row, field)
+    }
 }
 
 /// Deleted keys that are in no manifest yet.

@@ -306,6 +306,12 @@ impl GrowingSegment {
         table::batch_of(&self.read_schema.get(), columns, rows.len())
     }
 
+    /// The length in bytes of a row's text, if the row was written with that field.
+    #[must_use]
+    pub fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {
+        table::text_bytes(&self.state.read().chunks, field, row.0)
+    }
+
     /// The keys and timestamps of all rows, one pair of lists per chunk.
     ///
     /// # Errors

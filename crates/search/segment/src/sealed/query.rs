@@ -4,7 +4,7 @@ use arrow_array::RecordBatch;
 use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{FieldId, RowIdx, Timestamp};
 
-use super::{Prefetch, SealedSegment, visibility::RowSet};
+use super::{Prefetch, SealedSegment, scalars::Scalars, visibility::RowSet};
 use crate::{
     FoundRow, Holder, MatchingRows, QuerySpec, Rows, SegmentError, error::all, filter::TextMatches,
     table,
@@ -128,6 +128,15 @@ impl SealedSegment {
         }
         let columns = all(fields.iter().map(|id| Ok((*id, core.gather(*id, &rows)?))))?;
         table::batch_of(&core.read_schema.get(), columns, rows.len())
+    }
+
+    /// The length in bytes of a row's text, if the row was written with that field and the column is mapped.
+    #[must_use]
+    pub fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {
+        match &self.core.scalars {
+            Scalars::Whole(chunks) => table::text_bytes(chunks, field, row.0),
+            Scalars::Ranged(_) => None,
+        }
     }
 
     /// Names the dense vectors that [`Self::fetch`] will read.
