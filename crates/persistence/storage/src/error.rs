@@ -33,9 +33,9 @@ pub enum StorageError {
         #[source]
         source: Source,
     },
-    /// The local cache has no space for a copy of the object, because everything in it is in use.
+    /// The local cache has no space for a copy of the object: it is too small, or too much of it is in use.
     #[error(
-        "object {path}: its {needed} bytes do not fit into the cache of {budget} bytes, because everything in the cache is in use; enlarge the cache"
+        "object {path}: its {needed} bytes do not fit into the cache of {budget} bytes beside the files that are in use; raise store.cache_bytes_max"
     )]
     CacheFull {
         /// The object.
@@ -44,6 +44,18 @@ pub enum StorageError {
         needed: u64,
         /// Maximum size of the cache in bytes.
         budget: u64,
+    },
+    /// Neither the cache nor the rest of the local disk has space for a copy of the object.
+    #[error(
+        "object {path} does not fit into the cache, and a temporary copy needs {needed} free bytes on the local disk, which has {free}; enlarge the disk, or raise store.cache_bytes_max"
+    )]
+    NoLocalSpace {
+        /// The object.
+        path: String,
+        /// Bytes that must be free.
+        needed: u64,
+        /// Bytes that are free.
+        free: u64,
     },
     /// The stored bytes are not those that were written. They are not used.
     #[error("object {path} is damaged: {problem}")]
@@ -94,7 +106,9 @@ impl Coded for StorageError {
         match self {
             Self::NotFound { .. } | Self::Damaged { .. } => Code::Corrupt,
             Self::AlreadyExists { .. } => Code::Conflict,
-            Self::Full { .. } | Self::CacheFull { .. } => Code::QuotaExceeded,
+            Self::Full { .. } | Self::CacheFull { .. } | Self::NoLocalSpace { .. } => {
+                Code::QuotaExceeded
+            }
             Self::TooLarge { .. } | Self::WrongCluster { .. } => Code::Unsupported,
             Self::Unavailable { .. } => Code::Unavailable,
         }

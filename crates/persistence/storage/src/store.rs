@@ -33,6 +33,7 @@ mod named;
 mod outage;
 mod owner;
 mod scratch;
+mod uncached;
 
 pub(crate) use owner::OWNER;
 
@@ -124,7 +125,7 @@ enum Backing {
         directories: Directories,
     },
     Remote {
-        /// `None` if no object is ever mapped.
+        /// Without one, objects are mapped from temporary files.
         cache: Option<Cache>,
         /// False once the bucket has turned out not to support conditional puts.
         conditional: AtomicBool,
@@ -385,8 +386,10 @@ impl Store {
                 Ok((Bytes::from_owner(mapped), has_hash))
             }
             Backing::Remote { cache, .. } => {
-                let cache = cache.as_ref().expect("this store maps no objects");
-                let mapped = cache.get(self.objects.as_ref(), info).await?;
+                let mapped = match cache {
+                    Some(cache) => cache.get(self.objects.as_ref(), info).await?,
+                    None => Arc::new(Box::pin(self.temporary_copy(info)).await?),
+                };
                 if readers == Readers::Trusting {
                     mapped.mark_trusted();
                 }

@@ -10,7 +10,7 @@ use holdfast_node_api::worker::{Compacted, CompactionJob, JobOutcome};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
 use holdfast_segment::{Merge, SealedSegment, SegmentFiles};
-use holdfast_storage::{FileEntry, Manifest, NextManifest, SegmentEntry, paths};
+use holdfast_storage::{FileEntry, Manifest, NextManifest, SegmentEntry, Store, paths};
 use holdfast_types::{Failure, Lsn, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
@@ -79,10 +79,13 @@ impl WorkerService {
         // Narrow rows take more memory than disk. A merge that drops most of them must not wait for that.
         let stored: u64 = sources.iter().map(|s| s.bytes).sum();
         let mut memory = self.reserve_for_merge(needed.min(stored)).await?;
-        let mut segments = Vec::with_capacity(sources.len());
-        for entry in &sources {
-            segments.push((entry.deletes_lsn, self.open_source(entry, &meta).await?));
-        }
+        let segments = match self.open_sources(store, &sources, &meta).await {
+            Ok(segments) => segments,
+            Err(failure) => {
+                let uncached = holdfast_scan::uncached_after(store, failure)?;
+                self.open_sources(&uncached, &sources, &meta).await?
+            }
+        };
         holdfast_scan::apply_delete_logs(store, pool, &manifest.delete_logs, &segments).await?;
         let segments: Vec<_> = segments.into_iter().map(|(_, segment)| segment).collect();
         let deletes: usize = segments.iter().map(|s| s.memory_bytes()).sum();
@@ -139,14 +142,30 @@ impl WorkerService {
         }
     }
 
+    /// The segments, each with the position up to which its own files have the deletes.
+    async fn open_sources(
+        &self,
+        store: &Store,
+        sources: &[SegmentEntry],
+        meta: &CollectionMeta,
+    ) -> Result<Vec<(Lsn, Arc<SealedSegment>)>, Failure> {
+        let mut segments = Vec::with_capacity(sources.len());
+        for entry in sources {
+            let segment = self.open_source(store, entry, meta).await?;
+            segments.push((entry.deletes_lsn, segment));
+        }
+        Ok(segments)
+    }
+
     /// Opens a segment with its graphs, which make it cheap to build that of the merged segment. If one can't be
     /// read, it opens the segment without them: a merge needs no index, and replaces the damaged one.
     async fn open_source(
         &self,
+        store: &Store,
         entry: &SegmentEntry,
         meta: &CollectionMeta,
     ) -> Result<Arc<SealedSegment>, Failure> {
-        let Components { store, pool, .. } = &self.parts;
+        let pool = &self.parts.pool;
         let mut with_graphs = entry.clone();
         with_graphs.indexes.retain(|index| {
             let definition = meta.indexes.iter().find(|i| i.id == index.index);

@@ -158,8 +158,7 @@ impl WorkerService {
         let memory = self.reserve(memory).await?;
         // The index covers dead rows as well, and searches filter them out. So no deletes need to
         // be applied here.
-        let segment =
-            holdfast_scan::open_segment(store, pool, &entry, &meta, Default::default()).await?;
+        let segment = holdfast_scan::open_any_size(store, pool, &entry, &meta).await?;
         let (field, rows) = (definition.field(), entry.rows);
         let graph_builder = matches!(build, IndexBuild::Hnsw { .. }).then(|| builder.name());
         let options = self.graph_options();

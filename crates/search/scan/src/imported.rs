@@ -7,7 +7,7 @@ use holdfast_runtime::CpuPool;
 use holdfast_storage::{Store, imported};
 use holdfast_types::{Failure, FieldId, FileRole, RowIdx};
 
-use crate::{IndexFiles, check_intact, open_segment};
+use crate::{check_intact, open_any_size};
 
 /// The rows of each segment, as a write has them. `meta` must not be older than the record. Vector
 /// fields that were added since are left out.
@@ -27,7 +27,7 @@ pub async fn imported_rows(
         let fields = meta.schema.fields.iter();
         let fields = fields.filter(|field| !field.data_type.has_vectors() || has_file(field.id));
         let fields: Vec<FieldId> = fields.map(|field| field.id).collect();
-        let segment = open_segment(store, pool, &entry, meta, IndexFiles::default()).await?;
+        let segment = open_any_size(store, pool, &entry, meta).await?;
         let reading = pool.run(move || {
             let rows: Vec<RowIdx> = (0..).map(RowIdx).take(segment.len()).collect();
             let batch = holdfast_segment::SealedSegment::fetch(&segment, &rows, &fields)?;

@@ -39,7 +39,7 @@ pub use imported::imported_rows;
 pub use index_kind::{index_build, index_kind_name};
 pub use open::{
     IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,
-    open_segment,
+    open_any_size, open_segment, uncached_after,
 };
 pub use query::Query;
 pub use ranges::{open_by_ranges, prewarm, whole_file_bytes};

@@ -102,6 +102,34 @@ pub async fn open_segment(
     Ok(Arc::new(segment))
 }
 
+/// Opens a segment without indexes, for work that must get done whatever the size of the cache. If the
+/// files do not fit into it, they are read from temporary files.
+///
+/// # Errors
+/// As [`open_segment`]; or the local disk is too full.
+pub async fn open_any_size(
+    store: &Store,
+    pool: &CpuPool,
+    entry: &SegmentEntry,
+    meta: &CollectionMeta,
+) -> Result<Arc<SealedSegment>, Failure> {
+    let uncached = match open_segment(store, pool, entry, meta, IndexFiles::default()).await {
+        Ok(segment) => return Ok(segment),
+        Err(failure) => uncached_after(store, failure)?,
+    };
+    open_segment(&uncached, pool, entry, meta, IndexFiles::default()).await
+}
+
+/// The store from which to open segments again, if they failed to open for lack of space in the cache.
+/// All their files bypass it then, so that they do not take from reads what space there is.
+///
+/// # Errors
+/// Any other `failure`.
+pub fn uncached_after(store: &Store, failure: Failure) -> Result<Store, Failure> {
+    let is_full = failure.code == Code::QuotaExceeded;
+    store.uncached().filter(|_| is_full).ok_or(failure)
+}
+
 pub(crate) async fn map_file(
     store: &Store,
     file: &FileEntry,

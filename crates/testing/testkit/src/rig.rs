@@ -19,7 +19,7 @@ use holdfast_node_api::{
 };
 use holdfast_query_node::QueryNodeService;
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Shutdown, SystemClock};
-use holdfast_storage::{CacheOptions, Manifest, Manifests, Store, testing::FaultyStore};
+use holdfast_storage::{Manifest, Manifests, Store, testing::FaultyStore};
 use holdfast_stream_node::StreamNodeService;
 use holdfast_types::{
     ChannelId, CollectionId, Epoch, Failure, IndexId, Metric, PartitionId, PkList, SegmentId,
@@ -30,6 +30,8 @@ use holdfast_worker::WorkerService;
 use tempfile::TempDir;
 
 use crate::{FailingLog, FaultyMetaStore, Fleet, rows};
+
+mod stores;
 
 /// Settings of the roles, and of the collection.
 #[derive(Clone, Debug)]
@@ -44,6 +46,8 @@ pub struct Settings {
     pub wal: holdfast_wal::local::Options,
     /// Memory budget in bytes.
     pub budget: u64,
+    /// With this, the first stream-node and the worker read objects through a cache of so many bytes.
+    pub cache_bytes: Option<u64>,
     /// Number of shards of the collection.
     pub shards: u32,
     /// Number of channels for the shards.
@@ -82,6 +86,7 @@ impl Default for Settings {
                 ..holdfast_wal::local::Options::default()
             },
             budget: 256 << 20,
+            cache_bytes: None,
             shards: 1,
             channels: 1,
             partitions: 1,
@@ -274,6 +279,10 @@ impl Rig {
         let wal = FailingLog::new(self.open_wal().await);
         let (store, faulty) = self.open_store();
         let manifests = Arc::new(Manifests::new(Arc::clone(&meta), Arc::clone(&store)));
+        let cached = match self.settings.cache_bytes {
+            Some(bytes_max) => self.remote_store(&faulty, "cache", bytes_max),
+            None => Arc::clone(&store),
+        };
         let pool = CpuPool::new(2).expect("a pool");
         let budget = MemoryBudget::new(self.settings.budget);
         let shutdown = Shutdown::new();
@@ -284,7 +293,7 @@ impl Rig {
             meta: Arc::clone(&meta),
             catalog: Arc::clone(&catalog),
             wal: Arc::clone(&wal) as _,
-            store: Arc::clone(&store),
+            store: Arc::clone(&cached),
             manifests: Arc::clone(&manifests),
             clock: clock_of(0_usize),
             pool: Arc::clone(&pool),
@@ -343,7 +352,7 @@ impl Rig {
             .expect("an epoch");
         let worker = holdfast_worker::Components {
             catalog: Arc::clone(&catalog),
-            store,
+            store: cached,
             manifests: Arc::clone(&manifests),
             clock,
             pool: Arc::clone(&pool),
@@ -387,43 +396,6 @@ impl Rig {
         if let Some(nodes) = &mut self.nodes {
             nodes.collection = collection;
         }
-    }
-
-    /// Components for a query-node that reads the objects remotely, with its own faults, and caches
-    /// them in a folder of this name.
-    ///
-    /// # Panics
-    /// If the store does not open.
-    #[must_use]
-    pub fn remote_query_components(
-        &self,
-        name: &str,
-    ) -> (holdfast_query_node::Components, Arc<FaultyStore>) {
-        let (_, faulty) = self.open_store();
-        let cache = CacheOptions {
-            folder: self.dir.path().join(name),
-            bytes_max: 1 << 30,
-        };
-        let store = Store::new(Arc::clone(&faulty) as _, &cache);
-        let store = Arc::new(store.expect("the store opens"));
-        let meta = Arc::clone(&self.meta) as _;
-        let components = holdfast_query_node::Components {
-            manifests: Arc::new(Manifests::new(meta, Arc::clone(&store))),
-            store,
-            ..self.query_components.clone()
-        };
-        (components, faulty)
-    }
-
-    fn open_store(&self) -> (Arc<Store>, Arc<FaultyStore>) {
-        let mut faulty = None;
-        let store = Store::open_local_through(&self.dir.path().join("objects"), |files| {
-            let layer = FaultyStore::new(files);
-            faulty = Some(Arc::clone(&layer));
-            layer
-        });
-        let store = Arc::new(store.expect("the store opens"));
-        (store, faulty.expect("the layer was made"))
     }
 
     async fn open_wal(&self) -> Arc<dyn Wal> {

@@ -12,7 +12,7 @@ use holdfast_testkit::{
     Rig, Settings,
     rows::{map, rows_of},
 };
-use holdfast_types::Timestamp;
+use holdfast_types::{FileRole, Timestamp};
 
 /// A read at a timestamp above every record leaves no trace in the log. If a restarted server had a
 /// clock below that timestamp and gave it to a new row, the same read would show more than before.
@@ -202,6 +202,29 @@ async fn imported_rows_that_are_deleted_before_their_flush_stay_deleted() {
     expected.remove(&7);
     rig.flush().await.unwrap();
     rig.crash().await;
+    assert_eq!(rig.strong().await.1, expected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn segments_that_are_larger_than_the_cache_are_replayed_indexed_and_merged() {
+    let mut rig = Rig::new(Settings::default()).await;
+    let expected = import_without_flush(&rig).await;
+    // Only the keys fit, in which a flush looks for the rows that it replaces.
+    let first = rig.newest().await[0].segments[0].clone();
+    let keys = first.files.iter().find(|file| file.role == FileRole::Keys);
+    rig.settings.cache_bytes = Some(keys.unwrap().object.size);
+    rig.crash().await;
+    assert_eq!(rig.strong().await.1, expected);
+
+    let indexes = async || -> Vec<usize> {
+        let manifest = rig.newest().await.remove(0);
+        manifest.segments.iter().map(|s| s.indexes.len()).collect()
+    };
+    rig.flush().await.unwrap();
+    rig.build_indexes().await.unwrap();
+    assert_eq!(indexes().await, [2, 2]);
+    rig.compact(Timestamp::ZERO).await.unwrap();
+    assert_eq!(indexes().await.len(), 1);
     assert_eq!(rig.strong().await.1, expected);
 }
 

@@ -244,3 +244,31 @@ async fn concurrent_callers_share_one_fetch() {
     }
     assert_eq!(bucket.get_count(), 1);
 }
+
+#[tokio::test]
+async fn an_object_that_is_larger_than_the_cache_is_mapped_from_a_temporary_file() {
+    let World { folder, store, .. } = world(99);
+    let info = put(&store, 1).await;
+    let full = store.map(&info).await.unwrap_err().to_string();
+    assert!(full.ends_with("raise store.cache_bytes_max"), "{full}");
+
+    let (uncached, before) = (store.uncached().unwrap(), copies(&folder));
+    assert_eq!(uncached.map(&info).await.unwrap(), vec![1; 100]);
+    assert_eq!(copies(&folder), before);
+
+    let other = ObjectInfo {
+        blake3: Digest::of(b"other bytes"),
+        ..info.clone()
+    };
+    let error = uncached.map(&other).await.unwrap_err();
+    assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
+    let huge = ObjectInfo {
+        size: 1 << 62,
+        ..info
+    };
+    let error = uncached.map(&huge).await.unwrap_err();
+    assert!(
+        matches!(error, StorageError::NoLocalSpace { .. }),
+        "{error}"
+    );
+}

@@ -80,7 +80,7 @@ impl Write for Scratch<'_> {
     }
 }
 
-fn unnamed_file(folder: &Path) -> io::Result<File> {
+pub(super) fn unnamed_file(folder: &Path) -> io::Result<File> {
     let path = folder.join(format!("{}.partial", uuid::Uuid::new_v4()));
     let file = File::create_new(&path)?;
     fs::remove_file(&path)?;

@@ -55,7 +55,7 @@ impl ChannelState {
                     self.shards.write().remove(&id);
                     self.changed.add(id);
                 }
-                // The cache is full, or a file was lost while it was read.
+                // The local disk is full, or a file was lost while it was read.
                 Err(failure) if matches!(failure.code, Code::QuotaExceeded | Code::Conflict) => {
                     return Err(Failure::new(Code::Unavailable, failure.message));
                 }

@@ -1,0 +1,80 @@
+//! Maps remote objects from temporary files, for work whose files do not fit into the cache.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use futures::TryStreamExt;
+use tokio::io::{AsyncWriteExt, BufWriter};
+
+use super::{Backing, Store, blocking, scratch::unnamed_file, verified};
+use crate::{
+    ObjectInfo, StorageError,
+    map::{HUGE_PAGE, MappedFile},
+    metrics::{self, FoundIn, Operation},
+};
+
+impl Store {
+    /// The same objects, but [`Self::map`] copies each to a temporary file beyond the cache's limit. That
+    /// file is gone when its bytes are dropped or the process ends. `None` if there is no cache.
+    #[must_use]
+    pub fn uncached(&self) -> Option<Self> {
+        let Backing::Remote {
+            cache: Some(_),
+            conditional,
+        } = &self.backing
+        else {
+            return None;
+        };
+        Some(Self {
+            objects: Arc::clone(&self.objects),
+            scratch_folder: self.scratch_folder.clone(),
+            backing: Backing::Remote {
+                cache: None,
+                conditional: AtomicBool::new(conditional.load(Ordering::Relaxed)),
+            },
+        })
+    }
+
+    /// A verified copy of the object in a temporary file.
+    pub(super) async fn temporary_copy(
+        &self,
+        info: &ObjectInfo,
+    ) -> Result<MappedFile, StorageError> {
+        // The log and the cache may need the same disk.
+        let (needed, free) = (2 * info.size, self.scratch_bytes_free().await?);
+        if needed > free {
+            let path = info.path.to_string();
+            return Err(StorageError::NoLocalSpace { path, needed, free });
+        }
+        metrics::count_cache_read(FoundIn::Store);
+        Operation::start("fetch").done(self.download(info).await)
+    }
+
+    async fn download(&self, info: &ObjectInfo) -> Result<MappedFile, StorageError> {
+        // A failure of the local disk must not look like a missing or damaged object.
+        let copying = |e| StorageError::of_io("copy", &info.path, e);
+        let folder = self.scratch_folder.clone();
+        let file = blocking("copy", &info.path, move || Ok(unnamed_file(&folder))).await?;
+        let file = tokio::fs::File::from_std(file.map_err(copying)?);
+        let mut out = BufWriter::with_capacity(HUGE_PAGE, file);
+        let mut chunks = std::pin::pin!(verified(self.objects(), info).await?);
+        while let Some(chunk) = chunks.try_next().await? {
+            out.write_all(&chunk).await.map_err(copying)?;
+        }
+        out.flush().await.map_err(copying)?;
+        let file = out.into_inner().into_std().await;
+        let (size, name) = (info.size, info.path.to_string());
+        let map = move || Ok(MappedFile::open_hashed(&file, size, &name));
+        let (mapped, found) = blocking("copy", &info.path, map).await?.map_err(copying)?;
+        if found != info.blake3 {
+            return Err(copying(io::Error::other("the local copy has another hash")));
+        }
+        metrics::count_fetched_bytes("file", size);
+        Ok(mapped)
+    }
+}
