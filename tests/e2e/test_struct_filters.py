@@ -241,3 +241,11 @@ def test_a_struct_is_no_value_to_sort_group_or_aggregate_by(client, mixed):
     ):
         with pytest.raises(MilvusException, match=r"s is an array of structs.*name a scalar field"):
             read()
+
+
+def test_searches_and_indexes_name_a_field_of_a_struct(client, mixed):
+    index = client.prepare_index_params()
+    index.add_index("s", index_type="INVERTED")
+    for call in (lambda: client.search(mixed, [[0, 0]], anns_field="s"), lambda: client.create_index(mixed, index)):
+        with pytest.raises(MilvusException, match=r"array of structs.*s\[FIELD\]"):
+            call()

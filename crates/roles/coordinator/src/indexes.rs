@@ -220,9 +220,13 @@ fn indexed_field<'a>(
         .field(&create.field)
         .or_else(|| meta.schema.dynamic().filter(|_| is_path))
         .ok_or_else(|| {
+            let name = &create.field;
+            let remedy = match meta.schema.struct_named(name) {
+                Some(_) => format!("; it is an array of structs, so name a field: {name}[FIELD]"),
+                None => String::new(),
+            };
             Failure::invalid(format!(
-                "cannot create index on non-exist field: {}",
-                create.field
+                "cannot create index on non-exist field: {name}{remedy}"
             ))
         })
 }

@@ -205,8 +205,12 @@ pub(crate) fn vector_field<'a>(
         };
     }
     let field = meta.schema.field(name).ok_or_else(|| {
+        let remedy = match meta.schema.struct_named(name) {
+            Some(_) => format!("; it is an array of structs, so name its vectors: {name}[FIELD]"),
+            None => String::new(),
+        };
         Failure::invalid(format!(
-            "anns_field: failed to create query plan: failed to get field schema by name: fieldName({name}) not found"
+            "anns_field: failed to create query plan: failed to get field schema by name: fieldName({name}) not found{remedy}"
         ))
     })?;
     vector_type(field).map(|_| field)
