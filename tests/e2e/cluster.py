@@ -84,8 +84,8 @@ class Node(Server):
             "HOLDFAST_LOG_NODE__JOURNAL__FILE_BYTES": str(16 << 20),
             "HOLDFAST_QUORUM_WAL__SEGMENT_BYTES": str(8 << 20),
             # The disk of this machine may be nearly full. That is not tested here.
-            "HOLDFAST_LOG_NODE__LITTLE_PERCENT": "0",
-            "HOLDFAST_LOG_NODE__FULL_PERCENT": "0",
+            "HOLDFAST_LOG_NODE__FREE_PERCENT_LOW": "0",
+            "HOLDFAST_LOG_NODE__FREE_PERCENT_MIN": "0",
             "HOLDFAST_LOG_NODE__JOURNAL__RESERVE_PERCENT": "0",
         }
         super().__init__(cluster.folder / name, cluster.folder / f"{name}.log", env=env)

@@ -220,8 +220,8 @@ impl Member {
         if self.disk.is_none() {
             // The machine's own disk may be nearly full. Only small disks are filled on purpose.
             command
-                .env("HOLDFAST_LOG_NODE__LITTLE_PERCENT", "0")
-                .env("HOLDFAST_LOG_NODE__FULL_PERCENT", "0")
+                .env("HOLDFAST_LOG_NODE__FREE_PERCENT_LOW", "0")
+                .env("HOLDFAST_LOG_NODE__FREE_PERCENT_MIN", "0")
                 .env("HOLDFAST_LOG_NODE__JOURNAL__RESERVE_PERCENT", "0");
         }
         command.envs(env.variables());
