@@ -25,7 +25,7 @@ use holdfast_node_api::{
 };
 use holdfast_runtime::Shutdown;
 use holdfast_segment::{Holder, QuerySpec, RowRef};
-use holdfast_testkit::{Rig, Settings, rows};
+use holdfast_testkit::{Rig, Settings, rows, until};
 use holdfast_types::{ChannelId, Code, Epoch, Lsn, ManifestVersion, RowIdx};
 use tokio::sync::watch;
 
@@ -163,7 +163,10 @@ async fn a_replaced_owner_answers_no_strong_read_and_no_write() {
     }
     let refused = rig.streams.write(request(&rig, 1, (3, 1))).await;
     assert_eq!(refused.unwrap_err().code, Code::NotOwner);
-    assert!(rig.streams.owned_channels().is_empty());
+    until("it gives the channel up", async || {
+        rig.streams.owned_channels().is_empty()
+    })
+    .await;
 }
 
 /// The point of a read comes from the new owner, and its rows are requested from the old one, which
