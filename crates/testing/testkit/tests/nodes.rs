@@ -13,7 +13,7 @@ use std::{
 };
 
 use holdfast_node_api::{QueryNode, StreamNode, Worker, read::Guarantee, worker::IndexJob};
-use holdfast_runtime::MemoryKind;
+use holdfast_runtime::{Clock, ManualClock, MemoryKind, SystemClock};
 use holdfast_storage::testing::Fault;
 use holdfast_testkit::{
     Change, Model, Rig, Settings,
@@ -382,11 +382,13 @@ async fn a_flush_that_fails_at_any_put_loses_and_duplicates_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flushed_rows_stay_in_memory_while_they_cannot_be_read_from_the_store() {
     let mut settings = Settings::default();
-    settings.stream.linger = Duration::from_secs(1);
+    let clock = ManualClock::new(SystemClock::new().unix_ms());
+    settings.stream_clocks.push(Arc::new(clock.clone()));
     let rig = Rig::new(settings).await;
     rig.put(&rows_of(0..10, 1), 1, false).await.unwrap();
     rig.flush().await.unwrap();
     rig.faulty.set_unavailable(true);
+    clock.advance(rig.settings.stream.linger);
     let oldest = async || {
         let any = Guarantee::AtLeast(Timestamp(1));
         let point = rig.streams.read_point(rig.collection.into(), any).await;

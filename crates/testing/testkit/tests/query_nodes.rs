@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use holdfast_node_api::{QueryNode, StreamNode, read::Guarantee};
+use holdfast_runtime::{Clock, ManualClock, SystemClock};
 use holdfast_testkit::{Change, Model, QueryNodes, Rig, Settings};
 use holdfast_types::ChannelId;
 use holdfast_wal::Wal;
@@ -196,11 +197,16 @@ async fn a_shard_without_rows_is_served_when_the_whole_log_was_trimmed() {
 async fn reads_go_on_when_the_store_fails_before_a_node_opened_flushed_segments() {
     let mut settings = Settings::default();
     settings.stream.linger = Duration::from_secs(2);
+    // It stands until the store fails, so that nothing expires however long the flushes take.
+    let clock = ManualClock::new(SystemClock::new().unix_ms());
+    settings.stream_clocks.push(Arc::new(clock.clone()));
     let (rig, mut nodes) = cluster(settings, 1, &["a1"]).await;
-    let (parts, quick) = rig.remote_query_components("a1");
-    nodes.start_with("a1", parts);
-    let (parts, behind) = rig.remote_query_components("b1");
-    nodes.start_with("b1", parts);
+    let [quick, behind] = ["a1", "b1"].map(|name| {
+        let (mut parts, store) = rig.remote_query_components(name);
+        parts.clock = Arc::new(clock.clone());
+        nodes.start_with(name, parts);
+        store
+    });
     nodes.ready(rig.collection).await;
     assert!(rig.strong().await.1.is_empty());
     behind.set_unavailable(true);
@@ -217,9 +223,12 @@ async fn reads_go_on_when_the_store_fails_before_a_node_opened_flushed_segments(
     }
     let expected = rows.into_iter().collect();
     // Longer than a replaced version is kept if no read uses it.
-    let silent = tokio::time::Instant::now();
-    while silent.elapsed() < Duration::from_secs(5) {
+    while clock.monotonic() < Duration::from_secs(5) {
+        let began = tokio::time::Instant::now();
         assert_eq!(rig.strong().await.1, expected);
+        // A stall of the machine does not count as a time without reads.
+        let (least, most) = (Duration::from_millis(1), Duration::from_millis(500));
+        clock.advance(began.elapsed().clamp(least, most));
     }
     for store in [&quick, &behind, &rig.faulty] {
         store.set_unavailable(false);
