@@ -67,11 +67,16 @@ impl Nodes {
     /// old.
     ///
     /// # Errors
-    /// Those of the nodes; after ten conflicts the last one.
+    /// Those of the nodes; after ten conflicts without a newer manifest, the last one.
     pub async fn read(&self, guarantee: Guarantee) -> Result<Seen, Failure> {
-        let mut tries = 0;
+        let (mut tries, mut commits_seen) = (0, 0);
         loop {
             let (ts, view) = self.view(guarantee).await?;
+            // Replaced versions linger only briefly here, so each commit may end a slow read.
+            let commits: u64 = view.shards.iter().map(|shard| shard.version.0).sum();
+            if commits > commits_seen {
+                (tries, commits_seen) = (0, commits);
+            }
             match self.read_view(ts, &view).await {
                 Err(failure) if tries < 10 && can_retry(guarantee, &failure) => tries += 1,
                 other => return other,

@@ -144,14 +144,16 @@ async fn readers_see_every_row_exactly_once_while_rows_move() {
             }
         }));
     }
+    let strong_reads = Arc::new(AtomicI64::new(0));
     let mut readers = Vec::new();
     for _ in 0..2 {
-        let (rig, stop) = (rig.clone(), stop.clone());
+        let (rig, stop, strong_reads) = (rig.clone(), stop.clone(), strong_reads.clone());
         readers.push(tokio::spawn(async move {
             let mut seen = Vec::new();
             while !stop.load(Ordering::SeqCst) {
                 let (ts, rows) = rig.strong().await;
                 seen.push((ts, rows));
+                strong_reads.fetch_add(1, Ordering::SeqCst);
                 if seen.len() % 3 == 0 {
                     let at = seen[seen.len() / 2].0;
                     seen.push((at, rig.exactly(at).await));
@@ -168,6 +170,10 @@ async fn readers_see_every_row_exactly_once_while_rows_move() {
             3 => rig.compact(Timestamp::ZERO).await.unwrap(),
             _ => {}
         }
+        until("the readers have kept up", async || {
+            strong_reads.load(Ordering::SeqCst) >= 2 * (round + 1)
+        })
+        .await;
     }
     stop.store(true, Ordering::SeqCst);
     for writer in writers {
