@@ -400,7 +400,7 @@ impl Rig {
 
     async fn open_wal(&self) -> Arc<dyn Wal> {
         let path = self.dir.path().join("log");
-        for _ in 0..1_000 {
+        for _ in 0..12_000 {
             match LocalWal::open(&path, self.settings.wal.clone()) {
                 Ok(wal) => return Arc::new(wal),
                 // A task of the stopped roles may still hold the lock.
