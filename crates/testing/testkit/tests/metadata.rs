@@ -1,11 +1,12 @@
 //! The metadata store holds keys per collection, shard and node, but none that grow with the data.
 
 use holdfast_meta::MetaStore;
+use holdfast_node_api::{StreamNode, stream_node::Shards};
 use holdfast_testkit::{Rig, Settings};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_thousand_segments_add_no_metadata_key() {
-    const PARTITIONS: i64 = 50;
+    const PARTITIONS: i64 = 100;
     let rig = Rig::new(Settings {
         shards: 2,
         partitions: PARTITIONS,
@@ -18,7 +19,14 @@ async fn two_thousand_segments_add_no_metadata_key() {
         let rows: Vec<(i64, i64)> = (next..next + PARTITIONS * 8).map(|key| (key, 1)).collect();
         next += PARTITIONS * 8;
         rig.put(&rows, PARTITIONS, false).await.unwrap();
-        rig.flush().await.unwrap();
+        // At the same time, because a flush mostly waits for the disk.
+        let [first, second] = [0, 1].map(|shard| {
+            rig.fleet.flush(Shards {
+                collection: rig.collection,
+                only: Some([shard].into()),
+            })
+        });
+        tokio::try_join!(first, second).unwrap();
     };
     let keys = async || -> Vec<String> {
         let all = rig.meta.range("").await.unwrap();
