@@ -53,8 +53,7 @@ async fn no_position_is_used_twice() {
     let (active, standby) = (cluster.wal().await, cluster.wal().await);
     let (writer, _) = active.open_writer(log, Epoch(1)).await.expect("open");
     append(&*writer, "on all").await;
-    let has_it = async || cluster.holds(2, log).await.len() == 1;
-    while !with_timeout(has_it()).await {}
+    cluster.wait_for_entry(2, log, Lsn(1)).await;
     let mut tail = standby.tail(log, Lsn(1)).await.expect("tail");
     cluster.stop(2).await;
     for text in ["on two", "on two as well"] {

@@ -184,7 +184,10 @@ async fn sealed_segments_are_uploaded_deleted_read_back_and_trimmed() {
     (0..3).for_each(|i| cluster.start_maintenance(i, &maintenance_options()));
     let wal = cluster.wal().await;
     let (writer, _) = wal.open_writer(LOG, Epoch(1)).await.expect("open");
-    fill(&*writer, 0..RECORDS).await;
+    // The trim below needs a segment that ends before it, and a writer pauses between segments.
+    fill(&*writer, 0..100).await;
+    until(&cluster, async |view| !ended(view).is_empty()).await;
+    fill(&*writer, 100..RECORDS).await;
     until(&cluster, async |view| {
         let mut dropped = all_stored(view);
         for i in 0..3 {
@@ -310,6 +313,10 @@ async fn older_segments_are_listed_in_an_object_and_trimmed_there() {
             return false;
         };
         let list = objects.read_list(LOG, &list_ref.manifest).await;
+        if list.is_err() && self::view(&cluster).await.list_ref != view.list_ref {
+            // It was replaced and deleted since the view was read.
+            return false;
+        }
         let list = list.expect("the recorded list exists");
         first = list.segments.values().next().expect("a segment").first;
         let listed = objects.list().await.expect("listed");
@@ -367,15 +374,16 @@ async fn an_idle_log_gets_its_copies_back() {
     let lost = last.copies.holders[0].node.clone();
     cluster.stop(lost[4..].parse().expect("a number")).await;
     // The log is idle.
-    let healed = until(&cluster, async |view| {
+    until(&cluster, async |view| {
         // Segments that were sealed without an entry have nothing to lose.
         let written = ended(view).into_iter().map(|(_, d)| d);
         let all = written.chain(view.last().map(|(_, d)| d));
         let mut holders = all.flat_map(|d| &d.copies.holders);
-        holders.all(|holder| holder.node != lost) && all_complete(&cluster, view).await
+        holders.all(|holder| holder.node != lost)
+            && view.last().expect("a segment").1.copies.holders.len() == 3
+            && all_complete(&cluster, view).await
     })
     .await;
-    assert_eq!(healed.last().expect("a segment").1.copies.holders.len(), 3);
     expect_records(&wal, 3).await;
 }
 
@@ -485,6 +493,7 @@ async fn an_incomplete_copy_is_never_uploaded() {
     let wal = cluster.wal().await;
     let (writer, _) = wal.open_writer(LOG, Epoch(1)).await.expect("open");
     fill(&*writer, 0..20).await;
+    cluster.wait_for_entry(2, LOG, Lsn(1)).await;
     cluster.stop(2).await;
     let count = 40;
     fill(&*writer, 20..count).await;

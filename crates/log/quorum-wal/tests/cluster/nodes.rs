@@ -32,7 +32,7 @@ use holdfast_runtime::Shutdown;
 use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn};
 use holdfast_wal_protocol::{
     Entry, NodeImage, NodeRecord, Zone,
-    messages::{Answer, Ask, ClusterId, ProcessId, Read, Request},
+    messages::{Answer, Ask, ClusterId, Detail, Inspect, ProcessId, Read, Request},
     node::NodeOptions,
 };
 use tokio::net::TcpListener;
@@ -234,6 +234,20 @@ impl Cluster {
             .answer
     }
 
+    /// Waits until a running node has an entry on its disk. An append waits for only two nodes.
+    pub(crate) async fn wait_for_entry(&self, i: usize, log: ChannelId, lsn: Lsn) {
+        let has_it = async || {
+            let (logs, detail) = (vec![log], Detail::Segments);
+            let answer = self.ask(i, Ask::Inspect(Inspect { logs, detail })).await;
+            let Answer::Inspected(logs) = answer else {
+                panic!("{answer:?}");
+            };
+            let mut held = logs.iter().flat_map(|log| &log.segments);
+            held.any(|held| (held.first..=held.len_certain).contains(&lsn))
+        };
+        with_timeout(async { while !has_it().await {} }).await;
+    }
+
     /// Deletes everything from a stopped node's disk.
     pub(crate) fn wipe(&self, i: usize) {
         std::fs::remove_dir_all(self.nodes[i].journal()).expect("wiped");
@@ -425,6 +439,7 @@ impl Cluster {
             resend_after: Duration::from_millis(200),
             stall_timeout: Duration::from_millis(500),
             full_after: Duration::from_secs(1),
+            confirm_timeout: PATIENCE,
             ..Options::default()
         };
         change(&mut options);

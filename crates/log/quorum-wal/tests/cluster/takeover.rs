@@ -12,7 +12,7 @@ use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn};
 use holdfast_wal::Wal;
 use holdfast_wal_protocol::{
     Entry,
-    messages::{Answer, Append, Ask, Detail, Inspect},
+    messages::{Answer, Append, Ask},
     meta::{NewSegment, SegmentToSeal, TxnOutcome, seal_and_open},
 };
 use tokio::time::Instant;
@@ -41,19 +41,8 @@ async fn entries_that_may_be_replaced_are_not_reported_as_committed() {
     let registry = Registry::new(Arc::clone(&cluster.store));
     let view = registry.view(log).await.expect("a view");
     let (segment, open) = view.last().expect("a segment");
-    let has_all = async |i| {
-        let logs = vec![log];
-        let detail = Detail::Segments;
-        match cluster.ask(i, Ask::Inspect(Inspect { logs, detail })).await {
-            Answer::Inspected(logs) => {
-                let mut held = logs.iter().flat_map(|log| &log.segments);
-                held.any(|held| held.segment == segment && held.len_certain == Lsn(1))
-            }
-            other => panic!("{other:?}"),
-        }
-    };
     for i in 0..2 {
-        while !with_timeout(has_all(i)).await {}
+        cluster.wait_for_entry(i, log, Lsn(1)).await;
     }
     drop((writer, wal));
     let late = Entry::new(log, Lsn(2), Bytes::from_static(b"late"));
