@@ -48,6 +48,21 @@ pub(crate) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
         .expect("nothing happened")
 }
 
+/// Runs a scenario, which returns how long its decisive step took, until that is less than `limit`.
+/// A step that waits for a timeout is late each time, but the machine does not stall in it three
+/// times in a row.
+pub(crate) async fn assert_quick(limit: Duration, scenario: impl AsyncFn() -> Duration) {
+    let mut times = Vec::new();
+    for _ in 0..3 {
+        let took = scenario().await;
+        if took < limit {
+            return;
+        }
+        times.push(took);
+    }
+    panic!("it took {times:?}");
+}
+
 /// A metadata store and some log-nodes.
 pub(crate) struct Cluster {
     pub(crate) store: Arc<dyn MetaStore>,

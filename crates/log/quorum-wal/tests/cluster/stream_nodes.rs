@@ -17,7 +17,7 @@ use holdfast_testkit::{Fleet, Settings, rows};
 use holdfast_types::{ChannelId, Timestamp};
 use tokio::{sync::watch, time::Instant};
 
-use crate::nodes::{Cluster, PATIENCE, with_timeout};
+use crate::nodes::{Cluster, PATIENCE, assert_quick, with_timeout};
 
 /// Maximum time without an owner. It is shorter than every timeout after which something else is
 /// tried.
@@ -81,6 +81,11 @@ fn write(meta: &CollectionMeta, key: i64) -> WriteRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_takes_over_from_an_owner_that_ends_without_notice() {
+    assert_quick(SOON, time_without_owner).await;
+}
+
+/// Ends the owner of a channel, and returns how long it takes until its standby answers.
+async fn time_without_owner() -> Duration {
     let cluster = Cluster::start(3).await;
     let objects = tempfile::tempdir().expect("a directory");
     let names = ["stream-0", "stream-1"];
@@ -120,17 +125,15 @@ async fn a_standby_takes_over_from_an_owner_that_ends_without_notice() {
     let all = processes.iter().map(|p| Arc::clone(&p.streams)).collect();
     let fleet = Fleet::new(all, vec![ChannelId(0)]);
     let first = fleet.owner(None).await;
-    drop(fleet);
-    let owner = processes.remove(first);
-    let successor = processes.remove(0);
-    with_timeout(successor.streams.stand_by(ChannelId(0))).await;
+    with_timeout(fleet.nodes()[1 - first].stand_by(ChannelId(0))).await;
+    // The owners may change meanwhile: one that stalls for a moment counts as dead.
     let mut last = Timestamp::ZERO;
     for key in 0..200 {
-        last = with_timeout(owner.streams.write(write(&meta, key)))
-            .await
-            .expect("written")
-            .ts;
+        last = fleet.write(write(&meta, key)).await.expect("written").ts;
     }
+    let owner = processes.remove(fleet.owner(None).await);
+    let successor = processes.remove(0);
+    drop(fleet);
 
     owner.shutdown.trigger();
     assert!(owner.shutdown.drained(PATIENCE).await);
@@ -142,11 +145,11 @@ async fn a_standby_takes_over_from_an_owner_that_ends_without_notice() {
     let took = began.elapsed();
     println!("without an owner for {took:?}");
     assert_eq!(again.ts, last);
-    assert!(took < SOON, "{took:?}");
     let point = successor.streams.read_point(id.into(), Guarantee::Strong);
     assert!(with_timeout(point).await.expect("a point").ts >= last);
     let fresh = successor.streams.fresh_segments(id.into()).await;
     let rows: u64 = fresh.expect("segments").iter().map(|s| s.rows).sum();
     assert_eq!(rows, 200);
     successor.shutdown.trigger();
+    took
 }

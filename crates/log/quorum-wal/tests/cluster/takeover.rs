@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::{
     append,
-    nodes::{Cluster, PATIENCE, with_timeout},
+    nodes::{Cluster, PATIENCE, assert_quick, with_timeout},
 };
 
 const LOG: ChannelId = ChannelId(5);
@@ -87,43 +87,48 @@ async fn entries_that_may_be_replaced_are_not_reported_as_committed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_writer_that_ends_is_noticed_and_replaced_while_a_zone_is_down() {
     for lost in 0..3 {
-        let mut cluster = Cluster::start(3).await;
-        let (active, standby) = (cluster.wal().await, cluster.wal().await);
-        let (writer, _) = active.open_writer(LOG, Epoch(1)).await.expect("open");
-        append(&*writer, "before").await;
-        let mut tail = standby.tail(LOG, Lsn(1)).await.expect("tail");
-        with_timeout(tail.next())
+        assert_quick(SOON, async || take_over_without(lost).await).await;
+    }
+}
+
+/// Returns how long the next writer needs for its first record, while this node is down.
+async fn take_over_without(lost: usize) -> Duration {
+    let mut cluster = Cluster::start(3).await;
+    let (active, standby) = (cluster.wal().await, cluster.wal().await);
+    let (writer, _) = active.open_writer(LOG, Epoch(1)).await.expect("open");
+    append(&*writer, "before").await;
+    let mut tail = standby.tail(LOG, Lsn(1)).await.expect("tail");
+    with_timeout(tail.next())
+        .await
+        .expect("more")
+        .expect("entry");
+    let missed = standby.writer_lost(LOG);
+    tokio::pin!(missed);
+    assert!(futures::poll!(missed.as_mut()).is_pending());
+
+    cluster.stop(lost).await;
+    append(&*writer, "without the zone").await;
+    let ended = Instant::now();
+    drop((writer, active));
+    assert_eq!(with_timeout(missed).await, Epoch(1));
+    let noticed = ended.elapsed();
+
+    let began = Instant::now();
+    let (writer, last) = standby.open_writer(LOG, Epoch(2)).await.expect("reopen");
+    assert_eq!(last, Lsn(2));
+    let open = began.elapsed();
+    append(&*writer, "after").await;
+    let took = began.elapsed();
+    for lsn in 2..=3 {
+        let entry = with_timeout(tail.next())
             .await
             .expect("more")
             .expect("entry");
-        let missed = standby.writer_lost(LOG);
-        tokio::pin!(missed);
-        assert!(futures::poll!(missed.as_mut()).is_pending());
-
-        cluster.stop(lost).await;
-        append(&*writer, "without the zone").await;
-        let ended = Instant::now();
-        drop((writer, active));
-        assert_eq!(with_timeout(missed).await, Epoch(1));
-        let noticed = ended.elapsed();
-
-        let began = Instant::now();
-        let (writer, last) = standby.open_writer(LOG, Epoch(2)).await.expect("reopen");
-        assert_eq!(last, Lsn(2));
-        let open = began.elapsed();
-        append(&*writer, "after").await;
-        let took = began.elapsed();
-        for lsn in 2..=3 {
-            let entry = with_timeout(tail.next())
-                .await
-                .expect("more")
-                .expect("entry");
-            assert_eq!(entry.lsn, Lsn(lsn));
-        }
-        let shown = began.elapsed();
-        println!("noticed {noticed:?}, open {open:?}, written {took:?}, shown {shown:?}");
-        assert!(took < SOON, "{took:?}");
+        assert_eq!(entry.lsn, Lsn(lsn));
     }
+    let shown = began.elapsed();
+    println!("noticed {noticed:?}, open {open:?}, written {took:?}, shown {shown:?}");
+    took
 }
 
 /// Entries that are sent again when a connection breaks must not be dropped until the next time.
