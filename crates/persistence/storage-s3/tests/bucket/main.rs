@@ -218,7 +218,8 @@ async fn silent_and_unreachable_endpoints_are_different_errors() {
     ] {
         let unreachable = Options {
             endpoint: endpoint.clone(),
-            ..patient.clone()
+            retries_max: 0,
+            ..options(&server)
         };
         let error = bucket(&unreachable)
             .get(&place)

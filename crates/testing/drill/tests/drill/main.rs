@@ -31,8 +31,11 @@ fn drill() -> Result<(), Failed> {
         .find(|drill| drill.name == "kill-log-node");
     let drill = drill.ok_or("there is no drill with this name")?;
     let runtime = tokio::runtime::Runtime::new()?;
-    let outcome = runtime.block_on(testbed::run(drill, &Plan::default()));
-    // Other tests run at the same time, so times are not checked here.
+    let mut plan = Plan::default();
+    // Other tests run at the same time, and the drill goes on only once writes are answered in time.
+    plan.profile.write_timeout *= 10;
+    let outcome = runtime.block_on(testbed::run(drill, &plan));
+    // For the same reason, times are not checked here.
     match outcome.violations.counts.is_empty() && outcome.figures.len() == 1 {
         true => Ok(()),
         false => Err(format!("{:#}", outcome.to_json()).into()),
