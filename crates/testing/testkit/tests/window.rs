@@ -614,9 +614,7 @@ async fn a_gap_in_the_archive_is_refused_by_name() {
         .await;
     };
     archived(&world.rig, 1).await;
-    let mut lost = files_in(&world.rig.objects().join("archive"));
-    // An object is listed before its put has removed the temporary file, `<name>#<digits>`.
-    lost.retain(|file| !file.to_string_lossy().contains('#'));
+    let lost = files_in(&world.rig.objects().join("archive"));
     archived(&world.rig, 2).await;
     for file in lost {
         std::fs::remove_file(file).unwrap();
