@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(*reads.borrow(), 2);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_log_is_read_once_for_shards_that_were_announced() {
         let (backlog, reads) = (Backlog::default(), watch::Sender::new(0));
         let shards: Vec<_> = (0..20).map(shard).collect();
