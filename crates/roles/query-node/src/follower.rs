@@ -2,8 +2,9 @@
 //!
 //! One task follows each channel, from the position at which its first shard was served. A shard
 //! that is served later is attached at once, and the records between its manifest and the task's
-//! position are read separately, if it has segments. So deletes may be applied twice and in any
-//! order. That does no harm, since only the earliest one after a row's insert counts.
+//! position are read separately, if it has segments and the [`LogIndex`] does not rule them out.
+//! So deletes may be applied twice and in any order. That does no harm, since only the earliest one
+//! after a row's insert counts.
 //!
 //! The cost of a record grows with the shards that it names, and not with those that are attached.
 
@@ -27,6 +28,7 @@ use tokio::sync::watch;
 
 use crate::{
     backlog::{Arrival, Backlog, Missing, ReadOutcome, Turn},
+    log_index::LogIndex,
     records::{self, Chunks},
     service::Components,
     shard::ServedShard,
@@ -59,6 +61,8 @@ struct State {
     /// The log lost records before this node read them: this is the last such record.
     skipped: Lsn,
     shards: BTreeMap<ShardId, Weak<ServedShard>>,
+    /// Reaches up to `taken`.
+    index: LogIndex,
 }
 
 /// The shards that get records.
@@ -176,8 +180,9 @@ impl Follower {
         mut arrival: Option<Arrival<'_>>,
     ) -> Result<Option<Lsn>, Failure> {
         let mut next = from.next();
-        while next <= upto {
-            match self.deliver(shard, next, upto, arrival.take()).await? {
+        let range = |next| self.state.lock().index.range(shard.id, next, upto);
+        while let Some((start, end)) = range(next) {
+            match self.deliver(shard, start, end, arrival.take()).await? {
                 ReadOutcome::All => break,
                 ReadOutcome::Trimmed { first } => {
                     // Manifests cover what was trimmed. If this manifest is still the newest,
@@ -267,6 +272,7 @@ impl Follower {
         upto: Lsn,
         to: &Receivers,
     ) -> Result<ReadOutcome, Failure> {
+        let generation = self.state.lock().index.generation();
         let mut chunks = match self.wal.tail(self.channel, from).await {
             Err(WalError::Trimmed { first }) => return Ok(ReadOutcome::Trimmed { first }),
             entries => Chunks::new(entries?),
@@ -281,6 +287,7 @@ impl Follower {
             chunk.retain(|entry| entry.lsn <= upto);
             self.deliver_chunk(chunk, to).await?;
             if reached >= upto {
+                self.state.lock().index.extend(generation, from, upto);
                 break;
             }
         }
@@ -333,11 +340,14 @@ impl Follower {
         let records = records?;
         let shards = match to {
             Receivers::Attached => self.state.lock().take(&records, last),
-            // Some shards get a few records more than they lack.
-            Receivers::Lacking(all) => records::named(&records, all, |lacking| {
-                let overlaps = lacking.next <= last && first <= lacking.upto;
-                overlaps.then(|| Arc::clone(&lacking.shard))
-            }),
+            Receivers::Lacking(all) => {
+                self.state.lock().index.add(&records);
+                // Some shards get a few records more than they lack.
+                records::named(&records, all, |lacking| {
+                    let overlaps = lacking.next <= last && first <= lacking.upto;
+                    overlaps.then(|| Arc::clone(&lacking.shard))
+                })
+            }
         };
         if shards.is_empty() {
             return Ok(());
@@ -373,6 +383,7 @@ impl State {
             taken: position,
             skipped: Lsn(0),
             shards: BTreeMap::new(),
+            index: LogIndex::after(position),
         }
     }
 
@@ -404,6 +415,7 @@ impl State {
         last: Lsn,
     ) -> BTreeMap<ShardId, Arc<ServedShard>> {
         self.taken = last;
+        self.index.add(records);
         records::named(records, &self.shards, Weak::upgrade)
     }
 
@@ -412,6 +424,7 @@ impl State {
         let is_empty = self.shards.is_empty();
         if is_empty {
             self.taken = last;
+            self.index.skip_to(last);
         }
         is_empty
     }
@@ -431,6 +444,7 @@ impl State {
     fn skip_to(&mut self, position: Lsn) {
         self.taken = position;
         self.skipped = position;
+        self.index.skip_to(position);
         for shard in self.shards.values().filter_map(Weak::upgrade) {
             shard.applied.lost();
             shard.reload.notify_one();

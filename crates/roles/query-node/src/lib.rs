@@ -24,6 +24,7 @@
 //! | [`startup`]    | what a starting node has yet to load                                 |
 //! | [`follower`]   | following a channel's log                                            |
 //! | [`backlog`]    | what several shards missed of a log, read once for all of them       |
+//! | [`log_index`]  | where the records of each shard are in a log                         |
 //! | [`records`]    | the log's records in chunks, and the shards that they name           |
 //! | [`applied`]    | how far the log is applied to a shard                                |
 //! | [`deletes`]    | the deletes of one record                                            |
@@ -39,6 +40,7 @@ mod deletes;
 mod follower;
 mod idle;
 mod loader;
+mod log_index;
 mod node;
 mod opening;
 mod options;

@@ -169,9 +169,51 @@ async fn earlier_deletes_are_read_only_when_a_version_has_segments_that_need_the
     shutdown.trigger();
 }
 
+#[tokio::test]
+async fn the_log_is_read_once_for_shards_that_have_no_records_in_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let shutdown = Shutdown::new();
+    let (follower, _readers) = follow(vec![7; 5], dir.path(), &shutdown).await;
+    // The deletes that a shard gets, and the batches that were read for all so far.
+    let wake = async |collection: i64, covers: u64| {
+        let (shard, from) = (shard_of(collection), Lsn(covers));
+        let upto = follower.attach(&shard);
+        let caught_up = follower.catch_up(&shard, from, from, upto, follower.announce());
+        assert!(matches!(caught_up.await, Ok(CaughtUp::From(at)) if at == from));
+        let (_, deletes) = shard.deletes_since(&version(&shard, covers));
+        (deletes.len(), follower.batches_delivered())
+    };
+    for collection in 2..20 {
+        assert_eq!(wake(collection, 2).await, (0, 1));
+    }
+    assert_eq!(wake(1, 5).await, (0, 1));
+    assert_eq!(wake(1, 3).await, (2, 2));
+    // Only the part that nobody has read.
+    assert_eq!(wake(20, 0).await, (0, 3));
+    assert_eq!(wake(21, 0).await, (0, 3));
+    assert_eq!(wake(1, 0).await, (5, 4));
+    shutdown.trigger();
+}
+
+#[test]
+fn records_that_were_not_decoded_may_be_those_of_any_shard() {
+    let mut state = State::at(Lsn(5));
+    let range = |state: &State| state.index.range(shard().id, Lsn(6), state.taken);
+    state.take(&[], Lsn(7));
+    assert_eq!(range(&state), None);
+    assert!(state.take_for_nobody(Lsn(8)));
+    assert_eq!(range(&state), Some((Lsn(6), Lsn(8))));
+    state.skip_to(Lsn(9));
+    assert_eq!(range(&state), Some((Lsn(6), Lsn(9))));
+}
+
 fn shard() -> Arc<ServedShard> {
+    shard_of(1)
+}
+
+fn shard_of(collection: i64) -> Arc<ServedShard> {
     let id = ShardId {
-        collection: CollectionId(1),
+        collection: CollectionId(collection),
         index: 0,
     };
     let budget = MemoryBudget::new(1 << 20);
