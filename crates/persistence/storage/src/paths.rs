@@ -15,7 +15,10 @@
 //! exactly what [`ObjectName`] prints is accepted as a path. So no name can lead out of the store,
 //! and none has two spellings.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt::{self, Write},
+    sync::Arc,
+};
 
 use holdfast_types::{
     CollectionId, Epoch, FileRole, IndexId, Lsn, ManifestVersion, SegmentId, ShardId,
@@ -120,8 +123,18 @@ impl ObjectName {
         }
     }
 
-    fn parse(text: &str) -> Option<Self> {
-        let parts: Vec<&str> = text.splitn(6, '/').collect();
+    /// The name that prints as exactly this text.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let name = Self::parse_any_spelling(text)?;
+        // `+7`, `007` and upper-case digits can be parsed, but are never written.
+        let mut printed = String::with_capacity(text.len());
+        write!(printed, "{name}").ok()?;
+        (printed == text).then_some(name)
+    }
+
+    fn parse_any_spelling(text: &str) -> Option<Self> {
+        let mut parts: Vec<&str> = Vec::with_capacity(6);
+        parts.extend(text.splitn(6, '/'));
         let name = match *parts.as_slice() {
             ["man", collection, "dropped"] => Self::Dropped {
                 collection: CollectionId(collection.parse().ok()?),
@@ -171,9 +184,7 @@ impl ObjectName {
             }
             _ => return None,
         };
-        // Only one spelling is valid: `+7`, `007` and upper-case digits can be parsed, but are
-        // never written.
-        (name.to_string() == text).then_some(name)
+        Some(name)
     }
 }
 
@@ -254,7 +265,7 @@ impl ObjectPath {
     /// What the object is.
     #[must_use]
     pub fn name(&self) -> ObjectName {
-        ObjectName::parse(&self.0).expect("a path is checked when it is made")
+        ObjectName::parse_any_spelling(&self.0).expect("a path is checked when it is made")
     }
 
     /// The name as text.

@@ -29,6 +29,7 @@ use crate::{
 };
 
 mod directories;
+mod files;
 mod named;
 mod outage;
 mod owner;
@@ -114,6 +115,8 @@ pub struct ListedObject {
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
     backing: Backing,
+    /// Whether the objects are local files without a layer in front of them.
+    is_plain: bool,
     /// Where [`Self::scratch`] has its files.
     scratch_folder: PathBuf,
 }
@@ -141,7 +144,10 @@ impl Store {
     /// # Errors
     /// The directory can't be created or opened.
     pub fn open_local(root: &Path) -> Result<Self, StorageError> {
-        Self::open_local_through(root, |files| files)
+        Ok(Self {
+            is_plain: true,
+            ..Self::open_local_through(root, |files| files)?
+        })
     }
 
     /// Like [`Self::open_local`], with a layer in front of the files, for faults or throttling.
@@ -166,6 +172,7 @@ impl Store {
         Ok(Self {
             objects: layer(Arc::clone(&files) as Arc<dyn ObjectStore>),
             backing: Backing::Local { files, directories },
+            is_plain: false,
             scratch_folder: root.to_owned(),
         })
     }
@@ -180,6 +187,7 @@ impl Store {
         let opened = Cache::open(cache, Arc::clone(&objects))?;
         Ok(Self {
             objects,
+            is_plain: false,
             scratch_folder,
             backing: Backing::Remote {
                 cache: Some(opened),
@@ -192,6 +200,7 @@ impl Store {
     pub(crate) fn without_cache(objects: Arc<dyn ObjectStore>) -> Self {
         Self {
             objects,
+            is_plain: false,
             scratch_folder: std::env::temp_dir(),
             backing: Backing::Remote {
                 cache: None,
@@ -407,11 +416,18 @@ impl Store {
     }
 
     async fn read_whole(&self, info: &ObjectInfo) -> Result<Bytes, StorageError> {
-        let getting = |e| StorageError::of_store("get", &info.path, e);
-        let found = self.objects.get(&location(&info.path)).await;
-        let found = found.map_err(getting)?;
-        check_size(info, found.meta.size)?;
-        let bytes = found.bytes().await.map_err(getting)?;
+        let name = info.path.as_str();
+        let bytes = if let Some(file) = self.plain_file("get", name)? {
+            let (size, bytes) = files::read(name, file, Some(info.size)).await?;
+            check_size(info, size)?;
+            bytes
+        } else {
+            let getting = |e| StorageError::of_store("get", &info.path, e);
+            let found = self.objects.get(&location(&info.path)).await;
+            let found = found.map_err(getting)?;
+            check_size(info, found.meta.size)?;
+            found.bytes().await.map_err(getting)?
+        };
         check_size(info, bytes.len() as u64)?;
         let hash = hash(&info.path, &bytes).await?;
         check_hash(info, hash).map(|()| bytes)

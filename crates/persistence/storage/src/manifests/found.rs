@@ -141,9 +141,8 @@ async fn ahead(
     lead: u64,
 ) -> Result<(Vec<(ShardId, ManifestVersion, FoundShard)>, i64), LoadError> {
     let mut highest: BTreeMap<ShardId, ManifestVersion> = BTreeMap::new();
-    let mut listed = std::pin::pin!(store.list(MANIFESTS));
-    while let Some(object) = listed.try_next().await? {
-        if let ObjectName::Manifest { shard, version, .. } = object.path.name() {
+    for name in store.list_named(MANIFESTS).await? {
+        if let Some(ObjectName::Manifest { shard, version, .. }) = ObjectName::parse(&name) {
             let known = highest.entry(shard).or_insert(version);
             *known = version.max(*known);
         }
@@ -152,8 +151,8 @@ async fn ahead(
     let mut known: BTreeSet<ShardId> = BTreeSet::new();
     for (shard, version) in highest {
         let pointer = current.get(&shard).map_or(0, |version| version.0);
-        let key = keys::collection(shard.collection);
-        if version.0 > pointer + lead && meta.get(&key).await?.is_some() {
+        let key = || keys::collection(shard.collection);
+        if version.0 > pointer + lead && meta.get(&key()).await?.is_some() {
             known.insert(shard);
         }
     }

@@ -116,7 +116,7 @@ impl Directories {
 }
 
 /// Whether the name is that of a put that has not finished.
-fn is_staged(name: &str) -> bool {
+pub(super) fn is_staged(name: &str) -> bool {
     name.rsplit_once('#').is_some_and(|(base, number)| {
         !base.is_empty() && !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit())
     })

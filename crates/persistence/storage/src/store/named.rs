@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use object_store::{Error, ObjectStoreExt, PutPayload, path::Path as Location};
 
-use super::{Backing, Store, blocking};
+use super::{Backing, Store, blocking, files};
 use crate::StorageError;
 
 impl Store {
@@ -23,6 +23,9 @@ impl Store {
 
     /// The bytes of an object, without any check.
     pub(crate) async fn get_named(&self, name: &str) -> Result<Bytes, StorageError> {
+        if let Some(file) = self.plain_file("get", name)? {
+            return Ok(files::read(name, file, None).await?.1);
+        }
         let failed = |e| StorageError::of_store("get", &name, e);
         let found = self.objects.get(&Location::from(name)).await;
         found.map_err(failed)?.bytes().await.map_err(failed)
@@ -39,13 +42,17 @@ impl Store {
 
     /// The names of all objects in a folder, in order.
     pub(crate) async fn list_named(&self, folder: &str) -> Result<Vec<String>, StorageError> {
-        let listed = self.objects.list(Some(&Location::from(folder)));
-        let names = listed.map_ok(|object| object.location.to_string());
-        let mut names: Vec<String> = match names.try_collect().await {
-            Ok(names) => names,
-            // The folder does not exist yet.
-            Err(Error::NotFound { .. }) => Vec::new(),
-            Err(e) => return Err(StorageError::of_store("list", &folder, e)),
+        let mut names = if let Some(plain) = self.plain_file("list", folder)? {
+            files::list(folder, plain).await?
+        } else {
+            let listed = self.objects.list(Some(&Location::from(folder)));
+            let names = listed.map_ok(|object| object.location.to_string());
+            match names.try_collect::<Vec<String>>().await {
+                Ok(names) => names,
+                // The folder does not exist yet.
+                Err(Error::NotFound { .. }) => Vec::new(),
+                Err(e) => return Err(StorageError::of_store("list", &folder, e)),
+            }
         };
         names.sort_unstable();
         Ok(names)
