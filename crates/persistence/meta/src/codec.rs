@@ -360,11 +360,26 @@ fn pairs_to_wire<'a>(
     pairs.into_iter().map(property).collect()
 }
 
-fn pairs_from_wire<C: FromIterator<(String, String)>>(pairs: Vec<pb::Property>) -> C {
+/// Converts a list. The result has no spare capacity, because every process keeps every definition.
+fn items<W, T>(
+    list: &str,
+    wire: Vec<W>,
+    item: impl Fn(W) -> Result<T, InvalidField>,
+) -> Result<Vec<T>, InvalidField> {
+    let mut items = Vec::with_capacity(wire.len());
+    for (i, wire) in wire.into_iter().enumerate() {
+        items.push(item(wire).map_err(|e| e.within_item(list, i))?);
+    }
+    Ok(items)
+}
+
+fn pairs_from_wire<C: FromIterator<(String, String)>>(mut pairs: Vec<pb::Property>) -> C {
     let pair = |property: pb::Property| {
         let pb::Property { key, value } = property;
         (key, value)
     };
+    // A vector that is collected takes over this allocation.
+    pairs.shrink_to_fit();
     pairs.into_iter().map(pair).collect()
 }
 

@@ -433,7 +433,12 @@ fn key_from_wire(message: Option<wire::Key>) -> Result<Pk, String> {
 }
 
 fn all<A, B>(items: Vec<A>, each: impl Fn(A) -> Result<B, String>) -> Result<Vec<B>, String> {
-    items.into_iter().map(each).collect()
+    // Collecting would leave room for four, and most manifests in memory have one segment.
+    let mut all = Vec::with_capacity(items.len());
+    for item in items {
+        all.push(each(item)?);
+    }
+    Ok(all)
 }
 
 #[cfg(test)]

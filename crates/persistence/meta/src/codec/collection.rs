@@ -8,7 +8,7 @@ use holdfast_types::{
     PartitionId, SegmentId, Timestamp,
 };
 
-use super::{InvalidField, pairs_from_wire, pairs_to_wire, positive, schema};
+use super::{InvalidField, items, pairs_from_wire, pairs_to_wire, positive, schema};
 use crate::{
     CollectionMeta, CollectionState, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, Moment,
     PartitionMeta, model::CONSISTENCY_MAX,
@@ -136,17 +136,6 @@ fn state_from_wire(number: i32) -> Result<CollectionState, InvalidField> {
             format!("state {number} is not known"),
         )),
     }
-}
-
-fn items<W, T>(
-    list: &str,
-    wire: Vec<W>,
-    item: impl Fn(W) -> Result<T, InvalidField>,
-) -> Result<Vec<T>, InvalidField> {
-    wire.into_iter()
-        .enumerate()
-        .map(|(i, w)| item(w).map_err(|e| e.within_item(list, i)))
-        .collect()
 }
 
 fn partition_to_wire(partition: &PartitionMeta) -> pb::Partition {

@@ -8,7 +8,7 @@ use holdfast_types::{
 };
 use prost::Message;
 
-use super::{InvalidField, pairs_from_wire, pairs_to_wire, positive};
+use super::{InvalidField, items, pairs_from_wire, pairs_to_wire, positive};
 
 /// Encodes a schema as the catalog stores it, for messages that contain one.
 #[must_use]
@@ -117,14 +117,9 @@ pub(super) fn from_wire(wire: pb::Schema) -> Result<CollectionSchema, InvalidFie
             format!("{primaries} primary keys"),
         ));
     }
-    let functions = functions
-        .into_iter()
-        .enumerate()
-        .map(|(i, f)| {
-            let function = function_from_wire(f).and_then(|f| check_function(f, &fields));
-            function.map_err(|e| e.within_item("functions", i))
-        })
-        .collect::<Result<Vec<_>, _>>()?;
+    let functions = items("functions", functions, |f| {
+        function_from_wire(f).and_then(|f| check_function(f, &fields))
+    })?;
     Ok(CollectionSchema {
         description,
         fields,
@@ -140,16 +135,8 @@ fn fields_from_wire(
     fields: Vec<pb::Field>,
     structs: Vec<pb::Struct>,
 ) -> Result<(Vec<FieldSchema>, Vec<StructSchema>), InvalidField> {
-    let fields = fields
-        .into_iter()
-        .enumerate()
-        .map(|(i, f)| field_from_wire(f).map_err(|e| e.within_item("fields", i)))
-        .collect::<Result<Vec<_>, _>>()?;
-    let structs = structs
-        .into_iter()
-        .enumerate()
-        .map(|(i, s)| struct_from_wire(s, &fields).map_err(|e| e.within_item("structs", i)))
-        .collect::<Result<Vec<_>, _>>()?;
+    let fields = items("fields", fields, field_from_wire)?;
+    let structs = items("structs", structs, |s| struct_from_wire(s, &fields))?;
     let fits = |field: &FieldSchema| match field.parent {
         Some(parent) => field.data_type.is_array() && structs.iter().any(|s| s.id == parent),
         None => !field.data_type.is_vector_array(),

@@ -439,3 +439,12 @@ fn golden_bytes_of_a_struct_are_read_and_written() {
     fields[0].parent = None;
     assert!(struct_from_bytes(&struct_to_bytes(&parent, &fields)).is_err());
 }
+
+#[test]
+fn a_decoded_collection_has_no_spare_capacity() {
+    let meta = collection::from_wire(collection::to_wire(&full_collection())).unwrap();
+    let (fields, indexes) = (&meta.schema.fields, &meta.indexes);
+    assert_eq!(fields.capacity(), fields.len());
+    assert_eq!(indexes.capacity(), indexes.len());
+    assert_eq!(meta.partitions.capacity(), meta.partitions.len());
+}

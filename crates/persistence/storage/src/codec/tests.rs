@@ -263,3 +263,11 @@ fn a_manifest_that_contradicts_itself_is_refused() {
     );
     refuse(|m| m.delete_logs[0].count = 0, "empty");
 }
+
+#[test]
+fn a_decoded_manifest_has_no_spare_capacity() {
+    let mut small = manifest();
+    small.segments.truncate(1);
+    let decoded = decode_manifest(&encode_manifest(&small)).unwrap();
+    assert_eq!(decoded.segments.capacity(), 1);
+}

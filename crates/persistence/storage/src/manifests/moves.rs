@@ -40,6 +40,8 @@ impl Moves {
             if let Some(shard) = self.queue.pop_front() {
                 return Ok(Some(shard));
             }
+            // A listing leaves room for all shards.
+            self.queue.shrink_to_fit();
             match self.changes.next().await {
                 None => return Ok(None),
                 Some(Ok(changes)) => {

@@ -76,8 +76,9 @@ impl RecentManifests {
     }
 
     pub(super) fn remove_collection(&mut self, collection: CollectionId) {
-        let of = |p: &&ObjectPath| p.name().collection() == collection;
-        let paths: Vec<_> = self.entries.keys().filter(of).cloned().collect();
+        let all = self.entries.iter();
+        let own = all.filter(|(_, entry)| entry.manifest.shard.collection == collection);
+        let paths: Vec<_> = own.map(|(path, _)| path.clone()).collect();
         for path in paths {
             self.remove(&path);
         }

@@ -65,6 +65,8 @@ impl Watch {
             if let Some(event) = self.queue.pop_front() {
                 return Ok(Some(event));
             }
+            // A listing leaves room for all shards.
+            self.queue.shrink_to_fit();
             match self.changes.next().await {
                 None => return Ok(None),
                 Some(Ok(changes)) => {
