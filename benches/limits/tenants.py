@@ -45,6 +45,11 @@ def _add(client: MilvusClient, number: int, flush: bool = False) -> None:
         check_status(stub.Flush(milvus_pb2.FlushRequest(collection_names=[name])).status)
 
 
+def _count(client: MilvusClient, number: int, timeout: float) -> int:
+    """The rows of a collection."""
+    return int(client.query(f"t{number}", filter="", output_fields=["count(*)"], timeout=timeout)[0]["count(*)"])
+
+
 def _cost(container: Container, times: int, call: Callable[[int], object]) -> float:
     """The median processor time of the server for one call, in milliseconds."""
     clock = [container.cpu_seconds()]
@@ -100,17 +105,27 @@ def idle_collections(setup: Setup) -> Iterator[Finding]:
     with setup.container(16_384, None, **active) as container:
         client = MilvusClient(container.uri)
         empty = container.used()
+        began = time.monotonic()
         add_many(client, total, flush=True)
+        yield Finding("creating, filling and flushing them", f"{time.monotonic() - began:,.0f} s")
         client.close()
         container.crash()
         began = time.monotonic()
         container.start(600)
         client = MilvusClient(container.uri)
         # The oldest collection is an idle one.
-        client.query("t0", filter="", output_fields=["count(*)"], timeout=600)
+        counts = [_count(client, 0, 600)]
         yield target("restart, until an idle collection has answered", time.monotonic() - began, 10, "s")
         used = settled(container, setup.size(5, 60)) - empty
         yield target("memory per collection after that, beyond an empty server's", used / total / 1024, 5, "KiB")
+        wakes = []
+        for number in range(1, total // 2, max(1, total // 200)):
+            began = time.monotonic()
+            counts.append(_count(client, number, 600))
+            wakes.append(time.monotonic() - began)
+        yield Finding("first read of an idle collection, median", f"{statistics.median(wakes) * 1e3:.1f} ms")
+        wrong = sum(count != ROWS for count in counts)
+        yield Finding("idle collections with a wrong number of rows", f"{wrong:,}", "0", not wrong)
         yield from _restart(container, total, 600)
         process = Path(f"/proc/{container.server.process.pid}")
         yield at_most("memory maps", len((process / "maps").read_text().splitlines()), 65_530 / 2, "maps")
@@ -147,7 +162,7 @@ def _restart(container: Container, total: int, timeout: float) -> Iterator[Findi
 
     def answers(number: int) -> bool:
         try:
-            return client.query(f"t{number}", filter="", output_fields=["count(*)"], timeout=5)[0]["count(*)"] >= ROWS
+            return _count(client, number, 5) >= ROWS
         except MilvusException:
             return False
 
