@@ -78,6 +78,7 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             }],
             level: 0,
             clustering_run: None,
+            mixed: Vec::new(),
             times: Vec::new(),
             created: Timestamp(300),
         }],
@@ -99,10 +100,22 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
     bytes.to_vec()
 });
 
+static MIXED_MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let sample = decode_manifest(&MANIFEST.clone().into());
+    let mut manifest = sample.expect("the sample is a manifest");
+    manifest.segments[0].mixed = vec![(PartitionId(2), 6), (PartitionId(5), 3)];
+    encode_manifest(&manifest).to_vec()
+});
+
 /// Decodes a manifest. An accepted manifest must be the same after encoding and decoding it again.
 pub fn manifest(input: &[u8]) {
     let payload = &MANIFEST[ENVELOPE_BYTES..];
     let bytes = match input.first() {
+        // Version 3 may have mixed segments.
+        Some(mode) if mode & 14 == 14 => {
+            let edited = edits::file(&MIXED_MANIFEST[ENVELOPE_BYTES..], input, |_| {});
+            holdfast_storage::envelope::seal(*b"HFMN", 3, &edited).to_vec()
+        }
         // Version 2 may name the files of other collections.
         Some(mode) if mode & 6 == 6 => {
             let edited = edits::file(payload, input, |_| {});

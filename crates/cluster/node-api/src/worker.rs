@@ -18,14 +18,15 @@ pub struct IndexJob {
 pub struct CompactionJob {
     /// The shard.
     pub shard: ShardId,
-    /// The segments, all of one partition. Without any, the shard's delete logs are folded into the
-    /// Deletes files of its segments.
+    /// The segments, all of one partition unless the collection has a partition key. Without any, the
+    /// shard's delete logs are folded into the Deletes files of its segments.
     pub sources: Vec<SegmentId>,
     /// Rows that were deleted at or before this timestamp are dropped permanently.
     pub drop_deleted_before: Timestamp,
     /// The rows that have expired. They are dropped too.
     pub expired_before: Option<TtlCutoff>,
-    /// With more than 1, the rows are divided into this many segments by the clustering key.
+    /// With more than 1, the rows are divided into this many segments by the clustering key. Rows of
+    /// several partitions are divided by those, into segments with at most one in this many of them.
     pub parts: u32,
 }
 

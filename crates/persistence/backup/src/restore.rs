@@ -153,6 +153,9 @@ impl Location {
         let within = |f: Failure| f.within(format_args!("restoring collection {}", meta.name));
         let manifests = self.manifests(collection).await.into_iter();
         let manifests: Vec<_> = manifests.collect::<Result<_, _>>().map_err(within)?;
+        if manifests.iter().flatten().any(Manifest::has_mixed_segments) {
+            snapshot.require_level(FormatLevel::V2, &restoring)?;
+        }
         let level = snapshot.format_level();
         let source = Source {
             meta,
@@ -374,13 +377,16 @@ impl NewIds {
                 ..old.clone()
             })
         });
-        Some(SegmentEntry {
+        let renumbered = |(id, rows): &(PartitionId, u64)| Some((*self.partitions.get(id)?, *rows));
+        let mixed = old.mixed.iter().map(renumbered).collect::<Option<_>>()?;
+        let entry = SegmentEntry {
             id,
             partition: *self.partitions.get(&old.partition)?,
             indexes: indexes.collect(),
             deletes_lsn: covered,
             ..old.clone()
-        })
+        };
+        Some(entry.in_partitions(mixed))
     }
 
     /// The definition under its new ids and its new name.

@@ -99,6 +99,7 @@ impl World {
             indexes: Vec::new(),
             level: 0,
             clustering_run: None,
+            mixed: Vec::new(),
             times: Vec::new(),
             created: Timestamp(5),
         }

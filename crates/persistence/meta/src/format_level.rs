@@ -64,6 +64,7 @@ impl FormatLevel {
                 "adding channels",
                 "a standby site in another region",
                 "imports that write segments directly",
+                "segments with rows of several partitions of a partition key",
                 "branches, snapshots, and restores and reads of a moment",
                 "the recovery window, which begins with it",
             ],

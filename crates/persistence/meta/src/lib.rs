@@ -12,6 +12,7 @@
 //! | [`model`]    | databases, collections, partitions, indexes, aliases      |
 //! | [`groups`]   | resource groups, and which query-nodes are in which       |
 //! | [`names`]    | which names are allowed                                   |
+//! | [`partition_key`] | the partition of a value, and mixed segments         |
 //! | [`property`] | properties that more than one role acts on                |
 //! | [`limits`]   | properties that limit databases and collections           |
 //! | [`schedule`] | when backups are made, and which of them stay             |
@@ -33,6 +34,7 @@ pub mod keys;
 pub mod limits;
 pub mod model;
 pub mod names;
+pub mod partition_key;
 pub mod property;
 pub mod schedule;
 pub mod store;
@@ -71,6 +73,7 @@ pub use model::{
     PartitionMeta, SegmentIndex,
 };
 pub use names::{NameOf, check_field_name, check_name, check_sought_name};
+pub use partition_key::KeyPartitions;
 pub use schedule::{Retention, Schedule, ScheduleStatus, ScheduleStep, Tiering, Timing};
 pub use store::{
     Changes, Compare, Event, Expect, MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned,

@@ -22,6 +22,8 @@ const DROPPED_MAGIC: [u8; 4] = *b"HFDR";
 const FORMAT_VERSION: u32 = 1;
 /// The version of a manifest that names files of ancestors. It differs in nothing else.
 const SHARING_VERSION: u32 = 2;
+/// The version of a manifest with mixed segments, whose rows a reader of the others would miss.
+const MIXED_VERSION: u32 = 3;
 
 /// Which manifest of a shard is the newest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +38,7 @@ pub(crate) struct Pointer {
 pub fn encode_manifest(manifest: &Manifest) -> Bytes {
     let message = manifest_to_wire(manifest).encode_to_vec();
     let version = match manifest.ancestors().is_empty() {
+        _ if manifest.has_mixed_segments() => MIXED_VERSION,
         true => FORMAT_VERSION,
         false => SHARING_VERSION,
     };
@@ -48,8 +51,8 @@ pub fn encode_manifest(manifest: &Manifest) -> Bytes {
 /// A message that says what is wrong.
 pub fn decode_manifest(bytes: &Bytes) -> Result<Manifest, String> {
     let version = match envelope::claimed_version(bytes) {
-        Some(FORMAT_VERSION) => FORMAT_VERSION,
-        _ => SHARING_VERSION,
+        Some(version @ (FORMAT_VERSION | SHARING_VERSION)) => version,
+        _ => MIXED_VERSION,
     };
     let payload = envelope::open(MANIFEST_MAGIC, version, bytes)?;
     let message = wire::Manifest::decode(payload).map_err(|e| e.to_string())?;
@@ -57,6 +60,9 @@ pub fn decode_manifest(bytes: &Bytes) -> Result<Manifest, String> {
     manifest.check()?;
     if version == FORMAT_VERSION {
         manifest.check_ancestors(&BTreeSet::new())?;
+    }
+    if version != MIXED_VERSION && manifest.has_mixed_segments() {
+        return Err(format!("version {version} has no mixed segments"));
     }
     Ok(manifest)
 }
@@ -198,6 +204,7 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
     let SegmentEntry {
         id,
         partition,
+        mixed,
         rows,
         bytes,
         min_ts,
@@ -216,6 +223,9 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
     wire::Segment {
         id: id.0,
         partition: partition.0,
+        mixed: (mixed.iter())
+            .map(|&(PartitionId(partition), rows)| wire::PartitionRows { partition, rows })
+            .collect(),
         rows: *rows,
         bytes: *bytes,
         min_ts: min_ts.0,
@@ -237,6 +247,7 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
     let wire::Segment {
         id,
         partition,
+        mixed,
         rows,
         bytes,
         min_ts,
@@ -255,6 +266,9 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
     Ok(SegmentEntry {
         id: SegmentId(id),
         partition: PartitionId(partition),
+        mixed: (mixed.into_iter())
+            .map(|wire::PartitionRows { partition, rows }| (PartitionId(partition), rows))
+            .collect(),
         rows,
         bytes,
         min_ts: Timestamp(min_ts),

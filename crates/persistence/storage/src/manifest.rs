@@ -1,6 +1,6 @@
 //! What makes up one version of a shard.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
     CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk,
@@ -55,8 +55,11 @@ pub struct Previous {
 pub struct SegmentEntry {
     /// The segment.
     pub id: SegmentId,
-    /// Its partition.
+    /// Its partition, or one of them.
     pub partition: PartitionId,
+    /// If it has rows of several partitions of a partition key: these in ascending order, each with
+    /// its number of live rows when the segment was written. Otherwise empty.
+    pub mixed: Vec<(PartitionId, u64)>,
     /// Number of rows, including deleted ones.
     pub rows: u64,
     /// Bytes of all files, without indexes.
@@ -193,6 +196,12 @@ impl Manifest {
         self.truncated.unwrap_or_default().max(self.complete_from)
     }
 
+    /// Whether a segment has rows of several partitions.
+    #[must_use]
+    pub fn has_mixed_segments(&self) -> bool {
+        self.segments.iter().any(SegmentEntry::is_mixed)
+    }
+
     /// The segment with this id.
     #[must_use]
     pub fn segment(&self, id: SegmentId) -> Option<&SegmentEntry> {
@@ -206,6 +215,55 @@ impl SegmentEntry {
     #[must_use]
     pub fn live_rows(&self) -> u64 {
         self.rows.saturating_sub(self.deleted_rows)
+    }
+
+    /// Whether it has rows of several partitions.
+    #[must_use]
+    pub fn is_mixed(&self) -> bool {
+        !self.mixed.is_empty()
+    }
+
+    /// Whether it has rows of one of these partitions, deleted or not. They must be in ascending order.
+    #[must_use]
+    pub fn has_any_of(&self, partitions: &[PartitionId]) -> bool {
+        let has = |id: &PartitionId| self.mixed.binary_search_by_key(id, |(id, _)| *id).is_ok();
+        match self.is_mixed() {
+            true => partitions.iter().any(has),
+            false => partitions.binary_search(&self.partition).is_ok(),
+        }
+    }
+
+    /// The lowest and the highest of its partitions.
+    #[must_use]
+    pub fn partition_span(&self) -> (PartitionId, PartitionId) {
+        match self.mixed[..] {
+            [(first, _), .., (last, _)] => (first, last),
+            _ => (self.partition, self.partition),
+        }
+    }
+
+    /// Divides `whole`, such as its bytes, among its partitions in proportion to their rows.
+    pub fn by_partition(&self, whole: u64) -> impl Iterator<Item = (PartitionId, u64)> {
+        let rows: u64 = self.mixed.iter().map(|(_, rows)| rows).sum();
+        let mixed = if rows > 0 { &self.mixed[..] } else { &[] };
+        let mut left = (whole, rows);
+        let parts = mixed.iter().map(move |&(partition, rows)| {
+            let part = u128::from(left.0) * u128::from(rows) / u128::from(left.1.max(1));
+            left = (left.0 - part as u64, left.1 - rows);
+            (partition, part as u64)
+        });
+        parts.chain((rows == 0).then_some((self.partition, whole)))
+    }
+
+    /// The entry with these partitions and their live rows. Without any it keeps its partition.
+    #[must_use]
+    pub fn in_partitions(mut self, rows: BTreeMap<PartitionId, u64>) -> Self {
+        self.partition = rows.keys().next().map_or(self.partition, |first| *first);
+        self.mixed = match rows.len() {
+            0 | 1 => Vec::new(),
+            _ => rows.into_iter().collect(),
+        };
+        self
     }
 
     /// Replaces its Deletes file by one that marks this many rows.

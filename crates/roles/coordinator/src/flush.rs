@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use holdfast_node_api::coordinator::{CollectionName, FlushReport, Statistics, StoredSegment};
-use holdfast_storage::SegmentEntry;
+use holdfast_node_api::coordinator::{
+    CollectionName, FlushReport, PartitionBytes, Statistics, StoredSegment,
+};
 use holdfast_types::{Failure, PartitionId, Timestamp};
 
 use crate::{CoordinatorService, partitions::partition_not_found};
@@ -41,9 +42,12 @@ impl CoordinatorService {
         let mut found = Vec::new();
         for manifest in &manifests {
             found.extend(manifest.segments.iter().map(|s| {
+                let parts = s.by_partition(s.bytes).filter(|_| s.is_mixed());
+                let part = |(PartitionId(partition), bytes)| PartitionBytes { partition, bytes };
                 StoredSegment {
                     id: s.id.0,
                     partition: s.partition.0,
+                    mixed: parts.map(part).collect(),
                     shard: manifest.shard.index,
                     rows: s.rows,
                     deleted_rows: s.deleted_rows,
@@ -82,8 +86,9 @@ impl CoordinatorService {
         let stored = manifests
             .iter()
             .flat_map(|m| &m.segments)
-            .filter(|s| counts(s.partition))
-            .map(SegmentEntry::live_rows);
+            .flat_map(|s| s.by_partition(s.live_rows()))
+            .filter(|(partition, _)| counts(*partition))
+            .map(|(_, rows)| rows);
         Ok(Statistics {
             rows: fresh.chain(stored).sum(),
         })

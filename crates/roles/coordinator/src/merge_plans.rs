@@ -5,7 +5,8 @@
 //! and so are others of its shard and partition. A plan never leaves work that would produce the
 //! same plan again: dead rows count only once they are old enough to be dropped for good.
 //!
-//! [`large`] merges the segments that are not small.
+//! [`large`] merges the segments that are not small. [`mixed`] says which partitions of a partition
+//! key count as one.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -17,6 +18,7 @@ use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId, Timestamp, TtlCu
 use crate::{Options, functions};
 
 pub(crate) mod large;
+pub(crate) mod mixed;
 
 /// Maximum segments of one merge, because each is held open.
 const SOURCES_MAX: usize = 256;
@@ -77,6 +79,8 @@ pub(crate) struct Fields {
     pub(crate) outputs: Vec<FieldId>,
     /// Sparse vectors, the outputs among them.
     pub(crate) sparse: Vec<FieldId>,
+    /// The partitions of the partition key.
+    pub(crate) key: mixed::Key,
 }
 
 /// A segment that may be merged.
@@ -114,7 +118,8 @@ pub(crate) fn plan(
     };
     let mut jobs = Vec::new();
     let many_pending_deletes = has_many_pending_deletes(manifest, options, mode, limits);
-    let mut partitions: BTreeMap<PartitionId, Vec<Candidate<'_>>> = BTreeMap::new();
+    let ranges = mixed::Ranges::new(manifest, options, limits, &fields.key);
+    let mut partitions: BTreeMap<(PartitionId, PartitionId), Vec<Candidate<'_>>> = BTreeMap::new();
     for entry in manifest.segments.iter().filter(|s| !busy.contains(&s.id)) {
         let live_bytes = live_bytes(entry);
         let lacks_output = functions::lacks(entry, &fields.outputs);
@@ -136,7 +141,7 @@ pub(crate) fn plan(
         let divisor = if entry.clustering_run.is_some() { 4 } else { 2 };
         let small = mode == Mode::Forced || live_bytes < bytes_max / divisor;
         if must_rewrite || small {
-            let of_partition = partitions.entry(entry.partition).or_default();
+            let of_partition = partitions.entry(ranges.of(entry)).or_default();
             of_partition.push(Candidate {
                 entry,
                 sparse_bytes: sparse_bytes(entry, fields),

@@ -26,6 +26,7 @@ use crate::{
     merge_plans::{
         self, Limits, Mode,
         large::{self, Goal},
+        mixed,
     },
     metrics::Job,
     properties,
@@ -249,13 +250,15 @@ impl CoordinatorService {
                 |m: &Arc<Manifest>| large::plan(m, &self.options, mode, limits, &goal, &busy);
             jobs.extend(manifests.iter().flat_map(plan));
             let segments = manifests.iter().flat_map(|m| &m.segments);
-            busy.extend(segments.filter(|s| s.live_rows() > 0).map(|s| s.id));
+            let planned = segments.filter(|s| s.live_rows() > 0 && !s.is_mixed());
+            busy.extend(planned.map(|s| s.id));
         }
         let sparse = meta.schema.vectors();
         let sparse = sparse.filter(|f| f.data_type == DataType::SPARSE_VECTOR);
         let fields = merge_plans::Fields {
             outputs: functions::outputs(&meta.schema),
             sparse: sparse.map(|f| f.id).collect(),
+            key: mixed::Key::of(meta, self.parts.catalog.snapshot().format_level()),
         };
         for manifest in manifests {
             jobs.extend(merge_plans::plan(
@@ -293,9 +296,11 @@ impl CoordinatorService {
             large_segment_bytes: self.options.large_segment_bytes.min(cache / 4),
             ..self.options.clone()
         };
-        let Some(goal) = self.goal(meta).filter(|_| options.large_segment_bytes > 0) else {
+        let goal = self.goal(meta).filter(|_| options.large_segment_bytes > 0);
+        if goal.is_none() && meta.schema.partition_key().is_none() {
             return Vec::new();
-        };
+        }
+        let key = mixed::Key::of(meta, self.parts.catalog.snapshot().format_level());
         let mode = Mode::Automatic;
         let limits = self.merge_limits(meta, mode, dead_rows);
         let mut busy = self.busy_segments(meta, manifests, mode);
@@ -305,7 +310,10 @@ impl CoordinatorService {
         };
         let mut jobs = Vec::new();
         for manifest in manifests {
-            let planned = large::plan(manifest, options, mode, limits, &goal, &busy);
+            let mut planned = mixed::plan(manifest, options, limits, &key, &busy);
+            if let Some(goal) = &goal {
+                planned.extend(large::plan(manifest, options, mode, limits, goal, &busy));
+            }
             if planned.is_empty() {
                 continue;
             }
@@ -317,14 +325,17 @@ impl CoordinatorService {
                 jobs.extend(planned);
             } else if manifest.segments.len() >= LONG_MANIFEST_SEGMENTS {
                 busy.extend(unindexed);
-                jobs.extend(large::plan(
-                    manifest,
-                    only_complete,
-                    mode,
-                    limits,
-                    &goal,
-                    &busy,
-                ));
+                jobs.extend(mixed::plan(manifest, options, limits, &key, &busy));
+                if let Some(goal) = &goal {
+                    jobs.extend(large::plan(
+                        manifest,
+                        only_complete,
+                        mode,
+                        limits,
+                        goal,
+                        &busy,
+                    ));
+                }
             }
         }
         placed(meta, manifests, jobs)

@@ -141,8 +141,7 @@ impl View {
     /// sorted.
     pub(crate) fn share(&self, share: &SegmentFilter, partitions: &[PartitionId]) -> Vec<usize> {
         let entries = self.entries();
-        let is_wanted =
-            |place: &usize| partitions.binary_search(&entries[*place].partition).is_ok();
+        let is_wanted = |place: &usize| entries[*place].has_any_of(partitions);
         if share.choices.is_empty() {
             return (0..entries.len()).filter(is_wanted).collect();
         }

@@ -3,15 +3,18 @@
 //! The new segments and their indexes are built in temporary files, and stored only when all are
 //! complete. So garbage collection can't mistake the first ones for garbage, however long it takes.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
 
-use holdfast_meta::{CollectionMeta, IndexKind};
+use holdfast_meta::{CollectionMeta, FormatLevel, IndexKind, KeyPartitions, partition_key};
 use holdfast_node_api::worker::{Compacted, CompactionJob, JobOutcome};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
 use holdfast_segment::{Merge, SealedSegment, SegmentFiles};
 use holdfast_storage::{FileEntry, Manifest, NextManifest, SegmentEntry, Store, paths};
-use holdfast_types::{Failure, Lsn, ShardId, Timestamp};
+use holdfast_types::{Failure, Lsn, PartitionId, Pk, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
 use self::parts::{Merging, Part};
@@ -28,6 +31,35 @@ const URGENT_DELETES_DIVISOR: u64 = 4;
 /// An urgent merge may exceed the memory budget if it needs no more than the budget divided by
 /// this.
 const URGENT_MERGE_DIVISOR: u64 = 2;
+
+/// The partitions of a new segment, with their numbers of live rows.
+type PartitionRows = BTreeMap<PartitionId, u64>;
+
+/// What a merge of rows of several partitions has to know.
+struct Mixing {
+    partitions: KeyPartitions,
+    /// The first partition of each quarter of the narrowest range that has all rows.
+    firsts: Vec<PartitionId>,
+}
+
+impl Mixing {
+    /// Divides the rows by the quarters if `count` is more than 1. Also returns the partitions of
+    /// each new segment.
+    fn divide(
+        &self,
+        mut rows: Merge,
+        count: usize,
+    ) -> Result<(Merge, Vec<PartitionRows>), Failure> {
+        if count > 1 {
+            rows = rows.divided_by_partition_key(count, |value: &Pk| {
+                let partition = self.partitions.partition_of(value);
+                self.firsts.partition_point(|first| *first <= partition)
+            })?;
+        }
+        let partitions = rows.partitions(|value| self.partitions.partition_of(value))?;
+        Ok((rows, partitions))
+    }
+}
 
 impl WorkerService {
     /// Memory for a merge. When deletes of served segments fill the memory, merges are what frees
@@ -70,11 +102,8 @@ impl WorkerService {
             return Ok(OBSOLETE);
         };
         let partition = sources[0].partition;
-        if sources.iter().any(|s| s.partition != partition) {
-            return Err(Failure::invalid(
-                "segments of several partitions can't be merged",
-            ));
-        }
+        let is_mixed = (sources.iter()).any(|s| s.is_mixed() || s.partition != partition);
+        let mixing = is_mixed.then(|| self.mixing(&meta, &sources)).transpose()?;
         let needed = memory::of_merge(&meta.schema, &sources);
         // Narrow rows take more memory than disk. A merge that drops most of them must not wait for that.
         let stored: u64 = sources.iter().map(|s| s.bytes).sum();
@@ -98,27 +127,35 @@ impl WorkerService {
         // The job holds the memory, because it may outlive this call for a moment.
         let choosing = pool.run(move || {
             let rows = Merge::new(&segments, drop_before, &schema, expired, &flag)?;
-            Ok::<_, Failure>(Arc::new(Merging {
-                rows: rows.divided(count as usize)?,
+            let (rows, partitions) = match mixing {
+                Some(mixing) => mixing.divide(rows, count as usize)?,
+                None => (rows.divided(count as usize)?, Vec::new()),
+            };
+            let merging = Merging {
+                rows,
                 sources: segments,
                 memory,
-            }))
+            };
+            Ok::<_, Failure>((Arc::new(merging), partitions))
         });
-        let merging = choosing.await??;
+        let (merging, partitions) = choosing.await??;
         let dropped = merging.rows.dropped();
         let parts = self.build_parts(&meta, &sources, merging).await?;
         let clustering_run = match (&parts[..], &sources[..]) {
+            _ if is_mixed => None,
             ([first, _, ..], _) => Some(first.id),
             (_, [only]) => only.clustering_run,
             _ => None,
         };
         let mut targets = Vec::with_capacity(parts.len());
+        let mut partitions = partitions.into_iter();
         for part in parts {
             let storing = self.store_part(&meta, job.shard, &sources, manifest.covers_lsn, part);
-            targets.push(SegmentEntry {
+            let target = SegmentEntry {
                 clustering_run,
                 ..storing.await?
-            });
+            };
+            targets.push(target.in_partitions(partitions.next().unwrap_or_default()));
         }
         let created = self.now();
         let committed = manifests
@@ -140,6 +177,27 @@ impl WorkerService {
             }
             Err(failure) => obsolete_or(failure).map(|()| OBSOLETE),
         }
+    }
+
+    /// Prepares a merge of rows of several partitions, if the collection and the store allow it.
+    fn mixing(&self, meta: &CollectionMeta, sources: &[SegmentEntry]) -> Result<Mixing, Failure> {
+        if meta.schema.partition_key().is_none() {
+            return Err(Failure::invalid(
+                "segments of several partitions can't be merged",
+            ));
+        }
+        let snapshot = self.parts.catalog.snapshot();
+        snapshot.require_level(FormatLevel::V2, "a merge of several partitions")?;
+        let spans = sources.iter().map(SegmentEntry::partition_span);
+        let span = spans.fold(sources[0].partition_span(), |a, b| {
+            (a.0.min(b.0), a.1.max(b.1))
+        });
+        let all = meta.partition_range();
+        let range = partition_key::narrowest(&all, span, |_| true);
+        Ok(Mixing {
+            partitions: KeyPartitions::of(meta)?,
+            firsts: partition_key::quarters(range).map(|q| q[0]).collect(),
+        })
     }
 
     /// The segments, each with the position up to which its own files have the deletes.
@@ -213,6 +271,7 @@ impl WorkerService {
         Ok(SegmentEntry {
             id,
             partition: sources[0].partition,
+            mixed: Vec::new(),
             rows: stats.rows,
             bytes: stats.bytes,
             min_ts: stats.min_ts,

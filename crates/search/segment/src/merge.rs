@@ -1,14 +1,15 @@
-//! Compaction: merges several sealed segments into one, or divides their rows by the clustering key.
+//! Compaction: merges several sealed segments into one, or divides their rows by the clustering key
+//! or by partitions.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_index::Cancel;
-use holdfast_types::{CollectionSchema, Timestamp, TtlCutoff};
+use holdfast_types::{CollectionSchema, PartitionId, Pk, Timestamp, TtlCutoff};
 
 use crate::{
     Scratch, SealedSegment, SegmentError, SegmentFiles,
     filter::ranges,
-    functions,
+    functions, table,
     vectors::VectorColumn,
     write::{self, Source, SourceRow},
 };
@@ -116,6 +117,62 @@ impl Merge {
         });
         self.parts = parts.collect();
         Ok(self)
+    }
+
+    /// Divides the rows by the groups that `group_of` gives to the values of the partition key. A
+    /// group with more than one in `count` of the rows becomes several segments.
+    ///
+    /// # Errors
+    /// [`SegmentError::Invalid`] if the schema has no partition key.
+    pub fn divided_by_partition_key(
+        mut self,
+        count: usize,
+        group_of: impl Fn(&Pk) -> usize,
+    ) -> Result<Self, SegmentError> {
+        let Some(rows) = self.parts.pop() else {
+            return Ok(self);
+        };
+        let mut groups: BTreeMap<usize, Vec<SourceRow>> = BTreeMap::new();
+        for (group, row) in self.by_partition_key(&rows, group_of)?.iter().zip(&rows) {
+            groups.entry(*group).or_default().push(*row);
+        }
+        let rows_max = rows.len().div_ceil(count.max(1));
+        for rows in groups.into_values() {
+            let part = rows.len().div_ceil(rows.len().div_ceil(rows_max));
+            self.parts.extend(rows.chunks(part).map(<[_]>::to_vec));
+        }
+        Ok(self)
+    }
+
+    /// The partitions of each new segment, with their numbers of live rows.
+    ///
+    /// # Errors
+    /// [`SegmentError::Invalid`] if the schema has no partition key.
+    pub fn partitions(
+        &self,
+        partition_of: impl Fn(&Pk) -> PartitionId,
+    ) -> Result<Vec<BTreeMap<PartitionId, u64>>, SegmentError> {
+        let of_part = |rows: &Vec<SourceRow>| -> Result<_, SegmentError> {
+            let partitions = self.by_partition_key(rows, &partition_of)?;
+            Ok(write::live_rows(partitions.into_iter().zip(rows)))
+        };
+        self.parts.iter().map(of_part).collect()
+    }
+
+    /// What `of_value` makes of the partition key of each row.
+    fn by_partition_key<T>(
+        &self,
+        rows: &[SourceRow],
+        of_value: impl Fn(&Pk) -> T,
+    ) -> Result<Vec<T>, SegmentError> {
+        let key = self.schema.partition_key().ok_or_else(|| {
+            SegmentError::Invalid("the collection has no partition key".to_owned())
+        })?;
+        let column = write::column_parts(&self.schema, &self.sources, key.id)?;
+        let addresses = write::addresses(&self.sources, rows).into_iter();
+        addresses
+            .map(|(part, row)| table::key_at(&*column[part], row).map(|value| of_value(&value)))
+            .collect()
     }
 
     /// The number of rows of each new segment. There is none if no row is left.

@@ -15,6 +15,7 @@
 //! | `filtering`  | finds the rows that pass a filter                           |
 //! | `elements`   | finds the elements of structs that pass a filter            |
 //! | `filter_cache` | the rows that passed recent filters                       |
+//! | `fingerprints` | finds the rows of values of the partition key           |
 //! | `pruning`    | leaves the segment out by the ranges of its values          |
 //! | `search`     | plans and runs vector searches                              |
 //! | `max_sim`    | searches by lists of vectors                                |
@@ -28,6 +29,7 @@ mod elements;
 mod expiry;
 mod filter_cache;
 mod filtering;
+mod fingerprints;
 mod indexes;
 mod max_sim;
 mod open;
@@ -88,6 +90,7 @@ struct Core {
     /// What was counted for searches by text.
     terms: TermCache,
     filters: FilterCache,
+    fingerprints: fingerprints::Fingerprints,
     ranges: Ranges,
     unexpired: expiry::Unexpired,
     /// Names and bytes of the files that reads use, without indexes.
@@ -101,7 +104,7 @@ impl SealedSegment {
         self.core.id
     }
 
-    /// The partition that the rows belong to.
+    /// The partition that the rows belong to; one of them if the segment is mixed.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         self.core.partition
@@ -153,7 +156,8 @@ impl SealedSegment {
     /// read by ranges, in bytes. The segment's other data is in its files.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.core.deletes.read().bytes() + FilterCache::bytes_max(self.len()) + self.head_bytes()
+        let filters = FilterCache::bytes_max(self.len()) + self.core.fingerprint_bytes_max();
+        self.core.deletes.read().bytes() + filters + self.head_bytes()
     }
 
     /// The segment's indexes.

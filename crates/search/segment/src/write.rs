@@ -1,6 +1,6 @@
 //! Writes rows as the files of a sealed segment.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow_array::{
     Array, ArrayRef, Int64Array, RecordBatch, StringArray, UInt32Array, UInt64Array, cast::AsArray,
@@ -10,8 +10,8 @@ use arrow_select::interleave::interleave;
 use bytes::Bytes;
 use holdfast_index::Cancel;
 use holdfast_types::{
-    Category, CollectionSchema, DataType, FieldId, FieldSchema, FileRole, PkList, TimeDeciles,
-    Timestamp, columns, schema::TIMESTAMP_FIELD,
+    Category, CollectionSchema, DataType, FieldId, FieldSchema, FileRole, PartitionId, PkList,
+    TimeDeciles, Timestamp, columns, schema::TIMESTAMP_FIELD,
 };
 
 use crate::{
@@ -48,6 +48,17 @@ pub(crate) struct SourceRow {
     pub(crate) row: u32,
     /// Timestamp of the row's earliest delete.
     pub(crate) deleted: Option<Timestamp>,
+}
+
+/// The partitions of rows, each with its number of live ones.
+pub(crate) fn live_rows<'r>(
+    rows: impl Iterator<Item = (PartitionId, &'r SourceRow)>,
+) -> BTreeMap<PartitionId, u64> {
+    let mut live = BTreeMap::new();
+    for (partition, row) in rows {
+        *live.entry(partition).or_default() += u64::from(row.deleted.is_none());
+    }
+    live
 }
 
 /// Writes the rows `source_rows`, which must be sorted by key, then timestamp.

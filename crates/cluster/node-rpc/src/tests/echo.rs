@@ -85,6 +85,7 @@ fn answers() -> Vec<Box<dyn Any>> {
         level: 7,
         indexes: vec![8],
         merged_from: vec![9],
+        mixed: Vec::new(),
     };
     let index = IndexProgress {
         index: 1,

@@ -12,7 +12,7 @@ use holdfast_runtime::CpuPool;
 use holdfast_scan::{IndexFiles, Query, check_intact, open_segment};
 use holdfast_segment::QuerySpec;
 use holdfast_storage::{SegmentEntry, decode_manifest};
-use holdfast_types::{Code, CollectionId, Failure, FieldId, Timestamp};
+use holdfast_types::{Code, CollectionId, Failure, FieldId, PartitionId, Timestamp};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -170,7 +170,12 @@ async fn add_segment(
             return Ok(digest);
         }
         after = page.last_key()?;
-        let (partition, listed) = (entry.partition, question.listed.clone());
+        // With a partition key, a row's values say where it is, and its segment may be mixed.
+        let partition = match meta.schema.partition_key() {
+            Some(_) => PartitionId(0),
+            None => entry.partition,
+        };
+        let listed = question.listed.clone();
         let added = pool.run(move || digest.add(&page.batch, partition, &listed).map(|()| digest));
         digest = added.await??;
     }

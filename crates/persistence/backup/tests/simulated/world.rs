@@ -170,6 +170,7 @@ impl Process {
             indexes: Vec::new(),
             level: 0,
             clustering_run: None,
+            mixed: Vec::new(),
             times: Vec::new(),
             created: now,
         };

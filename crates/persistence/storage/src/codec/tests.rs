@@ -58,6 +58,55 @@ fn a_manifest_that_shares_files_has_the_bytes_of_version_2() {
     assert_eq!(decode_manifest(&Bytes::from_static(golden)), Ok(shared));
 }
 
+fn mixed() -> Manifest {
+    let mut mixed = manifest();
+    let rows = [(2, 6), (3, 0), (5, 3)].map(|(id, rows)| (PartitionId(id), rows));
+    mixed.segments[1].mixed = rows.to_vec();
+    mixed
+}
+
+#[test]
+fn a_manifest_with_a_mixed_segment_has_the_bytes_of_version_3() {
+    let golden = include_bytes!("golden/manifest-3.bin");
+    assert_eq!(hex(&encode_manifest(&mixed())), hex(golden));
+    assert_eq!(golden[4], 3);
+    assert_eq!(decode_manifest(&Bytes::from_static(golden)), Ok(mixed()));
+    let shared = branch(&mixed(), 9);
+    assert_eq!(decode_manifest(&encode_manifest(&shared)), Ok(shared));
+}
+
+#[test]
+fn the_partitions_of_a_mixed_segment_are_checked() {
+    let check = |change: fn(&mut wire::Segment), problem: &str| {
+        let change = |message: &mut wire::Manifest| {
+            *message = manifest_to_wire(&mixed());
+            change(&mut message.segments[1]);
+        };
+        refuse(change, problem);
+    };
+    check(|_| {}, "version 1 has no mixed segments");
+    check(|s| s.mixed.reverse(), "are not ascending");
+    check(|s| s.mixed.truncate(1), "are not ascending");
+    check(|s| s.partition = 4, "lack its own");
+    check(|s| s.mixed[1].rows = u64::MAX, "more than 10 rows");
+}
+
+#[test]
+fn the_parts_of_a_mixed_segment_add_up() {
+    let parts = |entry: &SegmentEntry, whole| -> Vec<(i64, u64)> {
+        let parts = entry.by_partition(whole);
+        parts.map(|(id, part)| (id.0, part)).collect()
+    };
+    let mut entry = mixed().segments.remove(1);
+    assert_eq!(parts(&entry, 9), [(2, 6), (3, 0), (5, 3)]);
+    assert_eq!(parts(&entry, 7), [(2, 4), (3, 0), (5, 3)]);
+    assert!(entry.has_any_of(&[PartitionId(1), PartitionId(3)]));
+    assert!(!entry.has_any_of(&[PartitionId(4)]));
+    entry.mixed.iter_mut().for_each(|(_, rows)| *rows = 0);
+    assert_eq!(parts(&entry, 7), [(2, 7)]);
+    assert_eq!(parts(&segment(1), 7), [(2, 7)]);
+}
+
 #[test]
 fn only_segments_of_the_same_shard_are_shared() {
     let check = |change: fn(&mut Manifest), problem: &str| {

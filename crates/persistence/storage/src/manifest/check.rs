@@ -65,6 +65,22 @@ impl Manifest {
         if !one_kind || segment.pk_min > segment.pk_max {
             return Err("its smallest key is not at or before its largest".to_owned());
         }
+        if segment.is_mixed() {
+            let mixed = &segment.mixed;
+            let rows = mixed.iter().map(|(_, rows)| u128::from(*rows));
+            if mixed.len() < 2
+                || !mixed.is_sorted_by(|a, b| a.0 < b.0)
+                || !segment.has_any_of(&[segment.partition])
+            {
+                return Err("its partitions are not ascending, or lack its own".to_owned());
+            }
+            if rows.sum::<u128>() > u128::from(segment.rows) {
+                return Err(format!(
+                    "its partitions have more than {} rows",
+                    segment.rows
+                ));
+            }
+        }
         let mut roles = HashSet::new();
         for FileEntry {
             role: expected,

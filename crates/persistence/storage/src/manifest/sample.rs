@@ -47,6 +47,7 @@ pub(crate) fn segment(id: i64) -> SegmentEntry {
         indexes: Vec::new(),
         level: 0,
         clustering_run: None,
+        mixed: Vec::new(),
         times: Vec::new(),
         created: Timestamp(300),
     }

@@ -4,13 +4,17 @@
 //! is missing or differs is written again, like an upsert. Both states are read from files, so the
 //! collection need not be loaded. A second run finds nothing more to write.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
-use arrow_array::{ArrayRef, BooleanArray, RecordBatch};
-use arrow_select::filter::filter_record_batch;
+use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
+use arrow_select::take::take_record_batch;
 use holdfast_backup::{ExportedCollection, Progress};
 use holdfast_expr::Predicate;
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CollectionMeta, KeyPartitions};
 use holdfast_node_api::write::{EncodedRows, WritePart, WriteRequest};
 use holdfast_runtime::CpuPool;
 use holdfast_scan::{IndexFiles, Query, open_segment};
@@ -70,6 +74,10 @@ impl CoordinatorService {
         let present = self.present_state(&scopes).await?;
         let (then, now) = (past.only()?, present.only()?);
         let partitions = same_partitions(&then.meta, &now.meta, &schema)?;
+        let partitions: Vec<_> = match schema.partition_key() {
+            Some(_) => vec![None],
+            None => partitions.into_iter().map(Some).collect(),
+        };
         let mut work = RowRestore {
             then,
             now,
@@ -102,13 +110,15 @@ impl CoordinatorService {
         })
     }
 
-    /// Restores the rows of one shard and partition, given by its ids then and now.
+    /// Restores the rows of one shard and partition, given by its ids then and now. `None` stands
+    /// for all partitions of a partition key, whose segments may be mixed.
     async fn restore_partition(
         &self,
         work: &mut RowRestore<'_>,
         shard: u32,
-        (was, is): (PartitionId, PartitionId),
+        partition: Option<(PartitionId, PartitionId)>,
     ) -> Result<(), Failure> {
+        let (was, is) = partition.unzip();
         let (meta, pool) = (Arc::clone(&work.now.meta), Arc::clone(&work.pool));
         let old_segments = self.open_rows(work.then, shard, was, &pool).await?;
         if old_segments.is_empty() {
@@ -133,10 +143,10 @@ impl CoordinatorService {
             let new = self
                 .read_page(same_keys, &meta, &new_segments, &pool)
                 .await?;
-            let schema = Arc::clone(&meta.schema);
-            let compared = pool.run(move || compare(&schema, &old, &new)).await??;
-            if let Some(rows) = compared.to_write.filter(|_| !work.is_dry_run) {
-                self.write_rows(&meta, shard, is, rows).await?;
+            let of = Arc::clone(&meta);
+            let compared = pool.run(move || compare(&of, is, &old, &new)).await??;
+            if !compared.to_write.is_empty() && !work.is_dry_run {
+                self.write_rows(&meta, shard, compared.to_write).await?;
             }
             work.counts.deleted += compared.counts.deleted;
             work.counts.changed += compared.counts.changed;
@@ -149,7 +159,7 @@ impl CoordinatorService {
         &self,
         collection: &ExportedCollection,
         shard: u32,
-        partition: PartitionId,
+        partition: Option<PartitionId>,
         pool: &CpuPool,
     ) -> Result<Vec<Arc<SealedSegment>>, Failure> {
         let mut segments = Vec::new();
@@ -157,7 +167,7 @@ impl CoordinatorService {
             return Ok(segments);
         };
         for entry in &manifest.segments {
-            if entry.partition == partition {
+            if partition.is_none_or(|partition| entry.partition == partition) {
                 let (store, no_indexes) = (&self.parts.store, IndexFiles::default());
                 segments
                     .push(open_segment(store, pool, entry, &collection.meta, no_indexes).await?);
@@ -186,19 +196,19 @@ impl CoordinatorService {
         &self,
         meta: &CollectionMeta,
         shard: u32,
-        partition: PartitionId,
-        rows: EncodedRows,
+        rows: Vec<(PartitionId, EncodedRows)>,
     ) -> Result<(), Failure> {
+        let parts = rows.into_iter().map(|(partition, rows)| WritePart {
+            shard,
+            partition,
+            rows: Some(rows),
+            deletes: None,
+        });
         let request = WriteRequest {
             collection: meta.id,
             unchanged_since: None,
             request: None,
-            parts: vec![WritePart {
-                shard,
-                partition,
-                rows: Some(rows),
-                deletes: None,
-            }],
+            parts: parts.collect(),
         };
         let mut tries = 0;
         loop {
@@ -275,14 +285,21 @@ fn same_partitions(
 /// What a page of old rows needs.
 struct Compared {
     counts: RestoredRows,
-    to_write: Option<EncodedRows>,
+    to_write: Vec<(PartitionId, EncodedRows)>,
     /// The last key that was compared.
     last: Option<Pk>,
 }
 
 /// Compares old rows with the current rows with the same keys. Both are in key order. If the
 /// current rows are truncated, the old rows after them are left for the next page.
-fn compare(schema: &CollectionSchema, old: &Rows, new: &Rows) -> Result<Compared, Failure> {
+/// Rows go to `partition`, or else where their partition key says.
+fn compare(
+    meta: &CollectionMeta,
+    partition: Option<PartitionId>,
+    old: &Rows,
+    new: &Rows,
+) -> Result<Compared, Failure> {
+    let schema = &*meta.schema;
     let (old_keys, new_keys) = (keys_of(old)?, keys_of(new)?);
     let (old_values, new_values) = (values_of(schema, old)?, values_of(schema, new)?);
     let (mut counts, mut last) = (RestoredRows::default(), None);
@@ -305,19 +322,39 @@ fn compare(schema: &CollectionSchema, old: &Rows, new: &Rows) -> Result<Compared
         }
         last = Some(key);
     }
-    let encode = || {
-        let all = RecordBatch::try_new(columns::row_schema(schema), old_values)?;
-        EncodedRows::encode(filter_record_batch(&all, &BooleanArray::from(is_written))?)
+    let partitions = match partition {
+        Some(partition) => vec![partition; old.len()],
+        None => key_partitions(meta, old)?,
     };
-    let to_write = (counts.deleted + counts.changed > 0)
-        .then(encode)
-        .transpose();
+    let mut written: BTreeMap<PartitionId, Vec<u32>> = BTreeMap::new();
+    for row in (0..old.len()).filter(|row| is_written[*row]) {
+        written.entry(partitions[row]).or_default().push(row as u32);
+    }
+    let encode = |rows: Vec<u32>| {
+        let all = RecordBatch::try_new(columns::row_schema(schema), old_values.clone())?;
+        EncodedRows::encode(take_record_batch(&all, &UInt32Array::from(rows))?)
+    };
+    let to_write: Result<Vec<_>, _> = written
+        .into_iter()
+        .map(|(partition, rows)| encode(rows).map(|rows| (partition, rows)))
+        .collect();
     Ok(Compared {
         counts,
         to_write: to_write
             .map_err(|e| Failure::internal(format!("restored rows can't be encoded: {e}")))?,
         last,
     })
+}
+
+/// The partition of each row, by its partition key.
+fn key_partitions(meta: &CollectionMeta, rows: &Rows) -> Result<Vec<PartitionId>, Failure> {
+    let key = meta.schema.partition_key();
+    let column = key.and_then(|key| columns::column(&rows.batch, key.id));
+    let values = column.and_then(|column| PkList::from_array(&**column));
+    let values = values.ok_or_else(|| Failure::internal("a query left out the partition key"))?;
+    let partitions = KeyPartitions::of(meta)?;
+    let of_rows = values.iter().map(|value| partitions.partition_of(&value));
+    Ok(of_rows.collect())
 }
 
 fn keys_of(rows: &Rows) -> Result<PkList, Failure> {

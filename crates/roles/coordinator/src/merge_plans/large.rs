@@ -14,6 +14,9 @@ use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId};
 use super::{Limits, Mode, SOURCES_MAX, fraction, is_unfinished, live_bytes};
 use crate::Options;
 
+/// From this [`size`] on, a segment is full.
+pub(super) const FULL: f64 = 0.5;
+
 /// What a merge of full segments makes of them.
 #[derive(Clone, Debug)]
 pub(crate) enum Goal {
@@ -40,7 +43,7 @@ struct Group<'a> {
     fill: f64,
 }
 
-/// Plans the merges of one shard. Leaves out the segments in `busy`. Unless the mode is
+/// Plans the merges of one shard. Leaves out mixed segments and those in `busy`. Unless the mode is
 /// [`Mode::Forced`], it also leaves out small segments and waits until a merge is worthwhile.
 pub(crate) fn plan(
     manifest: &Manifest,
@@ -54,7 +57,7 @@ pub(crate) fn plan(
     let mut partitions: BTreeMap<PartitionId, BTreeMap<SegmentId, Group<'_>>> = BTreeMap::new();
     for entry in &manifest.segments {
         let counts = is_forced || entry.clustering_run.is_some() || is_full(entry, options, limits);
-        if counts && entry.live_rows() > 0 && !busy.contains(&entry.id) {
+        if counts && !entry.is_mixed() && entry.live_rows() > 0 && !busy.contains(&entry.id) {
             let runs = partitions.entry(entry.partition).or_default();
             let run = runs.entry(entry.clustering_run.unwrap_or(entry.id));
             let run = run.or_default();
@@ -111,11 +114,11 @@ pub(crate) fn plan(
 
 /// Whether merges of small segments are done with it.
 pub(crate) fn is_full(entry: &SegmentEntry, options: &Options, limits: Limits) -> bool {
-    size(entry, options, limits) >= 0.5
+    size(entry, options, limits) >= FULL
 }
 
 /// The size of a segment, as a fraction of the largest that small ones are merged to.
-fn size(entry: &SegmentEntry, options: &Options, limits: Limits) -> f64 {
+pub(super) fn size(entry: &SegmentEntry, options: &Options, limits: Limits) -> f64 {
     let bytes_max = options.segment_bytes.min(limits.size_max.bytes);
     fraction(live_bytes(entry), bytes_max).max(fraction(entry.live_rows(), limits.size_max.rows))
 }

@@ -214,7 +214,7 @@ fn a_segment_older_than_a_function_is_written_again_once() {
     let plans = |outputs: &[FieldId]| {
         let fields = Fields {
             outputs: outputs.to_vec(),
-            sparse: Vec::new(),
+            ..Fields::default()
         };
         let none = HashSet::new();
         plan(&old, &options(), Mode::Automatic, LATE, &fields, &none).len()
@@ -252,6 +252,7 @@ fn merged_segments_have_no_more_terms_than_a_file_holds() {
     let terms = Fields {
         outputs: vec![VEC],
         sparse: vec![VEC],
+        ..Fields::default()
     };
     let plans = |fields: &Fields, mode| {
         let jobs = plan(&manifest, &options(), mode, LATE, fields, &HashSet::new());
@@ -273,6 +274,7 @@ fn terms_that_a_merge_computes_count_too() {
     let terms = Fields {
         outputs: vec![VEC],
         sparse: vec![VEC],
+        ..Fields::default()
     };
     let jobs = plan(
         &manifest,

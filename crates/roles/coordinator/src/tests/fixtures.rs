@@ -74,6 +74,7 @@ pub(crate) fn segment(shard: ShardId, partition: PartitionId, id: i64) -> Segmen
         indexes: Vec::new(),
         level: 0,
         clustering_run: None,
+        mixed: Vec::new(),
         times: Vec::new(),
         created: Timestamp::from_unix_ms(3_000),
     }

@@ -171,7 +171,12 @@ async fn partitions_of(
         .iter()
         .filter(|fresh| stored.iter().all(|stored| stored.id != fresh.id.0))
         .map(|segment| (segment.partition, segment.bytes));
-    let stored = stored.iter().map(|s| (PartitionId(s.partition), s.bytes));
+    let stored = stored.iter().flat_map(|segment| {
+        let whole = (segment.mixed.is_empty()).then_some((segment.partition, segment.bytes));
+        let parts = segment.mixed.iter().map(|it| (it.partition, it.bytes));
+        parts.chain(whole)
+    });
+    let stored = stored.map(|(partition, bytes)| (PartitionId(partition), bytes));
     let mut partitions: Partitions = collection.partitions.iter().map(|p| (p.id, 0)).collect();
     for (partition, bytes) in fresh.chain(stored) {
         if let Some(sum) = partitions.get_mut(&partition) {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use arrow_array::{Array, RecordBatch, UInt32Array, cast::AsArray, types::Int64Type};
 use arrow_select::take::take_record_batch;
 use holdfast_expr::Predicate;
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CollectionMeta, KeyPartitions};
 use holdfast_node_api::write::{EncodedRows, WritePart};
 use holdfast_types::{ChannelId, Failure, FieldId, PartitionId, Pk, PkList, Value, columns};
 
@@ -25,8 +25,7 @@ pub(crate) enum RowRouter {
     ByKey {
         /// The partition key.
         field: FieldId,
-        /// In the order of their numbers, from `_default_0`.
-        partitions: Vec<PartitionId>,
+        partitions: KeyPartitions,
     },
     /// Each row has its own: one entry per row.
     Rows(Vec<PartitionId>),
@@ -50,7 +49,7 @@ impl RowRouter {
         }
         Ok(Self::ByKey {
             field: key.id,
-            partitions: key_partitions(meta)?,
+            partitions: KeyPartitions::of(meta)?,
         })
     }
 
@@ -180,7 +179,7 @@ pub(crate) fn shard(meta: &CollectionMeta, key: &Pk) -> u32 {
 fn key_partition(
     values: &dyn Array,
     row: usize,
-    partitions: &[PartitionId],
+    partitions: &KeyPartitions,
 ) -> Result<PartitionId, Failure> {
     if values.is_null(row) {
         return Err(Failure::invalid(format!(
@@ -197,7 +196,7 @@ fn key_partition(
             values.data_type()
         )));
     };
-    partition_of(&value, partitions)
+    Ok(partitions.partition_of(&value))
 }
 
 /// The partitions that hold all rows which can pass the filter. `None` unless the filter names the
@@ -210,7 +209,7 @@ pub(crate) fn partitions_passing(
     let Some(values) = key.and_then(|key| filter.equal_values(key.id)) else {
         return Ok(None);
     };
-    let partitions = key_partitions(meta)?;
+    let partitions = KeyPartitions::of(meta)?;
     let mut passing = Vec::with_capacity(values.len());
     for value in values {
         let value = match value {
@@ -218,47 +217,11 @@ pub(crate) fn partitions_passing(
             Value::Str(s) => Pk::Str(s.into()),
             Value::Null | Value::Bool(_) | Value::Float(_) | Value::List(_) => return Ok(None),
         };
-        passing.push(partition_of(&value, &partitions)?);
+        passing.push(partitions.partition_of(&value));
     }
     passing.sort_unstable();
     passing.dedup();
     Ok(Some(passing))
-}
-
-/// The partition for a value of the partition key.
-fn partition_of(value: &Pk, partitions: &[PartitionId]) -> Result<PartitionId, Failure> {
-    let slot = value.stable_hash() % partitions.len().max(1) as u64;
-    usize::try_from(slot)
-        .ok()
-        .and_then(|slot| partitions.get(slot).copied())
-        .ok_or_else(|| Failure::internal("a partition key, but no partition"))
-}
-
-/// The partitions over which the partition key spreads rows, in the order of their numbers.
-fn key_partitions(meta: &CollectionMeta) -> Result<Vec<PartitionId>, Failure> {
-    let number = |name: &str| -> Option<u32> {
-        name.strip_prefix(DEFAULT_PARTITION)?
-            .strip_prefix('_')?
-            .parse()
-            .ok()
-    };
-    let mut numbered: Vec<(u32, PartitionId)> = meta
-        .partitions
-        .iter()
-        .filter_map(|p| Some((number(&p.name)?, p.id)))
-        .collect();
-    numbered.sort_unstable();
-    let dense = (0u32..)
-        .zip(&numbered)
-        .all(|(expect, (number, _))| expect == *number);
-    // If one was missing, the same key would go to another partition than before.
-    if numbered.is_empty() || !dense {
-        return Err(Failure::internal(format!(
-            "collection {}: its partitions are not numbered from {DEFAULT_PARTITION}_0 on",
-            meta.name
-        )));
-    }
-    Ok(numbered.into_iter().map(|(_, id)| id).collect())
 }
 
 fn column(rows: &RecordBatch, field: FieldId) -> Result<&arrow_array::ArrayRef, Failure> {

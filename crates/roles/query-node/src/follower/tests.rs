@@ -124,6 +124,7 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         indexes: Vec::new(),
         level: 0,
         clustering_run: None,
+        mixed: Vec::new(),
         times: Vec::new(),
         created: Timestamp(1),
     };

@@ -30,7 +30,7 @@ pub struct FreshRows {
     pub bytes: u64,
     /// How many of them are not deleted.
     pub live_rows: u64,
-    /// Number of their partitions. A flush writes a segment for each.
+    /// Number of segments that a flush writes: one for each partition, unless it mixes them.
     pub partitions: u64,
     /// Number of segments that the shard has already.
     pub flushed_segments: u64,
@@ -76,6 +76,9 @@ impl Flusher {
                 continue;
             };
             let (rows, mut fresh) = self.fresh_rows(&shard, now);
+            if meta.mixes_partitions(catalog.format_level()) {
+                fresh.partitions = 1;
+            }
             // Each vector in an array counts as a row. Their bytes tell about how many there are.
             let arrays = meta
                 .schema

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::{Cancel, GraphBuilder, segment_size_max};
-use holdfast_segment::{SealedRows, SegmentFile, SegmentFiles};
+use holdfast_segment::{SealPlan, SealedRows, SegmentFile, SegmentFiles};
 use holdfast_storage::{FileEntry, SegmentEntry, paths};
 use holdfast_types::{Epoch, Failure, Lsn, SegmentId, ShardId, Timestamp};
 
@@ -50,7 +50,7 @@ impl Flusher {
     }
 
     /// Writes these `rows` of segments in memory. One that is too large for the memory budget
-    /// becomes several. See [`SegmentEntry::deletes_lsn`].
+    /// becomes several, and those of a partition key may become one mixed segment. See [`SegmentEntry::deletes_lsn`].
     pub(crate) async fn store_segments(
         &self,
         shard: ShardId,
@@ -79,23 +79,36 @@ impl Flusher {
         // Rows in memory and the requests that wait for them leave little more than this.
         size.bytes = size.bytes.min(budget / BUDGET_DIVISOR / COPIES);
         let mut stored = StoredSegments::default();
-        for segment in segments {
-            let sealing = Arc::clone(segment);
-            let plan = pool.run(move || sealing.rows.plan_seal(rows, size, &Cancel::new()));
+        let mixes = meta.mixes_partitions(catalog.format_level());
+        let mut segments = segments.to_vec();
+        if mixes {
+            segments.sort_by_key(|segment| segment.schema_version);
+        }
+        let groups = segments.chunk_by(|a, b| mixes && a.schema_version == b.schema_version);
+        let groups: Vec<_> = groups.map(<[_]>::to_vec).collect();
+        for group in groups {
+            let (first, partition) = (group[0].id, group[0].partition);
+            let plan = pool.run(move || {
+                let growing: Vec<_> = group.iter().map(|segment| &segment.rows).collect();
+                SealPlan::new(&growing, rows, size, &Cancel::new())
+            });
             let plan = Arc::new(plan.await??);
             stored.complete_from = stored.complete_from.max(plan.complete_from());
             let sizes = plan.sizes();
             let more_ids = node.segment_ids.take(sizes.len().saturating_sub(1)).await?;
-            let ids = std::iter::once(segment.id).chain(more_ids);
+            let ids = std::iter::once(first).chain(more_ids);
             for (part, (id, bytes)) in ids.zip(sizes).enumerate() {
                 let _memory = self.reserve(shard, rows, COPIES * bytes).await?;
                 let plan = Arc::clone(&plan);
-                let written = pool.run(move || plan.write(part, &Cancel::new()));
-                let SegmentFiles { files, stats } = written.await??;
+                let written =
+                    pool.run(move || (plan.write(part, &Cancel::new()), plan.partitions(part)));
+                let (written, partitions) = written.await?;
+                let SegmentFiles { files, stats } = written?;
                 let Some(stats) = stats else { continue };
-                stored.entries.push(SegmentEntry {
+                let entry = SegmentEntry {
                     id,
-                    partition: segment.partition,
+                    partition,
+                    mixed: Vec::new(),
                     rows: stats.rows,
                     bytes: stats.bytes,
                     min_ts: stats.min_ts,
@@ -110,7 +123,8 @@ impl Flusher {
                     clustering_run: None,
                     times: stats.times,
                     created: Timestamp::from_unix_ms(self.clock().unix_ms()),
-                });
+                };
+                stored.entries.push(entry.in_partitions(partitions));
             }
         }
         Ok(stored)

@@ -38,7 +38,7 @@ struct Wanted {
     index: IndexId,
     field: FieldId,
     build: IndexBuild,
-    /// Memory for building it over one of them.
+    /// Memory for building it over the largest of them.
     bytes: u64,
 }
 
@@ -143,6 +143,7 @@ impl WorkerService {
             files: entries.iter().flat_map(|e| e.files.clone()).collect(),
             ..entries[0].clone()
         };
+        let largest = rows.iter().copied().max().unwrap_or(0);
         let mut wanted = Vec::new();
         for definition in meta.segment_indexes() {
             let mut built = entries.iter().flat_map(|entry| &entry.indexes);
@@ -158,7 +159,8 @@ impl WorkerService {
                     index: definition.id(),
                     field: field.id,
                     build,
-                    bytes: bytes / rows.len() as u64,
+                    bytes: (u128::from(bytes) * u128::from(largest) / u128::from(together.rows))
+                        as u64,
                 });
             }
         }

@@ -1,9 +1,9 @@
-//! Writes a growing segment as the files of sealed ones.
+//! Writes growing segments as the files of sealed ones.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_index::Cancel;
-use holdfast_types::{CollectionSchema, FieldId, Timestamp, time::visible};
+use holdfast_types::{CollectionSchema, FieldId, PartitionId, Pk, Timestamp, time::visible};
 
 use super::{GrowingSegment, chunk::Chunk, locate};
 use crate::{
@@ -39,10 +39,15 @@ pub struct SegmentSize {
     pub bytes: u64,
 }
 
-/// The rows of a growing segment, divided into sealed segments that are written one at a time.
+/// A row that is written: its key and timestamp, its source, and its number there.
+type Kept = (Pk, Timestamp, u32, u32);
+
+/// The rows of growing segments, divided into sealed segments that are written one at a time.
 pub struct SealPlan {
     schema: Arc<CollectionSchema>,
-    source: Source,
+    sources: Vec<Source>,
+    /// The partition of each source.
+    partitions: Vec<PartitionId>,
     /// The rows of each segment, sorted by key, then timestamp.
     segments: Vec<Vec<SourceRow>>,
     row_bytes: u64,
@@ -50,6 +55,125 @@ pub struct SealPlan {
 }
 
 impl SealPlan {
+    /// Divides the rows of growing segments with one schema into segments of at most `size`. If many
+    /// rows are dead, they are kept apart from the live ones: only reads of the past need them, so
+    /// they need no index.
+    ///
+    /// # Errors
+    /// [`SegmentError::Cancelled`]; [`SegmentError::Internal`] without segments.
+    pub fn new(
+        segments: &[&GrowingSegment],
+        rows: SealedRows,
+        size: SegmentSize,
+        cancel: &Cancel,
+    ) -> Result<Self, SegmentError> {
+        let mut plan = Self::select(segments, rows, cancel)?;
+        let all = plan.segments.remove(0);
+        let dead = all.iter().filter(|row| row.deleted.is_some()).count();
+        let (live, dead) = match dead >= DEAD_ROWS_MIN.max(all.len() / DEAD_SHARE_DIVISOR) {
+            true => all.into_iter().partition(|row| row.deleted.is_none()),
+            false => (all, Vec::new()),
+        };
+        let rows_max = size.rows.min(size.bytes / plan.row_bytes).max(1) as usize;
+        for rows in [live, dead].into_iter().filter(|rows| !rows.is_empty()) {
+            // Equal parts, so that the last one is not tiny.
+            let part = rows.len().div_ceil(rows.len().div_ceil(rows_max));
+            plan.segments.extend(rows.chunks(part).map(<[_]>::to_vec));
+        }
+        Ok(plan)
+    }
+
+    /// A plan with these rows in one segment.
+    fn select(
+        segments: &[&GrowingSegment],
+        rows: SealedRows,
+        cancel: &Cancel,
+    ) -> Result<Self, SegmentError> {
+        let none = || SegmentError::Internal("there is no segment to seal".to_owned());
+        let mut plan = Self {
+            schema: Arc::clone(&segments.first().ok_or_else(none)?.schema),
+            sources: Vec::with_capacity(segments.len()),
+            partitions: segments.iter().map(|s| s.partition).collect(),
+            segments: Vec::new(),
+            row_bytes: 1,
+            complete_from: Timestamp::ZERO,
+        };
+        let snapshots: Vec<_> = segments.iter().map(|s| s.snapshot()).collect();
+        let chunks = || snapshots.iter().flat_map(|chunks| chunks.iter());
+        let len: usize = chunks().map(|chunk| chunk.len()).sum();
+        let bytes: usize = chunks().map(|chunk| chunk.bytes()).sum();
+        plan.row_bytes = bytes.div_ceil(len.max(1)).max(1) as u64;
+        let mut order = Vec::with_capacity(len);
+        for chunks in &snapshots {
+            plan.add_source(chunks, rows, &mut order, cancel)?;
+        }
+        order.sort_unstable();
+        let source_row = |(_, _, source, row): Kept| SourceRow {
+            source,
+            row,
+            deleted: match rows {
+                SealedRows::Readable { .. } => {
+                    locate(&snapshots[source as usize], row).and_then(|(c, i)| c.deleted(i))
+                }
+                SealedRows::VisibleAt(_) => None,
+            },
+        };
+        plan.segments = vec![order.into_iter().map(source_row).collect()];
+        Ok(plan)
+    }
+
+    /// Adds the chunks of a growing segment, and to `kept` those of its rows that are written.
+    fn add_source(
+        &mut self,
+        chunks: &[Arc<Chunk>],
+        rows: SealedRows,
+        kept: &mut Vec<Kept>,
+        cancel: &Cancel,
+    ) -> Result<(), SegmentError> {
+        let source = self.sources.len() as u32;
+        for chunk in chunks {
+            cancel.check()?;
+            for i in 0..chunk.len() {
+                let inserted = chunk.timestamp(i);
+                let is_kept = match (rows, chunk.deleted(i)) {
+                    (SealedRows::VisibleAt(at), deleted) => visible(inserted, deleted, at),
+                    // It was replaced within its own batch, and never visible.
+                    (_, Some(deleted)) if deleted <= inserted => false,
+                    (SealedRows::Readable { oldest_read }, Some(deleted))
+                        if deleted <= oldest_read =>
+                    {
+                        self.complete_from = self.complete_from.max(deleted);
+                        false
+                    }
+                    (SealedRows::Readable { .. }, _) => true,
+                };
+                if is_kept {
+                    kept.push((chunk.key(i)?, inserted, source, (chunk.base() + i) as u32));
+                }
+            }
+        }
+        let vectors = self
+            .schema
+            .vectors()
+            .map(|field| vectors_of(chunks, field.id))
+            .collect::<Result<_, _>>()?;
+        let batches = chunks
+            .iter()
+            .map(|chunk| (chunk.base(), chunk.scalars().clone()))
+            .collect();
+        let mut source = Source { batches, vectors };
+        functions::complete(&self.schema, &mut source, cancel)?;
+        self.sources.push(source);
+        Ok(())
+    }
+
+    /// The partitions of one segment, counted from 0, with their numbers of live rows.
+    #[must_use]
+    pub fn partitions(&self, segment: usize) -> BTreeMap<PartitionId, u64> {
+        let rows = self.segments[segment].iter();
+        write::live_rows(rows.map(|row| (self.partitions[row.source as usize], row)))
+    }
+
     /// The estimated size of each segment in bytes.
     #[must_use]
     pub fn sizes(&self) -> Vec<u64> {
@@ -69,8 +193,7 @@ impl SealPlan {
     /// [`SegmentError::Unsupported`] if a column is too large for the file format;
     /// [`SegmentError::Cancelled`].
     pub fn write(&self, segment: usize, cancel: &Cancel) -> Result<SegmentFiles, SegmentError> {
-        let sources = std::slice::from_ref(&self.source);
-        write::write(&self.schema, sources, &self.segments[segment], cancel)
+        write::write(&self.schema, &self.sources, &self.segments[segment], cancel)
     }
 }
 
@@ -81,12 +204,10 @@ impl GrowingSegment {
     /// As [`SealPlan::write`].
     pub fn seal(&self, cancel: &Cancel) -> Result<SegmentFiles, SegmentError> {
         let oldest_read = Timestamp::ZERO;
-        self.select(SealedRows::Readable { oldest_read }, cancel)?
-            .write(0, cancel)
+        SealPlan::select(&[self], SealedRows::Readable { oldest_read }, cancel)?.write(0, cancel)
     }
 
-    /// Divides the rows into segments of at most `size`. If many rows are dead, they are kept apart
-    /// from the live ones: only reads of the past need them, so they need no index.
+    /// [`SealPlan::new`] for this segment alone.
     ///
     /// # Errors
     /// [`SegmentError::Cancelled`].
@@ -96,78 +217,7 @@ impl GrowingSegment {
         size: SegmentSize,
         cancel: &Cancel,
     ) -> Result<SealPlan, SegmentError> {
-        let mut plan = self.select(rows, cancel)?;
-        let all = plan.segments.remove(0);
-        let dead = all.iter().filter(|row| row.deleted.is_some()).count();
-        let (live, dead) = match dead >= DEAD_ROWS_MIN.max(all.len() / DEAD_SHARE_DIVISOR) {
-            true => all.into_iter().partition(|row| row.deleted.is_none()),
-            false => (all, Vec::new()),
-        };
-        let rows_max = size.rows.min(size.bytes / plan.row_bytes).max(1) as usize;
-        for rows in [live, dead].into_iter().filter(|rows| !rows.is_empty()) {
-            // Equal parts, so that the last one is not tiny.
-            let part = rows.len().div_ceil(rows.len().div_ceil(rows_max));
-            plan.segments.extend(rows.chunks(part).map(<[_]>::to_vec));
-        }
-        Ok(plan)
-    }
-
-    /// A plan with these rows in one segment.
-    fn select(&self, rows: SealedRows, cancel: &Cancel) -> Result<SealPlan, SegmentError> {
-        let chunks = self.snapshot();
-        let len: usize = chunks.iter().map(|chunk| chunk.len()).sum();
-        let mut order = Vec::with_capacity(len);
-        let mut complete_from = Timestamp::ZERO;
-        for chunk in &chunks {
-            cancel.check()?;
-            for i in 0..chunk.len() {
-                let inserted = chunk.timestamp(i);
-                let is_kept = match (rows, chunk.deleted(i)) {
-                    (SealedRows::VisibleAt(at), deleted) => visible(inserted, deleted, at),
-                    // It was replaced within its own batch, and never visible.
-                    (_, Some(deleted)) if deleted <= inserted => false,
-                    (SealedRows::Readable { oldest_read }, Some(deleted))
-                        if deleted <= oldest_read =>
-                    {
-                        complete_from = complete_from.max(deleted);
-                        false
-                    }
-                    (SealedRows::Readable { .. }, _) => true,
-                };
-                if is_kept {
-                    order.push((chunk.key(i)?, inserted, (chunk.base() + i) as u32));
-                }
-            }
-        }
-        order.sort_unstable();
-        let source_row = |(_, _, row)| SourceRow {
-            source: 0,
-            row,
-            deleted: match rows {
-                SealedRows::Readable { .. } => locate(&chunks, row).and_then(|(c, i)| c.deleted(i)),
-                SealedRows::VisibleAt(_) => None,
-            },
-        };
-        let segments = vec![order.into_iter().map(source_row).collect()];
-        let vectors = self
-            .schema
-            .vectors()
-            .map(|field| vectors_of(&chunks, field.id))
-            .collect::<Result<_, _>>()?;
-        let batches = chunks
-            .iter()
-            .map(|chunk| (chunk.base(), chunk.scalars().clone()))
-            .collect();
-        let mut source = Source { batches, vectors };
-        functions::complete(&self.schema, &mut source, cancel)?;
-        let bytes: usize = chunks.iter().map(|chunk| chunk.bytes()).sum();
-        Ok(SealPlan {
-            schema: Arc::clone(&self.schema),
-            source,
-            segments,
-            row_bytes: bytes.div_ceil(len.max(1)).max(1) as u64,
-            complete_from,
-        })
+        SealPlan::new(&[self], rows, size, cancel)
     }
 }
 

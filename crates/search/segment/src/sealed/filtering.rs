@@ -135,6 +135,9 @@ impl SealedSegment {
             } else if let Some((passing, answered)) = self.eval_first_by_index(conjuncts, cancel) {
                 bits.and(&BitSet::from_rows(&passing, rows));
                 answered
+            } else if let Some(passing) = core.rows_by_fingerprints(condition) {
+                bits.and(&passing);
+                1
             } else {
                 if let Some(candidates) = self.element_candidates(condition, cancel) {
                     bits.and(&BitSet::from_rows(&candidates, rows));

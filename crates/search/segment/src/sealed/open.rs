@@ -173,6 +173,7 @@ impl SealedSegment {
             deletes: RwLock::new(Deletes::new(rows, deleted)),
             terms: TermCache::default(),
             filters: super::FilterCache::default(),
+            fingerprints: super::fingerprints::Fingerprints::default(),
             ranges: super::Ranges::default(),
             unexpired: super::expiry::Unexpired::default(),
             files: read_later,

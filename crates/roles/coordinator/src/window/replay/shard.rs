@@ -235,6 +235,7 @@ impl ShardReplay {
                 indexes: Vec::new(),
                 level: 0,
                 clustering_run: None,
+                mixed: Vec::new(),
                 times: stats.times,
                 created: output.now(),
             });

@@ -28,6 +28,7 @@ fn stored(id: i64) -> StoredSegment {
         level: 1,
         indexes: Vec::new(),
         merged_from: vec![1, 2],
+        mixed: Vec::new(),
     }
 }
 
