@@ -31,6 +31,7 @@ impl Store {
             return None;
         };
         Some(Self {
+            is_plain: false,
             objects: Arc::clone(&self.objects),
             scratch_folder: self.scratch_folder.clone(),
             backing: Backing::Remote {
