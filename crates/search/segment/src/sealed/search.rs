@@ -24,7 +24,7 @@ use crate::{
 /// A segment with fewer vectors than this is searched exactly, unless the search is large.
 pub(super) const FLAT_ROWS: usize = 4_096;
 /// A search is large from this number of rows in all its segments. Many small segments, such as those
-/// of a partition key, would otherwise be compared row by row.
+/// of many partitions, would otherwise be compared row by row.
 const LARGE_SEARCH_ROWS: usize = 4 * FLAT_ROWS;
 /// An exact search prefetches up to this number of vectors. More of them lie close enough together
 /// for the disk's read-ahead.
