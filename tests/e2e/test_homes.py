@@ -232,3 +232,21 @@ def test_changes_at_a_standby_have_all_writes_of_a_primary_whose_clock_is_ahead(
         east.kill9()
         with pytest.raises(RuntimeError, match="can't ask its primary"):
             copy.read(west)
+
+
+def test_a_branch_has_all_writes_of_another_home_whose_clock_is_ahead(tmp_path, request):
+    def prepare(site):
+        if site.name == "east":
+            FakeClock(site).set(600)
+
+    env = {"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}
+    with run_regions(tmp_path, request.getfixturevalue("_servers"), env=env, prepare=prepare) as regions:
+        east, west = regions.sites
+        create(east, "default")
+        regions.add_standby()
+        call(east, "databases/create", dbName="eu")
+        west.region("move", "eu")
+        regions.link.round_trip = 1
+        put(east, "default", [1])
+        west.operate("branch", "books", "eu.copied")
+        assert keys(west, "eu", "copied") == [1]

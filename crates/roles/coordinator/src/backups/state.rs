@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration}
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use holdfast_backup::{BackedUpState, ExportedCollection};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta};
+use holdfast_node_api::read::Guarantee;
 use holdfast_storage::{Manifest, decode_manifest, gc::Pin};
 use holdfast_types::{
     Code, CollectionId, Failure, Timestamp,
@@ -94,11 +95,28 @@ impl CoordinatorService {
     }
 
     async fn try_state(&self, scopes: &[BackupScope]) -> Result<PinnedState, Failure> {
+        self.wait_for_other_homes(scopes).await?;
         let (snapshot, ts) = self.present().await?;
         self.export_all(select(&snapshot, scopes)?, ts).await
     }
 
-    /// A timestamp after every write that was acknowledged, and the definitions at it.
+    /// Waits for the writes to these collections that other sites have acknowledged. Their timestamps
+    /// may be ahead of the clock here.
+    async fn wait_for_other_homes(&self, scopes: &[BackupScope]) -> Result<(), Failure> {
+        let (streams, snapshot) = (&self.parts.streams, self.parts.catalog.snapshot());
+        let Selection { collections, .. } = select(&snapshot, scopes)?;
+        let mut asked = BTreeSet::new();
+        for meta in collections {
+            // One read is enough for all collections on the same channels.
+            if !snapshot.is_home_of(&meta) && asked.insert(meta.shards.clone()) {
+                let point = streams.read_point(meta.id.into(), Guarantee::Strong).await;
+                point.map_err(|f| f.within(format_args!("collection {}", meta.name)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A timestamp after every write that this site has, and the definitions at it.
     pub(crate) async fn present(&self) -> Result<(Arc<CatalogSnapshot>, Timestamp), Failure> {
         let streams = &self.parts.streams;
         let channels = self.parts.channels.now().into_iter();
