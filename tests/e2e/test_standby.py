@@ -120,7 +120,7 @@ def test_a_standby_that_is_too_far_behind_is_seeded_again(regions):
             file.unlink()
     writer = east.start(TIMEOUT).client()
     west.start(TIMEOUT)
-    wait_until("it is seeded again", lambda: west.log.read_text().count(" seeded ") == 2, TIMEOUT)
+    wait_until("it is seeded again", lambda: west.log.read_text().count("::seed: seeded ") == 2, TIMEOUT)
     west.wait_for("standby")
     assert once_loaded(lambda: keys(west.client())) == once_loaded(lambda: keys(writer))
 
