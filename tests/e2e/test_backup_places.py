@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 from backups import Operator, fingerprint
 from conftest import wait_for_indexes
+from file_lease import leased
 from pymilvus import MilvusClient
 from s3 import ACCESS_KEY, BUCKET, S3, SECRET_KEY, S3Proxy
 from server import wait_until
@@ -28,15 +29,19 @@ def test_a_backup_goes_on_after_the_server_was_killed_and_copies_nothing_twice(s
     with closing(MilvusClient(operator.server.uri)) as client:
         for name in ("a", "b", "c", "d"):
             client.create_collection(name, dimension=64)
-            client.insert(name, [{"id": n, "vector": [n / 64, len(name)] * 32} for n in range(1500)])
+            client.insert(name, [{"id": n, "vector": [n / 64, ord(name)] * 32} for n in range(1500)])
             client.flush(name)
             wait_for_indexes(client, name)
         before = fingerprint(client, "d")
+        client.release_collection("a")
+        released = client.describe_collection("a")["collection_id"]
+    [vectors] = operator.server.data_dir.glob(f"objects/data/{released}/0/*/vector-*.arrow")
     reports = []
-    making = threading.Thread(target=lambda: reports.append(operator.create("nightly", "--rate", "500KB")))
-    making.start()
-    wait_until("some objects are copied", lambda: len(files(operator.folder)) >= 4)
-    operator.server.kill9()
+    making = threading.Thread(target=lambda: reports.append(operator.create("nightly")))
+    with leased(vectors):
+        making.start()
+        wait_until("some objects are copied", lambda: len(files(operator.folder)) >= 4)
+        operator.server.kill9()
     copied = files(operator.folder)
     operator.server.start()
     # The same command finds the new server, and goes on.
@@ -51,7 +56,7 @@ def test_a_backup_goes_on_after_the_server_was_killed_and_copies_nothing_twice(s
 
 
 def test_a_backup_in_the_own_store_keeps_what_it_names(start_server):
-    impatient = {"HOLDFAST_COORDINATOR__GC_GRACE": "2s", "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms"}
+    impatient = {"HOLDFAST_COORDINATOR__GC_GRACE": "3s", "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms"}
     server = start_server(env=impatient | {"HOLDFAST_RECOVERY__WINDOW": "0s"})
     operator = Operator(server, None)
     store(server.uri)

@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 from backups import Operator, fingerprint
 from cluster import run_cluster, share_folder
+from file_lease import leased
 from pymilvus import MilvusClient
 from server import wait_until
 
@@ -43,11 +44,12 @@ def restore_through(crash, operator: Operator, client: MilvusClient) -> None:
     before = fill(client)
     size = operator.create("nightly")["bytes"]
     client.delete("books", filter="id < 100")
+    vectors = max(operator.folder.glob("objects/*/*"), key=lambda path: path.stat().st_size)
     with ThreadPoolExecutor() as pool:
-        # At this rate the second segment begins after about four seconds.
-        waiting = pool.submit(operator.restore, "collection books", "nightly", "--rate", str(size // 8))
-        number = copying(operator, "restore")
-        crash()
+        with leased(vectors):
+            waiting = pool.submit(operator.restore, "collection books", "nightly", "--rate", str(size))
+            number = copying(operator, "restore")
+            crash()
         report = waiting.result(120)
     (restored,) = report["restored"]
     assert sorted(client.list_collections()) == ["books", restored["previous"]]
@@ -67,10 +69,12 @@ def test_a_restore_goes_on_after_kill_9_and_its_command_gets_the_report(start_se
 
     with closing(MilvusClient(server.uri)) as client:
         restore_through(crash, operator, client)
-    metrics = server.get("/metrics")[1]
-    assert 'holdfast_jobs_ended_total{kind="restore",state="completed"} 1' in metrics
-    assert 'holdfast_jobs_unfinished{kind="restore",state="running"} 0' in metrics
-    assert 'holdfast_jobs_duration_seconds_bucket{kind="restore",le="3600"} 1' in metrics
+    for series in (
+        'holdfast_jobs_ended_total{kind="restore",state="completed"} 1',
+        'holdfast_jobs_unfinished{kind="restore",state="running"} 0',
+        'holdfast_jobs_duration_seconds_bucket{kind="restore",le="3600"} 1',
+    ):
+        wait_until(series, lambda series=series: series in server.get("/metrics")[1])
 
 
 @pytest.fixture
