@@ -20,7 +20,7 @@ SETTINGS = {
     "HOLDFAST_COORDINATOR__ERASE_AFTER": "1s",
     "HOLDFAST_COORDINATOR__DEAD_ROWS_RETENTION": "1s",
     "HOLDFAST_COORDINATOR__SCHEDULING_PERIOD": "200ms",
-    "HOLDFAST_COORDINATOR__GC_GRACE": "2s",
+    "HOLDFAST_COORDINATOR__GC_GRACE": "3s",
     "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms",
     # No other rule rewrites a segment.
     "HOLDFAST_COORDINATOR__DEAD_FRACTION_MAX": "1.0",
@@ -34,8 +34,9 @@ SETTINGS = {
 
 def files_with(folder: Path, marker: bytes) -> list[Path]:
     found = []
-    for path in folder.rglob("*"):
-        with suppress(FileNotFoundError, IsADirectoryError):
+    # Unlike `rglob`, this passes over a folder that the server removes meanwhile.
+    for path in (Path(parent, name) for parent, _, names in os.walk(folder) for name in names):
+        with suppress(FileNotFoundError):
             found += [path] * (marker in path.read_bytes())
     return found
 
