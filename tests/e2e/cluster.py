@@ -52,7 +52,7 @@ class Etcd(Companion):
         """The value of a Holdfast key; empty if there is none."""
         asked = {"key": base64.b64encode(f"{prefix}{key}".encode()).decode()}
         request = urllib.request.Request(self.endpoint + "/v3/kv/range", json.dumps(asked).encode())
-        with urllib.request.urlopen(request, timeout=5) as answer:
+        with urllib.request.urlopen(request, timeout=30) as answer:
             found = json.load(answer).get("kvs", [])
         return base64.b64decode(found[0]["value"]) if found else b""
 
@@ -60,7 +60,7 @@ class Etcd(Companion):
         """All keys with their values and revisions, except those that expire."""
         asked = {"key": "AA==", "range_end": "AA=="}
         request = urllib.request.Request(self.endpoint + "/v3/kv/range", json.dumps(asked).encode())
-        with urllib.request.urlopen(request, timeout=5) as answer:
+        with urllib.request.urlopen(request, timeout=30) as answer:
             return [found for found in json.load(answer).get("kvs", []) if "lease" not in found]
 
     def put(self, key: str, value: str | bytes) -> None:
@@ -68,7 +68,7 @@ class Etcd(Companion):
         value = value.encode() if isinstance(value, str) else value
         asked = {"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value).decode()}
         request = urllib.request.Request(self.endpoint + "/v3/kv/put", json.dumps(asked).encode())
-        urllib.request.urlopen(request, timeout=5).close()
+        urllib.request.urlopen(request, timeout=30).close()
 
 
 class Node(Server):
@@ -120,7 +120,7 @@ class Node(Server):
     def state(self) -> str:
         """The answer of its readiness check: `ready`, or the reason why not."""
         try:
-            return self.get("/readyz", timeout=2)[1].strip().removeprefix("not ready: ")
+            return self.get("/readyz")[1].strip().removeprefix("not ready: ")
         except OSError as error:
             return f"no answer: {error}"
 

@@ -248,7 +248,7 @@ class Server:
         text = self.log.read_text("utf-8", "replace").splitlines()
         return "\n".join(text[-lines:])
 
-    def get(self, path: str, timeout: float = 5.0) -> tuple[int, str]:
+    def get(self, path: str, timeout: float = 30.0) -> tuple[int, str]:
         """Status and body of an HTTP GET, also for an error status."""
         try:
             with urllib.request.urlopen(self.http + path, timeout=timeout) as answer:

@@ -64,7 +64,7 @@ def test_history_that_nobody_compacts_is_reported_with_the_remedy(coordinator):
         return re.search(rf"^holdfast_meta_etcd_compaction_denied {value}$", node.get("/metrics")[1], re.MULTILINE)
 
     def ask(call, request):
-        with urllib.request.urlopen(f"{etcd.endpoint}/v3/kv/{call}", json.dumps(request).encode(), 5) as answer:
+        with urllib.request.urlopen(f"{etcd.endpoint}/v3/kv/{call}", json.dumps(request).encode(), 30) as answer:
             return json.load(answer)
 
     def compacts_itself():

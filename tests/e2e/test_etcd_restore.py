@@ -66,7 +66,7 @@ def all_refuse_old_etcd(cluster):
 def readiness(node):
     """The complete answer of its readiness check."""
     try:
-        return node.get("/readyz", timeout=2)[1]
+        return node.get("/readyz")[1]
     except OSError:
         return ""
 

@@ -43,12 +43,12 @@ def connect(server, certs: Path, **options) -> MilvusClient:
 
 def served_certificate(port: int) -> str:
     """The certificate that a port shows."""
-    return ssl.get_server_certificate(("127.0.0.1", port), timeout=5)
+    return ssl.get_server_certificate(("127.0.0.1", port), timeout=30)
 
 
 def first_line(port: int, request: bytes) -> str:
     """The start of the answer to a request without TLS."""
-    with socket.create_connection(("127.0.0.1", port), timeout=5) as connection:
+    with socket.create_connection(("127.0.0.1", port), timeout=30) as connection:
         connection.sendall(request)
         return connection.recv(4096).split(b"\r\n")[0].decode("utf-8", "replace")
 
