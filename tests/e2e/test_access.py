@@ -519,4 +519,4 @@ assert app.list_collections() == ["books"]
         [sys.executable, "-c", session], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == 0, done.stderr
-    assert '"call":"CreateCredential"' in (tmp_path / "audit.log").read_text()
+    wait_until("it is audited", lambda: '"call":"CreateCredential"' in (tmp_path / "audit.log").read_text())

@@ -162,7 +162,8 @@ def test_a_full_disk_of_a_log_node_is_a_warning_and_a_metric(small_disk, tmp_pat
         ballast = small_disk / "ballast"
         fill(ballast, free=0.02)
         wait_until("the log-node notices that the disk is full", is_full)
-        assert re.search(r"WARN.*the disk is full: this log-node takes no entries", node.log.read_text())
+        warning = re.compile("WARN.*the disk is full: this log-node takes no entries")
+        wait_until("it warns", lambda: warning.search(node.log.read_text()))
         ballast.unlink()
         wait_until("the log-node notices that there is free space", lambda: not is_full())
         assert "it first" in ctl("forget", "log-1").stderr
