@@ -70,6 +70,8 @@ def test_compaction_merges_segments_and_changes_no_answer(client, simple):
     client.flush(simple)
     before = {r["id"]: r["n"] for r in client.query(simple, filter="id >= 0", output_fields=["n"])}
     assert set(before) == {i for i in range(300) if i % 3}
+    # A compaction leaves out the segments of a merge that is running.
+    wait_until("no merge runs", lambda: client.list_compaction_tasks(simple).state.name == "Completed", timeout=60)
     job = client.compact(simple)
     wait_until("the compaction has finished", lambda: client.get_compaction_state(job) == "Completed", timeout=60)
     assert {r["id"]: r["n"] for r in client.query(simple, filter="id >= 0", output_fields=["n"])} == before
