@@ -34,8 +34,14 @@ class Operator:
         return json.loads(self.run("restore", *what.split(), *source, *words))
 
 
-def moment() -> str:
-    """A time after all that was done before the call, and before all that is done after it."""
+def moment(restarted: MilvusClient | None = None) -> str:
+    """A time after all that was done before the call, and before all that is done after it.
+
+    The timestamps of a channel's new owner may begin two seconds ahead. So after a restart this needs a client.
+    """
+    if restarted:
+        newest_ms = restarted._get_connection().alloc_timestamp() >> 18
+        wait_until("the clock reaches the newest timestamp", lambda: time.time() * 1000 > newest_ms)
 
     def next_millisecond() -> int:
         now = time.time_ns() // 10**6

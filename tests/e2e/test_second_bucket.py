@@ -69,7 +69,7 @@ def test_a_standalone_server_and_its_past_come_back_from_the_second_bucket(start
         books.write(client)
         operator.run("branch", "books", "branched")
         wait_until("the branch has arrived", lambda: len(list(second.glob("man/*/0"))) == 2, timeout=120)
-        before_the_mistake = moment()
+        before_the_mistake = moment(client)
         client.delete("books", filter="id >= 5")
         client.drop_collection("doomed")
         wait_for_second([server], second)
@@ -158,7 +158,7 @@ def test_a_cluster_on_a_folder_comes_back_from_what_two_coordinators_have_copied
         first.stop(timeout=120)
         wait_until("another one copies", lambda: any("second_bucket" in report(n) for n in others), timeout=120)
         books.write(client)
-        before_the_mistake = moment()
+        before_the_mistake = moment(client)
         client.delete("books", filter="id >= 15")
         wait_for_second(others, second)
     for node in cluster.nodes:

@@ -80,7 +80,7 @@ def test_mistakes_are_found_and_undone(operator):
         assert client.list_collections() == ["orders"]
         assert keys(client, "orders") == [0, 1, 2]
 
-        past = f"orders@{moment()}"
+        past = f"orders@{moment(client)}"
         client.truncate_collection("orders")
         client.insert("orders", rows(range(5, 6)))
         assert keys(client, past) == [0, 1, 2]
