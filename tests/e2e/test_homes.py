@@ -215,12 +215,13 @@ def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_dam
         east.operate("region", "verify")
 
 
-def test_changes_at_a_standby_have_all_writes_of_a_primary_whose_clock_is_ahead(tmp_path, _servers):
+def test_changes_at_a_standby_have_all_writes_of_a_primary_whose_clock_is_ahead(tmp_path, request):
     def prepare(site):
         if site.name == "east":
             FakeClock(site).set(600)
 
-    with run_regions(tmp_path, _servers, env={"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}, prepare=prepare) as regions:
+    env = {"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}
+    with run_regions(tmp_path, request.getfixturevalue("_servers"), env=env, prepare=prepare) as regions:
         east, west = regions.sites
         create(east, "default")
         regions.add_standby()
