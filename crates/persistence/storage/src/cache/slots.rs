@@ -5,6 +5,7 @@
 use std::{
     fs::{self, File},
     io,
+    ops::Range,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::OnceLock,
@@ -60,8 +61,8 @@ impl SlotFile {
     /// Writes a block into slots that nothing else uses.
     pub(super) fn write(&self, slots: &[u32], bytes: &[u8]) -> io::Result<Extent> {
         let file = self.file()?;
-        for (slot, part) in slots.iter().zip(bytes.chunks(SLOT_BYTES)) {
-            file.write_all_at(part, offset_of(*slot))?;
+        for (offset, part) in runs(slots, 0..bytes.len()) {
+            file.write_all_at(&bytes[part], offset)?;
         }
         Ok(Extent {
             slots: slots.into(),
@@ -72,25 +73,28 @@ impl SlotFile {
 
     /// Fills `out` with the bytes of a block from `at` on, which must exist. Every page is verified.
     pub(super) fn read(&self, extent: &Extent, at: usize, out: &mut [u8]) -> io::Result<()> {
+        let first = at / PAGE_BYTES * PAGE_BYTES;
+        let end = (at + out.len()).next_multiple_of(PAGE_BYTES);
+        let len = end.min(extent.len) - first;
+        if len == out.len() {
+            return self.read_pages(extent, first, out);
+        }
+        let mut pages = vec![0; len];
+        self.read_pages(extent, first, &mut pages)?;
+        out.copy_from_slice(&pages[at - first..][..out.len()]);
+        Ok(())
+    }
+
+    /// Like [`Self::read`], for whole pages.
+    fn read_pages(&self, extent: &Extent, at: usize, out: &mut [u8]) -> io::Result<()> {
         let file = self.file()?;
-        let mut buffer = [0; SLOT_BYTES];
-        let (mut next, end) = (at, at + out.len());
-        while next < end {
-            let slot = next / SLOT_BYTES;
-            let stop = end.min((slot + 1) * SLOT_BYTES);
-            let first = next / PAGE_BYTES * PAGE_BYTES;
-            let pages = &mut buffer[..stop.next_multiple_of(PAGE_BYTES).min(extent.len) - first];
-            let offset = offset_of(extent.slots[slot]) + (first % SLOT_BYTES) as u64;
-            file.read_exact_at(pages, offset)?;
-            let mut checked = pages
-                .chunks(PAGE_BYTES)
-                .zip(&extent.checksums[first / PAGE_BYTES..]);
-            if checked.any(|(page, expected)| crc32c::crc32c(page) != *expected) {
-                let problem = "the disk returned other bytes than were written";
-                return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
-            }
-            out[next - at..stop - at].copy_from_slice(&pages[next - first..stop - first]);
-            next = stop;
+        for (offset, part) in runs(&extent.slots, at..at + out.len()) {
+            file.read_exact_at(&mut out[part.start - at..part.end - at], offset)?;
+        }
+        let mut pages = out.chunks(PAGE_BYTES).zip(&extent.checksums[at / PAGE_BYTES..]);
+        if pages.any(|(page, expected)| crc32c::crc32c(page) != *expected) {
+            let problem = "the disk returned other bytes than were written";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         }
         Ok(())
     }
@@ -132,6 +136,17 @@ impl FreeSlots {
     }
 }
 
+/// Divides some bytes of a block into parts that are contiguous in the file, each with its offset there.
+fn runs(slots: &[u32], bytes: Range<usize>) -> impl Iterator<Item = (u64, Range<usize>)> {
+    let slots = &slots[bytes.start / SLOT_BYTES..bytes.end.div_ceil(SLOT_BYTES)];
+    let mut next = bytes.start;
+    slots.chunk_by(|a, b| a + 1 == *b).map(move |run| {
+        let (start, skipped) = (next, next % SLOT_BYTES);
+        next = bytes.end.min(start - skipped + run.len() * SLOT_BYTES);
+        (offset_of(run[0]) + skipped as u64, start..next)
+    })
+}
+
 fn offset_of(slot: u32) -> u64 {
     u64::from(slot) * SLOT_BYTES as u64
 }
@@ -154,4 +169,34 @@ fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
 fn punch_hole(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {
     let problem = "the space of cached blocks can be freed only on Linux; enlarge the cache";
     Err(io::Error::new(io::ErrorKind::Unsupported, problem))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_part_of_a_block_is_read_from_slots_in_any_order() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = SlotFile::open(folder.path()).unwrap();
+        let bytes: Vec<u8> = (0..4 * SLOT_BYTES + 100).map(|i| (i % 251) as u8).collect();
+        let extent = file.write(&[5, 6, 2, 0, 1], &bytes).unwrap();
+        let pages = [1, 4, 8, 9, 16].map(|page| page * PAGE_BYTES);
+        let around = pages.into_iter().flat_map(|at| [at - 1, at, at + 1]);
+        let edges: Vec<usize> = around.chain([0, bytes.len()]).collect();
+        for &start in &edges {
+            for &end in edges.iter().filter(|end| **end >= start) {
+                let mut out = vec![0; end - start];
+                file.read(&extent, start, &mut out).unwrap();
+                assert!(out == bytes[start..end], "{start}..{end}");
+            }
+        }
+
+        file.write(&[6], &[255]).unwrap();
+        file.read(&extent, 0, &mut vec![0; SLOT_BYTES]).unwrap();
+        for (at, len) in [(SLOT_BYTES + 9, 1), (0, bytes.len())] {
+            let error = file.read(&extent, at, &mut vec![0; len]).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+        }
+    }
 }
