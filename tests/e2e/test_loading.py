@@ -1,6 +1,7 @@
 """What is loaded in advance: `warmup`, `load_fields` and `Prewarm`."""
 
 from conftest import simple_rows
+from pymilvus import DataType
 from pymilvus.grpc_gen import milvus_pb2
 from server import wait_until
 
@@ -43,3 +44,13 @@ def test_a_collection_without_warmup_is_opened_by_a_read_or_by_prewarm(client, s
         ({"namespace": "a"}, "not built"),
     ):
         assert reason in stub.Prewarm(milvus_pb2.PrewarmRequest(collection_name=simple, **fields)).status.reason
+
+
+def test_a_refresh_keeps_the_loaded_partitions_and_fields(client, simple):
+    client.release_collection(simple)
+    client.create_partition(simple, "cold")
+    # It has no index, so a load of all fields is refused.
+    client.add_collection_field(simple, "spare", DataType.FLOAT_VECTOR, dim=2, nullable=True)
+    client.load_partitions(simple, ["_default"], load_fields=["id", "vector"])
+    client.refresh_load(simple)
+    assert [client.get_load_state(simple, p)["state"].name for p in ("_default", "cold")] == ["Loaded", "NotLoad"]

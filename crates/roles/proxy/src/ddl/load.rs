@@ -36,18 +36,20 @@ pub(crate) async fn collection(
     caller: &Caller,
     request: milvus::LoadCollectionRequest,
 ) -> Result<Status, Failure> {
-    // Three fields need no action. `refresh` asks for imported segments, which a loaded collection
-    // picks up automatically. `skip_load_dynamic_field` saves memory in Milvus; here all scalar
-    // fields are in one mapped file, and a column that is never read takes none. `load_params` are priorities among
-    // loads.
+    // Two fields need no action. `skip_load_dynamic_field` saves memory in Milvus; here all scalar
+    // fields are in one mapped file, and a column that is never read takes none. `load_params` are
+    // priorities among loads.
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    let load = load(
+    let mut load = load(
         name,
         Vec::new(),
         request.load_fields,
         request.replica_number,
         &request.resource_groups,
     )?;
+    if request.refresh {
+        keep_selection(proxy, &mut load)?;
+    }
     proxy.coordinator.load(&load).await?;
     Ok(status::ok())
 }
@@ -62,15 +64,43 @@ pub(crate) async fn partitions(
     check_named(&request.partition_names)?;
     check_partitions(&request.partition_names)?;
     let (fields, replicas) = (request.load_fields, request.replica_number);
-    let load = load(
+    let mut load = load(
         name,
         request.partition_names,
         fields,
         replicas,
         &request.resource_groups,
     )?;
+    if request.refresh {
+        keep_selection(proxy, &mut load)?;
+    }
     proxy.coordinator.load(&load).await?;
     Ok(status::ok())
+}
+
+/// Fills in the loaded partitions and fields where a refresh names none, which would mean all.
+fn keep_selection(proxy: &Proxy, load: &mut LoadRequest) -> Result<(), Failure> {
+    let snapshot = proxy.snapshot();
+    let meta = snapshot.resolve(&load.name.database, &load.name.collection)?;
+    let Some(loaded) = &meta.load else {
+        return Ok(());
+    };
+    if load.partitions.is_empty() {
+        let kept = meta
+            .partitions
+            .iter()
+            .filter(|p| loaded.partitions.contains(&p.id));
+        load.partitions = kept.map(|p| p.name.clone()).collect();
+    }
+    if load.fields.is_empty() {
+        let kept = meta
+            .schema
+            .fields
+            .iter()
+            .filter(|f| loaded.fields.contains(&f.id));
+        load.fields = kept.map(|f| f.name.clone()).collect();
+    }
+    Ok(())
 }
 
 pub(super) fn load(
