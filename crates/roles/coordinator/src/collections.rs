@@ -204,6 +204,13 @@ impl CoordinatorService {
         }
         check_query_mode_level(&kept, self.parts.catalog.snapshot().format_level())?;
         let id = self.resolve(name)?.id;
+        let moves_replicas = kept.iter().any(|(key, _)| {
+            key == properties::COLLECTION_REPLICAS || key == properties::COLLECTION_RESOURCE_GROUPS
+        });
+        let _loads = match moves_replicas {
+            true => Some(self.parts.catalog.take_turn(&self.load_lock).await?),
+            false => None,
+        };
         let timestamp = Some(self.hlc.next());
         let changed = self.parts.catalog.update_collection(id, timestamp, |old| {
             check_change(old, &kept)?;
@@ -219,6 +226,9 @@ impl CoordinatorService {
                 new.properties.insert(KEY_FLOOR.to_owned(), floor);
             }
             check_query_mode_change(old, &new)?;
+            if moves_replicas {
+                self.apply_replica_properties(&mut new, name)?;
+            }
             new.consistency = consistency.unwrap_or(old.consistency);
             if let Some(description) = &description {
                 let schema = Arc::make_mut(&mut new.schema);
@@ -407,16 +417,6 @@ fn check_change(meta: &CollectionMeta, set: &[(String, String)]) -> Result<(), F
         return Err(Failure::invalid(
             "can not alter partition key isolation mode if the collection already has a vector index. Please drop the index first",
         ));
-    }
-    let replica_keys = [
-        properties::COLLECTION_REPLICAS,
-        properties::COLLECTION_RESOURCE_GROUPS,
-    ];
-    let changed_key = set.iter().find(|(k, _)| replica_keys.contains(&k.as_str()));
-    if let (Some((key, _)), Some(_)) = (changed_key, &meta.load) {
-        return Err(Failure::invalid(format!(
-            "{key} counts when a collection is loaded: release it first, or load it again with the number of replicas and the resource groups"
-        )));
     }
     Ok(())
 }

@@ -43,6 +43,34 @@ impl CoordinatorService {
         Ok(())
     }
 
+    /// Gives a loaded collection the replicas and groups that its properties name. The caller holds
+    /// the lock of loads.
+    pub(crate) fn apply_replica_properties(
+        &self,
+        meta: &mut CollectionMeta,
+        name: &CollectionName,
+    ) -> Result<(), Failure> {
+        let (replicas, resource_groups) = properties::default_replicas(meta, None);
+        let Some(spec) = &mut meta.load else {
+            return Ok(());
+        };
+        let wanted = LoadRequest {
+            name: name.clone(),
+            partitions: Vec::new(),
+            fields: Vec::new(),
+            replicas,
+            resource_groups,
+        };
+        let (replicas, groups) = replicas_and_groups(&wanted, spec.replicas, &spec.groups)?;
+        if replicas == spec.replicas && groups == spec.groups {
+            return Ok(());
+        }
+        spec.replicas = replicas;
+        spec.groups = groups;
+        spec.placed = Arc::default();
+        self.check_group_sizes(spec)
+    }
+
     pub(crate) async fn release(&self, name: &CollectionName) -> Result<(), Failure> {
         let meta = self.resolve(name)?;
         let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
@@ -153,11 +181,6 @@ fn new_spec(meta: &CollectionMeta, load: &LoadRequest) -> Result<LoadSpec, Failu
             ..LoadSpec::whole(replicas)
         });
     };
-    if old.fields != fields {
-        return Err(Failure::invalid(
-            "can't change the load field list for loaded collection, please release it first",
-        ));
-    }
     let mut partitions = Vec::new();
     // If all partitions are or become loaded, the list stays empty. Otherwise the new partitions
     // are added.

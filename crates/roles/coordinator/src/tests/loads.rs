@@ -93,10 +93,11 @@ async fn every_vector_needs_an_index() {
     assert_eq!(w.loaded(), None);
     load(fields(&["id", "vec"])).await.unwrap();
     assert_eq!(w.c().load.as_ref().unwrap().fields.len(), 2);
-    refused(
-        load(whole()).await,
-        "can't change the load field list for loaded collection, please release it first",
-    );
+    w.index("vec2", &[]).await.unwrap();
+    load(whole())
+        .await
+        .expect("the fields change without a release");
+    assert!(w.c().load.as_ref().unwrap().fields.is_empty());
 }
 
 #[tokio::test]

@@ -165,10 +165,12 @@ async fn properties_set_the_replicas_if_a_load_does_not() {
     let groups = set("collection.resource_groups", "__default_resource_group");
     w.service.alter_collection(&on("c"), &groups).await.unwrap();
     load(whole()).await.expect("its own come first");
-    refused(
-        w.service
-            .alter_collection(&on("c"), &set("collection.replica.number", "1"))
-            .await,
-        "collection.replica.number counts when a collection is loaded: release it first, or load it again with the number of replicas and the resource groups",
-    );
+    let (c, key) = (on("c"), "collection.replica.number");
+    w.service
+        .alter_collection(&c, &set(key, "1"))
+        .await
+        .unwrap();
+    let many = w.service.alter_collection(&c, &set(key, "99")).await;
+    assert_eq!(many.unwrap_err().code, Code::ResourceGroupLacksNodes);
+    assert_eq!(w.c().properties[key], "1");
 }
