@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 from expect import PARAMETER, refused
-from pymilvus import DataType, Function, FunctionType, LexicalHighlighter, MilvusClient
+from pymilvus import DataType, FieldSchema, Function, FunctionType, LexicalHighlighter, MilvusClient
 from pymilvus.grpc_gen import milvus_pb2
 from server import wait_until
 
@@ -205,6 +205,34 @@ def test_the_words_of_a_search_by_text_are_highlighted(client, name):
     found = client.search(name, ["lazy", "bread butter"], anns_field="terms", limit=3, highlighter=highlighter)
     fragments = [[hit["highlight"]["body"]["fragments"] for hit in hits] for hits in found]
     assert fragments == [[["<em>lazy</em> dog"]], [["<em>bread</em> and <em>butter</em>"]]]
+
+
+def test_an_analyzer_can_be_altered_until_its_terms_are_stored(client, simple):
+    client.add_collection_field(simple, "body", DataType.VARCHAR, max_length=99, nullable=True)
+    client.insert(simple, {"id": 1, "vector": [1, 1, 1, 1], "n": 1, "body": "Dogs"})
+    english = {"analyzer_params": '{"type": "english"}'}
+    for change, terms in [
+        ({"enable_analyzer": True}, ["dogs"]),
+        (english, ["dog"]),
+        ({"enable_analyzer": "true"}, ["dog"]),
+    ]:
+        client.alter_collection_field(simple, "body", change)
+        assert client.run_analyzer("Dogs", collection_name=simple, field_name="body").tokens == terms
+    assert "analyzer_version" not in str(client.describe_collection(simple))
+    for field, change, pattern in [
+        ("n", english, "non-string field n"),
+        ("body", {"enable_analyzer": "maybe"}, "should be a boolean"),
+        ("body", {"analyzer_params": '{"tokenizer": "telepathy"}'}, "telepathy"),
+    ]:
+        with refused(PARAMETER, pattern):
+            client.alter_collection_field(simple, field, change)
+    index = client.prepare_index_params()
+    index.add_index("terms", index_type="SPARSE_INVERTED_INDEX", metric_type="BM25")
+    function = Function("words", FunctionType.BM25, ["body"], ["terms"])
+    client.add_function_field(simple, FieldSchema("terms", DataType.SPARSE_FLOAT_VECTOR), function, index_params=index)
+    wait_until("the row has terms", lambda: len(client.search(simple, ["dog"], anns_field="terms")[0]))
+    with refused(PARAMETER, "function depends on it"):
+        client.alter_collection_field(simple, "body", {"enable_analyzer": False})
 
 
 def test_a_bad_analyzer_is_refused_at_creation(client, name):

@@ -1,12 +1,16 @@
 //! Collections and their fields.
 
 use crate::{
-    Category, DataType, FieldId, FunctionId, Value,
+    Category, DataType, Failure, FieldId, FunctionId, Value,
     limits::{MAX_JSON_BYTES, MAX_VARCHAR_LENGTH},
 };
 
 /// Name of the dynamic field: a hidden JSON field for keys that the schema does not declare.
 pub const DYNAMIC_FIELD: &str = "$meta";
+/// The type parameter that gives a field an analyzer.
+pub const ENABLE_ANALYZER: &str = "enable_analyzer";
+/// The type parameter with the definition of a field's only analyzer.
+pub const ANALYZER_PARAMS: &str = "analyzer_params";
 /// Id of the first user field.
 pub const FIRST_USER_FIELD: FieldId = FieldId(100);
 /// Id of the first function of a collection.
@@ -120,7 +124,7 @@ impl FieldSchema {
     /// Whether the field's texts are split into terms, for full-text search and text matches.
     #[must_use]
     pub fn enables_analyzer(&self) -> bool {
-        self.is_on("enable_analyzer")
+        self.is_on(ENABLE_ANALYZER)
     }
 
     /// Whether filters can look for terms in the field's texts.
@@ -362,6 +366,34 @@ impl CollectionSchema {
     #[must_use]
     pub fn is_computed(&self, field: FieldId) -> bool {
         self.local_functions().any(|f| f.output == field)
+    }
+
+    /// Checks that the analyzer of one of the fields may be set, changed or removed.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if terms of the field are stored, or it is no `VarChar` with one analyzer.
+    pub fn check_analyzer_alterable(&self, field: &FieldSchema) -> Result<(), Failure> {
+        let name = &field.name;
+        let has_several = field
+            .type_params
+            .iter()
+            .any(|(key, _)| key == "multi_analyzer_params");
+        let what = if !field.data_type.is_text() {
+            format!("non-string field {name}")
+        } else if field.enables_match() || self.local_functions().any(|f| f.input == field.id) {
+            format!(
+                "field {name} after text match is enabled or a BM25/MinHash function depends on it: its terms are stored, so add a new field"
+            )
+        } else if field.data_type == DataType::Text {
+            format!("Text field {name}: its texts may be too long for another analyzer")
+        } else if has_several {
+            format!("field {name}, which has multi_analyzer_params: add a new field")
+        } else {
+            return Ok(());
+        };
+        Err(Failure::invalid(format!(
+            "can not alter analyzer params for {what}"
+        )))
     }
 
     /// The functions of a kind, in declaration order.

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use holdfast_expr::qualified_path;
-use holdfast_meta::{CollectionMeta, NameOf, check_name};
+use holdfast_meta::{CollectionMeta, FormatLevel, NameOf, check_name};
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, VectorType,
     limits::{MAX_ARRAY_CAPACITY, MAX_FIELDS, MAX_VARCHAR_LENGTH, MAX_VECTOR_FIELDS, MIN_DIM},
+    schema::{ANALYZER_PARAMS, ENABLE_ANALYZER},
 };
 
 use crate::{
@@ -30,8 +31,22 @@ impl CoordinatorService {
         field: &str,
         change: &AlterParams,
     ) -> Result<(), Failure> {
+        let alters_analyzer = change
+            .set
+            .iter()
+            .map(|pair| &pair.key)
+            .chain(&change.remove)
+            .any(|key| key == ENABLE_ANALYZER || key == ANALYZER_PARAMS);
+        if alters_analyzer {
+            // Proxies of level 1 pass a definition on without checking it.
+            let snapshot = self.parts.catalog.snapshot();
+            snapshot.require_level(FormatLevel::V2, "altering an analyzer")?;
+        }
         self.change_schema(name, |meta| {
             let schema = Arc::make_mut(&mut meta.schema);
+            if alters_analyzer && let Some(found) = schema.field(field) {
+                schema.check_analyzer_alterable(found)?;
+            }
             if let Some(at) = schema.structs.iter().position(|s| s.name == field) {
                 return structs::alter_struct(schema, at, change);
             }
@@ -121,7 +136,7 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
         }
     }
     for key in &change.remove {
-        if ![MMAP, WARMUP].contains(&key.as_str()) {
+        if ![MMAP, WARMUP, ENABLE_ANALYZER, ANALYZER_PARAMS].contains(&key.as_str()) {
             return Err(Failure::invalid(format!(
                 "{key} is not allowed to delete in collection field param"
             )));
@@ -160,6 +175,13 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
                 field.max_capacity = Some(capacity);
             }
             MMAP | WARMUP => check_field(key, value)?,
+            ENABLE_ANALYZER if value.to_ascii_lowercase().parse::<bool>().is_err() => {
+                return Err(Failure::invalid(format!(
+                    "{key} should be a boolean, but got {value}"
+                )));
+            }
+            // The proxy has checked the definition.
+            ENABLE_ANALYZER | ANALYZER_PARAMS => {}
             DESCRIPTION => field.description.clone_from(value),
             _ => {
                 return Err(Failure::invalid(format!(

@@ -187,11 +187,16 @@ fn define(
         return Err(Failure::invalid(format!("duplicate function name: {name}")));
     }
     let output = schema.field(output).map(|f| f.id);
-    let (Some(output), Some(_)) = (output, schema.field_by_id(function.input)) else {
+    let (Some(output), Some(input)) = (output, schema.field_by_id(function.input)) else {
         return Err(Failure::invalid(format!(
             "function {name}: its input field was dropped"
         )));
     };
+    if function.kind == FunctionKind::Bm25 && !input.enables_analyzer() {
+        return Err(Failure::invalid(format!(
+            "function {name}: the analyzer of its input field was disabled"
+        )));
+    }
     let id = next_function(schema);
     schema.functions.push(FunctionSchema {
         id,

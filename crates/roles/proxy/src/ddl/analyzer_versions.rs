@@ -1,8 +1,12 @@
 //! Gives the analyzers of new fields the newest version that the format level allows, and their files.
 
 use holdfast_meta::FormatLevel;
+use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
 use holdfast_text::{Version, files, version};
-use holdfast_types::{CollectionSchema, Failure, FieldSchema};
+use holdfast_types::{
+    CollectionSchema, Failure, FieldSchema,
+    schema::{ANALYZER_PARAMS, ENABLE_ANALYZER},
+};
 
 use super::file_resource;
 use crate::Proxy;
@@ -45,4 +49,45 @@ fn at_level_1(mut field: FieldSchema) -> Result<FieldSchema, Failure> {
         FormatLevel::V1.require(FormatLevel::V2, &feature)?;
     }
     Ok(field)
+}
+
+/// Checks the analyzer that a change of a field results in, and puts its stored form into the change.
+pub(super) async fn stored_change(
+    proxy: &Proxy,
+    name: &CollectionName,
+    field: &str,
+    mut change: AlterParams,
+) -> Result<AlterParams, Failure> {
+    const KEYS: [&str; 2] = [ENABLE_ANALYZER, ANALYZER_PARAMS];
+    let is_named = |key: &str| {
+        change.set.iter().any(|pair| pair.key == key) || change.remove.iter().any(|k| k == key)
+    };
+    if !KEYS.into_iter().any(is_named) {
+        return Ok(change);
+    }
+    let snapshot = proxy.snapshot();
+    let schema = snapshot
+        .resolve(&name.database, &name.collection)?
+        .schema
+        .clone();
+    let Some(mut field) = schema.field(field).cloned() else {
+        return Err(Failure::invalid(format!("field not found: {field}")));
+    };
+    schema.check_analyzer_alterable(&field)?;
+    version::hide(&mut field);
+    field.type_params.retain(|(key, _)| !is_named(key));
+    field.type_params.extend(Pair::tuples(&change.set));
+    let field = assign(proxy, field).await?;
+    // Both keys are always written, so that concurrent changes can't leave a mix of theirs.
+    change.set.retain(|pair| !KEYS.contains(&pair.key.as_str()));
+    change.remove.extend(KEYS.map(str::to_owned));
+    let mut stored = field.type_params.clone();
+    stored.retain(|(key, _)| KEYS.contains(&key.as_str()));
+    change.set.extend(Pair::list(stored));
+    if field.enables_analyzer() {
+        // This may load dictionaries.
+        let check = move || holdfast_segment::analyzers(&field, &schema).map(drop);
+        proxy.pool.run(check).await??;
+    }
+    Ok(change)
 }

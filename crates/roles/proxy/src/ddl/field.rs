@@ -121,6 +121,8 @@ pub(crate) async fn alter(
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_field_name(&request.field_name)?;
     let change = change("properties", &request.properties, request.delete_keys)?;
+    let change =
+        analyzer_versions::stored_change(proxy, &name, &request.field_name, change).await?;
     proxy
         .coordinator
         .alter_field(&name, &request.field_name, &change)
