@@ -6,6 +6,7 @@ import pytest
 from conftest import simple_rows
 from expect import COLLECTION_NOT_FOUND, COLLECTION_NOT_LOADED, PARAMETER, UNSUPPORTED, refused
 from pymilvus import DataType
+from server import wait_until
 
 
 def test_the_quick_setup_makes_a_loaded_collection_with_dynamic_fields(client, name):
@@ -370,3 +371,16 @@ def test_many_collections_live_side_by_side(client, new_name):
     finally:
         for n in names:
             client.drop_collection(n)
+
+
+def test_a_clustering_key_can_be_added(client, simple):
+    client.insert(simple, simple_rows(range(3)))
+    client.flush(simple)
+    client.add_collection_field(simple, "day", DataType.INT64, nullable=True, is_clustering_key=True)
+    with refused(PARAMETER, "another clustering key"):
+        client.add_collection_field(simple, "year", DataType.INT64, nullable=True, is_clustering_key=True)
+    client.insert(simple, [{**row, "day": 7} for row in simple_rows([3])])
+    client.flush(simple)
+    job = client.compact(simple, is_clustering=True)
+    wait_until("the compaction ends", lambda: client.get_compaction_state(job) == "Completed")
+    assert [row["day"] for row in client.query(simple, "id >= 0", ["day"])] == [None, None, None, 7]

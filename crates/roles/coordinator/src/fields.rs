@@ -281,9 +281,10 @@ fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), 
             "already has another clustering key field, field name: {name}"
         ));
     }
-    if field.is_clustering_key {
+    // Its segments may be mixed, and those are not divided by a clustering key.
+    if field.is_clustering_key && schema.partition_key().is_some() {
         return refuse(format!(
-            "not support to add clustering key field, field name = {name}"
+            "not support to add clustering key field to a collection with a partition key, field name = {name}"
         ));
     }
     if field.is_dynamic {

@@ -85,13 +85,6 @@ async fn fields_that_existing_rows_could_not_lack_are_refused() {
         ),
         (
             FieldSchema {
-                is_clustering_key: true,
-                ..int()
-            },
-            "not support to add clustering key field, field name = age",
-        ),
-        (
-            FieldSchema {
                 is_dynamic: true,
                 ..int()
             },
