@@ -384,3 +384,9 @@ def test_a_clustering_key_can_be_added(client, simple):
     job = client.compact(simple, is_clustering=True)
     wait_until("the compaction ends", lambda: client.get_compaction_state(job) == "Completed")
     assert [row["day"] for row in client.query(simple, "id >= 0", ["day"])] == [None, None, None, 7]
+
+
+def test_a_negative_number_of_shards_or_replicas_means_the_default(client, name):
+    client.create_collection(name, dimension=2, num_shards=-1)
+    client.load_collection(name, replica_number=-1)
+    assert client.describe_collection(name)["num_shards"] == len(client.describe_replica(name)) == 1

@@ -157,12 +157,12 @@ async fn create_with(
     Ok(status::ok())
 }
 
-/// The number of shards that a request asks for. Clients without a preference send 0.
+/// The number of shards that a request asks for. Clients without a preference send 0 or less.
 fn shards(asked: i32) -> Result<u32, Failure> {
     match u32::try_from(asked) {
-        Ok(0) => Ok(1),
+        Ok(0) | Err(_) => Ok(1),
         Ok(shards) if shards <= MAX_SHARDS => Ok(shards),
-        _ => Err(Failure::invalid(format!(
+        Ok(_) => Err(Failure::invalid(format!(
             "shards_num: {asked} is not in 0..={MAX_SHARDS}: maximum shards's number should be limited to {MAX_SHARDS}"
         ))),
     }

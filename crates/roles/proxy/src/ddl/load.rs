@@ -126,8 +126,8 @@ pub(super) fn load(
     for field in &fields {
         holdfast_meta::check_field_name(field)?;
     }
-    let replicas = u32::try_from(replicas)
-        .map_err(|_| Failure::invalid(format!("replica_number: {replicas} is less than 0")))?;
+    // Like 0, a negative number leaves the choice to the server.
+    let replicas = u32::try_from(replicas).unwrap_or(0);
     Ok(LoadRequest {
         name,
         partitions,

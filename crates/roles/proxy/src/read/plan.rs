@@ -71,6 +71,11 @@ impl SearchPlan {
         }
         let limit = batch.map_or_else(|| window::number(params, "topk"), |n| Ok(Some(n)))?;
         let limit = limit.ok_or_else(|| params.invalid("topk", "topk is required: pass limit"))?;
+        // The first version of the iterator asks for a multiple of its batch.
+        let limit = match is_iterator {
+            true => limit.min(meta.top_k_max().cast_signed()),
+            false => limit,
+        };
         let offset = window::number(params, "offset")?.unwrap_or(0);
         let (limit, offset) = window::of_search(meta, limit, offset)?;
         if iterator.is_some() && offset > 0 {
@@ -80,10 +85,10 @@ impl SearchPlan {
         }
         let within = within(metric, params, iterator.as_ref())?;
         let ignore_growing = params.boolean("ignore_growing")?.unwrap_or(false);
-        let analyzer = params.text("analyzer_name").filter(|t| !t.is_empty());
-        if analyzer.is_some() && metric != Metric::Bm25 {
-            return Err(params.invalid("analyzer_name", "only a search by text has an analyzer"));
-        }
+        // Clients pass the same parameters to searches by vectors, which have no analyzer.
+        let analyzer = params
+            .text("analyzer_name")
+            .filter(|name| !name.is_empty() && metric == Metric::Bm25);
         let analyzer = analyzer.map(str::to_owned);
         let mut plan = Self {
             params: search_params(meta, &field, params)?,

@@ -155,7 +155,7 @@ fn plan(
     let offset = window::number(params, "offset")?.unwrap_or(0);
     let (limit, offset) = match window::number(params, "limit")? {
         Some(limit) => window::of_result(meta, limit, offset).map(|(l, o)| (Some(l), o))?,
-        None if offset != 0 => return Err(params.invalid("offset", "it needs a limit")),
+        // As in Milvus, an offset counts only with a limit.
         None => (None, 0),
     };
     if text.trim().is_empty() && limit.is_none() && !aggregates {

@@ -149,6 +149,7 @@ pub(crate) async fn upsert(
     let ts = outcome(written.into_iter().map(|result| result.map(|(ts, _)| ts)))?;
     let delete_cnt = i64::try_from(found).unwrap_or(i64::MAX);
     Ok(milvus::MutationResult {
+        insert_cnt: i64::from(rows),
         upsert_cnt: i64::from(rows),
         delete_cnt,
         ..mutation_result(keys, rows, ts)

@@ -108,6 +108,7 @@ pub(crate) async fn upsert(
     let ts = send(proxy, &meta, parts, None).await?;
     let count = i64::from(rows);
     Ok(milvus::MutationResult {
+        insert_cnt: count,
         upsert_cnt: count,
         delete_cnt: count,
         ..mutation_result(keys, rows, ts)

@@ -296,7 +296,7 @@ async fn an_invalid_creation_is_refused_with_the_reason() {
         .await,
         "primary key",
     );
-    for shards_num in [-1, 17, i32::MIN, i32::MAX] {
+    for shards_num in [17, i32::MAX] {
         let request = milvus::CreateCollectionRequest {
             shards_num,
             ..valid()

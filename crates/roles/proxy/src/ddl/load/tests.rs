@@ -83,13 +83,6 @@ async fn an_invalid_load_is_refused_with_the_name_of_the_field() {
     for (request, says) in [
         (
             milvus::LoadCollectionRequest {
-                replica_number: -1,
-                ..valid.clone()
-            },
-            "replica_number: -1",
-        ),
-        (
-            milvus::LoadCollectionRequest {
                 resource_groups: vec!["r g".to_owned()],
                 ..valid.clone()
             },

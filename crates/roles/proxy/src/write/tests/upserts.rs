@@ -30,7 +30,7 @@ async fn an_upsert_replaces_and_inserts() {
     assert_eq!(ids(&answer), [3, 9]);
     assert_eq!(
         (answer.insert_cnt, answer.upsert_cnt, answer.delete_cnt),
-        (0, 2, 2)
+        (2, 2, 2)
     );
     assert_eq!(answer.succ_index, [0, 1]);
     assert_eq!(answer.timestamp, 2 << 18);
