@@ -191,6 +191,17 @@ def test_highlighted_texts_come_with_the_hits(client, simple_texts):
     }
 
 
+def test_a_bad_highlighter_is_refused_in_the_words_of_milvus(client, simple_texts):
+    for options, pattern in [
+        ({"fragment_size": -1}, "invalid fragment_size: -1"),
+        ({"fragment_offset": -1}, "invalid fragment_offset: -1"),
+        ({"highlight_search_text": True}, 'only support with metric type "BM25"'),
+        ({"highlight_query": [{"type": "TextMatch", "field": "x", "text": "a"}]}, "field not found in schema: x"),
+    ]:
+        with refused(PARAMETER, pattern):
+            client.search(simple_texts, [[3.0, 0.0]], anns_field="v", highlighter=LexicalHighlighter(**options))
+
+
 def test_the_words_of_a_search_by_text_are_highlighted(client, name):
     schema = client.create_schema()
     schema.add_field("id", DataType.INT64, is_primary=True)

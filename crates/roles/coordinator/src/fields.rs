@@ -138,7 +138,7 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
     for key in &change.remove {
         if ![MMAP, WARMUP, ENABLE_ANALYZER, ANALYZER_PARAMS].contains(&key.as_str()) {
             return Err(Failure::invalid(format!(
-                "{key} is not allowed to delete in collection field param"
+                "{key} is not allowed to drop in collection field param"
             )));
         }
     }
@@ -168,6 +168,12 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
                     return Err(Failure::invalid(format!(
                         "{} can not modify the maxcapacity for non-array types",
                         field.data_type
+                    )));
+                }
+                let allowed = 1..=i64::from(MAX_ARRAY_CAPACITY);
+                if value.parse::<i64>().is_ok_and(|n| !allowed.contains(&n)) {
+                    return Err(Failure::invalid(format!(
+                        "the maximum capacity specified for a Array should be in (0, {MAX_ARRAY_CAPACITY}], but {key} is {value}"
                     )));
                 }
                 let capacity =

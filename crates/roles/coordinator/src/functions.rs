@@ -80,13 +80,13 @@ impl CoordinatorService {
             let found = meta.schema.functions.iter().find(|f| f.name == function);
             let output = found.map(|f| f.output).ok_or_else(|| {
                 Failure::invalid(format!(
-                    "function {function} not found in collection {}",
+                    "function not found: {function} in collection {}",
                     name.collection
                 ))
             })?;
             if meta.schema.vectors().count() == 1 {
                 return Err(Failure::invalid(format!(
-                    "function {function} fills the last vector field, which cannot be dropped"
+                    "cannot drop function {function}: it would leave no vector field in the collection"
                 )));
             }
             let schema = Arc::make_mut(&mut meta.schema);

@@ -129,6 +129,7 @@ pub(crate) fn is_alterable(key: &str) -> bool {
 pub(crate) fn check_alterable(key: &str, value: &str) -> Result<(), Failure> {
     match key {
         OFFSET_CACHE => check_bool(key, value),
+        WARMUP => check_field(key, value).map_err(|f| f.within("invalid warmup params")),
         _ => check_field(key, value),
     }
 }

@@ -237,7 +237,7 @@ fn fields(meta: &CollectionMeta, names: &[String]) -> Result<Vec<FieldId>, Failu
         let named = schema.fields_named(name);
         if named.is_empty() {
             return Err(Failure::invalid(format!(
-                "field {name} not found in collection {}",
+                "failed to get field schema by name: fieldName({name}) not found in collection {}",
                 meta.name
             )));
         }

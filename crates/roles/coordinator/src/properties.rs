@@ -90,7 +90,7 @@ fn check_warmup(key: &str, value: &str) -> Result<(), Failure> {
     match value {
         "disable" | "sync" | "async" => Ok(()),
         _ => Err(Failure::invalid(format!(
-            "invalid {key} value: {value}, expected: disable, sync, async"
+            "invalid warmup value for key {key}: invalid warmup policy: {value}, must be 'disable', 'sync' or 'async'"
         ))),
     }
 }

@@ -239,7 +239,7 @@ async fn the_bounds_of_a_field_only_grow() {
         (
             "name",
             set("warmup", "soon"),
-            "invalid warmup value: soon, expected: disable, sync, async",
+            "invalid warmup value for key warmup: invalid warmup policy: soon, must be 'disable', 'sync' or 'async'",
         ),
         (
             "vec",
@@ -249,7 +249,7 @@ async fn the_bounds_of_a_field_only_grow() {
         (
             "name",
             unset("max_length"),
-            "max_length is not allowed to delete in collection field param",
+            "max_length is not allowed to drop in collection field param",
         ),
         (
             "no",

@@ -113,7 +113,10 @@ async fn invalid_loads_are_refused() {
             fields(&["id", "name"]),
             "load field list [id name] does not contain vector field",
         ),
-        (fields(&["id", "x"]), "field x not found in collection c"),
+        (
+            fields(&["id", "x"]),
+            "failed to get field schema by name: fieldName(x) not found in collection c",
+        ),
     ] {
         refused(w.service.load(&load).await, message);
     }

@@ -18,7 +18,7 @@ pub(super) fn change(
 ) -> Result<AlterParams, Failure> {
     if set.is_empty() && remove.is_empty() {
         return Err(Failure::invalid(format!(
-            "{path}, delete_keys: one of them must not be empty"
+            "{path}, delete_keys: no properties or delete keys provided"
         )));
     }
     if !set.is_empty() && !remove.is_empty() {
@@ -75,7 +75,7 @@ mod tests {
         check(
             &[],
             &[],
-            "properties, delete_keys: one of them must not be empty",
+            "properties, delete_keys: no properties or delete keys provided",
         );
         check(
             &[("a", "1")],

@@ -159,7 +159,7 @@ pub(crate) async fn alter_schema(
             Some(Identifier::FunctionName(function)) => {
                 if !drop.drop_function_output_fields {
                     return Err(Failure::invalid(format!(
-                        "function_name: function {function} can only be dropped together with its output field, set drop_function_output_fields"
+                        "function_name: detaching a function without dropping its output field is not supported: set drop_function_output_fields to drop {function}"
                     )));
                 }
                 proxy.coordinator.drop_function(&target, &function).await?;

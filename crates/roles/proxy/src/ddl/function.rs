@@ -82,7 +82,7 @@ pub(crate) async fn alter(
     }
     if function.name != *name {
         return Err(Failure::invalid(format!(
-            "function_schema.name: {:?} is not the function to alter, {name:?}: a function keeps its name",
+            "function_schema.name: {:?} is not the function to alter, {name:?}: a function keeps its name (invalid function config, name not match)",
             function.name
         )));
     }

@@ -118,15 +118,20 @@ impl Analyzers {
         let asked = serde_json::from_str::<AskedVersion>(&request.analyzer_params).ok();
         if !request.analyzer_params.is_empty() && asked.is_none() {
             return Err(Failure::invalid(
-                "analyzer_params: give either parameters or a collection with a field, not both",
+                "analyzer_params: run analyzer can't use analyzer params and (collection,field) in same time: give one, not both",
             ));
         }
         let collection = &request.collection_name;
         let meta = resolve::collection(proxy, caller, &request.db_name, collection)?;
         let name = &request.field_name;
+        if name.is_empty() {
+            return Err(Failure::invalid(
+                "field_name: must set field name when collection name was set",
+            ));
+        }
         let field = meta.schema.field(name).ok_or_else(|| {
             Failure::invalid(format!(
-                "field_name: field {name:?} does not exist in collection {collection}"
+                "field_name: field not found[field={name}]: it does not exist in collection {collection}"
             ))
         })?;
         if !field.enables_analyzer() {

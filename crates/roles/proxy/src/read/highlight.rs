@@ -84,7 +84,10 @@ impl Highlighter {
             if query.r#type != "TextMatch" {
                 return Err(params.invalid(
                     "highlight_query",
-                    format_args!("type {:?} is not \"TextMatch\"", query.r#type),
+                    format_args!(
+                        "invalid highlight query type: {}, use TextMatch",
+                        query.r#type
+                    ),
                 ));
             }
             if query.text.len() > MAX_VARCHAR_LENGTH as usize {
@@ -95,7 +98,7 @@ impl Highlighter {
                 return Err(params.invalid("highlight_query", problem));
             }
             let field = meta.schema.field(&query.field).ok_or_else(|| {
-                let problem = format!("there is no field {:?}", query.field);
+                let problem = format!("highlight field not found in schema: {}", query.field);
                 params.invalid("highlight_query", problem)
             })?;
             let highlighted = field_of(&mut fields, field.id, meta)?;
@@ -103,7 +106,7 @@ impl Highlighter {
         }
         if params.boolean("highlight_search_text")?.unwrap_or(false) {
             let (field, texts) = search.ok_or_else(|| {
-                let problem = "this search is by vectors, and has no text";
+                let problem = "Search highlight only support with metric type \"BM25\": this search is by vectors, and has no text";
                 params.invalid("highlight_search_text", problem)
             })?;
             field_of(&mut fields, field, meta)?.query_texts = texts.to_vec();
@@ -205,7 +208,7 @@ fn style(params: &Params) -> Result<HighlightStyle, Failure> {
             return Ok(default);
         };
         if tags.is_empty() {
-            return Err(params.invalid(key, format_args!("it has 1 to {ITEMS_MAX} tags")));
+            return Err(params.invalid(key, format_args!("{key} cannot be empty list")));
         }
         match tags.iter().find(|tag| tag.len() > TAG_BYTES_MAX) {
             None => Ok(tags),
@@ -214,14 +217,18 @@ fn style(params: &Params) -> Result<HighlightStyle, Failure> {
             }
         }
     };
-    let number = |key: &str, default: usize| -> Result<usize, Failure> {
-        Ok(params.number(key)?.unwrap_or(default))
+    let number = |key: &str, min: usize, default: usize| match params.number::<usize>(key) {
+        Ok(None) => Ok(default),
+        Ok(Some(given)) if given >= min => Ok(given),
+        _ => {
+            let shown: String = params.text(key).unwrap_or("").chars().take(80).collect();
+            Err(Failure::invalid(format!(
+                "highlighter: invalid {key}: {shown}, it is a whole number from {min}"
+            )))
+        }
     };
-    let fragment_size = number("fragment_size", default.fragment_size)?;
-    if fragment_size == 0 {
-        return Err(params.invalid("fragment_size", "it is a number from 1"));
-    }
-    let fragments_max = number("num_of_fragments", default.fragments_max)?;
+    let fragment_size = number("fragment_size", 1, default.fragment_size)?;
+    let fragments_max = number("num_of_fragments", 0, default.fragments_max)?;
     if fragments_max > FRAGMENTS_MAX {
         return Err(params.invalid(
             "num_of_fragments",
@@ -231,7 +238,7 @@ fn style(params: &Params) -> Result<HighlightStyle, Failure> {
     Ok(HighlightStyle {
         pre_tags: tags("pre_tags", default.pre_tags)?,
         post_tags: tags("post_tags", default.post_tags)?,
-        fragment_offset: number("fragment_offset", default.fragment_offset)?,
+        fragment_offset: number("fragment_offset", 0, default.fragment_offset)?,
         fragment_size,
         fragments_max,
     })
