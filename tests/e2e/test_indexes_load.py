@@ -323,7 +323,7 @@ def test_search_results_after_an_index_change(client, simple):
     create(client, simple, "vector", "HNSW", metric_type="L2", params={"M": 16, "efConstruction": 200})
     client.load_collection(simple)
     wait_for_indexes(client, simple)
-    hits = client.search(simple, [[250, 1, 0.5, -250]], limit=3, search_params={"params": {"ef": 64}})[0]
+    hits = client.search(simple, [[250, 1, 0.5, -250]], limit=3, search_params={"params": {"ef": 64, "nprobe": 0}})[0]
     assert hits[0]["id"] == 250
     assert hits[0]["distance"] == pytest.approx(0)
     assert {h["id"] for h in hits} == {249, 250, 251}

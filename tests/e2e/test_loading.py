@@ -54,3 +54,8 @@ def test_a_refresh_keeps_the_loaded_partitions_and_fields(client, simple):
     client.load_partitions(simple, ["_default"], load_fields=["id", "vector"])
     client.refresh_load(simple)
     assert [client.get_load_state(simple, p)["state"].name for p in ("_default", "cold")] == ["Loaded", "NotLoad"]
+
+
+def test_load_fields_may_name_the_dynamic_field(client, name):
+    client.create_collection(name, dimension=2)
+    client.load_collection(name, load_fields=["id", "vector", "$meta"])

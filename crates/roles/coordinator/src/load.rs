@@ -241,7 +241,8 @@ fn fields(meta: &CollectionMeta, names: &[String]) -> Result<Vec<FieldId>, Failu
                 meta.name
             )));
         }
-        ids.extend(named.iter().map(|field| field.id));
+        // The dynamic field is loaded whether it is listed or not.
+        ids.extend(named.iter().filter(|f| !f.is_dynamic).map(|f| f.id));
     }
     ids.sort_unstable();
     ids.dedup();

@@ -14,7 +14,7 @@ use holdfast_proto::{
     },
     status,
 };
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, schema::DYNAMIC_FIELD};
 
 use super::channel;
 use crate::{
@@ -123,7 +123,7 @@ pub(super) fn load(
     for group in groups {
         check_sought_name(NameOf::ResourceGroup, group)?;
     }
-    for field in &fields {
+    for field in fields.iter().filter(|name| *name != DYNAMIC_FIELD) {
         holdfast_meta::check_field_name(field)?;
     }
     // Like 0, a negative number leaves the choice to the server.

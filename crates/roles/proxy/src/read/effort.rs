@@ -19,7 +19,12 @@ pub(super) fn of(
     let index_type = asked.find(|(key, _)| key == "index_type");
     let index_type = index_type.map_or("", |(_, name)| name.as_str());
     check_unused(index_type, params)?;
-    let nprobe = integer(params, "nprobe", 1..=65_536)?;
+    // Clients pass it whatever the index is, and Milvus reads it only where there are lists.
+    let nprobe = match index_type {
+        "FLAT" | "BIN_FLAT" => None,
+        name if name.starts_with("HNSW") || name.starts_with("SPARSE") => None,
+        _ => integer(params, "nprobe", 1..=65_536)?,
+    };
     if let Some(ef) = integer(params, "ef", POSITIVE)? {
         return Ok((Some(ef), nprobe));
     }
