@@ -129,9 +129,11 @@ pub(crate) fn partition(meta: &CollectionMeta, name: &str) -> Result<PartitionId
 /// The failure for a missing partition, worded in both ways that Milvus uses.
 pub(crate) fn no_partition(name: &str) -> Failure {
     let shown: String = name.chars().take(MAX_NAME_LENGTH).collect();
+    let broken = check_name(NameOf::Partition, name).err();
+    let rule = broken.map_or_else(String::new, |f| format!(": {}", f.message));
     Failure::new(
         Code::PartitionNotFound,
-        format!("partition name {shown} not found: partition not found[partition={shown}]"),
+        format!("partition name {shown} not found: partition not found[partition={shown}]{rule}"),
     )
 }
 

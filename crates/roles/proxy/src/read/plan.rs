@@ -240,10 +240,15 @@ fn metric(meta: &CollectionMeta, field: &FieldSchema, params: &Params) -> Result
         .map(str::trim)
         .filter(|t| !t.is_empty())
     {
-        Some(text) => Some(
-            text.parse::<Metric>()
-                .map_err(|e| Failure::invalid(e.to_string()))?,
-        ),
+        Some(text) => Some(text.parse::<Metric>().map_err(|e| {
+            let shown: String = text.chars().take(64).collect();
+            Failure::invalid(match of_index {
+                Some(expected) => format!(
+                    "metric type not match: invalid parameter[expected={expected}][actual={shown}]"
+                ),
+                None => e.to_string(),
+            })
+        })?),
         None => None,
     };
     if let Some(asked) = asked.filter(|asked| *asked != Metric::MhJaccard)
