@@ -138,6 +138,20 @@ def test_a_chain_computes_sorts_and_limits(client, filled):
     assert scores == pytest.approx([want[i] for i in ids], abs=2e-3)
 
 
+def test_pages_of_a_ranked_search_have_each_row_once(client, filled):
+    decay = ranker(["year"], reranker="decay", function="exp", origin=2019, scale=2)
+    pages = [search(client, filled, limit=3, offset=offset, ranker=decay)[0] for offset in (0, 3, 6)]
+    assert pages == [[2, 1, 0], [5, 4, 3], [8, 7, 6]]
+    chain = FunctionChain(FunctionChainStage.L2_RERANK).sort("year", desc=True).limit(2)
+    assert search(client, filled, limit=3, offset=6, function_chains=chain)[0] == [8, 7]
+
+
+def test_a_chain_orders_the_hits_of_groups(client, filled):
+    chain = FunctionChain(FunctionChainStage.L2_RERANK).sort("$id", desc=True)
+    groups = {"group_by_field": "kind", "group_size": 2, "strict_group_size": True}
+    assert search(client, filled, limit=2, function_chains=chain, **groups)[0] == [99, 49, 1, 0]
+
+
 def test_a_chain_of_the_first_stage_changes_the_scores_that_order_the_hits(client, filled):
     first = FunctionChain(FunctionChainStage.L0_RERANK).map(
         "$score", fn.num_combine(col("$score"), col("$id"), mode="weighted", weights=[1, 5.5])

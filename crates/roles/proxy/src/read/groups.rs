@@ -18,7 +18,6 @@ use crate::{
         order_by::{ITEMS_MAX, split, type_name},
         plan::{SearchPlan, unsupported},
         rank::{Order, Ranked, ScoreMode},
-        rerank::Rerank,
         search::Search,
     },
 };
@@ -232,17 +231,14 @@ fn text(value: &impl ToString) -> Cell {
     Cell::Text(value.to_string().into())
 }
 
-/// Refuses groups together with functions that take hits one by one.
+/// Refuses groups together with boosts, which take hits one by one.
 pub(super) fn check_ranking(search: &Search) -> Result<(), Failure> {
-    let what = match &search.rerank {
-        _ if search.plan.group_by.is_none() => return Ok(()),
-        _ if search.boosts.is_some() => {
-            "don't support use segment scorer with group_by or search_iterator: a boost together with groups"
-        }
-        Some(Rerank::Chain(_)) => "a function chain together with groups",
-        _ => return Ok(()),
-    };
-    Err(unsupported(what))
+    if search.plan.group_by.is_some() && search.boosts.is_some() {
+        return Err(unsupported(
+            "don't support use segment scorer with group_by or search_iterator: a boost together with groups",
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses hits whose JSON value is not what `strict_cast` demands.

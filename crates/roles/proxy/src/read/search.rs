@@ -320,16 +320,16 @@ async fn run(
     }
     if let Some(rerank) = &search.rerank {
         let metric = search.plan.metric;
-        let queries = found.into_iter().map(|hits| vec![(metric, hits)]);
-        let ranked = rerank.rank(proxy, view, queries.collect()).await?;
-        let (offset, limit) = (search.plan.offset, search.plan.limit);
-        let (found, scores) = match &search.plan.grouping {
-            None => hybrid::page(ranked, offset, limit),
-            Some(grouping) => {
-                let order = rerank.order(&[metric]);
-                grouping
-                    .pages(proxy, ranked, order, (offset, limit))
-                    .await?
+        // The page is cut first. Ranking the skipped rows too would move rows between pages.
+        let pages = found.into_iter().map(|hits| page(&hits, &search.plan));
+        let queries: Vec<_> = pages.map(|hits| vec![(metric, hits)]).collect();
+        let ranked = rerank.rank(proxy, view, queries).await?;
+        let (found, scores) = match (&search.plan.grouping, rerank) {
+            // A chain decides the order by itself, also of hits in groups.
+            (None, _) | (_, Rerank::Chain(_)) => hybrid::page(ranked, 0, usize::MAX),
+            (Some(grouping), _) => {
+                let (order, all) = (rerank.order(&[metric]), (0, usize::MAX));
+                grouping.pages(proxy, ranked, order, all).await?
             }
         };
         let digits = search.plan.round_decimal;
