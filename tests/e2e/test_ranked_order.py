@@ -65,8 +65,6 @@ def test_each_offset_of_a_hybrid_search_counts_once(client, name):
     assert ids({"offset": 20}) == [20, 21, 22]
     assert ids({}, offset=4) == [4, 5, 6]
     assert ids({"params": {"offset": 4}}, offset=4) == [8, 9, 10]
-    with refused(UNSUPPORTED, "several fields"):
-        client.search(name, [[1, 0]], limit=3, group_by_field="n", group_by_fields=["id"])
 
 
 def test_the_options_of_a_ranker_work_in_any_case_or_are_refused(client, name):

@@ -44,12 +44,8 @@ impl Grouping {
         let names = split(text(FIELDS).unwrap_or(""), ',');
         let mut names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
         match text(FIELD) {
-            Some(single) if names.is_empty() || names == [single] => names = vec![single],
-            Some(_) => {
-                return Err(unsupported(
-                    "group_by_field together with other group_by_fields (list several fields in group_by_fields alone)",
-                ));
-            }
+            // As in Milvus, the older parameter wins.
+            Some(single) => names = vec![single],
             None if names.len() > ITEMS_MAX => {
                 let problem = format_args!("at most {ITEMS_MAX} fields are allowed");
                 return Err(params.invalid(FIELDS, problem));
