@@ -289,6 +289,8 @@ def test_wrong_queries_are_refused(client, table, options, words):
 @pytest.mark.parametrize(
     ("options", "words"),
     [
+        ({"output_fields": ["count(*)"]}, "aggregates are not supported in search request"),
+        ({"output_fields": ["n", "SUM(d)"]}, "aggregates are not supported in search request"),
         ({"order_by_fields": "v"}, "unsortable type FloatVector"),
         ({"order_by_fields": "d", "group_by_fields": ["n", "word"]}, "multi-field"),
         ({"group_by_fields": ["n", "age"]}, "json path is not supported"),

@@ -249,6 +249,12 @@ pub(super) fn is_count(name: &str) -> bool {
     call(name).is_some_and(|(f, of)| function(f) == Some(AggregateFunction::Count) && of == "*")
 }
 
+/// Whether an output field is an aggregate of all rows or of a declared field.
+pub(super) fn is_aggregate(schema: &CollectionSchema, name: &str) -> bool {
+    let is_input = |of: &str| of == "*" || schema.field(of).is_some();
+    call(name).is_some_and(|(f, of)| function(f).is_some() && is_input(of))
+}
+
 /// The aggregate that an output field asks for, and the type of its values.
 fn aggregate(
     schema: &CollectionSchema,

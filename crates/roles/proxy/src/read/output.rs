@@ -57,6 +57,11 @@ impl Output {
                 for field in schema.fields_of(parent.id) {
                     output.add(field.id, name, &mut seen);
                 }
+            } else if super::aggregates::is_aggregate(schema, name) {
+                // A query with aggregates has no `Output`.
+                return Err(Failure::invalid(format!(
+                    "aggregates are not supported in search request: ask for {name:.80} in a query, or pass a search_aggregation"
+                )));
             } else if let Some(dynamic) = schema.dynamic() {
                 let key = dynamic_key(name, schema, dynamic.id)?;
                 output.add(dynamic.id, &key, &mut seen);
