@@ -11,6 +11,7 @@ mod elements;
 mod function;
 mod literal;
 pub(crate) mod logic;
+mod membership;
 mod name;
 mod pattern;
 mod spatial;
@@ -22,7 +23,7 @@ use holdfast_types::{CollectionSchema, DataType, StructSchema, Value};
 use crate::{
     ast::{Expr, Kind, UnresolvedAccess},
     error::ExprError,
-    predicate::{ArithOp, ContainsMode, FieldAccess, InList, Operand, Predicate, Quantifier},
+    predicate::{ArithOp, FieldAccess, Operand, Predicate, Quantifier},
 };
 
 pub(crate) use name::resolve;
@@ -290,58 +291,6 @@ impl Checker<'_> {
         Ok(Typed::Operand(Operand::ArrayLength(access)))
     }
 
-    fn is_in(&self, sides: Box<[Expr<'_>; 2]>, negated: bool) -> Result<Typed, ExprError> {
-        let [left, right] = *sides;
-        let (left_at, right_at) = (left.at, right.at);
-        let operand = match self.typed(left)? {
-            Typed::Operand(operand) => operand,
-            Typed::Const(_) | Typed::Condition(_) => {
-                return Err(ExprError::new(
-                    left_at,
-                    "the left side of `in` is a field; `not` binds tighter, so write `field not in [...]`",
-                ));
-            }
-        };
-        let Typed::Const(Value::List(values)) = self.typed(right)? else {
-            return Err(ExprError::new(
-                right_at,
-                "the right side of `in` is a list of constants, as in `field in [1, 2]`",
-            ));
-        };
-        let wanted = operand.result_type();
-        if wanted.is_some_and(DataType::is_array) {
-            return Err(ExprError::new(
-                left_at,
-                format!(
-                    "{} cannot be used with `in`; use array_contains_any, or one element as in `field[0]`",
-                    self.describe(&operand)
-                ),
-            ));
-        }
-        let mut cast = Vec::with_capacity(values.len());
-        for value in values {
-            let value = match wanted {
-                Some(wanted) => literal::cast(value, wanted),
-                None => literal::scalar(value).and_then(|value| match &operand {
-                    Operand::Column(_) => Ok(value),
-                    _ => literal::number(value),
-                }),
-            };
-            cast.push(value.map_err(|value| {
-                ExprError::new(
-                    right_at,
-                    format!(
-                        "the list has {}, which {} is never equal to",
-                        literal::describe(&value),
-                        self.describe(&operand)
-                    ),
-                )
-            })?);
-        }
-        let values = InList::new(cast);
-        Ok(condition(Predicate::In { operand, values }, negated))
-    }
-
     fn is_null(
         &self,
         access: Box<UnresolvedAccess<'_>>,
@@ -371,47 +320,6 @@ impl Checker<'_> {
                 "`exists` is for a key of a JSON field, as in `exists meta[\"key\"]`",
             )),
         }
-    }
-
-    fn contains(&self, mode: ContainsMode, sides: Box<[Expr<'_>; 2]>) -> Result<Typed, ExprError> {
-        let [array, values] = *sides;
-        let at = values.at;
-        let access = self.array_access(array, "a contains function")?;
-        let values = match (mode, self.typed(values)?) {
-            (ContainsMode::One, Typed::Const(value)) => vec![value],
-            (ContainsMode::All | ContainsMode::Any, Typed::Const(Value::List(values))) => values,
-            (ContainsMode::One, _) => {
-                return Err(ExprError::new(at, "the second argument is a constant"));
-            }
-            _ => {
-                return Err(ExprError::new(
-                    at,
-                    "the second argument is a list of constants",
-                ));
-            }
-        };
-        let values: Result<Vec<Value>, Value> = match access.data_type.element() {
-            Some(element) => values
-                .into_iter()
-                .map(|value| literal::cast(value, element))
-                .collect(),
-            None => Ok(values),
-        };
-        let values = values.map_err(|value| {
-            ExprError::new(
-                at,
-                format!(
-                    "{} is no element of {}",
-                    literal::describe(&value),
-                    self.describe(&Operand::Column(access.clone()))
-                ),
-            )
-        })?;
-        Ok(Typed::Condition(Predicate::Contains {
-            access,
-            mode,
-            values,
-        }))
     }
 
     /// An array field, or JSON that may hold an array.

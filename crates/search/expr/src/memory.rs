@@ -23,6 +23,8 @@ const INTERVAL_BYTES: u64 = 2_048;
 const OPERATOR_BYTES: u64 = 192;
 /// A list, or a path: each begins with room for four.
 const BRACKET_BYTES: u64 = 384;
+/// A list within the list of an `in`: it becomes a comparison, with a copy of the path.
+const EQUALITY_BYTES: u64 = 1_024;
 /// A byte of WKT: every fourth one may begin a member of a collection.
 const GEOMETRY_BYTE_BYTES: u64 = 48;
 /// A byte of a string: the string may be half empty, and is copied.
@@ -41,9 +43,11 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
     let (mut total, mut before, mut is_pattern) = (0_u64, None, false);
     let mut is_regex = false;
     let mut is_geometry = false;
+    let mut lists = ListsOfIn::default();
     // The parser ends at the same error.
     while let Ok((_, token)) = lexer.next() {
         total = total.saturating_add(geometry_bytes(&token, params, &mut is_geometry));
+        total = total.saturating_add(EQUALITY_BYTES * lists.begun_by(&token, params));
         let mut string = |text: &str| match std::mem::take(&mut is_pattern) {
             _ if std::mem::take(&mut is_regex) => Regex::bytes_max(text) as u64,
             true => LITERAL_BYTES + PATTERN_BYTE_BYTES * text.len() as u64,
@@ -87,6 +91,42 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
         };
     }
     total
+}
+
+/// Finds the lists within the list of an `in`.
+#[derive(Default)]
+struct ListsOfIn<'p> {
+    /// The number of open brackets, while the right side of an `in` is read.
+    depth: Option<usize>,
+    /// The number of lists within each template, which is counted only once.
+    of_templates: HashMap<&'p str, u64>,
+}
+
+impl<'p> ListsOfIn<'p> {
+    /// The number of such lists that begin with the next token.
+    fn begun_by(&mut self, token: &Token<'_>, params: &'p HashMap<String, Value>) -> u64 {
+        let (depth, lists) = match (token, self.depth) {
+            (Token::Word(name), Some(depth)) => match params.get_key_value(*name) {
+                Some((_, Value::List(_))) if depth > 0 => (Some(depth), 1),
+                Some((name, Value::List(values))) => {
+                    let lists = values.iter().filter(|v| matches!(v, Value::List(_)));
+                    let known = self.of_templates.entry(name.as_str());
+                    (None, *known.or_insert_with(|| lists.count() as u64))
+                }
+                _ => (Some(depth), 0),
+            },
+            (Token::Symbol(Symbol::BracketOpen), Some(depth)) => {
+                (Some(depth + 1), u64::from(depth > 0))
+            }
+            (Token::Symbol(Symbol::BracketClose), Some(depth)) => {
+                (depth.checked_sub(1).filter(|left| *left > 0), 0)
+            }
+            (_, depth) => (depth, 0),
+        };
+        let is_in = matches!(token, Token::Word("in" | "IN"));
+        self.depth = depth.or(is_in.then_some(0));
+        lists
+    }
 }
 
 /// The memory of the geometry that this token is: the first string after a spatial function.

@@ -30,6 +30,10 @@ fn parsing_takes_no_more_memory_than_is_announced() {
     let numbers = Value::List((0..100).map(Value::Int).collect());
     let params = HashMap::from([
         ("numbers".to_owned(), numbers),
+        (
+            "lists".to_owned(),
+            Value::List(vec![Value::List(Vec::new()); 8]),
+        ),
         ("pattern".to_owned(), Value::Str("%a_".repeat(10))),
     ]);
     let mut wrong = Vec::new();
@@ -38,6 +42,8 @@ fn parsing_takes_no_more_memory_than_is_announced() {
         ("a in [", "-1,", "]"),
         ("j in [", "'x',", "]"),
         ("json_contains_any(j, [", "[1],", "])"),
+        ("", "j in [[1],[2]]||", "j"),
+        ("", "j in {lists}||", "j"),
         ("", "a==1||", "a==1"),
         ("", "j||", "j"),
         ("", "!j&&", "j"),

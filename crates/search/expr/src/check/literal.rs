@@ -84,14 +84,6 @@ pub(super) fn cast(value: Value, wanted: &DataType) -> Result<Value, Value> {
     }
 }
 
-/// The value, if it is neither a list nor null.
-pub(super) fn scalar(value: Value) -> Result<Value, Value> {
-    match value {
-        Value::List(_) | Value::Null => Err(value),
-        scalar => Ok(scalar),
-    }
-}
-
 /// The value, if it is a number.
 pub(super) fn number(value: Value) -> Result<Value, Value> {
     match value {

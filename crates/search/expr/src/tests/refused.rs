@@ -179,12 +179,12 @@ fn types_that_cannot_be_compared() {
         ),
         ("s in ['a', 1]", 5, "the list has 1"),
         ("d in [5, 6.0, true]", 5, "the list has true"),
-        ("json['a'] in [[1]]", 13, "a list of 1"),
+        ("i64 in [[1]]", 7, "a list of 1"),
         ("i64 in 5", 7, "a list of constants"),
         ("i64 in s", 7, "a list of constants"),
         ("i8 in [i32]", 7, "a list holds constants only"),
         ("1 in [1, 2]", 0, "the left side of `in` is a field"),
-        ("ints in [1]", 0, "use array_contains_any"),
+        ("ints in [1]", 8, "use array_contains_any"),
         ("i64 == {nothing}", 7, "is null"),
         ("d == {nan}", 5, "not a finite number"),
         ("s == {n}", 2, "cannot be compared with 5"),
@@ -377,6 +377,16 @@ fn text_matches_with_wrong_arguments() {
             22,
             "a condition cannot be compared",
         ),
+    ]);
+}
+
+#[test]
+fn lists_of_lists_beyond_the_limits() {
+    let many = format!("ints in [{}]", "[1],".repeat(1_025));
+    let long = format!("json['{}'] in [[1]]", "k".repeat(512));
+    check(&[
+        (many.as_str(), 8, "at most 1024 lists"),
+        (long.as_str(), 524, "at most 512 bytes"),
     ]);
 }
 
