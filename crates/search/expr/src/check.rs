@@ -57,6 +57,11 @@ struct Checker<'s> {
 impl Checker<'_> {
     /// Checks an expression that must be a condition.
     fn condition(&self, expr: Expr<'_>) -> Result<Predicate, ExprError> {
+        self.condition_in(expr, None)
+    }
+
+    /// The same, with the logical operator that it is an operand of.
+    fn condition_in(&self, expr: Expr<'_>, operator: Option<&str>) -> Result<Predicate, ExprError> {
         let at = expr.at;
         match self.typed(expr)? {
             Typed::Condition(predicate) => Ok(predicate),
@@ -64,7 +69,8 @@ impl Checker<'_> {
             Typed::Const(value) => Err(ExprError::new(
                 at,
                 format!(
-                    "predicate is not a boolean expression: {} is not a condition; compare it with a field",
+                    "{}: {} is not a condition; compare it with a field",
+                    not_boolean(operator),
                     literal::describe(&value)
                 ),
             )),
@@ -76,7 +82,8 @@ impl Checker<'_> {
             Typed::Operand(operand) => Err(ExprError::new(
                 at,
                 format!(
-                    "predicate is not a boolean expression: {} is not a condition; compare it with a value",
+                    "{}: {} is not a condition; compare it with a value",
+                    not_boolean(operator),
                     self.describe(&operand)
                 ),
             )),
@@ -87,7 +94,7 @@ impl Checker<'_> {
     /// are handled here, in a smaller stack frame than everything else.
     fn typed(&self, expr: Expr<'_>) -> Result<Typed, ExprError> {
         let predicate = match expr.kind {
-            Kind::And(parts) => logic::and(self.conditions(parts)?),
+            Kind::And(parts) => logic::and(self.conditions(parts, "and")?),
             Kind::Or(parts) => logic::or(self.alternatives(parts)?),
             Kind::Not(inner) => logic::not(self.condition_of_not(expr.at, inner)?),
             kind => return self.typed_operation(expr.at, kind),
@@ -137,17 +144,21 @@ impl Checker<'_> {
         Ok((self.typed(left)?, self.typed(right)?))
     }
 
-    fn conditions(&self, parts: Vec<Expr<'_>>) -> Result<Vec<Predicate>, ExprError> {
+    fn conditions(
+        &self,
+        parts: Vec<Expr<'_>>,
+        operator: &str,
+    ) -> Result<Vec<Predicate>, ExprError> {
         let mut conditions = Vec::with_capacity(parts.len());
         for part in parts {
-            conditions.push(self.condition(part)?);
+            conditions.push(self.condition_in(part, Some(operator))?);
         }
         Ok(conditions)
     }
 
     fn alternatives(&self, parts: Vec<Expr<'_>>) -> Result<Vec<Predicate>, ExprError> {
         function::refuse_sample(&parts, "a logical or")?;
-        self.conditions(parts)
+        self.conditions(parts, "or")
     }
 
     fn condition_of_not(&self, at: usize, inner: Box<Expr<'_>>) -> Result<Predicate, ExprError> {
@@ -163,12 +174,15 @@ impl Checker<'_> {
             }
             Typed::Const(value) => Err(ExprError::new(
                 inner_at,
-                format!("`not` needs a condition, not {}", literal::describe(&value)),
+                format!(
+                    "not can only apply on boolean: `not` needs a condition, not {}",
+                    literal::describe(&value)
+                ),
             )),
             Typed::Operand(operand) => Err(ExprError::new(
                 at,
                 format!(
-                    "`not` needs a condition, not {}; it binds tighter than comparisons, so write `not (...)`",
+                    "not op can only be applied on boolean expression: `not` needs a condition, not {}; it binds tighter than comparisons, so write `not (...)`",
                     self.describe(&operand)
                 ),
             )),
@@ -213,7 +227,10 @@ impl Checker<'_> {
             (Typed::Const(base), Typed::Const(exponent)) => {
                 constant::power(at, &base, &exponent).map(Typed::Const)
             }
-            _ => Err(ExprError::new(at, "`**` is for constants only")),
+            _ => Err(ExprError::new(
+                at,
+                "power can only apply on constants: `**` is not for fields",
+            )),
         }
     }
 
@@ -230,7 +247,7 @@ impl Checker<'_> {
                 Operand::Literal(Value::Int(0)) | Operand::Literal(Value::Float(0.0))
             )
         {
-            return Err(ExprError::new(at, format!("`{op}` has a divisor of zero")));
+            return Err(constant::by_zero(at, op));
         }
         if let Operand::Literal(amount) = &right {
             constant::check_shift(at, op, amount)?;
@@ -272,7 +289,11 @@ impl Checker<'_> {
         if op.needs_integers() && operand.result_type().is_some_and(DataType::is_floating) {
             return Err(ExprError::new(
                 at,
-                format!("`{op}` needs integers, not {}", self.describe(&operand)),
+                format!(
+                    "{}, not {}",
+                    constant::integers_only(op),
+                    self.describe(&operand)
+                ),
             ));
         }
         Ok(operand)
@@ -301,7 +322,7 @@ impl Checker<'_> {
         if access.data_type.is_array() && !access.path.is_empty() {
             return Err(ExprError::new(
                 at,
-                "an array element is never null; ask for the field, or compare array_length",
+                "IsNull/IsNotNull operations are not supported on array element access: an array element is never null; ask for the field, or compare array_length",
             ));
         }
         Ok(condition(Predicate::IsNull { access }, negated))
@@ -340,6 +361,14 @@ impl Checker<'_> {
             at,
             format!("{asker} needs an array or JSON field, not {found}"),
         ))
+    }
+}
+
+/// Milvus's words for a value where a condition belongs.
+fn not_boolean(operator: Option<&str>) -> String {
+    match operator {
+        None => "predicate is not a boolean expression".to_owned(),
+        Some(operator) => format!("'{operator}' can only be used between boolean expressions"),
     }
 }
 

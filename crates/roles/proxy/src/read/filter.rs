@@ -47,8 +47,8 @@ fn refused(text: &str, error: &ExprError) -> Failure {
     let shown = &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)];
     let more = if shown.len() < text.len() { "…" } else { "" };
     let message = format!(
-        "{NO_PLAN}: cannot parse expression: {shown}{more}, error: position {}: {}",
-        error.position, error.message
+        "{NO_PLAN}: cannot parse expression: {shown}{more}: {} (position {})",
+        error.message, error.position
     );
     Failure::new(error.code, message)
 }

@@ -70,7 +70,7 @@ impl Checker<'_> {
             return Err(ExprError::new(
                 bounds_at,
                 format!(
-                    "{} and {} are not the ends of one range",
+                    "invalid range: bounds are not comparable: {} and {} are not the ends of one range",
                     literal::describe(&first),
                     literal::describe(&last)
                 ),
@@ -87,7 +87,7 @@ impl Checker<'_> {
         if order == backwards || (order.is_eq() && !inclusive) {
             return Err(ExprError::new(
                 bounds_at,
-                "the range is empty: its ends are the wrong way round",
+                "invalid range: lowerbound is greater than upperbound, or excludes it: the range is empty",
             ));
         }
         let one = self.with_literal(at, operand.clone(), range.first_op.flipped(), first)?;
@@ -136,10 +136,11 @@ impl Checker<'_> {
                     }
                     Some(Category::Geometry | Category::Json | Category::Vector) | None => "",
                 };
+                let cause = mismatch(&type_name(&left), literal::type_name(&value));
                 Err(ExprError::new(
                     at,
                     format!(
-                        "{} cannot be compared with {} by `{op}`{hint}",
+                        "{cause}{} cannot be compared with {} by `{op}`{hint}",
                         self.describe(&left),
                         literal::describe(&value)
                     ),
@@ -166,9 +167,13 @@ impl Checker<'_> {
             return Ok(Predicate::Compare { left, op, right });
         }
         let is_json = |operand: &Operand| matches!(operand, Operand::Column(access) if access.data_type == DataType::Json);
-        let cause = match is_json(&left) || is_json(&right) {
-            true => "two column comparison with JSON type is not supported: ",
-            false => "",
+        let is_array = |operand: &Operand| operand.result_type().is_some_and(DataType::is_array);
+        let cause = if is_json(&left) || is_json(&right) {
+            "two column comparison with JSON type is not supported: ".to_owned()
+        } else if is_array(&left) || is_array(&right) {
+            "field-to-field comparison involving ARRAY fields is not supported: ".to_owned()
+        } else {
+            mismatch(&type_name(&left), &type_name(&right))
         };
         Err(ExprError::new(
             at,
@@ -178,6 +183,22 @@ impl Checker<'_> {
                 self.describe(&right)
             ),
         ))
+    }
+}
+
+/// Milvus's words for a comparison of two types. Empty if the types are not what is wrong.
+fn mismatch(left: &str, right: &str) -> String {
+    match left == right || left == "JSON" {
+        true => String::new(),
+        false => format!("comparisons between {left} and {right} are not supported: "),
+    }
+}
+
+fn type_name(operand: &Operand) -> String {
+    let data_type = operand.result_type().unwrap_or(&DataType::Json);
+    match data_type.element() {
+        Some(element) => format!("Array[{element}]"),
+        None => data_type.to_string(),
     }
 }
 

@@ -31,12 +31,10 @@ pub(super) fn arith(
     right: &Value,
 ) -> Result<Value, ExprError> {
     check_shift(at, op, right)?;
-    let by_zero = matches!(right, Value::Int(0)) || matches!(right, Value::Float(x) if *x == 0.0);
+    let is_zero = matches!(right, Value::Int(0)) || matches!(right, Value::Float(x) if *x == 0.0);
     let divides = matches!(op, ArithOp::Div | ArithOp::Mod);
     match (left, right) {
-        (Value::Int(_) | Value::Float(_), _) if divides && by_zero => {
-            Err(ExprError::new(at, format!("`{op}` has a divisor of zero")))
-        }
+        (Value::Int(_) | Value::Float(_), _) if divides && is_zero => Err(by_zero(at, op)),
         (Value::Int(l), Value::Int(r)) => op
             .integers(*l, *r)
             .map(Value::Int)
@@ -44,13 +42,34 @@ pub(super) fn arith(
         _ => {
             let (l, r) = (float(at, op, left)?, float(at, op, right)?);
             if op.needs_integers() {
-                return Err(ExprError::new(at, format!("`{op}` needs integers")));
+                return Err(ExprError::new(at, integers_only(op)));
             }
             op.floats(l, r)
                 .map(Value::Float)
                 .ok_or_else(|| overflow(at))
         }
     }
+}
+
+/// The error for `/` or `%` with a constant zero.
+pub(super) fn by_zero(at: usize, op: ArithOp) -> ExprError {
+    let verb = match op {
+        ArithOp::Mod => "modulo",
+        _ => "divide",
+    };
+    ExprError::new(
+        at,
+        format!("cannot {verb} by zero: `{op}` has a divisor of zero"),
+    )
+}
+
+/// What is wrong with a float for `%` or an operation on bits.
+pub(super) fn integers_only(op: ArithOp) -> String {
+    let what = match op {
+        ArithOp::Mod => "modulo",
+        _ => "bitwise operations",
+    };
+    format!("{what} can only apply on integer types: `{op}` needs integers")
 }
 
 /// Refuses a shift by more bits than an integer has.

@@ -6,7 +6,7 @@ use super::{Checker, Typed};
 use crate::{
     ast::{ELEMENT, Elements, Expr, Function, Kind, UnresolvedAccess},
     error::{ExprError, excerpt},
-    predicate::{self, FieldAccess, Operand, Predicate, Quantifier},
+    predicate::{FieldAccess, Operand, Predicate, Quantifier},
 };
 
 /// Refuses an `element_filter` that is not the last condition of the filter's `and`: it selects
@@ -183,14 +183,10 @@ fn refusal(condition: &Predicate, quantifier: Quantifier) -> Option<&'static str
         Predicate::IsNull { .. } => {
             Some("the fields of an element are never null; ask whether the array `is null`")
         }
-        call @ Predicate::Call { .. } if call.is_approximate() => {
-            Some("bloom_match is not supported inside conditions on elements; use `in`")
-        }
+        call @ Predicate::Call { .. } if call.is_approximate() => Some(
+            "bloom_match is not supported inside element_filter element expressions, and function calls are not supported inside MATCH predicate; use `in`",
+        ),
         Predicate::TextMatch { .. } => Some("terms are not matched in elements; use `like`"),
-        Predicate::Call {
-            function: predicate::Function::BloomMatch(_),
-            ..
-        } => Some("bloom_match is not supported inside element predicates; use `in`"),
         Predicate::Call { .. } if is_match => {
             Some("function calls are not supported inside MATCH predicate; use element_filter")
         }

@@ -18,6 +18,18 @@ pub(super) fn describe(value: &Value) -> String {
     }
 }
 
+/// The name of the data type that holds the literal.
+pub(super) fn type_name(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "None",
+        Value::Bool(_) => "Bool",
+        Value::Int(_) => "Int64",
+        Value::Float(_) => "Double",
+        Value::Str(_) => "VarChar",
+        Value::List(_) => "Array",
+    }
+}
+
 /// The error for 2^63 without a minus.
 pub(super) fn two_pow_63(at: usize) -> ExprError {
     ExprError::new(

@@ -64,7 +64,7 @@ fn resolve_among(
     if declared.is_none() && name.eq_ignore_ascii_case("null") {
         return Err(ExprError::new(
             at,
-            "no value can be compared with null; write `field is null`",
+            "NULL literal is not supported in expressions; write `field is null`",
         ));
     }
     let Some(field) = declared.or_else(|| schema.dynamic()) else {
@@ -124,9 +124,9 @@ fn check_path(at: usize, field: &FieldSchema, access: &FieldAccess) -> Result<()
     };
     match access.has_valid_path() {
         true => Ok(()),
-        false if field.data_type.is_array() => {
-            wrong("which takes one integer index, as in `field[0]`")
-        }
+        false if field.data_type.is_array() => wrong(
+            "which takes one integer index, as in `field[0]` (can only access array field with integer index)",
+        ),
         false => wrong("which has no parts; only JSON and array fields take [...]"),
     }
 }

@@ -54,7 +54,7 @@ impl Checker<'_> {
             }
             (TextFunction::Phrase, None) => MatchMode::Phrase { slop: 0 },
             (TextFunction::Phrase, Some(slop)) => MatchMode::Phrase {
-                slop: self.option(slop, "the slop", 0..=u32::MAX)?,
+                slop: self.option(slop, "\"slop\"", 0..=u32::MAX)?,
             },
         };
         let matched = Predicate::TextMatch { access, text, mode };
@@ -94,7 +94,10 @@ impl Checker<'_> {
         };
         Err(ExprError::new(
             at,
-            format!("{asker} needs a VarChar field, not {found}"),
+            format!(
+                "{} operation on non-string is unsupported: {asker} needs a VarChar field, not {found}",
+                asker.replace('_', " ")
+            ),
         ))
     }
 
@@ -118,13 +121,15 @@ impl Checker<'_> {
             Typed::Operand(operand) => self.describe(operand),
             Typed::Condition(_) => "a condition".into(),
         };
-        Err(ExprError::new(
-            at,
-            format!(
-                "{what} is a whole number from {} to {}, not {found}",
-                range.start(),
-                range.end()
-            ),
-        ))
+        let (min, max) = range.into_inner();
+        let rule = match value {
+            Typed::Const(Value::Int(int)) if int < i64::from(min) => format!(">= {min}"),
+            Typed::Const(Value::Int(_)) => format!("<= {max}"),
+            _ => "a const integer expression".to_owned(),
+        };
+        let problem = format!(
+            "{what} should be {rule}, got {found}: {what} is a whole number from {min} to {max}"
+        );
+        Err(ExprError::new(at, problem))
     }
 }

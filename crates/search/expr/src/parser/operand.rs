@@ -189,8 +189,8 @@ impl<'a> Parser<'a> {
             ExprError::new(
                 at,
                 format!(
-                    "no value is given for the template {}; pass it with the expression",
-                    excerpt(name)
+                    "the value of expression template variable name {{{}}} is not found; pass it with the expression",
+                    excerpt(name).trim_matches('"')
                 ),
             )
         })?;

@@ -71,7 +71,7 @@ fn text_that_does_not_parse() {
         (
             "i64 == {absent}",
             7,
-            "no value is given for the template \"absent\"",
+            "template variable name {absent} is not found",
         ),
         ("array_length(ints, 1)", 17, "expected `)`"),
         ("json_contains(json)", 18, "expected `,`"),
@@ -211,7 +211,7 @@ fn arithmetic_on_values_that_do_not_allow_it() {
         ("d / 0.0 == 1", 2, "divisor of zero"),
         ("i64 == 9223372036854775807 + 1", 27, "too large"),
         ("d == 10.0 ** 400", 10, "too large"),
-        ("i64 ** 2 == 4", 4, "`**` is for constants only"),
+        ("i64 ** 2 == 4", 4, "power can only apply on constants"),
         ("-i64 == 4", 0, "write `0 - field`"),
         ("-true", 0, "`-` needs a number"),
         ("+s == 'a'", 0, "`+` needs a number"),
@@ -348,29 +348,25 @@ fn text_matches_with_wrong_arguments() {
         (
             "text_match(body, 'a', minimum_should_match=0)",
             43,
-            "minimum_should_match is a whole number from 1 to 1000, not 0",
+            "minimum_should_match should be >= 1, got 0",
         ),
         (
             "text_match(body, 'a', minimum_should_match=1001)",
             43,
-            "not 1001",
+            "should be <= 1000, got 1001",
         ),
         (
             "text_match(body, 'a', minimum_should_match=1.5)",
             43,
-            "not 1.5",
+            "got 1.5",
         ),
         (
             "text_match(body, 'a', minimum_should_match=i64)",
             43,
-            "not field \"i64\"",
+            "got field \"i64\"",
         ),
-        (
-            "phrase_match(body, 'a', -1)",
-            24,
-            "the slop is a whole number from 0 to 4294967295, not -1",
-        ),
-        ("phrase_match(body, 'a', 4294967296)", 24, "not 4294967296"),
+        ("phrase_match(body, 'a', -1)", 24, "should be >= 0, got -1"),
+        ("phrase_match(body, 'a', 4294967296)", 24, "got 4294967296"),
         ("phrase_match(body, 'a', 1, 2)", 25, "expected `)`"),
         (
             "text_match(body, 'a') == 1",
