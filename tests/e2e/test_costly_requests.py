@@ -12,6 +12,7 @@ import pytest
 from channel import open_channel
 from pymilvus import DataType, MilvusClient, MilvusException
 from pymilvus.client.prepare import Prepare
+from pymilvus.client.search_aggregation import SearchAggregation
 from pymilvus.grpc_gen import milvus_pb2, milvus_pb2_grpc
 from server import Server, wait_until
 from test_rest import Rest
@@ -60,6 +61,37 @@ def within_budget(server):
     yield
     peak = int(re.search(r"VmHWM:\s*(\d+)", (process / "status").read_text())[1]) << 10
     assert peak - before < BUDGET
+
+
+def search_all(client, **options):
+    return client.search("c", [[0, 0]], limit=ROWS, **options)
+
+
+#: Each asks for 64 copies of every text, which is twice the budget.
+REPEATS = {
+    "aggregates": lambda c: c.query("c", "", [f"max({' ' * n}t)" for n in range(64)], group_by_fields=["id"]),
+    "rows": lambda c: c.query("c", "", ["id"], order_by_fields=["t"] * 64, limit=ROWS),
+    "hits": lambda c: search_all(c, order_by_fields="t," * 64),
+    "buckets": lambda c: search_all(
+        c,
+        search_aggregation=SearchAggregation(
+            fields=["id"], size=ROWS, metrics={f"m{n}": {"max": "t"} for n in range(64)}
+        ),
+    ),
+}
+
+
+@pytest.mark.parametrize("what", REPEATS)
+def test_the_copies_of_a_repeated_field_are_counted(small, what):
+    server, client = small
+    with within_budget(server), pytest.raises(MilvusException, match="memory_budget"):
+        REPEATS[what](client)
+
+
+def test_hits_are_grouped_by_a_repeated_field_once(small):
+    server, client = small
+    with within_budget(server):
+        assert len(search_all(client, group_by_fields=["t"] * 64)[0]) == ROWS
 
 
 def search_with_zeros(count):

@@ -85,8 +85,11 @@ impl<T: Summary> Summarizer<T> {
             fields.dedup();
         }
         let definitions = fields.iter().filter_map(|id| self.schema.field_by_id(*id));
-        // Each value is in its column, and in a copy by itself.
-        let values = definitions.map(|field| 2 * field.value_bytes_max() + VALUE_BYTES);
+        // Each value is in its column, and in a copy by itself for each use.
+        let values = definitions.map(|field| {
+            let copies = self.total.summary.copies(field.id).max(1) as u64;
+            (1 + copies) * field.value_bytes_max() + copies * VALUE_BYTES
+        });
         let row_bytes = values.sum::<u64>() + VALUE_BYTES;
         Steps {
             budget: Arc::clone(&self.budget),

@@ -47,6 +47,9 @@ pub trait Summary: Sized + Send + 'static {
     /// The fields that it reads, each once.
     fn fields(&self) -> Vec<FieldId>;
 
+    /// How many copies of a row's value of this field it may make. A request can name a field often.
+    fn copies(&self, field: FieldId) -> usize;
+
     /// Adds rows. `batch` has their [`Self::fields`].
     ///
     /// # Errors

@@ -160,13 +160,21 @@ impl SearchAggregation {
         let fields: Vec<_> = self.inputs.iter().map(|field| field.id).collect();
         let mut reader = FieldReader::new(proxy, view, &rows, &fields);
         let mut inputs = Vec::with_capacity(rows.len());
+        let copies = 1 + self.text_metrics() as u64;
         while let Some((batch, _step)) = reader.next().await? {
             let fields = self.inputs.clone();
             let read = proxy.pool.run(move || values_of(&batch, &fields)).await??;
-            memory.reserve(read.iter().flatten().map(Cell::bytes).sum(), REMEDY)?;
+            let bytes: u64 = read.iter().flatten().map(Cell::bytes).sum();
+            memory.reserve(copies * bytes, REMEDY)?;
             inputs.extend(read);
         }
         Ok(inputs)
+    }
+
+    /// The number of metrics that keep a text for each bucket.
+    fn text_metrics(&self) -> usize {
+        let metrics = self.levels.iter().flat_map(|level| &level.metrics);
+        metrics.filter(|metric| metric.result.is_text()).count()
     }
 
     fn of_queries(

@@ -59,7 +59,10 @@ impl Grouping {
             if names.len() > 1 && access.data_type == DataType::Json && !access.path.is_empty() {
                 return Err(params.invalid(key, format_args!("group_by with json path is not supported for multi-field group_by, field:{name}")));
             }
-            accesses.push(access);
+            // A repeated field divides no group, and each hit would have its value again.
+            if !accesses.contains(&access) {
+                accesses.push(access);
+            }
         }
         if accesses.is_empty() {
             let unused = ["json_path", "json_type"];

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 
 use crate::{
     Proxy,
-    read::{cells, groups, plan::SearchPlan, view::View},
+    read::{cells, groups, memory::ReadMemory, nearest::REMEDY, plan::SearchPlan, view::View},
 };
 
 /// The parameter.
@@ -144,7 +144,11 @@ impl HitOrder {
         let mut fields: Vec<FieldId> = self.keys.iter().map(|(access, _)| access.field).collect();
         fields.sort_unstable();
         fields.dedup();
-        let (cells, _memory) = cells::cells(proxy, view, &rows, &fields).await?;
+        let (cells, of_cells) = cells::cells(proxy, view, &rows, &fields).await?;
+        // Each further key in the same field may copy all its values.
+        let repeats = (self.keys.len() - fields.len()) as u64;
+        let mut memory = ReadMemory::new(&proxy.budget);
+        memory.reserve(repeats * of_cells.bytes(), REMEDY)?;
         let order = self.clone();
         let sort = move || {
             let mut values = cells.into_iter().map(|row| order.values(&fields, &row));

@@ -243,6 +243,12 @@ impl Summary for Groups {
         distinct(self.spec.group_by.iter().copied().chain(aggregated))
     }
 
+    fn copies(&self, field: FieldId) -> usize {
+        let aggregated = self.spec.aggregates.iter().filter_map(|a| a.field);
+        let uses = self.spec.group_by.iter().copied().chain(aggregated);
+        uses.filter(|used| *used == field).count()
+    }
+
     fn add(&mut self, batch: &RecordBatch, rows: &[RowRef]) -> Result<(), SegmentError> {
         let spec = Arc::clone(&self.spec);
         let column = |id: FieldId| columns::column(batch, id).ok_or(SegmentError::UnknownField(id));

@@ -165,6 +165,10 @@ impl Summary for TopRows {
         distinct(self.keys.iter().map(|key| key.field))
     }
 
+    fn copies(&self, field: FieldId) -> usize {
+        self.keys.iter().filter(|key| key.field == field).count()
+    }
+
     fn add(&mut self, batch: &RecordBatch, rows: &[RowRef]) -> Result<(), SegmentError> {
         let columns = self.keys.iter().map(|key| Cell::of_field(batch, key.field));
         let mut columns: Vec<Vec<Cell>> = columns.collect::<Result<_, _>>()?;
