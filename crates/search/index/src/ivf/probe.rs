@@ -31,7 +31,8 @@ use crate::{
 /// Half the width of an interval, in standard deviations. Of the hits that are as far as the last one,
 /// this loses 0.6 %, and of nearer ones hardly any.
 const DEVIATIONS: f32 = 2.5;
-/// The same where no row should be lost: if all lists are asked for, and at the start of a range.
+/// The same where no row should be lost: if all lists are asked for, and in a range with a start. That may
+/// be a page of an iterator, whose next page begins after the rows that this one has missed.
 const DEVIATIONS_SAFE: f32 = 6.0;
 /// Variance of an estimate, for a factor of 1 and a query at distance 1 from the centroid: `1 - 2/π`.
 const CODE_VARIANCE: f32 = 0.364;
@@ -197,10 +198,16 @@ pub(super) fn candidates(
     let from = scaled(search.within.from, f32::NEG_INFINITY);
     let to = scaled(search.within.to, f32::INFINITY);
     let all = index.nlist.min(index.lists());
+    let has_start = from > f32::NEG_INFINITY;
+    let usual = if has_start {
+        DEVIATIONS_SAFE
+    } else {
+        DEVIATIONS
+    };
     let (k, nprobe, deviations) = match (effort, search.nprobe) {
         (Effort::Exhaustive, _) => (usize::MAX, usize::MAX, DEVIATIONS_SAFE),
         (Effort::Asked, Some(n)) if n >= all => (search.k, usize::MAX, DEVIATIONS_SAFE),
-        (Effort::Asked, n) => (search.k, n.unwrap_or(index.nprobe_default()), DEVIATIONS),
+        (Effort::Asked, n) => (search.k, n.unwrap_or(index.nprobe_default()), usual),
     };
     let mut probe = Probe {
         index,

@@ -200,7 +200,7 @@ fn a_filter_makes_no_answer_short_even_if_its_rows_are_far_away() {
 }
 
 #[test]
-fn pages_that_begin_after_the_last_hit_reach_nearly_every_row() {
+fn pages_that_begin_after_the_last_hit_reach_every_row() {
     let (values, queries) = (vectors(LEN, DIM, 1), queries());
     for (metric, params) in [(Metric::L2, PLAIN), (Metric::Cosine, REFINED)] {
         let indexed = Indexed::new(floats(&values), metric, params);
@@ -217,7 +217,7 @@ fn pages_that_begin_after_the_last_hit_reach_nearly_every_row() {
             rows += page.len();
             within.from = Bound::Excluded(last.distance);
         }
-        assert!(rows >= LEN - 10, "{metric}: {rows}");
+        assert_eq!(rows, LEN, "{metric}");
     }
 }
 
