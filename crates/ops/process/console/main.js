@@ -94,13 +94,14 @@ function showConsole() {
     h(
       "footer",
       {},
-      h("div", {}, h("strong", {}, session.user ?? "No login"), muted(`Version ${session.version}`)),
+      h("strong", {}, session.user ?? "No login"),
       session.user !== null && button("Log out", logOut, "quiet"),
       h(
         "button",
         { type: "button", class: "quiet", "aria-label": "Light or dark", onclick: toggleTheme },
         icon("theme"),
       ),
+      muted(`Version ${session.version}`),
     ),
   );
   const skip = button("Skip to the page", () => main.focus(), "skip");

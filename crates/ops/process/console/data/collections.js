@@ -119,6 +119,8 @@ export function collectionsPage(query) {
         target: { dbName, collectionName },
         created: answer.created_utc_timestamps[at],
       }));
+      const { compare } = new Intl.Collator("en", { numeric: true });
+      all.sort((a, b) => compare(a.target.collectionName, b.target.collectionName));
       showList();
       if (all.length > 20) search.placeholder = `Part of a name, among ${number(all.length)}`;
       if (all.length) return list;
