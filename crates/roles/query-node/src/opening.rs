@@ -311,7 +311,9 @@ impl Node {
                 () = node.shutdown.triggered() => return,
                 opened = node.open(shard, &view, &meta, entries, purpose) => opened,
             };
-            if let Err(failure) = &opened {
+            if let Err(failure) = &opened
+                && !shard.released.is_cancelled()
+            {
                 tracing::warn!(
                     shard = %shard.id, version = %view.version,
                     error = %failure,
