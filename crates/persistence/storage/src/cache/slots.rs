@@ -91,7 +91,9 @@ impl SlotFile {
         for (offset, part) in runs(&extent.slots, at..at + out.len()) {
             file.read_exact_at(&mut out[part.start - at..part.end - at], offset)?;
         }
-        let mut pages = out.chunks(PAGE_BYTES).zip(&extent.checksums[at / PAGE_BYTES..]);
+        let mut pages = out
+            .chunks(PAGE_BYTES)
+            .zip(&extent.checksums[at / PAGE_BYTES..]);
         if pages.any(|(page, expected)| crc32c::crc32c(page) != *expected) {
             let problem = "the disk returned other bytes than were written";
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));

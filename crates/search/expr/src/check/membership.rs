@@ -172,7 +172,7 @@ fn as_elements(
     for value in values {
         match value {
             Value::Float(float) if takes_floats => {
-                elements.extend(exact_int(float).map(Value::Int))
+                elements.extend(exact_int(float).map(Value::Int));
             }
             other => elements.push(literal::cast(other, element)?),
         }
