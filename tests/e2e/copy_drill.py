@@ -191,10 +191,8 @@ def check(uri: str, target: Server, kind: str) -> None:
     if kind == "lite 3":
         create(old, "shapes", [("shape", DataType.GEOMETRY, {})])
         old.insert("shapes", [{"id": 1, "v": vector(1), "shape": "POINT (1 2)"}])
-        # Either the type arrives, or the report names the field.
-        if error := copy(uri, target, "--collection=shapes")["shapes"]["error"]:
-            assert "field shape" in error
-            assert not copy(uri, target, "--collection=shapes", "--skip-field=shapes.shape")["shapes"]["error"]
+        assert not copy(uri, target, "--collection=shapes")["shapes"]["error"]
+        assert new.get("shapes", [1], ["shape"])[0]["shape"] == "POINT (1 2)"
 
 
 def main() -> None:
