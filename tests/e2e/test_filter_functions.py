@@ -9,18 +9,27 @@ from pymilvus import DataType, build_bloom_filter
 
 ROWS = 2600
 WORDS = ["ERROR", "error", "time out", "timeout", "猫の手", "a.b", "line\nbreak"]
+#: Numbers that need all their digits. An approximate parser reads some of them as the neighbouring double.
+DOUBLES = [(i + 0.5) ** 0.5 for i in range(200)]
 
 
 def row(i: int) -> dict:
     text = None if i % 13 == 0 else f"{WORDS[i % 7]} {i % 100} {WORDS[i // 7 % 7]}"
     mixed = [i % 5, str(i % 5), None, {"deep": i % 3}][i % 4]
+    double = DOUBLES[i % len(DOUBLES)]
     return {
         "id": i,
         "v": [float(i), 0.0],
         "text": text,
         "prefix": WORDS[i % 3],
         "tags": [WORDS[i % 5]],
-        "doc": {"text": text if i % 2 else i, "list": [i % 4, 2.5, "x"], "all": {"mixed": mixed}, "cast": mixed},
+        "doc": {
+            "text": text if i % 2 else i,
+            "list": [i % 4, 2.5, "x", double],
+            "all": {"mixed": mixed, "double": double},
+            "cast": mixed,
+            "double": double,
+        },
     }
 
 
@@ -65,6 +74,7 @@ def filled(shared_client, module_collection):
         ("list", "INVERTED", {"json_cast_type": "ARRAY_DOUBLE"}),
         ("all", "AUTOINDEX", {"json_cast_type": "JSON"}),
         ("cast", "INVERTED", {"json_cast_type": "DOUBLE", "json_cast_function": "STRING_TO_DOUBLE"}),
+        ("double", "INVERTED", {"json_cast_type": "DOUBLE"}),
     ]:
         index.add_index(
             "doc", index_type=index_type, index_name=f"of_{key}", params=params | {"json_path": f'doc["{key}"]'}
@@ -92,6 +102,15 @@ def test_filters_pass_the_rows_that_python_finds(client, stage):
         expected = [i for i in range(ROWS) if passes(row(i))]
         assert expected, expression
         assert keys(client, stage, expression, pattern=r"^\p{Han}") == expected, expression
+
+
+@pytest.mark.parametrize(
+    "expression", ['doc["double"] in {x}', 'doc["all"]["double"] in {x}', 'json_contains_any(doc["list"], {x})']
+)
+def test_a_double_in_json_equals_itself(client, stage, expression):
+    expected = list(range(0, ROWS, 2))
+    assert keys(client, stage, expression, x=DOUBLES[::2]) == expected
+    assert keys(client, stage, expression.format(x=DOUBLES[::2])) == expected
 
 
 def test_a_sample_has_its_share_of_the_rows_and_differs_each_time(client, stage):

@@ -158,7 +158,7 @@ async fn failures_say_what_can_be_done_and_never_the_key() {
         ("/422", Code::InvalidArgument, "bad key ***"),
         ("/429", Code::Unavailable, "slow down"),
         ("/short", Code::Unavailable, "for every text"),
-        ("/text", Code::Unavailable, "not JSON"),
+        ("/text", Code::Unavailable, "can't be read as JSON"),
     ] {
         let servers = servers(&format!("{url}{path}"), "");
         assert!(!format!("{servers:?}").contains(KEY));
@@ -281,7 +281,7 @@ async fn vectors_that_do_not_fit_are_refused() {
     for (path, code, expect) in [
         ("many", Code::Unavailable, "more texts"),
         ("none", Code::Unavailable, "every text"),
-        ("large", Code::Unavailable, "too large for a float"),
+        ("large", Code::Unavailable, "number out of range"),
         ("long", Code::InvalidArgument, "3 dimensions"),
     ] {
         let servers = servers("", &format!("{url}/{path}"));

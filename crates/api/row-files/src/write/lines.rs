@@ -82,7 +82,9 @@ pub(super) fn separated<T>(
 pub(super) fn float(out: &mut Vec<u8>, number: f32) -> io::Result<()> {
     let begin = out.len();
     json(out, number)?;
-    if serde_json::from_slice::<f32>(&out[begin..])? == number {
+    #[expect(clippy::cast_possible_truncation, reason = "as readers do")]
+    let read = serde_json::from_slice::<f64>(&out[begin..])? as f32;
+    if read == number {
         return Ok(());
     }
     out.truncate(begin);
@@ -149,4 +151,18 @@ fn text_key(out: &mut Vec<u8>, key: &str) -> io::Result<()> {
 
 fn json(out: &mut Vec<u8>, value: impl Serialize) -> io::Result<()> {
     Ok(serde_json::to_writer(out, &value)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_float_that_rounding_twice_would_change_gets_all_digits() {
+        for (number, expect) in [(0.1, "0.1"), (7.038_531e-26, "7.038530691851209e-26")] {
+            let mut text = Vec::new();
+            float(&mut text, number).unwrap();
+            assert_eq!(String::from_utf8(text).unwrap(), expect);
+        }
+    }
 }

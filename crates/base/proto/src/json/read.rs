@@ -175,7 +175,9 @@ impl<'de> Visitor<'de> for Floats<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
         let end = self.0.len() + MAX_BINARY_DIM as usize;
-        while let Some(number) = list.next_element::<f32>()? {
+        while let Some(number) = list.next_element::<f64>()? {
+            #[expect(clippy::cast_possible_truncation, reason = "rounds as SDKs do")]
+            let number = number as f32;
             if self.0.len() == end {
                 return Err(A::Error::custom(
                     "there are more numbers than any vector has",
@@ -193,6 +195,13 @@ impl<'de> Visitor<'de> for Floats<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_double_between_two_floats_is_rounded_to_the_even_one() {
+        let mut numbers = Vec::new();
+        floats("[1.0000000596046448]", &mut numbers).unwrap();
+        assert_eq!(numbers, [1.0]);
+    }
 
     #[test]
     fn numbers_that_are_no_floats_are_refused() {
