@@ -5,10 +5,11 @@ import os
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 from cluster import Node, run_cluster
+from link import Link
 from pymilvus import DataType, MilvusClient
 from server import StartFailed, wait_until
 
@@ -85,13 +86,16 @@ def paused(*nodes):
         yield
 
 
-@pytest.mark.parametrize("role", ["stream-node", "log-node"])
-def test_a_node_with_another_prefix_is_refused_without_harm_to_the_cluster(cluster, client, new_name, role):
+# The log-node's bucket is slower than a restart would wait for.
+@pytest.mark.parametrize(("role", "round_trip"), [("stream-node", 0), ("log-node", 1)])
+def test_a_node_with_another_prefix_is_refused_without_harm_to_the_cluster(cluster, client, new_name, role, round_trip):
     name = new_name("c")
     create(client, name)
     client.insert(name, rows(range(100)))
     mistyped = extra_node(cluster, f"mistyped-{role}", role, HOLDFAST_STORE__S3__PREFIX="oops")
-    with pytest.raises(StartFailed, match="oops at .* is not where this cluster has its objects: they are in s3://"):
+    refusal = "oops at .* is not where this cluster has its objects: they are in s3://"
+    with closing(Link(round_trip)) as link, pytest.raises(StartFailed, match=refusal):
+        mistyped.env["HOLDFAST_STORE__S3__ENDPOINT"] = f"http://127.0.0.1:{link.to(cluster.s3.port)}"
         mistyped.start(30)
     client.flush(name)
     assert count(client, name) == 100

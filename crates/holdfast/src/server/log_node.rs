@@ -28,9 +28,12 @@ use holdfast_wal_protocol::{
 };
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
 
-/// The start waits this long for proof that the bucket belongs to the cluster. After that the check
-/// continues in the background.
+/// A restart waits this long for proof that the bucket belongs to the cluster, because writers may
+/// need the node's copies. After that the check continues in the background.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same for a node that the cluster does not know yet. With a wrong bucket it would join, get
+/// copies and exit.
+const CONFIRM_TIMEOUT_OF_NEW_NODE: Duration = Duration::from_secs(10);
 /// Interval between checks of a bucket whose cluster is not known yet.
 const BUCKET_RETRY_EVERY: Duration = Duration::from_secs(1);
 
@@ -100,32 +103,45 @@ async fn until_maintenance_refused(
     }
 }
 
-/// Makes sure that sealed segments are uploaded to the cluster's own bucket. Waits while the bucket
+/// Makes sure that sealed segments are uploaded to the cluster's own bucket. False while the bucket
 /// does not answer or no process has claimed it yet; the log-node accepts entries meanwhile.
 async fn confirm_bucket(
     config: &Config,
     meta: &dyn MetaStore,
     cluster: ClusterId,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
+    let has_bucket = config.log_objects.dir.as_os_str().is_empty() && config.store.kind.is_bucket();
+    if !has_bucket {
+        return Ok(true);
+    }
     let claimant = Claimant {
         meta,
         cluster,
         is_shared: true,
     };
-    loop {
-        match config.store.check_claim(claimant).await {
-            Ok(ClaimState::Ours) => return Ok(()),
-            Ok(ClaimState::Unclaimed) => {}
-            Err(error) if error.is::<MetaError>() || config.store.is_unavailable(&error) => {
-                tracing::warn!(
-                    error = format!("{error:#}"),
-                    "cannot check whether the bucket belongs to this cluster: sealed log segments stay on log-nodes until it can be checked"
-                );
-            }
-            Err(error) => return Err(error).context("store"),
+    match config.store.check_claim(claimant).await {
+        Ok(state) => Ok(state == ClaimState::Ours),
+        Err(error) if error.is::<MetaError>() || config.store.is_unavailable(&error) => {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "cannot check whether the bucket belongs to this cluster: sealed log segments stay on log-nodes until it can be checked"
+            );
+            Ok(false)
         }
+        Err(error) => Err(error).context("store"),
+    }
+}
+
+/// Repeats [`confirm_bucket`] until it has an answer.
+async fn until_bucket_confirmed(
+    config: &Config,
+    meta: &dyn MetaStore,
+    cluster: ClusterId,
+) -> anyhow::Result<()> {
+    while !confirm_bucket(config, meta, cluster).await? {
         tokio::time::sleep(BUCKET_RETRY_EVERY).await;
     }
+    Ok(())
 }
 
 /// Runs maintenance until shutdown, on its own thread. Before it sends an object to a bucket, a
@@ -213,21 +229,17 @@ pub(super) async fn open(
     for damage in &recovered.damage {
         tracing::error!(?damage, "the journal is damaged");
     }
-    refuse_second_log_node(&*store, &config.node, place.listener, &connect).await?;
-    let has_bucket = config.log_objects.dir.as_os_str().is_empty() && config.store.kind.is_bucket();
-    let mut confirming = Box::pin({
-        let (config, store) = (config.clone(), Arc::clone(&store));
-        async move {
-            match has_bucket {
-                true => confirm_bucket(&config, &*store, cluster).await,
-                false => Ok(()),
-            }
+    let key = node_key(&config.node);
+    let timeout = match store.get(&key).await.context("etcd")? {
+        Some(read) => {
+            let registered = NodeRegistration::decode(&key, &read.value)?;
+            refuse_second_log_node(&registered, &config.node, place.listener, &connect).await?;
+            CONFIRM_TIMEOUT
         }
-    });
-    // Most configuration errors show up immediately, before any other process knows of this node.
-    let known = tokio::time::timeout(CONFIRM_TIMEOUT, &mut confirming).await;
-    let is_confirmed = known.is_ok();
-    known.unwrap_or(Ok(()))?;
+        None => CONFIRM_TIMEOUT_OF_NEW_NODE,
+    };
+    let known = tokio::time::timeout(timeout, confirm_bucket(config, &*store, cluster)).await;
+    let is_confirmed = known.unwrap_or(Ok(false))?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let device = ThreadDevice::new(journal, disk, &dir, config.log_node.reads_max);
     let device: Arc<dyn Device> = Arc::new(device);
@@ -272,12 +284,12 @@ pub(super) async fn open(
         },
     );
     let maintenance = shutdown.spawn({
-        let shutdown = shutdown.clone();
+        let (config, store, shutdown) = (config.clone(), Arc::clone(&store), shutdown.clone());
         async move {
             if !is_confirmed {
                 tokio::select! {
                     () = shutdown.triggered() => return Ok(()),
-                    known = confirming => known?,
+                    known = until_bucket_confirmed(&config, &*store, cluster) => known?,
                 }
             }
             run_maintenance(maintenance, &shutdown)
@@ -301,20 +313,15 @@ pub(super) async fn open(
 
 /// Refuses to start if a log-node with this name answers: its copies would count as lost.
 async fn refuse_second_log_node(
-    store: &dyn MetaStore,
+    registered: &NodeRegistration,
     node: &str,
     listener: &TcpListener,
     connect: &TcpConnect,
 ) -> anyhow::Result<()> {
-    let key = node_key(node);
-    let Some(read) = store.get(&key).await.context("etcd")? else {
-        return Ok(());
-    };
-    let registered = NodeRegistration::decode(&key, &read.value)?;
     if who_listens(&registered.address, listener).await != Occupant::Another {
         return Ok(());
     }
-    match ask_node(connect, &registered).await {
+    match ask_node(connect, registered).await {
         Ok(report) if report.status.node == node => bail!(
             "log-node {node:?} runs already, at {}: every log-node needs a name of its own, the same at every start (setting \
              node)",
