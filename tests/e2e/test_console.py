@@ -154,6 +154,31 @@ def test_structs_are_in_the_schema_and_in_the_rows(page, open_server):
     expect(page.get_by_role("row").filter(has_text="parts[v]")).to_contain_text("ArrayOfVector<FloatVector(2)>(4)")
 
 
+def test_vectors_in_structs_are_searched_by_element_and_by_list(page, open_server):
+    client = books(open_server, "tokens")
+    struct = client.create_struct_field_schema()
+    index = client.prepare_index_params()
+    for name, metric in (("chunk", "L2"), ("token", "MAX_SIM_IP")):
+        struct.add_field(name, DataType.FLOAT_VECTOR, dim=2)
+        index.add_index(f"parts[{name}]", index_type="HNSW", metric_type=metric)
+    schema = client.create_schema().add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("parts", DataType.ARRAY, element_type=DataType.STRUCT, struct_schema=struct, max_capacity=2)
+    client.create_collection("texts", schema=schema, index_params=index)
+    vectors = {1: [[1, 0], [0, 4]], 2: [[2, 0], [0, 5]]}
+    client.insert("texts", [{"id": i, "parts": [{"chunk": v, "token": v} for v in vectors[i]]} for i in vectors])
+    client.close()
+    page.goto(f"{open_server.http}/ui/#/collection?db=tokens&name=texts&tab=search")
+    hits = field(page, "Hits")
+    enter(page, "Search for", "[0, 0]")
+    expect(hits.get_by_role("button")).to_have_text(["1", "2", "1", "2"])
+    expect(hits).to_contain_text("offset")
+    field(page, "In the field").select_option("parts[token]")
+    assert field(page, "Search for").get_attribute("placeholder").startswith("[[")
+    enter(page, "Search for", "[[1, 0], [0, 1]]")
+    expect(hits.get_by_role("button")).to_have_text(["2", "1"])
+    expect(hits).to_contain_text("7.0000")
+
+
 def test_a_wrong_delete_is_undone_on_the_time_line(page, open_server):
     client = books(open_server, "mistakes")
     page.goto(f"{open_server.http}/ui/#/collection?db=mistakes&name=books")

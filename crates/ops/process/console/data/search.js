@@ -17,7 +17,7 @@ import {
   submit,
   toolbar,
 } from "../lib/widgets.js";
-import { isVector, keyOf, readableVectors, scalarOutputs, typeName } from "./fields.js";
+import { allFields, isVector, keyOf, readableVectors, scalarOutputs, typeName } from "./fields.js";
 import { filterInput, rowColumns, similarColumn } from "./rows.js";
 
 const EXPLAIN = "$explain";
@@ -76,11 +76,13 @@ function hitCards(target, about, { hits, took, metric }) {
 export function searchTab(target, about, query) {
   const computed = about.fields.filter((it) => isVector(it) && it.isFunctionOutput);
   const stored = readableVectors(about);
-  const ways = [...(stored.length ? ["Row", "Vector"] : []), ...(computed.length ? ["Text"] : [])];
-  if (!ways.length)
-    return card("", empty("search", "All vectors are in structs", "Search them from a client, or through REST."));
-  const by = select(ways, computed.length && !query.has("row") ? "Text" : "Row", { onchange: () => adapt() });
-  const field = select([]);
+  const inStructs = allFields(about).filter((it) => it.type === "ArrayOfVector");
+  /** @type {Record<string, Field[]>} */
+  const fieldsBy = { Row: stored, Vector: [...stored, ...inStructs], Text: computed };
+  const ways = Object.keys(fieldsBy).filter((way) => fieldsBy[way].length);
+  const by = select(ways, computed.length && !query.has("row") ? "Text" : ways[0], { onchange: () => adapt() });
+  const field = select([], undefined, { onchange: () => showHint() });
+  const metricOfField = () => about.indexes.find((index) => index.fieldName === field.value)?.metricType || "Distance";
   const text = input({ type: "search", required: true, value: query.get("row") ?? "" });
   const filter = filterInput(about, "");
   const limit = input({ type: "number", min: 1, value: 10, required: true, class: "short" });
@@ -91,17 +93,22 @@ export function searchTab(target, about, query) {
     card("", empty("search", "Find the nearest rows", "Enter what to search for, and press Search.")),
   );
   const adapt = () => {
-    const fields = by.value === "Text" ? computed : stored;
-    fill(field, [...select(fields.map((it) => it.name)).options]);
+    fill(field, [...select(fieldsBy[by.value].map((it) => it.name)).options]);
+    field.selectedIndex = 0;
+    showHint();
+  };
+  const showHint = () => {
+    const example = metricOfField().startsWith("MAX_SIM") ? "[[0.1, 0.2, …], …]" : "[0.1, 0.2, …]";
     /** @type {Record<string, string>} */
     const hints = {
       Row: `The ${keyOf(about).name} of a row`,
-      Vector: `[0.1, 0.2, …] as ${typeName(fields[0])}`,
+      Vector: `${example} for ${typeName(fieldsBy[by.value][field.selectedIndex])}`,
       Text: "Some words",
     };
     text.placeholder = hints[by.value];
   };
   const search = async () => {
+    const metric = metricOfField();
     const began = performance.now();
     const hits = await rest("entities/search", {
       ...target,
@@ -113,7 +120,6 @@ export function searchTab(target, about, query) {
       searchParams: { params: explain.checked ? { explain: true } : {} },
       consistencyLevel: "Strong",
     });
-    const metric = about.indexes.find((index) => index.fieldName === field.value)?.metricType || "Distance";
     return { hits, took: performance.now() - began, metric };
   };
   const run = () =>
