@@ -141,6 +141,9 @@ def test_a_standby_keeps_what_a_primary_that_went_back_in_time_lacks(tmp_path, r
         shutil.rmtree(east.data_dir)
         (tmp_path / "earlier").rename(east.data_dir)
         east.start(TIMEOUT)
+        # A switchover asks for the same confirmation as a synchronous write.
+        with pytest.raises(RuntimeError, match="the primary lacks"):
+            west.region("switchover")
         wait_until("it refuses to follow", lambda: "the primary lacks" in west.state().get("problem", ""), TIMEOUT)
         east.kill9()
         west.region("failover", "--assume-dead")

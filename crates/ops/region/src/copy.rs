@@ -97,6 +97,7 @@ impl Copier {
             group: self.group.clone(),
             after,
             is_seeding,
+            only_compares: false,
         };
         let address = self.address.clone();
         let mut client = client(self.link.connect_separately(&address)?);

@@ -28,7 +28,9 @@ use crate::{
     terms::{
         self, for_each, group_names,
         lease::{Leases, Policy},
-        log_change, no_other_site, transitions,
+        log_change, no_other_site,
+        peer::Compared,
+        transitions,
     },
     witness::Witness,
 };
@@ -40,6 +42,7 @@ pub struct Fence {
     /// Its own, so that no lease waits behind records.
     pub(crate) link: Arc<Link>,
     pub(crate) witness: Option<Witness>,
+    pub(crate) compared: Arc<Compared>,
     meta: Arc<dyn MetaStore>,
     clock: Arc<dyn Clock>,
     /// The catalog's store holds this fence.
@@ -63,6 +66,7 @@ impl Fence {
             policy: Policy::new(options),
             link: Link::new(options)?,
             witness: Witness::new(options, locations)?,
+            compared: Arc::default(),
             meta,
             clock,
             catalog: OnceLock::new(),

@@ -11,8 +11,10 @@
 //! | `driver`      | runs the machine, in the process with the active coordinator |
 //! | `peer`        | calls to another site                                        |
 //! | `service`     | answers them                                                 |
+//! | `history`     | whether the primary has all that this site has               |
 
 mod driver;
+mod history;
 pub(crate) mod lease;
 pub(crate) mod machine;
 pub(crate) mod peer;

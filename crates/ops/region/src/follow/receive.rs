@@ -89,15 +89,10 @@ impl Follower {
             .map(|it| self.region.channels_of(it))
             .unwrap_or_default()
         {
-            let end = self.region.log_end(channel).await?;
-            let digest = self.region.digest_of_record(channel, end).await?;
+            let end = self.region.last_record(channel).await?;
             // An owner that has just started knows only the timestamp of its last record.
-            self.entry(&mut batch, channel.0).closed = Some(ChannelPoint { lsn: end.0, ts });
-            ends.push(pb::ReplicatedEnd {
-                channel: channel.0,
-                lsn: end.0,
-                blake3: digest.map(|it| it.0.to_vec()).unwrap_or_default().into(),
-            });
+            self.entry(&mut batch, channel.0).closed = Some(ChannelPoint { lsn: end.lsn, ts });
+            ends.push(end);
         }
         self.append(&mut batch).await?;
         Ok(ends)

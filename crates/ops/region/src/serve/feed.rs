@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 use bytes::Bytes;
 use futures::{
     FutureExt, StreamExt,
-    future::join_all,
+    future::{join_all, try_join_all},
     stream::{self, BoxStream, SelectAll},
 };
 use holdfast_meta::{
@@ -87,7 +87,10 @@ impl Feed {
         if request.is_seeding {
             return self.send_seed(group).await;
         }
-        let sent = Box::pin(self.send_all(group, &request.after)).await;
+        let sent = match request.only_compares {
+            true => Box::pin(self.compare(group, &request.after)).await,
+            false => Box::pin(self.send_all(group, &request.after)).await,
+        };
         if sent
             .as_ref()
             .is_err_and(|failure| failure.code == Code::SnapshotTooOld)
@@ -103,6 +106,20 @@ impl Feed {
             }
         }
         sent
+    }
+
+    /// Checks that the logs here continue after these records, and sends the present revision.
+    async fn compare(&self, group: &Group, after: &[pb::ReplicatedEnd]) -> Result<(), Failure> {
+        let revision = self.region.meta.range(keys::CLUSTER_ID).await?.revision;
+        let mut checks = Vec::new();
+        for channel in self.region.channels_of(group) {
+            let end = after.iter().find(|end| end.channel == channel.0);
+            checks.push(self.open_log(channel, end));
+        }
+        try_join_all(checks).await?;
+        let logs = Vec::new();
+        self.send(Body::BaseEnd(pb::ReplicatedBaseEnd { revision, logs }))
+            .await
     }
 
     /// Sends a base, and all that comes after these records.

@@ -1,6 +1,6 @@
 //! Calls to another site about terms and salvages.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_meta::topology::{Group, Site, SiteId, Topology};
 use holdfast_proto::admin::{
@@ -8,13 +8,19 @@ use holdfast_proto::admin::{
 };
 use holdfast_sites::{Connection, failure_of};
 use holdfast_types::{ChannelId, Code, Failure, Lsn, limits::MAX_RECORD_BYTES};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
 use tonic::{Response, Status};
 
-use super::within;
+use super::{machine::HOLD_MAX, within};
 use crate::Fence;
 
 /// The largest answer: a file of a salvage that ends with the largest record.
 const ANSWER_BYTES_MAX: usize = 2 * MAX_RECORD_BYTES;
+
+/// By site and group: set once that site has told this process that it has nothing which this one
+/// lacks. A site goes back in time only while its processes are down, so once is enough.
+pub(crate) type Compared = Mutex<BTreeMap<(SiteId, String), Arc<OnceCell<()>>>>;
 
 /// Another site.
 pub(crate) struct Peer {
@@ -22,6 +28,7 @@ pub(crate) struct Peer {
     client: TermsClient<Connection>,
     /// How long it may take for a call that waits for nothing.
     timeout: Duration,
+    compared: Arc<Compared>,
 }
 
 /// What another site has said about itself.
@@ -52,6 +59,7 @@ impl Fence {
             site,
             client: client.max_decoding_message_size(ANSWER_BYTES_MAX),
             timeout: self.policy.timeout,
+            compared: Arc::clone(&self.compared),
         })
     }
 
@@ -104,28 +112,56 @@ impl Peer {
         within(self.timeout + wait, &self.site.name, answering).await
     }
 
-    /// Waits at most `wait` until it has stored these things of the term of `group`.
+    /// Checks that positions and revisions mean the same at both sites, unless that is known.
+    async fn compare_history(&self, group: &Group, wait: Duration) -> Result<(), Failure> {
+        let key = (self.site.id, group.name.clone());
+        let compared = Arc::clone(self.compared.lock().entry(key).or_default());
+        let comparing = || async move {
+            let request = ConfirmRequest {
+                compares_history: true,
+                ..confirm_request(group, wait)
+            };
+            let mut client = self.client();
+            // Both sites may have to read their archives.
+            let limit = wait.max(HOLD_MAX);
+            self.answer(limit, client.confirm(request)).await.map(drop)
+        };
+        compared.get_or_try_init(comparing).await?;
+        Ok(())
+    }
+
+    /// Waits at most `wait` until it has stored these things of the term of `group`. The first call
+    /// of a process compares the histories before that.
     pub(crate) async fn confirm(
         &self,
         group: &Group,
         wanted: &Wanted,
         wait: Duration,
     ) -> Result<(), Failure> {
+        Box::pin(self.compare_history(group, wait)).await?;
         let mut records = Vec::with_capacity(wanted.records.len());
         for (channel, lsn) in &wanted.records {
             let (channel, lsn) = (channel.0, lsn.0);
             records.push(ConfirmedRecord { channel, lsn });
         }
         let request = ConfirmRequest {
-            group: group.name.clone(),
-            term: group.term,
-            primary: group.primary.0,
             records,
             revision: wanted.revision,
             with_manifests: wanted.with_manifests,
-            wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
+            ..confirm_request(group, wait)
         };
         let mut client = self.client();
         self.answer(wait, client.confirm(request)).await.map(drop)
+    }
+}
+
+/// A request that asks for nothing yet.
+fn confirm_request(group: &Group, wait: Duration) -> ConfirmRequest {
+    ConfirmRequest {
+        group: group.name.clone(),
+        term: group.term,
+        primary: group.primary.0,
+        wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
+        ..ConfirmRequest::default()
     }
 }

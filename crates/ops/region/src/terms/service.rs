@@ -71,6 +71,14 @@ impl Region {
 
     /// The first thing of those asked for that is not stored here.
     async fn lacks(&self, request: &ConfirmRequest) -> Result<Option<String>, Failure> {
+        if request.compares_history
+            && let Err(failure) = Box::pin(self.compare_history(&request.group)).await
+        {
+            return match matches!(failure.code, Code::Corrupt | Code::SnapshotTooOld) {
+                true => Err(Failure::new(Code::Unavailable, failure.message)),
+                false => Ok(Some(format!("a comparison with its primary ({failure})"))),
+            };
+        }
         for record in &request.records {
             let (channel, lsn) = (ChannelId(record.channel), Lsn(record.lsn));
             match self.log_end(channel).await {
