@@ -50,6 +50,8 @@ pub(super) struct Progress {
     /// When the closed timestamp last rose.
     advanced: Instant,
     problem: String,
+    /// As in [`Followed`], once that was read.
+    has_caught_up: bool,
 }
 
 impl Progress {
@@ -60,6 +62,7 @@ impl Progress {
             events: 0,
             advanced: Instant::now(),
             problem: String::new(),
+            has_caught_up: false,
         }
     }
 
@@ -155,10 +158,12 @@ impl Progress {
     }
 
     /// What the freshness becomes. A site that starts is not ready before it has the manifests too,
-    /// unless it can't reach the primary.
+    /// unless it can't reach the primary and has caught up before.
     fn freshness(&self, before: Freshness, pending_manifests: u64) -> Freshness {
         match before {
-            Freshness::Starting if !self.problem.is_empty() => Freshness::Stale,
+            Freshness::Starting if self.has_caught_up && !self.problem.is_empty() => {
+                Freshness::Stale
+            }
             Freshness::Starting if pending_manifests > 0 => before,
             Freshness::Current if self.is_cut_off() => Freshness::Stale,
             _ if self.is_current() => Freshness::Current,
@@ -197,6 +202,11 @@ impl Follower {
             Some(before) => before,
             None => region.followed(name).await?.unwrap_or_default(),
         };
+        self.progress.send_if_modified(|progress| {
+            progress.has_caught_up = before.has_caught_up || progress.is_current();
+            // Only this task looks at it.
+            false
+        });
         let known = self.freshness().unwrap_or_default();
         let (now, freshness) = {
             let progress = self.progress.borrow();
@@ -208,7 +218,7 @@ impl Follower {
             };
             let mut now = Followed {
                 closed: progress.closed().max(before.closed),
-                has_caught_up: before.has_caught_up || progress.is_current(),
+                has_caught_up: progress.has_caught_up,
                 problem,
                 ..before.clone()
             };
@@ -294,8 +304,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_seeded_site_whose_first_connection_fails_is_not_ready_until_it_has_caught_up() {
+        let mut progress = Progress::new();
+        let freshness = |progress: &Progress| progress.freshness(Freshness::Starting, 0);
+        progress.broke(&Failure::new(Code::Unavailable, "refused"));
+        assert_eq!(freshness(&progress), Freshness::Starting);
+        report(&mut progress, &[(0, 7, 9_000)]);
+        assert_eq!(freshness(&progress), Freshness::Starting);
+        progress.appended(ChannelId(0), Lsn(7), 70);
+        assert_eq!(freshness(&progress), Freshness::Current);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn reads_are_stale_from_silence_or_a_break_until_the_site_has_caught_up() {
         let mut progress = Progress::new();
+        progress.has_caught_up = true;
         report(&mut progress, &[(0, 0, 1_000)]);
         progress.appended(ChannelId(0), Lsn(0), 0);
         assert_eq!(
