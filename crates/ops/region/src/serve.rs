@@ -113,9 +113,7 @@ impl Region {
         let point = point.await?;
         // After the point: a channel that is followed by now has answered without asking anybody.
         // Only the next primary can have acknowledged writes that it lacks.
-        let ours = self.topology()?;
-        let our = ours.group_of(channel);
-        if !ours.is_home(our) || our.term != group.term {
+        if !self.fence.is_still_primary(channel, group.term).await? {
             return Err(not_primary(&group.name, group.term));
         }
         Ok(pb::ReplicatedPoint {

@@ -119,6 +119,19 @@ impl Fence {
         }
     }
 
+    /// Whether this site is the primary of a channel in a term. With a witness that takes a lease: the
+    /// partner may have taken over without this site or a third one hearing of it.
+    pub(crate) async fn is_still_primary(
+        &self,
+        channel: ChannelId,
+        term: u64,
+    ) -> Result<bool, Failure> {
+        self.check_current(channel).await?;
+        let topology = self.topology().ok_or_else(no_other_site)?;
+        let group = topology.group_of(channel);
+        Ok(topology.is_home(group) && group.term == term)
+    }
+
     fn why_not(&self, group: &Group) -> &'static str {
         match self.policy.synchronous {
             _ if group.failover.pairing == Pairing::Alone => {
@@ -214,5 +227,62 @@ impl WriteGuard for Fence {
             true => self.wait_for_lease(group).await,
             false => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::OnceLock;
+
+    use holdfast_meta::{
+        Catalog, MemoryStore, MetaStore,
+        topology::{Failover, Site, SiteId},
+    };
+    use holdfast_runtime::ManualClock;
+    use holdfast_sites::{Link, Options};
+    use holdfast_types::Timestamp;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::terms::lease::Policy;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_primary_that_may_have_been_replaced_vouches_for_no_read_of_another_site() {
+        let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
+        let catalog = Catalog::open(Arc::clone(&meta), Timestamp(1))
+            .await
+            .unwrap();
+        let mut topology = Topology::alone(Site::default());
+        topology.groups[0].failover = Failover {
+            pairing: Pairing::Paired,
+            partner: SiteId(1),
+            has_witness: true,
+            ..Failover::default()
+        };
+        catalog
+            .update_topology(|_| Ok(topology.clone()))
+            .await
+            .unwrap();
+        let (options, clock) = (Options::default(), ManualClock::new(1));
+        let fence = Fence {
+            policy: Policy::new(&options),
+            link: Link::new(&options).unwrap(),
+            witness: None,
+            compared: Arc::default(),
+            meta,
+            clock: Arc::new(clock.clone()),
+            catalog: OnceLock::from(Arc::downgrade(&catalog)),
+            leases: watch::Sender::default(),
+        };
+        fence.leases.send_modify(|all| {
+            let leases = all.entry(topology.groups[0].name.clone()).or_default();
+            leases.given(SiteId(1), 1, fence.policy.lease());
+        });
+        assert_eq!(fence.is_still_primary(ChannelId(0), 1).await, Ok(true));
+        assert_eq!(fence.is_still_primary(ChannelId(0), 2).await, Ok(false));
+
+        clock.advance(fence.policy.lease());
+        let refused = fence.is_still_primary(ChannelId(0), 1).await.unwrap_err();
+        assert!(refused.message.contains("may have taken over"), "{refused}");
     }
 }
