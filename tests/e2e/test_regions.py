@@ -219,6 +219,7 @@ def test_no_call_fails_in_a_switchover_by_command_or_by_milvus_call(regions):
         wait_for_writes()
 
     assert (east.state()["role"], east.state()["term"]) == ("primary", term + 2)
+    assert [(line["user"], line["result"]) for line in audited(east, "HandOver")] == [("root", "ok")]
     assert primary_for_pymilvus() == east.address
     assert [count(site.client(), "counted") for site in regions.sites] == [len(written)] * 2
     info = west.client().get_replicate_info("east", "channel_0")

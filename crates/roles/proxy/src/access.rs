@@ -183,6 +183,21 @@ impl Proxy {
         request: Request<T>,
         answer: impl FnOnce(T) -> F,
     ) -> Result<tonic::Response<R>, Status> {
+        let answer = Box::pin(self.run_audited(call, request, answer)).await?;
+        let answer = answer.map_err(|failure| holdfast_proto::status::tonic_status(&failure))?;
+        Ok(tonic::Response::new(answer))
+    }
+
+    /// Like [`Self::answer_admin`], for a service that encodes the failures of `answer` itself.
+    ///
+    /// # Errors
+    /// The caller is refused.
+    pub async fn run_audited<T: Send + Sync, R, F: Future<Output = Result<R, Failure>>>(
+        &self,
+        call: &'static str,
+        request: Request<T>,
+        answer: impl FnOnce(T) -> F,
+    ) -> Result<Result<R, Failure>, Status> {
         let admitted = admit_admin(self, call, Class::Definition, request, |_| Names::default());
         let (request, event) = admitted.await?;
         let answer = answer(request).await;
@@ -194,8 +209,7 @@ impl Proxy {
                     .map_or("ok", |failure| failure.code.name()),
             );
         }
-        let answer = answer.map_err(|failure| holdfast_proto::status::tonic_status(&failure))?;
-        Ok(tonic::Response::new(answer))
+        Ok(answer)
     }
 }
 

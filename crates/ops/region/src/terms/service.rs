@@ -135,8 +135,8 @@ impl Terms for Region {
     }
 
     async fn hand_over(&self, request: Request<HandOverRequest>) -> Answer<HandOverReply> {
-        let request = self.proxy.admit_site("HandOver", request).await?;
-        let handed = self.answer_hand_over(request).await;
+        let run = |request| Box::pin(self.answer_hand_over(request));
+        let handed = self.proxy.run_audited("HandOver", request, run).await?;
         answer(handed.map(|topology| HandOverReply { topology }))
     }
 
@@ -159,8 +159,12 @@ impl Terms for Region {
         &self,
         request: Request<DiscardSalvageRequest>,
     ) -> Answer<DiscardSalvageReply> {
-        let request = self.proxy.admit_site("DiscardSalvage", request).await?;
-        let discarded = self.discard_own(&request.id).await;
+        let run =
+            |request: DiscardSalvageRequest| async move { self.discard_own(&request.id).await };
+        let discarded = self
+            .proxy
+            .run_audited("DiscardSalvage", request, run)
+            .await?;
         answer(discarded.map(|()| DiscardSalvageReply {}))
     }
 
@@ -168,8 +172,10 @@ impl Terms for Region {
         &self,
         request: Request<ApplySalvageRequest>,
     ) -> Answer<ApplySalvageReply> {
-        let request = self.proxy.admit_site("ApplySalvage", request).await?;
-        let applied = Box::pin(self.apply_here(&request.id, request.overwrite)).await;
+        let run = |request: ApplySalvageRequest| async move {
+            Box::pin(self.apply_here(&request.id, request.overwrite)).await
+        };
+        let applied = self.proxy.run_audited("ApplySalvage", request, run).await?;
         answer(applied.map(|collections| ApplySalvageReply { collections }))
     }
 
