@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::{CollectionMeta, DatabaseMeta, LoadSpec};
+use holdfast_meta::{CollectionMeta, DatabaseMeta, LoadSpec, collection_not_loaded};
 use holdfast_node_api::{
     coordinator::{CollectionName, LoadRequest, LoadState},
     query_node::LoadProgress,
@@ -56,10 +56,9 @@ impl CoordinatorService {
         };
         let wanted = LoadRequest {
             name: name.clone(),
-            partitions: Vec::new(),
-            fields: Vec::new(),
             replicas,
             resource_groups,
+            ..LoadRequest::default()
         };
         let (replicas, groups) = replicas_and_groups(&wanted, spec.replicas, &spec.groups)?;
         if replicas == spec.replicas && groups == spec.groups {
@@ -170,8 +169,20 @@ fn with_default_replicas(
 
 /// What is loaded after this call.
 fn new_spec(meta: &CollectionMeta, load: &LoadRequest) -> Result<LoadSpec, Failure> {
-    let requested = ids_of(meta, &load.partitions)?;
-    let fields = fields(meta, &load.fields)?;
+    // The lists of a refresh may be older than a release, which they would undo.
+    let loaded = || {
+        meta.load
+            .as_ref()
+            .ok_or_else(|| collection_not_loaded(&meta.name))
+    };
+    let requested = match load.keeps_partitions {
+        true => loaded()?.partitions.clone(),
+        false => ids_of(meta, &load.partitions)?,
+    };
+    let fields = match load.keeps_fields {
+        true => loaded()?.fields.clone(),
+        false => fields(meta, &load.fields)?,
+    };
     let Some(old) = &meta.load else {
         let (replicas, groups) = replicas_and_groups(load, 1, &[])?;
         return Ok(LoadSpec {

@@ -101,6 +101,34 @@ async fn every_vector_needs_an_index() {
 }
 
 #[tokio::test]
+async fn a_refresh_does_not_undo_what_overtook_it() {
+    let w = World::new().await;
+    w.indexed().await;
+    let refresh = LoadRequest {
+        keeps_partitions: true,
+        keeps_fields: true,
+        ..partitions(&["p", "q"])
+    };
+    let narrow = LoadRequest {
+        fields: strings(&["id", "vec"]),
+        ..partitions(&["p", "q"])
+    };
+    w.service.load(&narrow).await.unwrap();
+    w.service
+        .release_partitions(&on("c"), &strings(&["q"]))
+        .await
+        .unwrap();
+    w.service.load(&refresh).await.unwrap();
+    assert_eq!(w.loaded(), Some(strings(&["p"])));
+    assert_eq!(w.c().load.as_ref().unwrap().fields.len(), 2);
+
+    w.service.release(&on("c")).await.unwrap();
+    let failure = w.service.load(&refresh).await.unwrap_err();
+    assert_eq!(failure.code, Code::CollectionNotLoaded, "{failure}");
+    assert_eq!(w.loaded(), None);
+}
+
+#[tokio::test]
 async fn invalid_loads_are_refused() {
     let w = World::new().await;
     w.indexed().await;

@@ -78,7 +78,8 @@ pub(crate) async fn partitions(
     Ok(status::ok())
 }
 
-/// Fills in the loaded partitions and fields where a refresh names none, which would mean all.
+/// Has the coordinator keep the loaded partitions and fields where a refresh names none. They are
+/// also listed, because a coordinator of an older release takes an empty list for all.
 fn keep_selection(proxy: &Proxy, load: &mut LoadRequest) -> Result<(), Failure> {
     let snapshot = proxy.snapshot();
     let meta = snapshot.resolve(&load.name.database, &load.name.collection)?;
@@ -86,6 +87,7 @@ fn keep_selection(proxy: &Proxy, load: &mut LoadRequest) -> Result<(), Failure> 
         return Ok(());
     };
     if load.partitions.is_empty() {
+        load.keeps_partitions = true;
         let kept = meta
             .partitions
             .iter()
@@ -93,6 +95,7 @@ fn keep_selection(proxy: &Proxy, load: &mut LoadRequest) -> Result<(), Failure> 
         load.partitions = kept.map(|p| p.name.clone()).collect();
     }
     if load.fields.is_empty() {
+        load.keeps_fields = true;
         let kept = meta
             .schema
             .fields
@@ -134,6 +137,8 @@ pub(super) fn load(
         fields,
         replicas,
         resource_groups: groups.to_vec(),
+        keeps_partitions: false,
+        keeps_fields: false,
     })
 }
 

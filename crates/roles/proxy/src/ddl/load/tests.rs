@@ -120,7 +120,7 @@ async fn an_invalid_load_is_refused_with_the_name_of_the_field() {
     assert_eq!(
         parts.script().calls,
         [
-            r#"LoadRequest { name: CollectionName { database: "default", collection: "c" }, partitions: [], fields: [], replicas: 1, resource_groups: ["rg"] }"#
+            r#"LoadRequest { name: CollectionName { database: "default", collection: "c" }, partitions: [], fields: [], replicas: 1, resource_groups: ["rg"], keeps_partitions: false, keeps_fields: false }"#
         ]
     );
 }
@@ -178,5 +178,35 @@ async fn nodes_are_found_by_their_numbers_when_segments_are_moved() {
         [
             r#"RelocateRequest { name: CollectionName { database: "default", collection: "c" }, from: "b", to: ["a", "number 7"], segments: [3] }"#
         ]
+    );
+}
+
+#[tokio::test]
+async fn a_refresh_leaves_the_selection_to_the_coordinator_and_lists_it_for_an_older_one() {
+    let (proxy, parts) = fakes::proxy().await;
+    fakes::collection(&proxy, "c").await;
+    let id = proxy.snapshot().resolve("default", "c").unwrap().id;
+    let loaded = proxy.catalog.update_collection(id, None, |old| {
+        let mut new = old.clone();
+        new.load = Some(holdfast_meta::LoadSpec {
+            partitions: old.partitions.iter().map(|p| p.id).collect(),
+            ..holdfast_meta::LoadSpec::whole(1)
+        });
+        Ok(new)
+    });
+    loaded.await.unwrap();
+    let request = milvus::LoadCollectionRequest {
+        collection_name: "c".to_owned(),
+        refresh: true,
+        ..Default::default()
+    };
+    collection(&proxy, &fakes::caller(""), request)
+        .await
+        .unwrap();
+    let call = parts.script().calls.concat();
+    assert!(call.contains(r#"partitions: ["_default"]"#), "{call}");
+    assert!(
+        call.contains("keeps_partitions: true, keeps_fields: true"),
+        "{call}"
     );
 }
