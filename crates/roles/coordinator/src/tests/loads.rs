@@ -11,6 +11,7 @@ use holdfast_node_api::{
 use holdfast_types::{Code, DataType, Failure, FieldSchema, ResourceGroupSize};
 
 use super::{
+    ddl::set,
     fixtures::{field, schema},
     world::{World, new, on, refused, refused_as, whole},
 };
@@ -350,6 +351,31 @@ async fn as_many_replicas_are_loaded_as_there_are_nodes_for() {
     assert_eq!(replicas(), Some(2), "nobody chose another number");
     load(1).await.unwrap();
     assert_eq!(replicas(), Some(1));
+}
+
+#[tokio::test]
+async fn properties_change_the_replicas_of_what_is_loaded_and_load_nothing() {
+    let w = World::new().await;
+    w.indexed().await;
+    *w.queries.nodes.lock() = vec!["a".into(), "b".into()];
+    let (c, key) = (on("c"), "collection.replica.number");
+    let replicas = || w.c().load.as_ref().map(|load| load.replicas);
+    w.service.load(&partitions(&["p"])).await.unwrap();
+    for number in [2_u32, 1] {
+        let change = set(key, &number.to_string());
+        w.service.alter_collection(&c, &change).await.unwrap();
+        assert_eq!(replicas(), Some(number));
+        assert_eq!(w.loaded(), Some(strings(&["p"])));
+    }
+
+    w.service.release(&c).await.unwrap();
+    w.service
+        .alter_collection(&c, &set(key, "2"))
+        .await
+        .unwrap();
+    assert_eq!(replicas(), None);
+    w.service.load(&whole()).await.unwrap();
+    assert_eq!(replicas(), Some(2));
 }
 
 #[tokio::test]
