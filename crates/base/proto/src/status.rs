@@ -47,6 +47,7 @@ fn public_error(code: Code) -> PublicError {
         Code::DatabaseNotFound => request_error(800, ErrorCode::UnexpectedError),
         Code::CollectionNotFound => request_error(100, ErrorCode::CollectionNotExists),
         Code::CollectionNotLoaded => request_error(101, ErrorCode::UnexpectedError),
+        Code::TooManyCollections => request_error(102, ErrorCode::UnexpectedError),
         Code::PartitionNotFound => request_error(200, ErrorCode::MetaFailed),
         Code::PartitionNotLoaded => request_error(201, ErrorCode::UnexpectedError),
         Code::IndexNotFound => request_error(700, ErrorCode::IndexNotExist),
@@ -126,7 +127,9 @@ pub fn tonic_status(failure: &Failure) -> tonic::Status {
         Code::AliasNameConflict | Code::AliasExists | Code::ResourceGroupExists => {
             tonic::Code::AlreadyExists
         }
-        Code::RateLimited | Code::QuotaExceeded => tonic::Code::ResourceExhausted,
+        Code::RateLimited | Code::QuotaExceeded | Code::TooManyCollections => {
+            tonic::Code::ResourceExhausted
+        }
         Code::NotOwner | Code::Unavailable => tonic::Code::Unavailable,
         Code::DeadlineExceeded => tonic::Code::DeadlineExceeded,
         Code::OutcomeUnknown => tonic::Code::Unknown,
@@ -159,7 +162,7 @@ fn public_text(failure: &Failure) -> String {
 mod tests {
     use super::*;
 
-    const ALL: [Code; 30] = [
+    const ALL: [Code; 31] = [
         Code::InvalidArgument,
         Code::SchemaForbids,
         Code::DatabaseNotFound,
@@ -180,6 +183,7 @@ mod tests {
         Code::SchemaMismatch,
         Code::RateLimited,
         Code::QuotaExceeded,
+        Code::TooManyCollections,
         Code::NotOwner,
         Code::NotPrimary,
         Code::Unavailable,
@@ -224,6 +228,7 @@ mod tests {
         check(Code::SnapshotTooOld, (1100, 5, false));
         check(Code::RateLimited, (8, 49, true));
         check(Code::QuotaExceeded, (9, 48, false));
+        check(Code::TooManyCollections, (102, 1, false));
         check(Code::NotOwner, (503, 46, true));
         check(Code::Internal, (65_535, 1, false));
     }

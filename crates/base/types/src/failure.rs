@@ -46,6 +46,8 @@ pub enum Code {
     RateLimited,
     /// A quota (memory, disk) is used up: writes are refused until there is free space.
     QuotaExceeded,
+    /// The database has its maximum number of collections.
+    TooManyCollections,
     /// Another node owns this now: send the request there.
     NotOwner,
     /// Another site is the primary, or is about to be. Nothing was done: send the request there.
@@ -93,6 +95,7 @@ impl Code {
             Self::SchemaMismatch => "schema_mismatch",
             Self::RateLimited => "rate_limited",
             Self::QuotaExceeded => "quota_exceeded",
+            Self::TooManyCollections => "too_many_collections",
             Self::NotOwner => "not_leader",
             Self::NotPrimary => "not_primary",
             Self::Unavailable => "unavailable",

@@ -65,12 +65,17 @@ codes! {
     27 SegmentNotFound
     28 SnapshotTooOld
     29 NotPrimary
+    30 TooManyCollections
 }
 
 /// The code for processes that do not know this one.
 fn fallback(code: Code) -> Option<Code> {
-    // The caller then retries with a later view. That helps unless it needs exactly this timestamp.
-    (code == Code::SnapshotTooOld).then_some(Code::Conflict)
+    match code {
+        // The caller then retries with a later view. That helps unless it needs exactly this timestamp.
+        Code::SnapshotTooOld => Some(Code::Conflict),
+        Code::TooManyCollections => Some(Code::QuotaExceeded),
+        _ => None,
+    }
 }
 
 /// The status that carries a failure, with this metadata beside it.
@@ -134,7 +139,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn failures_arrive_as_they_were(number in 1..30_u64, message: String) {
+        fn failures_arrive_as_they_were(number in 1..31_u64, message: String) {
             let failure = Failure::new(code(number).expect("all are known"), message);
             prop_assert_eq!(sent(&failure), Some(failure));
         }
@@ -148,6 +153,11 @@ mod tests {
         assert_eq!(from_status(&status).unwrap().code, Code::Conflict);
         status.metadata_mut().insert(EXACT, 1_000.into());
         assert_eq!(from_status(&status).unwrap().code, Code::Conflict);
+
+        let failure = Failure::new(Code::TooManyCollections, "full");
+        let mut status = to_status(failure, MetadataMap::new());
+        status.metadata_mut().remove(EXACT);
+        assert_eq!(from_status(&status).unwrap().code, Code::QuotaExceeded);
     }
 
     #[test]

@@ -37,8 +37,8 @@ impl Catalog {
     ///
     /// # Errors
     /// `DatabaseNotFound`; `AliasNameConflict` when the name is an alias; `InvalidArgument` for bad
-    /// names, and when a collection of this name has different parameters; `QuotaExceeded` when the
-    /// database has its maximum number of collections; any error of the store.
+    /// names, and when a collection of this name has different parameters; `TooManyCollections`
+    /// when the database has its maximum number of collections; any error of the store.
     pub async fn create_collection(
         &self,
         database: &str,
@@ -197,7 +197,7 @@ impl Catalog {
     /// # Errors
     /// `DatabaseNotFound`, `CollectionNotFound`; `AliasNameConflict` when the new name is an alias;
     /// `InvalidArgument` for a bad or taken new name, for an alias as old name, and for a change of
-    /// database while the collection has aliases; `QuotaExceeded` when the new database has its
+    /// database while the collection has aliases; `TooManyCollections` when the new database has its
     /// maximum number of collections; any error of the store.
     pub async fn rename_collection(
         &self,
@@ -354,7 +354,7 @@ impl Catalog {
             return Ok(());
         }
         Err(Failure::new(
-            Code::QuotaExceeded,
+            Code::TooManyCollections,
             format!(
                 "exceeded the limit number of collections[dbName={}][limit={limit}]: drop one, or \
                  raise {COLLECTIONS_MAX} of the database",

@@ -393,13 +393,13 @@ async fn a_database_has_a_maximum_number_of_collections() {
     create("a").await.unwrap();
     create("a").await.expect("it exists already");
     let full = "exceeded the limit number of collections[dbName=d][limit=1]: drop one, or raise database.max.collections of the database";
-    refused(create("b").await, Code::QuotaExceeded, full);
+    refused(create("b").await, Code::TooManyCollections, full);
     catalog
         .create_collection(DB, &new("b"), at(3))
         .await
         .expect("the limit is that of one database");
     let moved = catalog.rename_collection(DB, "b", "d", "b", at(4)).await;
-    refused(moved, Code::QuotaExceeded, full);
+    refused(moved, Code::TooManyCollections, full);
     catalog
         .alter_database("d", |_| Ok(Vec::new()))
         .await
