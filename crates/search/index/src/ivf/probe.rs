@@ -171,6 +171,8 @@ struct Probe<'a> {
     k: usize,
     deviations: f32,
     from: f32,
+    /// Whether `from` rules out any distance.
+    has_start: bool,
     /// No hit is farther than this.
     bound: f32,
     /// The `k` nearest ends of intervals, each with the rank of its list in place of a row.
@@ -217,6 +219,7 @@ pub(super) fn candidates(
         k,
         deviations,
         from,
+        has_start,
         bound: to,
         ends: BinaryHeap::new(),
         candidates: Vec::with_capacity(256),
@@ -270,13 +273,17 @@ impl Probe<'_> {
             rows = rows.max((passing * share * widening) as usize);
         }
         // After the start of a range there may be no row in the nearest lists, however many are scanned.
-        let has_start = self.from > f32::NEG_INFINITY;
-        let mut doublings = if has_start { usize::MAX } else { DOUBLINGS };
+        let mut doublings = if self.has_start {
+            usize::MAX
+        } else {
+            DOUBLINGS
+        };
         for (rank, list) in ranked.iter().enumerate() {
             if self.seen >= self.search.passing {
                 break;
             }
-            if rank >= lists && self.seen >= rows && (!has_start || self.ends.len() >= self.k) {
+            if rank >= lists && self.seen >= rows && (!self.has_start || self.ends.len() >= self.k)
+            {
                 let is_far = |end: &Neighbor| end.row as usize >= rank / 2;
                 if doublings == 0 || !self.ends.iter().any(is_far) {
                     break;
