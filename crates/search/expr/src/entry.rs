@@ -19,6 +19,8 @@ pub const MAX_MINIMUM_MATCH: u32 = 1_000;
 pub const MAX_EDIT_DISTANCE: u32 = 2;
 /// Maximum regular expressions in one filter.
 pub const MAX_REGEXES: usize = 128;
+/// Maximum cost of compiling all regular expressions of one filter. A plain character costs 1.
+pub const MAX_REGEX_COST: usize = 250_000;
 /// Maximum length of a filter, in bytes: that of the message that carries it.
 pub const MAX_TEXT_BYTES: usize = limits::MAX_MESSAGE_BYTES;
 

@@ -15,11 +15,11 @@ use std::collections::HashMap;
 use holdfast_types::{Value, Zone, schema::struct_field_name};
 
 use crate::{
-    Blobs, MAX_DEPTH, MAX_LIST_VALUES, MAX_OPERANDS, MAX_REGEXES,
+    Blobs, MAX_DEPTH, MAX_LIST_VALUES, MAX_OPERANDS, MAX_REGEX_COST, MAX_REGEXES,
     ast::{Expr, Kind, Range},
     error::ExprError,
     lexer::{Lexer, Symbol, Token},
-    predicate::{ArithOp, CompareOp, PathStep},
+    predicate::{ArithOp, CompareOp, PathStep, Regex},
 };
 
 /// Maximum recursion depth of [`Parser::expression`]. A level of nesting normally takes two calls
@@ -178,6 +178,8 @@ struct Parser<'a> {
     blob_bytes: usize,
     /// Number of regular expressions so far.
     regexes: usize,
+    /// The cost of compiling them.
+    regex_cost: usize,
     /// Number of calls of [`Self::expression`] on the stack.
     calls: usize,
     /// Number of open brackets and prefix operators.
@@ -203,6 +205,7 @@ impl<'a> Parser<'a> {
             blobs,
             blob_bytes: 0,
             regexes: 0,
+            regex_cost: 0,
             calls: 0,
             nesting: 0,
             operands: 0,
@@ -288,6 +291,20 @@ impl<'a> Parser<'a> {
         if self.regexes > MAX_REGEXES {
             let problem = format!(
                 "the filter has more than {MAX_REGEXES} regular expressions; join them with `|`"
+            );
+            return Err(ExprError::new(at, problem));
+        }
+        self.regex_cost += match &sides[1].kind {
+            Kind::Literal(Value::Str(pattern))
+            | Kind::Template {
+                value: Value::Str(pattern),
+                ..
+            } => Regex::cost(pattern),
+            _ => 0,
+        };
+        if self.regex_cost > MAX_REGEX_COST {
+            let problem = format!(
+                "the regular expressions of the filter cost more than {MAX_REGEX_COST} to compile; use fewer, lower counts, or smaller classes"
             );
             return Err(ExprError::new(at, problem));
         }

@@ -50,7 +50,7 @@ impl Regex {
                 pattern.len()
             ));
         }
-        let translated = syntax::translate(pattern)?;
+        let translated = syntax::translate(pattern)?.text;
         let tree = regex_syntax::parse(&translated).map_err(|error| match error {
             regex_syntax::Error::Parse(error) => error.kind().to_string(),
             regex_syntax::Error::Translate(error) => error.kind().to_string(),
@@ -70,6 +70,15 @@ impl Regex {
             matcher,
             substrings: substrings(&tree),
         })))
+    }
+
+    /// An estimate of the work to compile an expression, found without compiling it. [`Self::new`]
+    /// says what is wrong with an invalid one.
+    pub(crate) fn cost(pattern: &str) -> usize {
+        if pattern.len() > MAX_REGEX_BYTES {
+            return 0;
+        }
+        syntax::translate(pattern).map_or(pattern.len(), |translation| translation.cost)
     }
 
     /// About the most memory that an expression takes, found without compiling it.

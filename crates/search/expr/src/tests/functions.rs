@@ -27,6 +27,21 @@ fn a_regular_expression_keeps_its_escapes() {
 }
 
 #[test]
+fn costly_regular_expressions_are_refused_before_any_is_compiled() {
+    // The first condition is wrong, which shows only if the filter is within the limit.
+    let filter = |more: usize| r"i64 =~ '\pL{40}'".to_owned() + &r" or s =~ '\pL{40}'".repeat(more);
+    let (most, too_many) = (filter(24), filter(25));
+    let with_template = format!("{most} or s =~ {{name}}");
+    let folded = format!("s =~ '(?i){}'", r"\p{Any}".repeat(100));
+    refused::check(&[
+        (&most, 0, "regex match on non-string"),
+        (&too_many, most.len() + 6, "cost more than 250000"),
+        (&with_template, most.len() + 6, "cost more than 250000"),
+        (&folded, 2, "cost more than 250000"),
+    ]);
+}
+
+#[test]
 fn bits_are_those_of_integers() {
     accepted::check(&[
         ("(i64 & 6 | 1) == 3", "((i64 & 6) | 1) == 3"),

@@ -15,20 +15,35 @@ const COUNT_MAX: usize = 1_000;
 const LENGTH_MAX: usize = 16 << 10;
 /// Maximum groups inside each other.
 const NESTING_MAX: usize = 50;
+/// The least cost of a class or a dot. Costs follow the time to compile; a byte of text costs 1.
+const CLASS_COST: usize = 4;
+/// The cost of a class such as `\pL`, which has hundreds of ranges.
+const UNICODE_CLASS_COST: usize = 250;
+/// The cost of ignoring case in a class of all characters: each of them is looked up.
+const FOLDING_COST: usize = 2_500;
 const NAMED_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
     "space", "upper", "word", "xdigit",
 ];
 
+/// An expression in the syntax of the `regex` crate.
+pub(super) struct Translation {
+    pub(super) text: String,
+    /// An estimate of the work to compile it.
+    pub(super) cost: usize,
+}
+
 /// The same expression for the `regex` crate, without capturing groups. A dot matches line breaks
 /// too, as in Milvus. Errors have the words of RE2.
-pub(super) fn translate(pattern: &str) -> Result<String, String> {
+pub(super) fn translate(pattern: &str) -> Result<Translation, String> {
     let mut translator = Translator {
         rest: pattern,
         out: "(?s)".to_owned(),
         outer: Vec::new(),
         size: Size::default(),
         last: Last::Nothing,
+        ignores_case: false,
+        folding_cost: 0,
     };
     while !translator.rest.is_empty() {
         translator.step()?;
@@ -41,7 +56,10 @@ pub(super) fn translate(pattern: &str) -> Result<String, String> {
             "with its counts written out it has more than {LENGTH_MAX} characters; use lower counts, or `*` and `+`"
         ));
     }
-    Ok(translator.out)
+    Ok(Translation {
+        text: translator.out,
+        cost: translator.size.cost.max(pattern.len()) + translator.folding_cost,
+    })
 }
 
 fn wrong(problem: &str, place: &str) -> String {
@@ -55,13 +73,28 @@ struct Size {
     length: usize,
     /// The highest product of counts inside each other.
     count: usize,
+    /// The work to compile it, with counts written out.
+    cost: usize,
 }
 
 impl Size {
     const ONE: Self = Self {
         length: 1,
         count: 1,
+        cost: 1,
     };
+
+    /// Of the class with this text.
+    fn of_class(text: &str) -> Self {
+        let of_unicode = text.matches("\\p").count() + text.matches("\\P").count();
+        Self {
+            cost: text
+                .len()
+                .max(CLASS_COST)
+                .max(of_unicode * UNICODE_CLASS_COST),
+            ..Self::ONE
+        }
+    }
 }
 
 /// What a repetition would apply to.
@@ -80,6 +113,10 @@ struct Translator<'p> {
     /// The size of the current group, so far.
     size: Size,
     last: Last,
+    /// Whether the flag `i` was set anywhere so far.
+    ignores_case: bool,
+    /// The cost of ignoring case in classes, which counts do not multiply.
+    folding_cost: usize,
 }
 
 impl Translator<'_> {
@@ -97,7 +134,7 @@ impl Translator<'_> {
             }
             return Ok(());
         }
-        if self.assertion() || self.escaped_class()? {
+        if self.assertion() {
             self.atom(Size::ONE);
             return Ok(());
         }
@@ -106,6 +143,7 @@ impl Translator<'_> {
         }
         if self.eat("|") {
             self.out.push('|');
+            self.size.cost += 1;
             self.last = Last::Nothing;
             return Ok(());
         }
@@ -117,14 +155,31 @@ impl Translator<'_> {
             self.out.push(')');
         } else if self.eat("[") {
             self.class(start)?;
+            let text = &start[..start.len() - self.rest.len()];
+            if ["\\D", "\\S", "\\W", "[:^"]
+                .iter()
+                .any(|it| text.contains(it))
+            {
+                self.count_folding(FOLDING_COST);
+            }
+            size = Size::of_class(text);
+        } else if self.escaped_class()? {
+            size = Size::of_class(&start[..start.len() - self.rest.len()]);
         } else if self.eat(".") {
             self.out.push('.');
+            size.cost = CLASS_COST;
         } else {
             let c = self.character()?;
             self.literal(c);
         }
         self.atom(size);
         Ok(())
+    }
+
+    fn count_folding(&mut self, cost: usize) {
+        if self.ignores_case {
+            self.folding_cost += cost;
+        }
     }
 
     fn eat(&mut self, prefix: &str) -> bool {
@@ -143,8 +198,10 @@ impl Translator<'_> {
         let size = Size {
             length: size.length.max(1),
             count: size.count.max(1),
+            cost: size.cost.max(1),
         };
         self.size.length += size.length;
+        self.size.cost += size.cost;
         self.size.count = self.size.count.max(size.count);
         self.last = Last::Atom(size);
     }
@@ -200,6 +257,7 @@ impl Translator<'_> {
             ));
         }
         self.size.length += size.length * (count - 1);
+        self.size.cost += size.cost * (count - 1);
         self.size.count = self.size.count.max(size.count * count);
         self.out.push_str(operator);
         self.last = Last::Repetition;
@@ -240,6 +298,7 @@ impl Translator<'_> {
             let invalid = || wrong("invalid or unsupported Perl syntax", start);
             let end = self.rest.find([':', ')']).ok_or_else(invalid)?;
             flags = normal_flags(&self.rest[..end]).ok_or_else(invalid)?;
+            self.ignores_case |= flags.starts_with('i');
             self.rest = &self.rest[end..];
             if self.take_char() == Some(')') {
                 if !flags.is_empty() {
@@ -287,6 +346,8 @@ impl Translator<'_> {
             }
             self.out.push('-');
             self.literal(high);
+            let width = high as usize - low as usize;
+            self.count_folding(FOLDING_COST * width / char::MAX as usize);
         }
         Ok(())
     }
@@ -337,6 +398,7 @@ impl Translator<'_> {
         if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') {
             return Err(invalid());
         }
+        self.count_folding(FOLDING_COST);
         let escape = if is_negated { 'P' } else { 'p' };
         self.out.push_str(&format!("\\{escape}{{{name}}}"));
         self.rest = rest;

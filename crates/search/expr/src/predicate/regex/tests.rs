@@ -65,6 +65,23 @@ fn mistakes_and_large_expressions_are_refused() {
     }
 }
 
+#[test]
+fn the_cost_follows_counts_classes_and_ignored_case() {
+    for (pattern, cost) in [
+        ("(?i)abc", 7),
+        ("(a|b){100}", 300),
+        (r".{10}\d{10}[a-z]{10}", 130),
+        (r"\pL{40}", 10_000),
+        (r"[\pL\PN]+", 500),
+        (r"(?-i)\pL", 250),
+        (r"(?i)\p{Any}{2}", 3_000),
+        (r"(?i)[\W_]", 2_509),
+        (r"(?i)[\x00-\x{10ffff}]", 2_521),
+    ] {
+        assert_eq!(Regex::cost(pattern), cost, "{pattern}");
+    }
+}
+
 /// An engine that backtracks would never finish.
 #[test]
 fn nested_repetitions_take_one_pass() {
