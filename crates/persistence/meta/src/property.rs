@@ -32,6 +32,8 @@ pub const TTL_FIELD: &str = "ttl_field";
 /// Of a collection: the zone in which times are read and shown. Of a database: that of its new
 /// collections.
 pub const TIMEZONE: &str = "timezone";
+/// Of a field: a load that lists no fields does not fetch it in advance.
+pub const SKIP_LOAD: &str = "field.skipLoad";
 /// Of a database: maximum number of collections.
 pub const COLLECTIONS_MAX: &str = "database.max.collections";
 

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_meta::{CollectionMeta, IndexMeta, property::is_on};
+use holdfast_meta::{
+    CollectionMeta, IndexMeta,
+    property::{SKIP_LOAD, is_on},
+};
 use holdfast_types::{FieldId, FieldSchema};
 use serde::{Deserialize, Serialize};
 
@@ -96,10 +99,14 @@ pub(crate) fn is_kept_warm(meta: &CollectionMeta) -> bool {
     })
 }
 
-/// Clients do not list the dynamic field.
+/// A list of fields takes precedence over [`SKIP_LOAD`]. Clients do not list the dynamic field.
 fn is_loaded(meta: &CollectionMeta, field: &FieldSchema) -> bool {
     let listed = meta.load.as_ref().map_or(&[][..], |load| &load.fields);
-    listed.is_empty() || field.is_dynamic || listed.contains(&field.id)
+    if listed.is_empty() {
+        let mut params = field.type_params.iter();
+        return !params.any(|(key, value)| key == SKIP_LOAD && is_on(value));
+    }
+    field.is_dynamic || listed.contains(&field.id)
 }
 
 fn of_collection(meta: &CollectionMeta, key: &str) -> Option<Warmup> {

@@ -8,7 +8,7 @@
 use holdfast_meta::limits::{DENY_DDL, Denial, Limit, PARTITION_QUOTA};
 use holdfast_meta::property::{
     COLLECTIONS_MAX, DYNAMIC, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K, QUERY_MODE,
-    parse_key_floor,
+    SKIP_LOAD, parse_key_floor,
 };
 use holdfast_types::{Code, Failure, Zone};
 
@@ -216,7 +216,7 @@ impl ValueKind {
 /// spelling of "yes".
 pub(crate) fn check_field(key: &str, value: &str) -> Result<(), Failure> {
     match key {
-        MMAP | "field.skipLoad" => check_bool(key, value),
+        MMAP | SKIP_LOAD => check_bool(key, value),
         WARMUP => check_warmup(key, value),
         _ => Ok(()),
     }

@@ -230,6 +230,20 @@ async fn fields_and_indexes_override_their_collection_and_load_fields_overrides_
     change(&rig, |meta| meta.indexes[0].asked.push(sync())).await;
     assert_eq!(has_graph(&mut rig).await, (true, true));
     change(&rig, |meta| {
+        let schema = Arc::make_mut(&mut meta.schema);
+        let vector = schema.fields.iter_mut().find(|f| f.id == rows::VECTOR);
+        let skip = ("field.skipLoad".to_owned(), "true".to_owned());
+        vector.unwrap().type_params.push(skip);
+        schema.version += 1;
+    })
+    .await;
+    assert_eq!(has_graph(&mut rig).await, (true, false));
+    change(&rig, |meta| {
+        meta.load.as_mut().unwrap().fields = vec![rows::ID, rows::VECTOR];
+    })
+    .await;
+    assert_eq!(has_graph(&mut rig).await, (true, true));
+    change(&rig, |meta| {
         meta.load.as_mut().unwrap().fields = vec![rows::ID];
     })
     .await;
