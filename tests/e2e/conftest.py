@@ -15,6 +15,7 @@ import re
 from pathlib import Path
 
 import pytest
+from client_polling import poll_sooner  # noqa: F401 - a fixture of all tests
 from pymilvus import DataType, MilvusClient
 from server import BinaryMissing, ExternalServer, Server, find_binary, wait_until
 

@@ -2,9 +2,11 @@
 
 import functools
 import os
+import shutil
 import subprocess
 import sys
 
+import client_polling
 import pytest
 from server import PROJECT, find_binary
 
@@ -40,6 +42,13 @@ def run(command, folder, **variables):
     done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
     print(done.stdout, done.stderr)
     assert done.returncode == 0
+
+
+def run_tests(arguments, folder, **variables):
+    """Runs the tests of the library whose sources are in `folder`."""
+    shutil.copy(client_polling.__file__, folder)
+    command = [environment("requirements.txt"), "-m", "pytest", "-p", "client_polling", "-q", "--tb=short"]
+    run([*command, *arguments], folder, **variables)
 
 
 def sources(package: str, folder):
@@ -78,7 +87,7 @@ def test_the_tests_of_milvus_haystack_pass(server, tmp_path):
         text, default = file.read_text(), "http://localhost:19530"
         assert default in text, file
         file.write_text(text.replace(default, server.uri))
-    run([environment("requirements.txt"), "-m", "pytest", "-q", "--tb=short", "tests"], folder)
+    run_tests(["tests"], folder)
 
 
 @pytest.mark.process
@@ -91,8 +100,8 @@ def test_the_tests_of_memsearch_pass(server, tmp_path):
     others = "not mixed_visibility and not search_missing_collection_preserves_existing_database"
     # This also reaches the programs that the tests start.
     (tmp_path / "sitecustomize.py").write_text("import holdfast\nholdfast.replace_milvus_lite()\n")
-    run(
-        [environment("requirements.txt"), "-m", "pytest", "-q", "--tb=short", "-k", others, *files],
+    run_tests(
+        ["-k", others, *files],
         sources("memsearch", tmp_path),
         PYTHONPATH=f"{tmp_path}:{PACKAGE}",
         HOLDFAST_BIN=str(find_binary()),
