@@ -38,7 +38,9 @@ def environment(requirements: str):
 
 def run(command, folder, **variables):
     """Runs a program that must succeed, with `folder` as its home."""
-    variables = os.environ | SILENT | {"HOME": str(folder), "MEM0_DIR": str(folder)} | variables
+    # A server would take the variables of this suite, such as HOLDFAST_DATA, for settings.
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("HOLDFAST_")}
+    variables = inherited | SILENT | {"HOME": str(folder), "MEM0_DIR": str(folder)} | variables
     done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
     print(done.stdout, done.stderr)
     assert done.returncode == 0
