@@ -38,7 +38,7 @@ class S3(Companion):
 
     def start(self) -> S3:
         """Starts the server and creates the bucket."""
-        command = [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(self.port)]
+        command = [sys.executable, str(Path(__file__).with_name("moto_s3.py")), str(self.port)]
         self.launch(command, self.endpoint + "/moto-api/")
         self.client().create_bucket(Bucket=BUCKET)
         return self
