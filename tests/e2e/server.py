@@ -69,16 +69,21 @@ def free_port() -> int:
         return port
 
 
-def wait_until(what: str, condition, timeout: float = 30.0, interval: float = 0.02):
-    """Polls `condition` until it is true and returns its value. After `timeout` seconds it fails with the text `what`."""
-    deadline = time.monotonic() + timeout
+def wait_until(what: str, condition, timeout: float = 30.0, interval: float | None = None):
+    """Polls `condition` until it is true and returns its value. After `timeout` seconds it fails with the text `what`.
+
+    Without an `interval`, pauses grow with the wait, because polls take processor time from what is awaited.
+    """
+    began = time.monotonic()
     while True:
+        # Taken first, so that a slow poll which saw an early state is not the last one.
+        waited = time.monotonic() - began
         value = condition()
         if value:
             return value
-        if time.monotonic() > deadline:
+        if waited > timeout:
             raise TimeoutError(f"{what}: not within {timeout} s")
-        time.sleep(interval)
+        time.sleep(min(0.02 + waited / 10, 0.25) if interval is None else interval)
 
 
 async def wait_until_async(what: str, condition, timeout: float = 30.0, interval: float = 0.02):
