@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import shutil
 import urllib.request
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
+import certifi
 from companion import Companion
 from s3 import S3
 from server import Server, find_binary, free_port, wait_until
@@ -69,6 +71,16 @@ class Etcd(Companion):
         asked = {"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value).decode()}
         request = urllib.request.Request(self.endpoint + "/v3/kv/put", json.dumps(asked).encode())
         urllib.request.urlopen(request, timeout=30).close()
+
+
+def trust_one_authority(folder: Path) -> dict[str, str]:
+    """The environment of a process that uses no public certificate authority.
+
+    Each client of a bucket reads all those of the machine, which is a third of the start of a debug build. It needs one.
+    """
+    file = folder / "authority.pem"
+    file.write_text(re.search(r"-+BEGIN.*?END CERTIFICATE-+\n", certifi.contents(), re.DOTALL)[0])
+    return {"SSL_CERT_FILE": str(file), "SSL_CERT_DIR": ""}
 
 
 class Node(Server):
@@ -157,8 +169,8 @@ class Cluster:
 
     def start(self) -> Cluster:
         """Starts everything and waits until the cluster is ready."""
-        self.etcd.start()
-        self.s3.start()
+        with ThreadPoolExecutor(2) as pool:
+            list(pool.map(lambda companion: companion.start(), (self.etcd, self.s3)))
         self.start_missing()
         return self
 
@@ -196,15 +208,28 @@ class Cluster:
             shutil.rmtree(folder, ignore_errors=True)
 
 
+#: By default an owner that gets no processor for 300 ms loses its channels, and watches ask etcd several times a second
+#: whether they should move to another member. Here the machine is busy, and etcd has one member.
+PATIENT = {"HOLDFAST_QUORUM_WAL__HEARTBEAT_INTERVAL": "150ms", "HOLDFAST_ETCD__WATCH_SILENCE_MAX": "5s"}
+
+
 @contextmanager
 def run_cluster(
-    folder: Path, layout: tuple[tuple[str, int, str], ...], servers: list[Server], prepare=lambda cluster: None
+    folder: Path,
+    layout: tuple[tuple[str, int, str], ...],
+    servers: list[Server],
+    prepare=lambda cluster: None,
+    *,
+    patient: bool = True,
 ) -> Iterator[Cluster]:
     """Runs a cluster during the `with` block. The logs of `servers` are shown when a test fails.
 
-    `prepare` can change the cluster before it starts.
+    `prepare` can change the cluster before it starts. Unless it is `patient`, it detects failures as by default.
     """
     running = Cluster(folder, layout)
+    env = trust_one_authority(folder) | (PATIENT if patient else {})
+    for node in running.nodes:
+        node.env |= env
     prepare(running)
     servers.extend(running.nodes)
     try:

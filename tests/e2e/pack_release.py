@@ -52,7 +52,7 @@ def cluster(folder: Path, commit: str) -> None:
         for node in cluster.nodes:
             node.env |= INDEXES
 
-    with run_cluster(folder, ALL_ROLES, [], prepare) as running:
+    with run_cluster(folder, ALL_ROLES, [], prepare, patient=False) as running:
         store(running.nodes[0].uri)
         for node in running.nodes:
             node.kill9()

@@ -33,7 +33,7 @@ NO_ANSWER = (MilvusException, grpc.RpcError)
 @pytest.fixture(scope="module")
 def separate_roles(tmp_path_factory, _servers):
     """One process per role, for all tests that can restart what they killed."""
-    with run_cluster(tmp_path_factory.mktemp("separate_roles"), SEPARATE_ROLES, _servers) as running:
+    with run_cluster(tmp_path_factory.mktemp("separate_roles"), SEPARATE_ROLES, _servers, patient=False) as running:
         yield running
 
 
@@ -47,7 +47,7 @@ def cluster(separate_roles):
 @pytest.fixture
 def all_roles(tmp_path, _servers):
     """Three processes with all roles, for one test."""
-    with run_cluster(tmp_path, ALL_ROLES, _servers) as running:
+    with run_cluster(tmp_path, ALL_ROLES, _servers, patient=False) as running:
         yield running
 
 
@@ -89,6 +89,15 @@ def paused(node):
         yield
     finally:
         os.kill(node.process.pid, signal.SIGCONT)
+
+
+def rounds_during(seconds):
+    """Paces a light load. Its last round begins after this time, however slow the others are."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        yield
+        time.sleep(0.2)
+    yield
 
 
 class Writer(threading.Thread):
@@ -156,6 +165,43 @@ def system_info(client):
     request = milvus_pb2.GetMetricsRequest(request='{"metric_type": "system_info"}')
     answer = client._get_connection()._stub.GetMetrics(request)
     return [node["infos"] for node in json.loads(answer.response)["nodes_info"]]
+
+
+def test_of_three_nodes_with_all_roles_any_one_may_be_killed_paused_or_stopped(all_roles):
+    # It comes first, so that the twelve processes of the other tests do not run beside it.
+    clients = {node: MilvusClient(node.uri) for node in all_roles.nodes}
+    create(clients[all_roles.nodes[0]], "c")
+    written = 0
+    for client in clients.values():
+        client.insert("c", rows(range(written, written + 100)))
+        written += 100
+    assert [count(client, "c") for client in clients.values()] == [written] * 3
+
+    owner = all_roles.owner(0)
+    others = [client for node, client in clients.items() if node is not owner]
+    with paused(owner):
+        others[0].insert("c", rows(range(written, written + 100)), timeout=60)
+        written += 100
+        assert count(others[1], "c", timeout=60) == written
+    # It may refuse to answer, but an old result would be a stale read.
+    try:
+        assert count(clients[owner], "c", timeout=10) == written
+    except NO_ANSWER as refused:
+        print(f"\nthe node that was paused answered: {refused}")
+    all_roles.start_missing()
+
+    for end in (lambda node: node.kill9(), lambda node: node.stop()):
+        owner = all_roles.owner(0)
+        end(owner)
+        for node in all_roles.nodes:
+            if node is not owner:
+                clients[node].insert("c", rows(range(written, written + 10)), timeout=60)
+                written += 10
+                assert count(clients[node], "c", timeout=60) == written
+        all_roles.start_missing()
+    wait_until("all nodes give the same answer", lambda: [count(c, "c") for c in clients.values()] == [written] * 3)
+    for client in clients.values():
+        client.close()
 
 
 def test_tools_see_the_nodes_of_the_cluster(clients):
@@ -373,8 +419,7 @@ def test_inserts_and_warm_reads_continue_while_the_bucket_does_not_answer(cluste
         other.delete(name, ids=list(range(100)))
         assert count(one, name) == 2400
         # Longer than nodes keep replaced versions that no read uses.
-        paused_at = time.monotonic()
-        while time.monotonic() < paused_at + 12:
+        for _ in rounds_during(12):
             assert [count(client, name) for client in clients] == [2400, 2400]
     one.flush(name)
     assert count(other, name) == 2400
@@ -419,9 +464,8 @@ def test_without_etcd_rows_are_written_and_read_but_catalog_changes_wait(cluster
     one.insert(name, rows(range(100)))
     # Longer than the sessions of all nodes last.
     cluster.etcd.stop()
-    stopped_at = time.monotonic()
     written = 100
-    while time.monotonic() < stopped_at + 8:
+    for _ in rounds_during(8):
         one.insert(name, rows(range(written, written + 10)))
         written += 10
         assert count(other, name) == written
@@ -441,39 +485,3 @@ def create_partition(client, name, partition):
     except NO_ANSWER:
         return False
     return True
-
-
-def test_of_three_nodes_with_all_roles_any_one_may_be_killed_paused_or_stopped(all_roles):
-    clients = {node: MilvusClient(node.uri) for node in all_roles.nodes}
-    create(clients[all_roles.nodes[0]], "c")
-    written = 0
-    for client in clients.values():
-        client.insert("c", rows(range(written, written + 100)))
-        written += 100
-    assert [count(client, "c") for client in clients.values()] == [written] * 3
-
-    owner = all_roles.owner(0)
-    others = [client for node, client in clients.items() if node is not owner]
-    with paused(owner):
-        others[0].insert("c", rows(range(written, written + 100)), timeout=60)
-        written += 100
-        assert count(others[1], "c", timeout=60) == written
-    # It may refuse to answer, but an old result would be a stale read.
-    try:
-        assert count(clients[owner], "c", timeout=10) == written
-    except NO_ANSWER as refused:
-        print(f"\nthe node that was paused answered: {refused}")
-    all_roles.start_missing()
-
-    for end in (lambda node: node.kill9(), lambda node: node.stop()):
-        owner = all_roles.owner(0)
-        end(owner)
-        for node in all_roles.nodes:
-            if node is not owner:
-                clients[node].insert("c", rows(range(written, written + 10)), timeout=60)
-                written += 10
-                assert count(clients[node], "c", timeout=60) == written
-        all_roles.start_missing()
-    wait_until("all nodes give the same answer", lambda: [count(c, "c") for c in clients.values()] == [written] * 3)
-    for client in clients.values():
-        client.close()

@@ -64,7 +64,8 @@ class Writer:
         self._thread.start()
 
     def _run(self):
-        while not self._stop.is_set():
+        # The pause leaves processor time to the servers that restart.
+        while not self._stop.wait(0.02):
             try:
                 self.client.insert("written", [{"id": self.rows, "vector": [self.rows, 1.0]}])
             except MilvusException as failure:

@@ -186,7 +186,7 @@ def cluster(options: argparse.Namespace, folder: Path) -> None:
         for node in cluster.nodes:
             drill.prepare(node)
 
-    with run_cluster(folder, LAYOUTS[options.roles], [], prepare) as running:
+    with run_cluster(folder, LAYOUTS[options.roles], [], prepare, patient=False) as running:
         drill.run(running.nodes, running.with_role("proxy"))
 
 
