@@ -10,12 +10,14 @@ import socket
 import subprocess
 from pathlib import Path
 
+import bulk
 import grpc
 import numpy as np
 import pytest
 from cluster import Cluster
 from control_group import memory_limited
 from pymilvus import DataType, MilvusClient, MilvusException
+from pymilvus.client.utils import check_status
 from pymilvus.grpc_gen import common_pb2, milvus_pb2, schema_pb2
 from server import run_holdfast, wait_until
 
@@ -34,16 +36,19 @@ def make(client):
     client.create_collection("c", schema=schema, index_params=index, consistency_level="Strong")
 
 
+def vectors(number):
+    return np.random.default_rng(number).standard_normal((BATCH, DIM), dtype=np.float32)
+
+
 def batch(number):
-    rng = np.random.default_rng(number)
-    vectors = rng.standard_normal((BATCH, DIM)).astype(np.float32)
-    return [{"id": number * BATCH + i, "v": vectors[i]} for i in range(BATCH)]
+    return [{"id": key, "v": vector} for key, vector in enumerate(vectors(number), number * BATCH)]
 
 
 def insert(client, number):
     """None if acknowledged, otherwise the refusal. There are no retries, because the first answer counts."""
+    request = bulk.insert_request("c", range(number * BATCH, (number + 1) * BATCH), vectors(number))
     try:
-        client.insert("c", batch(number), timeout=30, retry_on_rate_limit=False)
+        check_status(client._get_connection()._stub.Insert(request, timeout=30).status)
     except MilvusException as refusal:
         return refusal
     return None

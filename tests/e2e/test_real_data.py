@@ -11,6 +11,8 @@ import pytest
 import real_embeddings
 
 FOLDER = Path(os.environ.get("HOLDFAST_DATA", real_embeddings.DEFAULT_FOLDER))
+#: Each is sent eight times. This many give the recall to a few thousandths.
+QUERIES = 250
 
 
 @pytest.mark.slow
@@ -21,16 +23,17 @@ def test_recall_on_real_embeddings_with_and_without_filters(server, shared_clien
             f"no folder {FOLDER}: set HOLDFAST_DATA to one with base_f16.npy, query_f32.npy and attributes.parquet"
         )
     rows = os.environ.get("HOLDFAST_DATA_ROWS")
-    if rows:
-        load = real_embeddings.load
+    load = real_embeddings.load
 
-        def first_rows(folder):
-            data = load(folder)
+    def load_part(folder):
+        data = load(folder)
+        data.queries = data.queries[:QUERIES]
+        if rows:
             data.base = data.base[: int(rows)]
             data.columns = {name: values[: int(rows)] for name, values in data.columns.items()}
-            return data
+        return data
 
-        monkeypatch.setattr(real_embeddings, "load", first_rows)
+    monkeypatch.setattr(real_embeddings, "load", load_part)
     name = new_name("c")
     try:
         lines = real_embeddings.run(server.uri, FOLDER, name)
