@@ -177,16 +177,20 @@ def test_a_backup_is_one_moment_in_all_collections(start_server, tmp_path):
                         writer.insert(name, [{"id": number, "vector": [1.0, 2.0, 3.0, 4.0]}])
                     number += 1
 
+        def count(name):
+            return client.query(name, output_fields=["count(*)"])[0]["count(*)"]
+
         writing = threading.Thread(target=write)
         writing.start()
         try:
             for name in ("a", "b", "c"):
-                wait_until("rows are written", lambda: client.query("second", output_fields=["count(*)"]))
+                before = count("second")
+                wait_until("rows are written", lambda before=before: count("second") > before)
                 backup = operator.create(name)["backups"][0]
                 rows = {c["name"]: c["rows"] for c in backup["collections"]}
                 assert rows["second"] <= rows["first"] <= rows["second"] + 1
                 operator.restore("collection second", name, "--as", f"copy_{name}")
-                assert client.query(f"copy_{name}", output_fields=["count(*)"])[0]["count(*)"] == rows["second"]
+                assert count(f"copy_{name}") == rows["second"]
         finally:
             stop.set()
             writing.join(30)

@@ -209,7 +209,7 @@ def test_jumps_change_nothing_for_a_cluster(clocks, tmp_path):
     boot([clock_of[owner]], 600)
     cluster.start_missing()
     notes.check_reads(owner)
-    assert abs(gauge(owner, "holdfast_clock_skew_seconds") - 600) < 5
+    wait_until("the skew is shown", lambda: abs(gauge(owner, "holdfast_clock_skew_seconds") - 600) < 5)
     set_clocks(everyone, 0)
     notes.check_backup(owner, tmp_path / "backups")
     assert abs(timestamp_error(owner)) < 60

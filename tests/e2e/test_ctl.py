@@ -74,9 +74,9 @@ def test_status_shows_all_nodes_and_what_they_serve(cluster, client):
     assert {node["node"]: node["zone"] for node in seen["nodes"]} == {n.name: n.zone for n in cluster.nodes}
     assert seen["coordinator"] == cluster.active_coordinator().name
     assert [log["log"] for log in seen["logs"]] == [0, 1]
-    text = run(cluster, "status")
-    assert "server-2" in text
-    assert "every copy is there" in text
+    assert "server-2" in run(cluster, "status")
+    # A log may have begun before the third log-node was up.
+    wait_until("no copy is missing", lambda: "every copy is there" in run(cluster, "status"), timeout=60)
 
 
 def test_any_proxy_has_the_same_status(cluster, client):

@@ -41,8 +41,13 @@ def wal(cluster, *words):
 
 def open_copies(cluster, log):
     """The nodes with copies of the last log segment, and the last record of each copy."""
-    last = wal(cluster, "inspect", str(log))["segments"][-1]
-    assert last["state"] == "open"
+
+    def open_segment():
+        last = wal(cluster, "inspect", str(log))["segments"][-1]
+        return last["state"] == "open" and last
+
+    # A writer seals its segment whenever it replaces a log-node.
+    last = wait_until("the last segment is open", open_segment, timeout=60)
     return {copy["node"]: copy["last"] for copy in last["copies"]}
 
 

@@ -1,5 +1,6 @@
 """Traces: what a collector receives about a call, and what the server does without a collector."""
 
+import re
 from concurrent import futures
 
 import grpc
@@ -45,13 +46,15 @@ def test_a_call_is_part_of_the_clients_trace_down_to_the_nodes(start_server):
 
 def test_an_unreachable_collector_is_logged_once_and_does_no_harm(start_server):
     env = {"HOLDFAST_TRACE__ENDPOINT": f"http://127.0.0.1:{free_port()}", "HOLDFAST_TRACE__SAMPLE": "1"}
-    holdfast = start_server(env=env)
+    # Milliseconds between two batches; five seconds by default.
+    holdfast = start_server(env=env | {"OTEL_BSP_SCHEDULE_DELAY": "200"})
     client = MilvusClient(holdfast.uri)
 
     def failed_twice():
         assert client.list_collections() == []
         metrics = holdfast.get("/metrics")[1]
-        return 'holdfast_runtime_trace_exports_total{result="failed"} 2' in metrics
+        failed = re.search(r'holdfast_runtime_trace_exports_total{result="failed"} (\d+)', metrics)
+        return failed and int(failed[1]) >= 2
 
     wait_until("two batches are lost", failed_twice, timeout=60)
     client.close()
