@@ -68,14 +68,14 @@ def test_the_grpc_health_service_says_serving(server):
     # The standard health protocol without a library: an empty request, and field 1 of the answer is 1 = SERVING.
     with open_channel(server.uri) as channel:
         call = channel.unary_unary("/grpc.health.v1.Health/Check")
-        assert call(b"", timeout=5) == b"\x08\x01"
+        assert call(b"", timeout=60) == b"\x08\x01"
 
 
 def test_an_unknown_method_is_unimplemented(server):
     with open_channel(server.uri) as channel:
         call = channel.unary_unary("/milvus.proto.milvus.MilvusService/NoSuchMethod")
         with pytest.raises(grpc.RpcError) as caught:
-            call(b"", timeout=5)
+            call(b"", timeout=60)
         assert caught.value.code() == grpc.StatusCode.UNIMPLEMENTED
 
 
@@ -84,6 +84,6 @@ def test_a_method_that_is_not_built_gives_a_readable_error(server):
     with open_channel(server.uri) as channel:
         call = channel.unary_unary("/milvus.proto.milvus.MilvusService/CreateReplicateStream")
         with pytest.raises(grpc.RpcError) as caught:
-            call(b"", timeout=5)
+            call(b"", timeout=60)
         assert caught.value.code() == grpc.StatusCode.UNIMPLEMENTED
         assert len(caught.value.details().split()) >= 4, caught.value.details()

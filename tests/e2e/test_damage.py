@@ -397,8 +397,10 @@ def test_unreadable_strings_in_use_end_the_process_once_and_name_the_file(intact
         client = MilvusClient(server.uri)
         assert_right(client, VICTIM)
         disk.fail()
+        # Without a deadline, which could end the query before it reaches the file, and without a new connection.
+        client._get_connection()._on_rpc_error = lambda error: False
         with pytest.raises(MilvusException):
-            client.query(VICTIM, filter="id >= 0", output_fields=["*"], limit=1000, timeout=2)
+            client.query(VICTIM, filter="id >= 0", output_fields=["*"], limit=1000, retry_times=0)
         client.close()
         wait_until("the process ends", lambda: not server.running())
         server.kill9()

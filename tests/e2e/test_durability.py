@@ -4,6 +4,7 @@ The crash test keeps a model of the answers that each writer got. A write withou
 not at all. Everything else must be exactly as acknowledged.
 """
 
+import itertools
 import os
 import random
 import threading
@@ -254,7 +255,7 @@ def test_kill_9_at_any_moment_loses_nothing_acknowledged(start_server):
     client.close()
 
     writers = [Writer(n, seed + n) for n in range(WRITERS)]
-    for kill in range(KILLS):
+    for kill in itertools.count(1):
         stop = threading.Event()
         threads = [threading.Thread(target=w.run, args=(server.uri, stop)) for w in writers]
         # This is a daemon thread that nothing waits for. pymilvus polls for indexes and flushes with its own retries,
@@ -293,9 +294,12 @@ def test_kill_9_at_any_moment_loses_nothing_acknowledged(start_server):
                 assert hits and hits[0]["id"] == key, f"kill {kill}: a search does not find key {key}"
         assert client.query("c", filter="", output_fields=["count(*)"])[0]["count(*)"] == total, f"kill {kill}"
         client.close()
-    acknowledged = sum(w.acknowledged for w in writers)
-    print(f"{KILLS} kills, {acknowledged} acknowledged writes, {sum(len(w.model) for w in writers)} rows left")
-    assert acknowledged > KILLS * 5, "there were too few writes to prove anything"
+        # Few writes prove nothing, so a slow machine gets more kills.
+        acknowledged = sum(w.acknowledged for w in writers)
+        if kill >= KILLS and acknowledged > KILLS * 5:
+            break
+        assert kill < 3 * KILLS, "there were too few writes to prove anything"
+    print(f"{kill} kills, {acknowledged} acknowledged writes, {sum(len(w.model) for w in writers)} rows left")
 
 
 @pytest.mark.slow

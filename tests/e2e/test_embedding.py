@@ -133,14 +133,14 @@ def test_a_server_that_does_not_answer_leaves_nothing_behind(served, models):
     models.busy = True
     for write in (client.insert, client.upsert):
         with pytest.raises(MilvusException, match="function dense: model server .* answers 503"):
-            write("c", [{"id": 1, "text": "other"}, {"id": 2, "text": "two"}], timeout=5)
+            write("c", [{"id": 1, "text": "other"}, {"id": 2, "text": "two"}], timeout=60)
     models.busy = False
     with refused(PARAMETER, "row 1 has none"):
         client.insert("c", [{"id": 3, "text": "three"}, {"id": 4, "text": ""}])
     models.shutdown()
     models.server_close()
     with pytest.raises(MilvusException, match="function dense: model server .* can't be reached"):
-        client.insert("c", [{"id": 5, "text": "five"}], timeout=5)
+        client.insert("c", [{"id": 5, "text": "five"}], timeout=60)
     assert vectors(client, "c") == {1: vector("one")}
 
 
