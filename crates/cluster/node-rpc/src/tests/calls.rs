@@ -126,8 +126,8 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
         fields: vec!["id".to_owned()],
         replicas: 2,
         resource_groups: vec!["rg".to_owned()],
-        keeps_partitions: true,
-        keeps_fields: true,
+        keeps_partitions: false,
+        keeps_fields: false,
     };
     let group = || ResourceGroup {
         name: "rg".to_owned(),
