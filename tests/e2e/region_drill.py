@@ -120,7 +120,7 @@ class Drills:
                 gone = self._lose(regions, ledger, old)
                 began = time.monotonic()
                 new.region("failover", "--assume-dead")
-                write = wait_until("a write is taken", lambda: ledger.write(new, 1), TIMEOUT)
+                write = wait_until("a write is taken", lambda: ledger.write(new, 1), TIMEOUT, 0.02)
                 writable.append(write.ended - began)
                 lost = ledger.lost(new)
                 losses.append(max([gone - write.ended for write in lost], default=0))

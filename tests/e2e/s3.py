@@ -130,8 +130,8 @@ class S3Proxy:
         self.unavailable_path = ""
         #: Interrupts each answer with more bytes of an object than this.
         self.interrupts_after: int | None = None
-        #: For each interrupted answer, the first byte that was requested.
-        self.interrupted_at: list[int] = []
+        #: For each interrupted answer, the path and the first byte that was requested.
+        self.interrupted_at: list[tuple[str, int]] = []
         #: Seconds by which gets, heads and listings are delayed, and by which all other requests are.
         self.read_delay = self.write_delay = 0.0
         #: The path and the size of each put.
@@ -197,7 +197,7 @@ class S3Proxy:
                 limit = proxy.interrupts_after
                 if self.command == "GET" and limit is not None and "?" not in self.path and len(content) > limit:
                     asked = re.match(r"bytes=(\d+)-", self.headers.get("Range", ""))
-                    proxy.interrupted_at.append(int(asked.group(1)) if asked else 0)
+                    proxy.interrupted_at.append((self.path, int(asked.group(1)) if asked else 0))
                     content, self.close_connection = content[:limit], True
                 self.wfile.write(content)
 

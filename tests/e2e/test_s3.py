@@ -133,9 +133,10 @@ def test_an_interrupted_download_resumes_where_it_stopped(s3, proxy, start_serve
     client = MilvusClient(server.uri)
     assert_filled(client, rows, dim)
     client.close()
-    # Two megabytes of vectors, and each byte is requested once.
+    # Two megabytes of vectors, and each byte is requested once. The server may read the archive too.
     breaks = rows * dim * 4 // step
-    assert proxy.interrupted_at == [i * step for i in range(breaks)]
+    starts = [start for path, start in proxy.interrupted_at if "/archive/" not in path]
+    assert starts == [i * step for i in range(breaks)]
 
 
 def test_an_unreadable_cached_copy_is_fetched_again(s3, start_server):
