@@ -220,6 +220,7 @@ def test_a_bucket_of_another_cluster_is_refused(s3, start_server):
         ({"HOLDFAST_STORE__S3__ENDPOINT": "http://127.0.0.1:1"}, "cannot be reached"),
         ({"HOLDFAST_STORE__S3__BUCKET": ""}, "store: s3: bucket"),
         ({"AWS_SECRET_ACCESS_KEY": ""}, "no secret key"),
+        ({"SSL_CERT_FILE": "/dev/null", "SSL_CERT_DIR": ""}, "install the package ca-certificates"),
     ],
 )
 def test_an_unusable_bucket_prevents_the_start_with_a_reason(s3, start_server, change, expect):

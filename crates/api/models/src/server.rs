@@ -47,7 +47,11 @@ impl Server {
             .no_proxy()
             .timeout(timeout)
             .build()
-            .map_err(|e| format!("the client for {url} can't be made: {e}"))?;
+            .map_err(|error| {
+                // The error itself only says "builder error".
+                let cause = std::error::Error::source(&error).unwrap_or(&error);
+                format!("the client for {url} can't be made: {cause}")
+            })?;
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
             key,

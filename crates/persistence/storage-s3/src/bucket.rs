@@ -11,7 +11,10 @@ use object_store::{
     prefix::PrefixStore,
 };
 
-use crate::{Credentials, Options, Provider, explained_errors::ExplainedErrors, writer::Writer};
+use crate::{
+    Credentials, Options, Provider, explained_errors::ExplainedErrors, fault::innermost,
+    writer::Writer,
+};
 
 /// Minimum and maximum backoff before a request is retried.
 pub(crate) const PAUSE_FIRST: Duration = Duration::from_millis(100);
@@ -85,6 +88,10 @@ impl OpenError {
         let text = error.to_string();
         let problem = if text.contains("Invalid Access Key") {
             "the account key is not Base64".to_owned()
+        } else if innermost(error).contains("No CA certificates") {
+            "this machine has no CA certificates: install the package ca-certificates, or set \
+             SSL_CERT_FILE"
+                .to_owned()
         } else if options.provider == Provider::Gcs && !text.contains("Unable to open") {
             "the credentials are not the JSON of a service account's key or of a user's login; \
              those of the type external_account are not supported"

@@ -342,7 +342,7 @@ fn chain(error: &(dyn Error + 'static)) -> String {
     text
 }
 
-fn innermost(error: &(dyn Error + 'static)) -> String {
+pub(crate) fn innermost(error: &(dyn Error + 'static)) -> String {
     let mut inner = error;
     while let Some(cause) = inner.source() {
         inner = cause;
