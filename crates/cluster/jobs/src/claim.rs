@@ -87,6 +87,21 @@ impl Claim {
         self.save(add).await.map(drop)
     }
 
+    /// Like [`Self::retry`] for a resumed job: after a crash, other nodes may need a moment too. A new
+    /// job gets one attempt, because a client that has just asked wants to know of an outage at once.
+    ///
+    /// # Errors
+    /// That of the last attempt.
+    pub async fn retry_if_resumed<T, F>(&self, work: impl Fn(Job) -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        match self.is_resumed() {
+            true => self.retry(work).await,
+            false => work(self.job.clone()).await,
+        }
+    }
+
     /// Calls `work` with the current record, and again after each transient failure.
     ///
     /// # Errors

@@ -31,7 +31,9 @@ impl CoordinatorService {
         // A worker of level 1 would commit its merge without the deletes that were folded meanwhile.
         let is_allowed = self.parts.catalog.snapshot().format_level() >= FormatLevel::V2;
         let (shard, clock) = (manifest.shard, &self.parts.clock);
-        let old = self.start_of_window(self.options.erase_after / LOG_AGE_DIVISOR);
+        let old = self
+            .restore
+            .start_of_window(self.options.erase_after / LOG_AGE_DIVISOR);
         if !is_allowed || !merge_plans::needs_folding(manifest, old) {
             return Folding::Skipped;
         }

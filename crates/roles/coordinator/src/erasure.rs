@@ -22,7 +22,7 @@ impl CoordinatorService {
         limits: Limits,
         busy: &HashSet<SegmentId>,
     ) -> Vec<CompactionJob> {
-        let old = self.start_of_window(self.options.erase_after);
+        let old = self.restore.start_of_window(self.options.erase_after);
         // A new branch has old segments, and should share them for a while.
         if meta.created > old {
             return Vec::new();

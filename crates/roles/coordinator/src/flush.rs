@@ -5,12 +5,10 @@ use std::time::Duration;
 use holdfast_node_api::coordinator::{
     CollectionName, FlushReport, PartitionBytes, Statistics, StoredSegment,
 };
+use holdfast_restore::STORE_WAIT;
 use holdfast_types::{Failure, PartitionId, Timestamp};
 
 use crate::{CoordinatorService, partitions::partition_not_found};
-
-/// How long a client waits for an object store that is down, if rows in memory have to be written to it.
-pub(crate) const STORE_WAIT: Duration = Duration::from_secs(5);
 
 impl CoordinatorService {
     pub(crate) async fn flush(&self, name: &CollectionName) -> Result<FlushReport, Failure> {

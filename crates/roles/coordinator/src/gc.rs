@@ -43,14 +43,7 @@ impl CoordinatorService {
     /// A store is unreachable, or it is unknown what is needed. The next pass continues.
     pub async fn collect_garbage(&self) -> Result<(), Failure> {
         let mut collector = self.collector.lock().await;
-        if let Err(failure) = self.remove_dropped_snapshots().await {
-            tracing::warn!(error = %failure, "dropped snapshots could not be removed; it is tried again");
-        }
-        // Without knowing what backups and the window need, nothing may be deleted.
-        self.own_backups.keep().await.inspect_err(|failure| {
-            tracing::error!(error = %failure, "it is unknown what the backups in the server's own store need, so no unreachable objects are deleted; delete the backup if it is damaged");
-        })?;
-        collector.keep_for(self.keep_window().await?);
+        collector.keep_for(self.restore.pin_needed_objects().await?);
         // Neither a clock step nor a machine whose clock is behind makes an object older.
         let (clock, grace) = (&self.parts.clock, self.options.gc_grace);
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);

@@ -1,182 +1,29 @@
-//! The coordinator's jobs: tasks about backups, and the compactions that clients request.
-
-use std::time::Duration;
+//! The compactions that clients request, as durable jobs.
 
 use async_trait::async_trait;
-use holdfast_backup::Progress;
 use holdfast_jobs::{Claim, Executor};
-use holdfast_meta::{Job, Work, check_no_secret};
-use holdfast_types::{
-    Code, Failure,
-    backup::{BackupJob, BackupJobRequest, BackupOutcome, BackupProgress, BackupTask},
-};
+use holdfast_meta::{Job, Work};
+use holdfast_types::{Failure, backup::BackupJob};
 
-use crate::{CoordinatorService, backups};
-
-/// Tasks of one kind that may run or wait at the same time. Backups never block a restore.
-const UNFINISHED_MAX: usize = 16;
-/// Answers to reads that a client may ask for again, as for the report of a job.
-const READS_KEPT: usize = 16;
-/// How often the progress of a task is saved if it has changed.
-const SAVE_PERIOD: Duration = Duration::from_millis(500);
-/// After this many periods it is saved anyway, to show that the task is alive.
-const PERIODS_UNSAVED_MAX: u32 = 120;
-
-impl CoordinatorService {
-    /// Starts a task, unless the same one is unfinished. One that only reads is answered at once.
-    pub(crate) async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
-        if let Some(read) = self.read_backups(&task).await {
-            let answer = BackupJob {
-                id: self.hlc.next().0,
-                progress: BackupProgress::default(),
-                outcome: Some(read.map_or_else(failed, BackupOutcome::Done)),
-            };
-            let mut reads = self.backup_reads.lock();
-            reads.truncate(READS_KEPT - 1);
-            reads.push_front(answer.clone());
-            return Ok(answer);
-        }
-        let catalog = &self.parts.catalog;
-        // A site that is the primary of no group would never run the job.
-        if let Some(topology) = catalog.snapshot().topology()
-            && !topology.groups.iter().any(|group| topology.is_home(group))
-        {
-            topology.check_writable(&topology.groups[0])?;
-        }
-        let _one_at_a_time = catalog.take_turn(&self.start_lock).await?;
-        let mut jobs = catalog.jobs().await?;
-        jobs.retain(|job| !job.has_ended() && matches!(job.work, Work::Backup(..)));
-        let is_same = |job: &&Job| matches!(&job.work, Work::Backup(its, _) if *its == task);
-        if let Some(same) = jobs.iter().find(is_same) {
-            return self.backup_job_of(same.id, Some(same)).await;
-        }
-        let work = Work::Backup(task, Progress::new(None).now());
-        jobs.retain(|job| job.work.kind() == work.kind());
-        if jobs.len() >= UNFINISHED_MAX {
-            let full = format!(
-                "{UNFINISHED_MAX} tasks about backups are running or waiting: try again later"
-            );
-            return Err(Failure::new(Code::RateLimited, full));
-        }
-        check_no_secret(&work.describe().1)?;
-        let id = catalog.allocate_ids(1).await?;
-        let job = Job::new(id, work, self.parts.clock.unix_ms());
-        catalog.add_job(&job).await?;
-        self.backup_job_of(id, Some(&job)).await
-    }
-
-    pub(crate) async fn backup_job_state(
-        &self,
-        BackupJobRequest { id, cancel }: BackupJobRequest,
-    ) -> Result<BackupJob, Failure> {
-        if let Some(read) = self.backup_reads.lock().iter().find(|read| read.id == id) {
-            return Ok(read.clone());
-        }
-        let (catalog, id) = (&self.parts.catalog, id.cast_signed());
-        let job = match catalog.job(id).await? {
-            Some(job) if cancel && matches!(job.work, Work::Backup(..)) => {
-                catalog.cancel_job(&job).await?
-            }
-            job => job,
-        };
-        self.backup_job_of(id, job.as_ref()).await
-    }
-
-    async fn backup_job_of(&self, id: i64, job: Option<&Job>) -> Result<BackupJob, Failure> {
-        let found = match job {
-            Some(job) => self.parts.catalog.backup_job(job).await?,
-            None => None,
-        };
-        found.ok_or_else(|| {
-            Failure::invalid(format!(
-                "task {id} is not known: it ended long ago, or an earlier release has lost it; look whether it was done, and start it again if not: a backup copies only what is missing"
-            ))
-        })
-    }
-
-    async fn run_backup_task(
-        &self,
-        task: &BackupTask,
-        claim: &Claim,
-    ) -> Result<BackupJob, Failure> {
-        self.check_not_stale(task, claim)?;
-        let progress = Progress::new(backups::bytes_per_second(task));
-        let report = tokio::select! {
-            report = self.carry_out(task, &progress, claim) => report?,
-            lost = save_progress(claim, &progress) => return Err(lost),
-        };
-        Ok(BackupJob {
-            id: claim.job().id.unsigned_abs(),
-            progress: progress.now(),
-            outcome: Some(BackupOutcome::Done(report)),
-        })
-    }
-}
+use crate::{CoordinatorService, merges::plan_of};
 
 #[async_trait]
 impl Executor for CoordinatorService {
     fn executes(&self, work: &Work) -> bool {
-        !matches!(work, Work::Import(_))
+        matches!(work, Work::Compaction(_))
     }
 
     async fn execute(&self, claim: &Claim) -> Result<Option<BackupJob>, Failure> {
-        let work = |_| async move {
-            match &claim.job().work {
-                Work::Backup(task, _) => self.run_backup_task(task, claim).await.map(Some),
-                Work::Compaction(it) => self.run_compaction(it, claim).await.map(|()| None),
-                Work::Transition(it) => self.run_transition(it, claim).await.map(|()| None),
-                Work::Import(_) => Err(Failure::internal("the coordinator imports nothing")),
-            }
+        let Work::Compaction(compaction) = &claim.job().work else {
+            return Err(Failure::internal("this job is not a compaction"));
         };
-        // A client that has just asked wants to know of an outage at once. But after a crash, other
-        // nodes may need a moment too.
-        match claim.is_resumed() {
-            true => claim.retry(work).await,
-            false => work(claim.job().clone()).await,
-        }
+        let work = |_| self.run_compaction(compaction, claim);
+        claim.retry_if_resumed(work).await.map(|()| None)
     }
 
     async fn give_up(&self, job: &Job, failure: &Failure) -> String {
         tracing::warn!(job = job.id, error = %failure, "a job has failed");
-        match &job.work {
-            Work::Backup(task, _) => {
-                self.clean_up_after(task).await;
-                if job.is_cancelled {
-                    return backups::after_cancel(task).to_owned();
-                }
-            }
-            Work::Compaction(_) => self.compactions.lock().cancel(crate::merges::plan_of(job)),
-            Work::Import(_) | Work::Transition(_) => {}
-        }
+        self.compactions.lock().cancel(plan_of(job));
         failure.message.clone()
-    }
-}
-
-fn failed(Failure { code, message }: Failure) -> BackupOutcome {
-    let code = code.name().to_owned();
-    BackupOutcome::Failed { code, message }
-}
-
-/// Saves the progress of a task until another process has claimed it.
-pub(crate) async fn save_progress(claim: &Claim, progress: &Progress) -> Failure {
-    let (mut saved, mut unsaved) = (BackupProgress::default(), 0);
-    loop {
-        tokio::time::sleep(SAVE_PERIOD).await;
-        let now = progress.now();
-        (saved.elapsed, unsaved) = (now.elapsed, unsaved + 1);
-        if saved == now && unsaved < PERIODS_UNSAVED_MAX {
-            continue;
-        }
-        let saving = claim.save(|job| {
-            job.set_percent(now.bytes_done, now.bytes);
-            if let Work::Backup(_, progress) = &mut job.work {
-                progress.clone_from(&now);
-            }
-        });
-        match saving.await {
-            Ok(_) => (saved, unsaved) = (now, 0),
-            Err(lost) if lost.code == Code::Conflict => return lost,
-            Err(error) => tracing::debug!(%error, "the progress of a job is not saved"),
-        }
     }
 }

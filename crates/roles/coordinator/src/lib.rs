@@ -35,13 +35,11 @@
 //! | `reconcile`    | finishes what a crash or a failed call left undone                |
 //! | `worklist`     | which collections a loop looks at                                 |
 //! | `gc`           | the loop that deletes unreachable objects                         |
-//! | `jobs`         | tasks about backups and requested compactions, as durable jobs    |
-//! | `backups`      | making backups, and restoring from them                           |
-//! | `window`       | the recovery window: the state of collections at any moment of it |
+//! | `jobs`         | requested compactions, as durable jobs                            |
+//! | `restores`     | its part in backups and restores, which `holdfast-restore` runs   |
 //!
 //! **Invariant:** only the catalog says what exists; manifests follow it.
 
-mod backups;
 mod collections;
 mod compactions;
 mod dead_rows;
@@ -67,15 +65,14 @@ mod partitions;
 mod properties;
 mod reconcile;
 mod relocate;
+mod restores;
 pub mod service;
 mod sites;
 mod structs;
 #[cfg(test)]
 mod tests;
-mod window;
 mod worklist;
 
-pub use backups::{restore_users, users_of};
+pub use holdfast_restore::{RecoveryOptions, restore_users, users_of};
 pub use options::Options;
 pub use service::{Components, CoordinatorService};
-pub use window::RecoveryOptions;

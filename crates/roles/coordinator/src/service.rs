@@ -1,30 +1,24 @@
 //! The coordinator's components and its loops.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use holdfast_access::Access;
-use holdfast_backup::{OpenLocation, OwnBackups};
+use holdfast_backup::OpenLocation;
 use holdfast_index::GraphBuilder;
 use holdfast_jobs::Executor;
 use holdfast_meta::{Catalog, Channels, CollectionMeta};
 use holdfast_node_api::{QueryNode, StreamNode, Worker, coordinator::CollectionName};
+use holdfast_restore::{RecoveryOptions, RestoreService};
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
 use holdfast_storage::{
     Manifest, Manifests, Store,
     gc::{Collector, Pins},
 };
-use holdfast_types::{
-    CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp, backup::BackupJob,
-};
+use holdfast_types::{CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp};
 use parking_lot::Mutex;
 
 use crate::{
-    backups::Moments,
-    compactions::Compactions,
-    failures::Failures,
-    gc,
-    options::Options,
-    window::{RecoveryOptions, Window},
+    compactions::Compactions, failures::Failures, gc, options::Options, restores,
     worklist::Worklist,
 };
 
@@ -70,7 +64,7 @@ pub struct Components {
 pub struct CoordinatorService {
     pub(crate) parts: Components,
     pub(crate) options: Options,
-    pub(crate) hlc: Hlc,
+    pub(crate) hlc: Arc<Hlc>,
     /// Held while the load state in the catalog and on the query-nodes changes. Otherwise a load
     /// that is retried after a failure could overtake a release.
     pub(crate) load_lock: tokio::sync::Mutex<()>,
@@ -86,24 +80,9 @@ pub struct CoordinatorService {
     pub(crate) merge_failures: Mutex<Failures<(CollectionId, SegmentId)>>,
     pub(crate) fold_failures: Mutex<Failures<ShardId>>,
     pub(crate) compactions: Mutex<Compactions>,
-    /// Objects that are needed although no manifest lists them.
-    pub(crate) pins: Pins,
     pub(crate) collector: tokio::sync::Mutex<Collector>,
-    pub(crate) window: Window,
-    /// The moments that clients read.
-    pub(crate) moments: Moments,
-    /// The last answers to reads about backups, the newest first.
-    pub(crate) backup_reads: Mutex<VecDeque<BackupJob>>,
-    /// Held while a task about backups is started, so that the same one is not started twice.
-    pub(crate) start_lock: tokio::sync::Mutex<()>,
-    /// The backups in the server's own store.
-    pub(crate) own_backups: OwnBackups,
-    /// Held during a restore, so that whatever is unfinished then was interrupted.
-    pub(crate) restore_lock: tokio::sync::Mutex<()>,
-    /// Shared while a branch is unfinished. So it need not wait for a restore that copies for hours.
-    pub(crate) branch_lock: tokio::sync::RwLock<()>,
-    /// Shared while a snapshot is being created, which has a backup before it has a name.
-    pub(crate) snapshot_lock: tokio::sync::RwLock<()>,
+    /// Backups, restores and the recovery window.
+    pub restore: Arc<RestoreService>,
 }
 
 impl CoordinatorService {
@@ -119,7 +98,7 @@ impl CoordinatorService {
         if parts.channels.count() == 0 {
             return Err(Failure::invalid("coordinator: there is no channel"));
         }
-        let hlc = Hlc::new(Arc::clone(&parts.clock));
+        let hlc = Arc::new(Hlc::new(Arc::clone(&parts.clock)));
         // Timestamps of DDL continue after the newest one, even if the clock went back.
         for meta in parts.catalog.snapshot().collections() {
             hlc.observe(meta.updated);
@@ -128,7 +107,8 @@ impl CoordinatorService {
         let (min, max) = (options.retry_min, options.retry_max);
         let pins = Pins::default();
         let collector = gc::collector(&options, Arc::clone(&parts.manifests), pins.clone());
-        let service = Arc::new(Self {
+        let service = Arc::new_cyclic(|this| Self {
+            restore: restores::service(&options, &parts, &hlc, pins, this.clone()),
             hlc,
             load_lock: tokio::sync::Mutex::default(),
             cleanup_lock: tokio::sync::Mutex::default(),
@@ -139,21 +119,10 @@ impl CoordinatorService {
             merge_failures: Mutex::new(Failures::new(min, max)),
             fold_failures: Mutex::new(Failures::new(min, max)),
             compactions: Mutex::default(),
-            backup_reads: Mutex::default(),
-            start_lock: tokio::sync::Mutex::default(),
-            own_backups: OwnBackups::new(Arc::clone(&parts.store), pins.clone()),
-            pins,
             collector: tokio::sync::Mutex::new(collector),
-            window: Window::new(Arc::clone(&parts.manifests)),
-            moments: Moments::default(),
-            restore_lock: tokio::sync::Mutex::default(),
-            branch_lock: tokio::sync::RwLock::default(),
-            snapshot_lock: tokio::sync::RwLock::default(),
             parts,
             options,
         });
-        let recorder = Arc::downgrade(&service);
-        service.parts.catalog.set_recorder(recorder);
         service.reconcile_work.wake();
         Ok(service)
     }
@@ -174,14 +143,14 @@ impl CoordinatorService {
         shutdown: Shutdown,
     ) {
         executors.push(Arc::clone(&self) as Arc<dyn Executor>);
+        executors.push(Arc::clone(&self.restore) as Arc<dyn Executor>);
         let stop = shutdown.token();
         tokio::join!(
             self.build_indexes(&shutdown),
             self.merge_segments(&shutdown),
             self.run_reconciliation(&shutdown),
             self.delete_unreachable_objects(&shutdown),
-            self.write_bases(&shutdown),
-            stop.run_until_cancelled(self.serve_moments()),
+            self.restore.run(&shutdown),
             self.follow_manifests(&shutdown),
             stop.run_until_cancelled(self.follow_terms()),
             self.run_jobs_while_primary(&executors, &shutdown),

@@ -30,7 +30,7 @@ impl CoordinatorService {
             let term = shutdown.child();
             let schedules = async {
                 if groups[0] == DEFAULT_GROUP {
-                    self.run_schedules(&term).await;
+                    self.restore.run_schedules(&term).await;
                 }
             };
             let ending = async {
@@ -43,17 +43,11 @@ impl CoordinatorService {
             tokio::join!(
                 ending,
                 term.token()
-                    .run_until_cancelled_owned(self.remove_remains()),
+                    .run_until_cancelled_owned(self.restore.remove_remains()),
                 schedules,
                 holdfast_jobs::run(catalog, clock, executors.to_vec(), &term),
             );
         }
-    }
-
-    /// Whether this site does what concerns no single database.
-    pub(crate) fn maintains_first_group(&self) -> bool {
-        let snapshot = self.parts.catalog.snapshot();
-        (snapshot.topology()).is_none_or(|topology| topology.is_maintained(&topology.groups[0]))
     }
 
     /// Looks at everything again whenever a group has a new primary. Ends with the catalog.
@@ -77,7 +71,7 @@ impl CoordinatorService {
                 work.wake();
             }
             // Collections that the last primary has restored have no base of their own here.
-            if let Err(error) = self.write_base().await {
+            if let Err(error) = self.restore.write_base().await {
                 tracing::warn!(%error, "a base of the recovery window could not be written; it is tried again");
             }
         }

@@ -122,7 +122,7 @@ impl World {
             counts: Counts::new(),
         };
         world.start_coordinator().await;
-        world.coordinator().write_base().await.unwrap();
+        world.coordinator().restore.write_base().await.unwrap();
         let (meta, life) = (world.rig.meta(), 0);
         (world.definitions).insert(Timestamp::ZERO, Some(Named { meta, life }));
         // Nothing before the first base can be restored.
@@ -219,7 +219,7 @@ impl World {
 
     /// Deletes all that is unreachable.
     async fn collect_garbage(&self) {
-        self.coordinator().write_base().await.unwrap();
+        self.coordinator().restore.write_base().await.unwrap();
         for _ in 0..3 {
             self.jump(2 * SKEW_MS).await;
             self.coordinator().collect_garbage().await.unwrap();
@@ -498,7 +498,7 @@ impl World {
                     self.count("take-overs");
                 }
             }
-            24..26 => self.coordinator().write_base().await.unwrap(),
+            24..26 => self.coordinator().restore.write_base().await.unwrap(),
             26..28 => {
                 self.jump(50 * MINUTE_MS).await;
                 self.collect_garbage().await;

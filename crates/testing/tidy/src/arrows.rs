@@ -89,9 +89,13 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("query-node", "types expr index segment runtime proto meta members wal storage node-api \
         scan"),
     ("worker", "types expr index segment runtime proto meta storage node-api scan"),
-    // `index` for the memory that building one needs, `access` for the users in backups.
-    ("coordinator", "types expr index segment runtime proto meta storage backup access jobs wal \
-        scan node-api"),
+    // Runs beside the active coordinator, which it reaches only through a trait. `access` for the users
+    // in backups.
+    ("restore", "types expr index segment runtime proto meta storage backup access jobs wal scan \
+        node-api"),
+    // `index` for the memory that building one needs.
+    ("coordinator", "types expr index segment runtime proto meta storage backup access jobs scan \
+        node-api restore"),
     // `segment` and `index` for the search that is sent out and the hits that are merged, `row-files` for
     // imports. Never storage or the log.
     ("proxy", "members types text expr index segment runtime proto meta access jobs node-api models \

@@ -41,7 +41,7 @@ const TABLES: &[Table] = tables! {
     "models" "api/models/src/options.rs" Options,
     "import" "api/row-files/src/options.rs" Options,
     "coordinator" "roles/coordinator/src/options.rs" Options,
-    "recovery" "roles/coordinator/src/window.rs" RecoveryOptions,
+    "recovery" "roles/restore/src/window.rs" RecoveryOptions,
     "second_bucket" "ops/stores/src/second_bucket.rs" SecondBucketConfig,
     "region" "cluster/sites/src/options.rs" Options,
     "stream_node" "roles/stream-node/src/options.rs" Options,

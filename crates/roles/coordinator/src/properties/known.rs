@@ -10,6 +10,7 @@ use holdfast_meta::property::{
     COLLECTIONS_MAX, DYNAMIC, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K, QUERY_MODE,
     SKIP_LOAD, parse_key_floor,
 };
+use holdfast_restore::{WINDOW, parse_window};
 use holdfast_types::{Code, Failure, Zone};
 
 use super::{
@@ -17,7 +18,6 @@ use super::{
     DATABASE_RESOURCE_GROUPS, DESCRIPTION, INSERTED_KEYS, MMAP, TIMEZONE, TTL, TTL_FIELD, WARMUP,
     check_bool, check_ttl, check_warmup, consistency, groups_of, replicas_of,
 };
-use crate::window::{WINDOW, parse_window};
 
 /// How Holdfast treats a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

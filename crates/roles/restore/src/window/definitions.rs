@@ -15,17 +15,20 @@ use super::{
     events::differences,
     moments::{Before, Past},
 };
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Changes in one answer. A definition has up to a megabyte.
 const CHANGES_MAX: usize = 16;
 /// How often the history is listed while the collection keeps changing.
 const LISTINGS_MAX: usize = 8;
 
-impl CoordinatorService {
+impl RestoreService {
     /// See [`holdfast_node_api::Coordinator::definitions`]. The caller may not have checked its
     /// client's privileges yet, so no error names the collection.
-    pub(crate) async fn definitions(
+    ///
+    /// # Errors
+    /// The history does not reach back so far, or is unreadable.
+    pub async fn definitions(
         &self,
         request: &DefinitionsRequest,
     ) -> Result<DefinitionsReply, Failure> {

@@ -8,9 +8,9 @@ use holdfast_meta::{Transition, Work};
 use holdfast_types::Failure;
 
 use super::create::may_block;
-use crate::{CoordinatorService, jobs::save_progress};
+use crate::{RestoreService, jobs::save_progress};
 
-impl CoordinatorService {
+impl RestoreService {
     /// A later attempt starts over, and finds some objects moved already.
     pub(crate) async fn run_transition(
         &self,

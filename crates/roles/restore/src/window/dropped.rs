@@ -7,7 +7,7 @@ use holdfast_storage::history::Subject;
 use holdfast_types::{Code, DatabaseId, Failure, Timestamp, backup::BackupScope};
 
 use super::{moments::Past, replay::Target};
-use crate::{CoordinatorService, backups::PinnedState};
+use crate::{RestoreService, backups::PinnedState};
 
 /// Writes that were under way during a drop may have later timestamps, by less than this.
 const LATE_WRITES_MS: u64 = 60_000;
@@ -18,7 +18,7 @@ pub(super) struct Dropped {
     pub(super) ts: Timestamp,
 }
 
-impl CoordinatorService {
+impl RestoreService {
     /// The last dropped collection of a name, or those of a database whose names are free.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ use holdfast_types::{
 
 use super::{READS, WINDOW, replay::Target};
 use crate::{
-    CoordinatorService,
+    RestoreService,
     backups::{PinnedState, Selection, select},
 };
 
@@ -33,7 +33,7 @@ pub(super) struct Past {
 /// A collection before one of its changes; `None` if it did not exist.
 pub(super) type Before = (Timestamp, Option<CollectionMeta>);
 
-impl CoordinatorService {
+impl RestoreService {
     /// The state of these scopes, or of everything, at a moment that has passed. Names are those of that moment.
     ///
     /// # Errors

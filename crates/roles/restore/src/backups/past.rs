@@ -13,9 +13,9 @@ use super::{
     resume::{Published, note_branch},
     state::{PinnedState, select},
 };
-use crate::{CoordinatorService, flush::STORE_WAIT};
+use crate::{RestoreService, STORE_WAIT};
 
-impl CoordinatorService {
+impl RestoreService {
     /// Collections as they were at `at`: all that existed then in these scopes, or anywhere if there
     /// is no scope. Its objects are in the server's own store.
     ///

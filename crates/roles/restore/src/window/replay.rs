@@ -28,7 +28,7 @@ use holdfast_wal::record::{Record, WriteRecord};
 
 use self::shard::{Output, ShardReplay};
 use super::{READS, records::decode};
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Rows in memory may take the memory budget divided by this, and twice as much again while they are
 /// written.
@@ -47,7 +47,7 @@ pub(super) struct Target {
 /// The shards on one channel, by collection.
 type Shards = BTreeMap<CollectionId, Vec<ShardReplay>>;
 
-impl CoordinatorService {
+impl RestoreService {
     /// The rows of these collections, in the same order, and what keeps their objects.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ use holdfast_types::{
     columns,
 };
 
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Rows compared and written per batch, unless they are large.
 const PAGE_ROWS: usize = 10_000;
@@ -47,7 +47,7 @@ struct RowRestore<'r> {
     counts: RestoredRows,
 }
 
-impl CoordinatorService {
+impl RestoreService {
     pub(super) async fn restore_rows(
         &self,
         restore: &RestoreRows,

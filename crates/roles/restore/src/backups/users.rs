@@ -4,9 +4,9 @@ use holdfast_access::{Access, access::Export};
 use holdfast_backup::{BackedUpUsers, Backup};
 use holdfast_types::{Code, Failure, backup::Logins};
 
-use crate::CoordinatorService;
+use crate::RestoreService;
 
-impl CoordinatorService {
+impl RestoreService {
     /// Whether clients log in, and if `with_users`, who they are.
     pub(super) async fn users_now(
         &self,

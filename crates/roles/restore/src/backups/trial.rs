@@ -7,7 +7,10 @@
 //! left. Users are restored into a store in memory, so nobody can log in as one of them.
 
 use holdfast_backup::{BackedUpCollection, Backup, Location, Progress};
-use holdfast_meta::{CollectionMeta, DatabaseMeta, LoadSpec};
+use holdfast_meta::{
+    CollectionMeta, DatabaseMeta, LoadSpec,
+    property::{TTL, TTL_FIELD},
+};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
     Code, Failure,
@@ -18,10 +21,7 @@ use super::{
     restore::{Selected, name_of_state},
     users_of,
 };
-use crate::{
-    CoordinatorService,
-    properties::{TTL, TTL_FIELD},
-};
+use crate::RestoreService;
 
 /// The database of all trials.
 const DATABASE: &str = "holdfast_trial_restore";
@@ -38,7 +38,7 @@ pub(super) fn is_trial(database: &DatabaseMeta) -> bool {
     database.name == DATABASE && database.properties.contains(&mark())
 }
 
-impl CoordinatorService {
+impl RestoreService {
     /// Reads a whole backup, and then does a trial restore of each collection.
     pub(super) async fn verify_by_restore(
         &self,
@@ -88,7 +88,9 @@ impl CoordinatorService {
         let catalog = &self.parts.catalog;
         for meta in catalog.snapshot().collections_of(DATABASE)? {
             catalog.drop_aliases(DATABASE, meta.id).await?;
-            self.drop_collection(&in_trial(&meta.name)).await?;
+            self.coordinator()?
+                .drop_collection(&in_trial(&meta.name))
+                .await?;
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use holdfast_types::{
 };
 
 use super::trial::is_trial;
-use crate::{CoordinatorService, flush::STORE_WAIT};
+use crate::{RestoreService, STORE_WAIT};
 
 /// Collections that are exported at the same time.
 const EXPORTS: usize = 4;
@@ -52,7 +52,7 @@ pub(crate) struct Selection {
     pub(crate) collections: Vec<Arc<CollectionMeta>>,
 }
 
-impl CoordinatorService {
+impl RestoreService {
     /// The present state of what a backup is to contain.
     ///
     /// # Errors

@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use self::open::{Limits, Open, OpenBranches};
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Maximum number of moments that wait for their branches.
 const WAITING_MAX: usize = 64;
@@ -70,8 +70,11 @@ impl Drop for Serving<'_> {
     }
 }
 
-impl CoordinatorService {
-    pub(crate) async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
+impl RestoreService {
+    ///
+    /// # Errors
+    /// The moment can't be read, or a store is unreachable.
+    pub async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
         let snapshot = self.parts.catalog.snapshot();
         let today = snapshot.collection(CollectionId(request.collection));
         if today.is_some_and(|meta| self.answers_itself(meta, Timestamp(request.at))) {
@@ -154,7 +157,7 @@ impl CoordinatorService {
         for meta in unused {
             catalog.begin_drop_hidden(meta.id).await?;
             // If this fails, reconciliation finishes the drop.
-            self.clean_up(&meta).await?;
+            self.coordinator()?.clean_up(&meta).await?;
             tracing::info!(collection = %meta.id, "hidden branch dropped");
         }
         Ok(())

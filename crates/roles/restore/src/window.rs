@@ -32,10 +32,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::{moments::Past, recording::Written};
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Of a collection: its own recovery window.
-pub(crate) const WINDOW: &str = "recovery.window";
+pub const WINDOW: &str = "recovery.window";
 /// Number of history objects that are read concurrently.
 const READS: usize = 16;
 
@@ -84,7 +84,10 @@ impl Window {
 }
 
 /// Parses the value of [`WINDOW`].
-pub(crate) fn parse_window(value: &str) -> Result<Duration, Failure> {
+///
+/// # Errors
+/// `InvalidArgument` if it is not a duration.
+pub fn parse_window(value: &str) -> Result<Duration, Failure> {
     humantime_serde::re::humantime::parse_duration(value).map_err(|problem| {
         Failure::invalid(format!(
             "invalid {WINDOW} value: {value}, expected: a duration such as 7d, 12h or 0s ({problem})"
@@ -92,7 +95,7 @@ pub(crate) fn parse_window(value: &str) -> Result<Duration, Failure> {
     })
 }
 
-impl CoordinatorService {
+impl RestoreService {
     /// The window of a collection. An invalid stored value counts as unset.
     pub(crate) fn window_of(&self, meta: &CollectionMeta) -> Duration {
         let own = meta.properties.get(WINDOW);
@@ -101,7 +104,7 @@ impl CoordinatorService {
     }
 
     /// Where a window of this length begins now.
-    pub(crate) fn start_of_window(&self, window: Duration) -> Timestamp {
+    pub fn start_of_window(&self, window: Duration) -> Timestamp {
         Timestamp::from_unix_ms(self.parts.clock.unix_ms_ago(window))
     }
 }

@@ -20,12 +20,12 @@ use super::{
     restore::{Naming, settle_ttl},
     resume::note_branch,
 };
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Number of concurrent object lookups.
 const LOOKS: usize = 16;
 
-impl CoordinatorService {
+impl RestoreService {
     pub(super) async fn make_branch(
         &self,
         branch: &Branch,
@@ -116,7 +116,7 @@ impl CoordinatorService {
         if self.parts.clock.monotonic().saturating_sub(pinned) < self.options.gc_grace / 2 {
             return Ok(());
         }
-        let manifests = self.manifests_of(meta).await?;
+        let manifests = self.coordinator()?.manifests_of(meta).await?;
         let paths = manifests.iter().flat_map(|manifest| manifest.paths());
         let shared = paths.filter(|path| path.name().collection() != meta.id);
         let looks: Vec<_> = shared.map(|path| self.check_exists(path)).collect();

@@ -13,7 +13,7 @@ use holdfast_segment::{QuerySpec, SealedSegment};
 use holdfast_storage::Manifest;
 use holdfast_types::{Failure, FieldId, Pk, Timestamp};
 
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Rows compared per batch, unless they are large.
 const PAGE_ROWS: usize = 10_000;
@@ -22,7 +22,7 @@ const PAGE_BYTES: u64 = 8 << 20;
 /// The number of rows that are equal, or the first difference.
 type Compared = Result<u64, String>;
 
-impl CoordinatorService {
+impl RestoreService {
     /// Reads all rows of a collection at `at`, from the query-nodes and from its files, and compares
     /// every value. Nothing may write to it.
     ///
@@ -37,7 +37,7 @@ impl CoordinatorService {
         // Not the threads that answer searches.
         let pool = CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?;
         let mut rows = 0;
-        for manifest in self.manifests_of(meta).await? {
+        for manifest in self.coordinator()?.manifests_of(meta).await? {
             match self.compare_shard(meta, &manifest, at, &pool).await? {
                 Ok(equal) => rows += equal,
                 Err(difference) => return Ok(Err(difference)),

@@ -16,12 +16,12 @@ use holdfast_storage::{
 use holdfast_types::{Code, Coded, CollectionId, Failure, Lsn, Timestamp};
 
 use super::recording::Written;
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Where the window begins, for each collection that can be restored.
 type Horizons = HashMap<CollectionId, Timestamp>;
 
-impl CoordinatorService {
+impl RestoreService {
     /// Prunes the history, and keeps what its bases need until this is called again. Call it before
     /// each search for garbage. Returns from where the window replays the archive.
     ///

@@ -7,7 +7,7 @@ use holdfast_storage::archive::{Archive, ArchiveError, ArchivedRecord};
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, Timestamp};
 use holdfast_wal::record::Record;
 
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Polling interval for the end of the archive.
 const POLL: Duration = Duration::from_millis(50);
@@ -24,7 +24,7 @@ pub(super) struct Records {
     last: Lsn,
 }
 
-impl CoordinatorService {
+impl RestoreService {
     /// The records after `after`, at least up to `until`. From now on, all records of the channel are
     /// later than that.
     pub(super) async fn records(

@@ -5,9 +5,9 @@ use holdfast_jobs::Claim;
 use holdfast_types::{Failure, backup::NewBackup};
 
 use super::state::PinnedState;
-use crate::CoordinatorService;
+use crate::RestoreService;
 
-impl CoordinatorService {
+impl RestoreService {
     /// Makes a backup that names the objects of the store instead of copying them.
     pub(super) async fn create_own_backup(
         &self,

@@ -10,12 +10,12 @@ use holdfast_types::{
 };
 
 use super::{snapshots::check_not_of_snapshot, state::PinnedState};
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// The location that means the server's own store.
 const OWN_STORE: &str = "";
 
-impl CoordinatorService {
+impl RestoreService {
     pub(super) async fn create_backup(
         &self,
         new: &NewBackup,

@@ -19,7 +19,7 @@ use holdfast_types::{
 };
 use tokio::time::{sleep, timeout};
 
-use crate::{CoordinatorService, metrics};
+use crate::{RestoreService, metrics};
 
 /// Polling interval for the schedules, while there are any.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
@@ -28,9 +28,9 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// How long other schedules wait for a place that does not answer.
 const LIST_MAX: Duration = Duration::from_secs(60);
 
-impl CoordinatorService {
+impl RestoreService {
     /// Starts the jobs that are due, until `shutdown`.
-    pub(crate) async fn run_schedules(&self, shutdown: &Shutdown) {
+    pub async fn run_schedules(&self, shutdown: &Shutdown) {
         let mut measured = HashSet::new();
         while !shutdown.is_triggered() {
             tokio::select! {

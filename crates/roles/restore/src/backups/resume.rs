@@ -22,7 +22,7 @@ use holdfast_types::{
 };
 
 use super::restore::{Selected, name_of_state};
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// How long a task that replaces or deletes something may stay interrupted while a rollback to the
 /// previous release is possible.
@@ -38,7 +38,7 @@ pub(super) struct Published {
     pub(super) is_all: bool,
 }
 
-impl CoordinatorService {
+impl RestoreService {
     /// Finds the branches that [`note_branch`] recorded, and abandons the unpublished ones, so that
     /// no earlier attempt can publish them.
     pub(super) async fn published_before(&self, claim: &Claim) -> Result<Published, Failure> {

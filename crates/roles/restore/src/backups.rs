@@ -1,5 +1,4 @@
-//! Backup tasks: they run here, because the coordinator knows all definitions and deletes
-//! unreachable objects.
+//! Tasks about backups.
 //!
 //! | module    | what it knows                                            |
 //! |-----------|----------------------------------------------------------|
@@ -46,9 +45,9 @@ pub(crate) use self::hidden::Moments;
 use self::restore::Destination;
 pub(crate) use self::state::{PinnedState, Selection, select};
 pub use self::users::{restore_users, users_of};
-use crate::CoordinatorService;
+use crate::RestoreService;
 
-impl CoordinatorService {
+impl RestoreService {
     /// Answers a task that only reads a little, and so is not a job. `None` for any other.
     pub(crate) async fn read_backups(
         &self,

@@ -18,7 +18,7 @@ use super::{
     restore::{Naming, Selected},
     resume::note_branch,
 };
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// The backup of a snapshot has this name, followed by the snapshot's id.
 const PREFIX: &str = "_snapshot.";
@@ -46,7 +46,7 @@ pub(super) fn check_not_of_snapshot(
     }
 }
 
-impl CoordinatorService {
+impl RestoreService {
     pub(super) async fn create_snapshot(
         &self,
         new: &NewSnapshot,

@@ -17,7 +17,7 @@ use holdfast_storage::{
 };
 use holdfast_types::{ChannelId, Coded, CollectionId, Failure, Timestamp};
 
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Interval between checks of whether a base is due.
 const BASE_PERIOD: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ pub(super) struct Written {
 }
 
 #[async_trait]
-impl ChangeRecorder for CoordinatorService {
+impl ChangeRecorder for RestoreService {
     async fn record(&self, changes: &[DefinitionChange]) -> Result<Option<Timestamp>, Failure> {
         if self.parts.catalog.snapshot().format_level() < FormatLevel::V2 {
             return Ok(None);
@@ -56,7 +56,7 @@ impl ChangeRecorder for CoordinatorService {
     }
 }
 
-impl CoordinatorService {
+impl RestoreService {
     /// Writes bases until `shutdown`.
     pub(crate) async fn write_bases(&self, shutdown: &Shutdown) {
         loop {

@@ -11,7 +11,7 @@ use holdfast_backup::{BackedUpCollection, Backup, Location, Placement, Progress,
 use holdfast_jobs::Claim;
 use holdfast_meta::{
     AliasChanges, CollectionMeta, DatabaseMeta, LoadSpec, NameOf,
-    RestoredCollection as Unpublished, check_name,
+    RestoredCollection as Unpublished, check_name, property,
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
@@ -21,7 +21,7 @@ use holdfast_types::{
 };
 
 use super::{restore_users, resume::note_copies, users_of};
-use crate::{CoordinatorService, properties};
+use crate::RestoreService;
 
 /// How long a restore waits until query-nodes serve the collection. After that they keep loading.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -83,7 +83,7 @@ pub(super) enum Naming {
     New,
 }
 
-impl CoordinatorService {
+impl RestoreService {
     pub(super) async fn restore_backup(
         &self,
         restore: &Restore,
@@ -201,8 +201,9 @@ impl CoordinatorService {
         kept: String,
         mut notes: Vec<String>,
     ) -> BackupReport {
-        let rows = match self.statistics(&name, None).await {
-            Ok(counted) => counted.rows,
+        let counting = async { self.coordinator()?.row_count(&name).await };
+        let rows = match counting.await {
+            Ok(rows) => rows,
             Err(failure) => {
                 notes.push(format!("its rows could not be counted: {failure}"));
                 0
@@ -221,7 +222,7 @@ impl CoordinatorService {
     }
 
     /// Cleans up after failed or interrupted restores, including trial restores.
-    pub(crate) async fn remove_remains(&self) {
+    pub async fn remove_remains(&self) {
         let _one_at_a_time = self.restore_lock.lock().await;
         let unfinished = self.give_up_unfinished().await;
         let trials = match self.maintains_first_group() {
@@ -304,6 +305,7 @@ impl CoordinatorService {
         // A channel that was added since may still give out timestamps below those of the rows.
         let among = points.keys().copied().collect();
         let channels = self
+            .coordinator()?
             .choose_channels(&to.database, count, among)?
             .into_iter();
         Ok(Placement {
@@ -319,7 +321,7 @@ impl CoordinatorService {
     /// changes it.
     pub(super) fn fit_load(&self, mut meta: CollectionMeta) -> (CollectionMeta, Option<String>) {
         let note = match &meta.load {
-            Some(load) => match self.check_group_sizes(load) {
+            Some(load) => match self.coordinator().and_then(|it| it.check_group_sizes(load)) {
                 Ok(()) => None,
                 Err(why) => {
                     let note = format!(
@@ -412,7 +414,7 @@ impl CoordinatorService {
             rows,
             previous: published.previous.map(|previous| previous.name.clone()),
         });
-        self.announce_segments(id);
+        self.coordinator()?.announce_segments(id);
         if published.meta.load.is_some() && !self.serve(id, naming).await {
             report
                 .notes
@@ -427,32 +429,26 @@ impl CoordinatorService {
         let loading = async {
             match naming {
                 Naming::Replace => self.load_fully(id).await,
-                Naming::New => self.begin_load(id).await,
+                Naming::New => self.coordinator()?.begin_load(id).await,
             }
         };
         match tokio::time::timeout(LOAD_WAIT_MAX, loading).await {
-            Ok(Ok(())) => true,
+            Ok(Ok(())) => return true,
             Ok(Err(failure)) => {
                 tracing::warn!(collection = %id, error = %failure, "a restored collection could not be loaded yet; it is tried again");
-                self.reconcile_work.announce(id);
-                false
             }
-            Err(_) => {
-                // It may not have begun.
-                self.reconcile_work.announce(id);
-                false
-            }
+            // It may not have begun.
+            Err(_) => {}
         }
-    }
-
-    async fn begin_load(&self, id: CollectionId) -> Result<(), Failure> {
-        let _loads = self.load_lock.lock().await;
-        self.parts.queries.load(id).await
+        if let Ok(coordinator) = self.coordinator() {
+            coordinator.retry_load(id);
+        }
+        false
     }
 
     /// Loads a collection, and waits until all of its segments answer.
     pub(super) async fn load_fully(&self, id: CollectionId) -> Result<(), Failure> {
-        self.begin_load(id).await?;
+        self.coordinator()?.begin_load(id).await?;
         loop {
             let progress = self.parts.queries.progress(id).await?;
             if progress.loaded >= progress.total {
@@ -498,8 +494,8 @@ pub(super) fn settle_ttl(meta: &mut CollectionMeta, drops_ttl: bool) -> Option<S
             "rows of collection {name} expire {when}: repeat the command with --drop-ttl to keep them"
         ));
     }
-    meta.properties.remove(properties::TTL);
-    meta.properties.remove(properties::TTL_FIELD);
+    meta.properties.remove(property::TTL);
+    meta.properties.remove(property::TTL_FIELD);
     Some(format!(
         "collection {name} has lost its time to live {which}"
     ))

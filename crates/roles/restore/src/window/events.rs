@@ -20,7 +20,7 @@ use super::{
     moments::{Past, earlier},
     records::decode,
 };
-use crate::CoordinatorService;
+use crate::RestoreService;
 
 /// Number of delete runs that are shown; the largest are chosen.
 const RUNS_MAX: usize = 20;
@@ -54,7 +54,7 @@ struct Removals {
     first_truncate: Option<Timestamp>,
 }
 
-impl CoordinatorService {
+impl RestoreService {
     /// The window of the collection that has this name, or had it last, and what happened in there.
     /// Deletes are looked for from `deletes_since` on.
     ///

@@ -1,0 +1,119 @@
+//! The coordinator's part in backups and restores, which `holdfast-restore` runs.
+
+use std::sync::{Arc, Weak};
+
+use async_trait::async_trait;
+use holdfast_meta::{CollectionMeta, LoadSpec};
+use holdfast_node_api::coordinator::{
+    CollectionName, DefinitionsReply, DefinitionsRequest, OpenMomentRequest,
+};
+use holdfast_restore::{Collections, RestoreService};
+use holdfast_runtime::Hlc;
+use holdfast_storage::{Manifest, gc::Pins};
+use holdfast_types::{
+    ChannelId, CollectionId, Failure,
+    backup::{BackupJob, BackupJobRequest, BackupTask},
+};
+
+use crate::{Components, CoordinatorService, Options};
+
+/// The service that runs beside `coordinator`.
+pub(crate) fn service(
+    options: &Options,
+    parts: &Components,
+    hlc: &Arc<Hlc>,
+    pins: Pins,
+    coordinator: Weak<CoordinatorService>,
+) -> Arc<RestoreService> {
+    let options = holdfast_restore::Options {
+        dead_rows_retention: options.dead_rows_retention,
+        gc_grace: options.gc_grace,
+        open_moments_max: options.open_moments_max,
+        scheduling_period: options.scheduling_period,
+    };
+    let parts = holdfast_restore::Components {
+        catalog: Arc::clone(&parts.catalog),
+        manifests: Arc::clone(&parts.manifests),
+        store: Arc::clone(&parts.store),
+        streams: Arc::clone(&parts.streams),
+        queries: Arc::clone(&parts.queries),
+        budget: Arc::clone(&parts.budget),
+        graph_builder: parts.graph_builder,
+        clock: Arc::clone(&parts.clock),
+        channels: parts.channels.clone(),
+        locations: Arc::clone(&parts.locations),
+        access: Arc::clone(&parts.access),
+        release: parts.release.clone(),
+        recovery: parts.recovery.clone(),
+    };
+    RestoreService::new(options, parts, Arc::clone(hlc), pins, coordinator)
+}
+
+impl CoordinatorService {
+    pub(crate) async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
+        self.restore.start_backup_task(task).await
+    }
+
+    pub(crate) async fn backup_job_state(
+        &self,
+        request: BackupJobRequest,
+    ) -> Result<BackupJob, Failure> {
+        self.restore.backup_job_state(request).await
+    }
+
+    pub(crate) async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
+        self.restore.open_moment(request).await
+    }
+
+    pub(crate) async fn definitions(
+        &self,
+        request: &DefinitionsRequest,
+    ) -> Result<DefinitionsReply, Failure> {
+        self.restore.definitions(request).await
+    }
+}
+
+#[async_trait]
+impl Collections for CoordinatorService {
+    fn choose_channels(
+        &self,
+        database: &str,
+        shards: u32,
+        among: Vec<ChannelId>,
+    ) -> Result<Vec<ChannelId>, Failure> {
+        self.choose_channels(database, shards, among)
+    }
+
+    fn check_group_sizes(&self, load: &LoadSpec) -> Result<(), Failure> {
+        self.check_group_sizes(load)
+    }
+
+    fn announce_segments(&self, id: CollectionId) {
+        self.announce_segments(id);
+    }
+
+    async fn begin_load(&self, id: CollectionId) -> Result<(), Failure> {
+        let _loads = self.load_lock.lock().await;
+        self.parts.queries.load(id).await
+    }
+
+    fn retry_load(&self, id: CollectionId) {
+        self.reconcile_work.announce(id);
+    }
+
+    async fn manifests_of(&self, meta: &CollectionMeta) -> Result<Vec<Arc<Manifest>>, Failure> {
+        self.manifests_of(meta).await
+    }
+
+    async fn row_count(&self, name: &CollectionName) -> Result<u64, Failure> {
+        Ok(self.statistics(name, None).await?.rows)
+    }
+
+    async fn drop_collection(&self, name: &CollectionName) -> Result<(), Failure> {
+        self.drop_collection(name).await
+    }
+
+    async fn clean_up(&self, meta: &CollectionMeta) -> Result<(), Failure> {
+        self.clean_up(meta).await
+    }
+}

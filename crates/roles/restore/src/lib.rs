@@ -1,0 +1,22 @@
+//! Backups, restores, branches and the recovery window of a running server.
+//!
+//! They run beside the active coordinator, because it orders changes of definitions and deletes
+//! unreachable objects.
+//!
+//! | module    | what it knows                                                     |
+//! |-----------|-------------------------------------------------------------------|
+//! | `service` | its components, and what it asks of the coordinator               |
+//! | `jobs`    | tasks about backups, as durable jobs                              |
+//! | `backups` | making backups, and restoring from them                           |
+//! | `window`  | the recovery window: the state of collections at any moment of it |
+//! | `metrics` | metrics of schedules                                              |
+
+mod backups;
+mod jobs;
+mod metrics;
+mod service;
+mod window;
+
+pub use backups::{restore_users, users_of};
+pub use service::{Collections, Components, Options, RestoreService, STORE_WAIT};
+pub use window::{RecoveryOptions, WINDOW, parse_window};
