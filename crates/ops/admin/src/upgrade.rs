@@ -24,15 +24,13 @@ const ATTEMPTS_MAX: usize = 64;
 /// The metadata store is unreachable, or an entry of a process is damaged.
 pub async fn status(store: &dyn MetaStore) -> Result<UpgradeStatus, Failure> {
     let level = FormatLevel::of(store).await?;
-    let waiting = match level < FormatLevel::NEWEST {
-        true => FormatLevel::NEWEST.features(),
-        false => &[],
-    };
+    let higher = FormatLevel::ALL.into_iter().filter(|it| *it > level);
+    let waiting = higher.flat_map(FormatLevel::features);
     Ok(UpgradeStatus {
         level: level.number(),
         newest_level: FormatLevel::NEWEST.number(),
         processes: read_processes(store).await?.0,
-        waiting: waiting.iter().map(|&feature| feature.to_owned()).collect(),
+        waiting: waiting.map(|&feature| feature.to_owned()).collect(),
     })
 }
 
@@ -190,7 +188,7 @@ mod tests {
         log_node.generation += 1;
         write(new_log_node(&log_node).delete("member/p")).await;
         let after = finish(&*store, &catalog).await.unwrap();
-        assert_eq!((after.level, after.processes[0].level), (2, 2));
+        assert_eq!((after.level, after.processes[0].level), (3, 3));
         assert!(after.waiting.is_empty());
     }
 }

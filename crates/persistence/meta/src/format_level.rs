@@ -31,13 +31,18 @@ const VERSIONED_ANALYZER: &str = r#"{"analyzer_version":"#;
 pub enum FormatLevel {
     /// What release 383e80d7 reads. A store that names no level has this one.
     V1 = 1,
-    /// What this release adds.
+    /// What release b55654ea reads.
     V2 = 2,
+    /// What this release adds.
+    V3 = 3,
 }
 
 impl FormatLevel {
     /// The highest level that this release knows. New stores have it.
-    pub const NEWEST: Self = Self::V2;
+    pub const NEWEST: Self = Self::V3;
+
+    /// All levels that this release knows, the lowest first.
+    pub const ALL: [Self; 3] = [Self::V1, Self::V2, Self::V3];
 
     /// The number that is stored and shown.
     #[must_use]
@@ -68,6 +73,9 @@ impl FormatLevel {
                 "branches, snapshots, and restores and reads of a moment",
                 "the recovery window, which begins with it",
             ],
+            Self::V3 => {
+                &["full backups that store their objects under new names, for write-once buckets"]
+            }
         }
     }
 
@@ -129,7 +137,7 @@ impl FormatLevel {
     /// # Errors
     /// [`MetaError::UnknownLevel`].
     pub fn from_number(number: u32) -> Result<Self, MetaError> {
-        let mut known = [Self::V1, Self::V2].into_iter();
+        let mut known = Self::ALL.into_iter();
         let found = known.find(|level| level.number() == number);
         found.ok_or(MetaError::UnknownLevel(number))
     }

@@ -26,8 +26,8 @@ async fn old_store() -> Arc<MemoryStore> {
     Arc::new(store_of_level_1().await)
 }
 
-fn level_three() -> Txn {
-    let value = envelope::seal(keys::FORMAT_LEVEL, &[3, 0, 0, 0, b'm', b'o', b'r', b'e']);
+fn level_four() -> Txn {
+    let value = envelope::seal(keys::FORMAT_LEVEL, &[4, 0, 0, 0, b'm', b'o', b'r', b'e']);
     Txn::new().put(keys::FORMAT_LEVEL, value)
 }
 
@@ -81,10 +81,10 @@ async fn the_level_is_raised_only_if_the_conditions_hold() {
 
     let raised = catalog.raise_format_level(nobody_joined(joined)).await;
     assert!(raised.unwrap());
-    assert_eq!(catalog.snapshot().format_level(), FormatLevel::V2);
+    assert_eq!(catalog.snapshot().format_level(), FormatLevel::V3);
     let seen = other.wait_for_revision(catalog.last_change_revision());
     seen.await.unwrap();
-    assert_eq!(other.snapshot().format_level(), FormatLevel::V2);
+    assert_eq!(other.snapshot().format_level(), FormatLevel::V3);
     let id = store.get(keys::CLUSTER_ID).await.unwrap().unwrap().value;
     assert_eq!((id.len(), cluster_id_in(&id)), (17, Some(ID)));
     let era = store.get(keys::ERA).await.unwrap().unwrap();
@@ -95,10 +95,10 @@ async fn the_level_is_raised_only_if_the_conditions_hold() {
 async fn an_unknown_level_is_refused_and_nothing_changes() {
     let store = Arc::new(MemoryStore::new());
     drop(open(&store).await.unwrap());
-    store.txn(level_three()).await.map(drop).unwrap();
+    store.txn(level_four()).await.map(drop).unwrap();
     let before = store.range("").await.unwrap();
     let refused = open(&store).await.err().unwrap();
-    assert!(matches!(refused, MetaError::UnknownLevel(3)), "{refused}");
+    assert!(matches!(refused, MetaError::UnknownLevel(4)), "{refused}");
     assert_eq!(store.range("").await.unwrap(), before);
 }
 
@@ -107,11 +107,11 @@ async fn the_level_of_a_file_is_read_without_changing_it() {
     let dir = tempfile::tempdir().unwrap();
     let (path, crashed) = (dir.path().join("meta"), dir.path().join("crashed"));
     let store = RedbStore::open(&path).await.unwrap();
-    store.txn(level_three()).await.map(drop).unwrap();
+    store.txn(level_four()).await.map(drop).unwrap();
     std::fs::copy(&path, &crashed).unwrap();
     let before = std::fs::read(&crashed).unwrap();
     let refused = RedbStore::peek_format_level(&crashed).await.unwrap_err();
-    assert!(matches!(refused, MetaError::UnknownLevel(3)), "{refused}");
+    assert!(matches!(refused, MetaError::UnknownLevel(4)), "{refused}");
     assert!(std::fs::read(&crashed).unwrap() == before);
 }
 
@@ -123,14 +123,14 @@ fn the_note_of_a_log_node_counts_only_for_the_start_that_wrote_it() {
         generation: 5,
     };
     let (key, value) = run.note();
-    let payload = [&[1; 16][..], &[5, 0, 0, 0, 0, 0, 0, 0], &[2, 0, 0, 0]].concat();
+    let payload = [&[1; 16][..], &[5, 0, 0, 0, 0, 0, 0, 0], &[3, 0, 0, 0]].concat();
     assert_eq!((&*key, &value[5..]), ("wal/level/a", &payload[..]));
     let notes = [Versioned {
         key,
         value,
         mod_revision: 1,
     }];
-    assert_eq!((run.level(&notes), run.level(&[])), (2, 1));
+    assert_eq!((run.level(&notes), run.level(&[])), (3, 1));
     let (mut restarted, mut other_disk) = (run, run);
     restarted.generation += 1;
     other_disk.storage = [2; 16];

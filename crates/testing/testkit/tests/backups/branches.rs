@@ -333,7 +333,7 @@ async fn run_family(steps: &[(Index, Step)]) {
         backed_up: BTreeMap::new(),
     };
     let level = family.world.rig.catalog.snapshot().format_level();
-    assert_eq!(level, FormatLevel::V2);
+    assert_eq!(level, FormatLevel::NEWEST);
     family.world.put(&[0, 1, 2, 3, 4, 5, 6, 7]).await;
     for (which, step) in steps {
         family.switch_to(*which.get(&family.members()));
