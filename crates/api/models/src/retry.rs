@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::Backoff;
 use holdfast_types::{Code, Failure};
 use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
 use tokio::time::Instant;
@@ -97,7 +98,7 @@ impl Attempts {
         if answered > self.since {
             (self.since, self.refused) = (answered, 0);
         }
-        let growing = |before: u32| PAUSE_MAX.min(PAUSE_MIN * (1 << before.min(16)));
+        let growing = |before: u32| Backoff::new(PAUSE_MIN, PAUSE_MAX).pause_after(before);
         let (pause, divides) = match cause {
             Cause::TooLarge if self.can_divide => (Duration::ZERO, true),
             Cause::OutOfOrder if self.out_of_order < REPEATS_MAX => {
@@ -116,7 +117,7 @@ impl Attempts {
                 {
                     let (waited, pause) = (waited.as_secs(), pause.as_secs_f32());
                     let problem = format!(
-                        "{}. After {waited} s, another {pause} s is too long to wait: try again later, or raise the rate limit there",
+                        "{}. After {waited} s, another {pause:.1} s is too long to wait: try again later, or raise the rate limit there",
                         failure.message
                     );
                     return Err(Failure::new(Code::RateLimited, problem));
@@ -191,9 +192,12 @@ mod tests {
         assert_eq!(pauses(limit(u32::MAX), 1, None), (vec![], limited));
         assert_eq!(pauses(limit(5), 2, None), (vec![5_000; 3], None));
         let (unasked, end) = pauses(Cause::RateLimit(None), 2, None);
-        assert_eq!((&unasked[..3], end), (&[200, 400, 800][..], None));
+        assert!(matches!(unasked[..], [150..=200, 300..=400, 600..=800, ..]));
+        assert_eq!(end, None);
         assert!(unasked.iter().sum::<u128>() > 60_000);
-        assert_eq!(pauses(Cause::OutOfOrder, 2, None), (vec![200, 400], busy));
+        let (failing, end) = pauses(Cause::OutOfOrder, 2, None);
+        assert!(matches!(failing[..], [150..=200, 300..=400]));
+        assert_eq!(end, busy);
         assert_eq!(pauses(Cause::TooLarge, 2, None), (vec![0], None));
         assert_eq!(pauses(Cause::TooLarge, 1, None), (vec![], busy));
         assert_eq!(pauses(Cause::Other, 2, None), (vec![], busy));

@@ -9,12 +9,14 @@
 //! | [`blocking`]      | long computations on an async thread                                 |
 //! | [`memory`]        | one budget for all memory that grows with data, with back-pressure   |
 //! | [`shutdown`]      | one signal to stop, and the tasks that must end before the process   |
+//! | [`backoff`]       | the pauses between retries                                           |
 //! | [`secret`]        | texts of settings that must never be shown                            |
 //! | [`telemetry`]     | logs on standard error, as text or JSON                              |
 //! | [`escape`]        | text from outside, in a log line or on a terminal                    |
 //! | [`traces`]        | the export of spans to a collector                                   |
 //! | [`trace_context`] | which trace a call belongs to, in its headers                        |
 
+pub mod backoff;
 pub mod blocking;
 pub mod clock;
 pub mod cpu_pool;
@@ -28,6 +30,7 @@ pub mod telemetry;
 pub mod trace_context;
 pub mod traces;
 
+pub use backoff::Backoff;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use cpu_pool::{Cancelled, CpuPool, PoolError};
 pub use hlc::Hlc;

@@ -4,7 +4,7 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use holdfast_meta::{Catalog, Job, JobState};
-use holdfast_runtime::{Clock, Shutdown};
+use holdfast_runtime::{Backoff, Clock, Shutdown};
 use holdfast_types::{Code, Failure, backup::BackupJob};
 
 use crate::Executor;
@@ -118,7 +118,7 @@ impl Claim {
             };
             let error = logged(&failure);
             tracing::warn!(job = job.id, error, "a job can't go on; trying again");
-            tokio::time::sleep(PAUSE_MAX.min(PAUSE_MIN * (1 << failures))).await;
+            tokio::time::sleep(Backoff::new(PAUSE_MIN, PAUSE_MAX).pause_after(failures)).await;
             let now = self.save_patiently(|_| {}).await?;
             // Only progress that lasts resets `starts`.
             failures = match now.starts == 0 && now.work != job.work {

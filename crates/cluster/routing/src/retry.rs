@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::Backoff;
 use holdfast_types::{Code, Failure};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -34,7 +35,7 @@ pub(crate) struct Retries {
     started: Instant,
     is_logged: bool,
     deadline: Instant,
-    pause: Duration,
+    backoff: Backoff,
     /// Whether an earlier attempt may have had an effect.
     unknown: bool,
 }
@@ -46,7 +47,7 @@ impl Retries {
             started: now,
             is_logged: false,
             deadline: now + timeout.0,
-            pause: PAUSE_MIN,
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
             unknown: false,
         }
     }
@@ -74,8 +75,7 @@ impl Retries {
                 tracing::warn!(code = failure.code.name(), error = %failure, "a call has failed for {LOG_AFTER:?} and is still being retried");
             }
         }
-        let pause = self.pause.min(self.deadline - now);
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        let pause = self.backoff.next_pause().min(self.deadline - now);
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = change => {}

@@ -24,6 +24,7 @@ use holdfast_meta::{
 };
 use holdfast_node_api::stream_node::ChannelPoint;
 use holdfast_proto::admin as pb;
+use holdfast_runtime::Backoff;
 use holdfast_sites::{Link, failure_of};
 use holdfast_stream_node::PrimarySite;
 use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
@@ -138,7 +139,7 @@ impl Follower {
     }
 
     async fn keep_receiving(&self) -> Infallible {
-        let (group, mut pause) = (&self.copier.group, PAUSE_MIN);
+        let (group, mut backoff) = (&self.copier.group, Backoff::new(PAUSE_MIN, PAUSE_MAX));
         loop {
             let Err(mut failure) = self.receive().await;
             if failure.code == Code::SnapshotTooOld
@@ -160,11 +161,10 @@ impl Follower {
             if before != failure.message {
                 tracing::warn!(group, error = %failure, "this site does not follow its primary; trying again");
             }
-            pause = match before.is_empty() {
-                true => PAUSE_MIN,
-                false => PAUSE_MAX.min(pause * 2),
-            };
-            sleep(pause).await;
+            if before.is_empty() {
+                backoff.reset();
+            }
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -19,6 +19,7 @@ use holdfast_meta::{
     topology::{Freshness, Group, Phase, SiteId, Topology},
 };
 use holdfast_proto::admin::{self as pb, follow_message::Body};
+use holdfast_runtime::Backoff;
 use holdfast_sites::{Link, Options, failure_of};
 use holdfast_storage::{
     ObjectPath, Store,
@@ -135,14 +136,14 @@ impl Seeder<'_> {
     /// A server that has data is to become a standby, or the metadata store fails.
     pub async fn run(&self) -> Result<(), Failure> {
         self.note_start().await?;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         while self.is_due() {
             self.check_empty()?;
             if let Err(failure) = Box::pin(self.seed_alone()).await {
+                let pause = backoff.next_pause();
                 tracing::warn!(error = %failure, again_in = ?pause, "seeding from the primary failed; it is resumed");
                 (self.report)(failure.message);
                 sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
             }
         }
         Ok(())

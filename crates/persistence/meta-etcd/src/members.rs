@@ -27,6 +27,7 @@ use std::{
 use etcd_client::{Channel, Client, ConnectOptions, Error, GetOptions, ResponseHeader};
 use futures::future::{Either, select};
 use holdfast_meta::MetaError;
+use holdfast_runtime::Backoff;
 use holdfast_types::Coded;
 use hyper_util::rt::TokioIo;
 use tokio::{
@@ -114,22 +115,20 @@ impl fmt::Debug for Member {
 
 /// Backoff between attempts. It doubles each time that all members have failed.
 #[derive(Debug)]
-pub(crate) struct Backoff {
+pub(crate) struct RoundBackoff {
     members: usize,
     failed: usize,
-    next: Duration,
+    rounds: Backoff,
 }
 
-impl Backoff {
+impl RoundBackoff {
     /// The pause after another failure. It is zero until every member has been tried.
     pub(crate) fn next_pause(&mut self) -> Duration {
         self.failed += 1;
         if !self.failed.is_multiple_of(self.members) {
             return Duration::ZERO;
         }
-        let pause = self.next;
-        self.next = (pause * 2).min(PAUSE_MAX);
-        pause
+        self.rounds.next_pause()
     }
 }
 
@@ -180,11 +179,11 @@ impl Members {
         &self.history
     }
 
-    pub(crate) fn backoff(&self) -> Backoff {
-        Backoff {
+    pub(crate) fn backoff(&self) -> RoundBackoff {
+        RoundBackoff {
             members: self.all.len(),
             failed: 0,
-            next: PAUSE_MIN,
+            rounds: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         }
     }
 
@@ -561,7 +560,9 @@ mod tests {
             ..Options::default()
         };
         let mut backoff = Members::new(options).await.unwrap().backoff();
-        let some: Vec<u128> = (0..12).map(|_| backoff.next_pause().as_millis()).collect();
-        assert_eq!(some, [0, 20, 0, 40, 0, 80, 0, 160, 0, 320, 0, 500]);
+        for longest in [0, 20, 0, 40, 0, 80, 0, 160, 0, 320, 0, 500] {
+            let pause = backoff.next_pause().as_millis();
+            assert!((longest * 3 / 4..=longest).contains(&pause), "{pause}");
+        }
     }
 }

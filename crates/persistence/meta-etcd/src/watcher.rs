@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     fault::Fault,
     keyspace::{Keyspace, end_of, revision},
-    members::{Backoff, MemberClient, Members, Repeatable},
+    members::{MemberClient, Members, Repeatable, RoundBackoff},
     metrics,
     txn_assembler::TxnAssembler,
 };
@@ -52,7 +52,7 @@ pub(crate) struct Watcher {
     assembler: TxnAssembler,
     ready: VecDeque<Changes>,
     stream: Option<OpenStream>,
-    backoff: Backoff,
+    backoff: RoundBackoff,
     /// Whether permission was denied once. An expired login is reported in the same way.
     denied: bool,
     /// The deadline by which this watch ends once the store is closed.

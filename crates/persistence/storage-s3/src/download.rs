@@ -10,6 +10,7 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use holdfast_runtime::Backoff;
 use object_store::{
     Error, GetOptions, GetRange, GetResult, GetResultPayload, ObjectStore, Result, path::Path,
 };
@@ -99,8 +100,8 @@ impl<S: ObjectStore + Clone> Download<S> {
             let doublings = u32::try_from(self.failures).unwrap_or(u32::MAX);
             self.failures += 1;
             tracing::info!(object = %self.location, at = self.missing.start, of = self.size, error = %broken, "a download was interrupted and is resumed");
-            let pause = PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(doublings));
-            tokio::time::sleep(pause.min(PAUSE_MAX)).await;
+            let pause = Backoff::new(PAUSE_FIRST, PAUSE_MAX).pause_after(doublings);
+            tokio::time::sleep(pause).await;
             let options = GetOptions {
                 range: Some(GetRange::Bounded(self.missing.clone())),
                 ..self.options.clone()

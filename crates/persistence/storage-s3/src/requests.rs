@@ -1,5 +1,6 @@
 //! Signed requests that the client library has no call for.
 
+use holdfast_runtime::Backoff;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use object_store::{
     Error, Result,
@@ -83,7 +84,7 @@ impl Requests {
     /// Sends an idempotent request about an object, again if the bucket is busy or unreachable.
     /// `None` if the object does not exist.
     pub(crate) async fn call(&self, request: Request<'_>) -> Result<Option<Answer>, BucketError> {
-        let (mut retries, mut pause) = (0, PAUSE_FIRST);
+        let (mut retries, mut backoff) = (0, Backoff::new(PAUSE_FIRST, PAUSE_MAX));
         loop {
             let fault = match self.send(request).await {
                 Ok(answer) if answer.status == StatusCode::NOT_FOUND => return Ok(None),
@@ -100,8 +101,8 @@ impl Requests {
             if !fault.is_transient() || retries == self.options.retries_max {
                 return Err(fault);
             }
-            tokio::time::sleep(pause).await;
-            (retries, pause) = (retries + 1, PAUSE_MAX.min(pause * 2));
+            backoff.wait().await;
+            retries += 1;
         }
     }
 

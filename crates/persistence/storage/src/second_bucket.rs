@@ -35,10 +35,10 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 use async_trait::async_trait;
 use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
 use holdfast_meta::{Channels, MetaStore};
-use holdfast_runtime::{Clock, MemoryBudget};
+use holdfast_runtime::{Backoff, Clock, MemoryBudget};
 use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use object_store::ObjectStore;
-use tokio::{sync::Mutex, time::sleep};
+use tokio::sync::Mutex;
 
 use self::{files::Files, progress::Lane, records::Records, state::State};
 use crate::{Manifests, Mirror, Store, history::History, mirror::Position};
@@ -46,9 +46,8 @@ use crate::{Manifests, Mirror, Store, history::History, mirror::Position};
 pub(crate) use claim::promote;
 pub use progress::{Progress, Status};
 
-/// Pause after the first failure; it doubles up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// The pauses after failures.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 
 /// What the second bucket needs from the server around it.
 #[async_trait]
@@ -114,7 +113,7 @@ impl SecondBucket {
     /// Cancel safe: the next run continues from what the second bucket has.
     pub async fn run(&self) -> Infallible {
         let running = async {
-            let (mut pause, mut was_claimed) = (Pause::default(), false);
+            let (mut pause, mut was_claimed) = (BACKOFF, false);
             loop {
                 self.progress.behind(Lane::Opening);
                 let Err(failure) = Box::pin(self.session(&mut was_claimed)).await;
@@ -210,16 +209,5 @@ impl Session<'_> {
         };
         self.records.lock().insert(id, Arc::clone(&lane));
         Ok(lane.run(self).await)
-    }
-}
-
-/// The time between attempts, which grows with each.
-#[derive(Default)]
-struct Pause(Option<Duration>);
-
-impl Pause {
-    async fn wait(&mut self) {
-        let next = self.0.map_or(PAUSE_MIN, |last| PAUSE_MAX.min(last * 2));
-        sleep(*self.0.insert(next)).await;
     }
 }

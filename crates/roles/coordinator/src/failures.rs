@@ -2,14 +2,14 @@
 
 use std::{collections::HashMap, hash::Hash, time::Duration};
 
+use holdfast_runtime::Backoff;
 use holdfast_types::{Code, Failure};
 
 /// Failures by key. Times are monotonic.
 #[derive(Debug)]
 pub(crate) struct Failures<K> {
     by_key: HashMap<K, FailureRecord>,
-    pause_min: Duration,
-    pause_max: Duration,
+    backoff: Backoff,
 }
 
 #[derive(Debug)]
@@ -26,8 +26,7 @@ impl<K: Copy + Eq + Hash> Failures<K> {
     pub(crate) fn new(pause_min: Duration, pause_max: Duration) -> Self {
         Self {
             by_key: HashMap::new(),
-            pause_min,
-            pause_max,
+            backoff: Backoff::new(pause_min, pause_max),
         }
     }
 
@@ -39,10 +38,7 @@ impl<K: Copy + Eq + Hash> Failures<K> {
             Code::InvalidArgument | Code::Corrupt | Code::Unsupported
         );
         let attempts = self.by_key.get(&key).map_or(0, |f| f.attempts);
-        let pause = self
-            .pause_min
-            .saturating_mul(1 << attempts.min(20))
-            .min(self.pause_max);
+        let pause = self.backoff.pause_after(attempts);
         let record = FailureRecord {
             attempts: attempts.saturating_add(1),
             retry_at: (!is_final).then(|| now.saturating_add(pause)),
@@ -93,10 +89,11 @@ mod tests {
         let mut failures = Failures::new(SECOND, SECOND * 3);
         let failure = Failure::new(Code::Unavailable, "store out of reach");
         let mut now = Duration::ZERO;
-        for pause in [1, 2, 3, 3] {
+        for longest in [1, 2, 3, 3].map(Duration::from_secs) {
             assert!(!failures.note_failure(7, &failure, now));
-            assert_eq!(failures.next_retry(now), Some(SECOND * pause));
-            now += SECOND * pause - Duration::from_millis(1);
+            let pause = failures.next_retry(now).unwrap();
+            assert!((longest * 3 / 4..=longest).contains(&pause), "{pause:?}");
+            now += pause - Duration::from_millis(1);
             assert!(failures.must_wait(7, now));
             now += Duration::from_millis(1);
             assert!(!failures.must_wait(7, now));

@@ -12,7 +12,7 @@ use holdfast_node_api::{
     coordinator::{CollectionName, CompactionProgress, MergeState, NOTHING_TO_MERGE},
     worker::{Compacted, CompactionJob, JobOutcome},
 };
-use holdfast_runtime::Shutdown;
+use holdfast_runtime::{Backoff, Shutdown};
 use holdfast_storage::Manifest;
 use holdfast_types::{Code, DataType, Failure, SegmentId, ShardId};
 use tokio::sync::Notify;
@@ -443,10 +443,8 @@ impl CoordinatorService {
                 Job::Merge.failed();
                 let is_final = self.note_failure(job, &failure, now);
                 tracing::warn!(shard = %job.shard, sources = job.sources.len(), error = %failure, is_final, "segments could not be merged");
-                let pause = self
-                    .options
-                    .retry_min
-                    .saturating_mul(1 << merge.attempts.min(ATTEMPTS_MAX));
+                let backoff = Backoff::new(self.options.retry_min, self.options.retry_max);
+                let pause = backoff.pause_after(merge.attempts);
                 let mut compactions = self.compactions.lock();
                 let again = merge.requester == Requester::Client && !is_final;
                 if again && merge.attempts + 1 < ATTEMPTS_MAX {
@@ -454,7 +452,7 @@ impl CoordinatorService {
                 } else {
                     compactions.failed(&merge, &failure);
                 }
-                Some(pause.min(self.options.retry_max))
+                Some(pause)
             }
         }
     }

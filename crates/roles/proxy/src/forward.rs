@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_meta::topology::{Phase, Topology};
-use holdfast_runtime::{MemoryKind, Reservation};
+use holdfast_runtime::{Backoff, MemoryKind, Reservation};
 use holdfast_types::{Code, Failure};
 use parking_lot::Mutex;
 use prost::Message;
@@ -222,7 +222,7 @@ struct Attempts<'p> {
     request: Bytes,
     _memory: Reservation,
     deadline: Instant,
-    pause: Duration,
+    backoff: Backoff,
     /// The topology of the last attempt.
     seen: Option<Arc<Topology>>,
     /// Why the last attempt did nothing.
@@ -242,7 +242,7 @@ impl<'p> Attempts<'p> {
                 .budget
                 .charge(MemoryKind::Incoming, request.len() as u64),
             deadline: Instant::now() + proxy.options.forward_wait_max,
-            pause: PAUSE_MIN,
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
             seen: None,
             refusal: None,
             proxy,
@@ -298,8 +298,9 @@ impl<'p> Attempts<'p> {
         }
         let seen = self.seen.as_deref();
         let changed = self.proxy.catalog.wait_for_topology(|now| now != seen);
-        timeout(self.pause, changed).await.unwrap_or(Ok(()))?;
-        self.pause = PAUSE_MAX.min(self.pause * 2);
+        timeout(self.backoff.next_pause(), changed)
+            .await
+            .unwrap_or(Ok(()))?;
         Ok(())
     }
 

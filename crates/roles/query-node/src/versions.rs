@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_meta::CollectionMeta;
+use holdfast_runtime::Backoff;
 use holdfast_storage::Manifest;
 use holdfast_types::{Code, Failure, ManifestVersion, Timestamp};
 
@@ -22,7 +23,7 @@ const OLDER_MAX: usize = 16;
 impl Node {
     /// Serves one shard until it is released: the first view, then each new manifest version.
     pub(crate) async fn serve(self: Arc<Self>, shard: Arc<ServedShard>) {
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, self.options.retry_max);
         loop {
             let began = self.components.clock.monotonic();
             let outcome = tokio::select! {
@@ -30,14 +31,14 @@ impl Node {
                 () = self.shutdown.triggered() => break,
                 outcome = self.serve_until_failure(&shard) => outcome,
             };
+            // It worked for a while, so this is a new problem.
+            if self.components.clock.monotonic().saturating_sub(began) > self.options.retry_max {
+                backoff.reset();
+            }
+            let pause = backoff.next_pause();
             if let Err(failure) = outcome {
                 if failure.code == Code::CollectionNotFound {
                     break;
-                }
-                // It worked for a while, so this is a new problem.
-                if self.components.clock.monotonic().saturating_sub(began) > self.options.retry_max
-                {
-                    pause = RETRY_MIN;
                 }
                 tracing::error!(
                     shard = %shard.id, error = %failure, retry_in = ?pause,
@@ -50,7 +51,7 @@ impl Node {
             tokio::select! {
                 () = shard.released.cancelled() => break,
                 () = self.shutdown.triggered() => break,
-                () = tokio::time::sleep(pause) => pause = (pause * 2).min(self.options.retry_max),
+                () = tokio::time::sleep(pause) => {}
             }
         }
         if let Ok(follower) = self.follower(shard.channel).await {

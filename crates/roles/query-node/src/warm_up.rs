@@ -4,11 +4,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     sync::Arc,
-    time::Duration,
 };
 
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::query_node::LoadProgress;
+use holdfast_runtime::Backoff;
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{Code, Failure, FieldId, SegmentId};
 use metrics::gauge;
@@ -36,8 +36,8 @@ pub(crate) struct WarmUp {
     pub(crate) is_pending: bool,
     /// Why the last attempt failed.
     pub(crate) failure: Option<Failure>,
-    /// The pause after that attempt.
-    pause: Duration,
+    /// How many attempts have failed in a row.
+    failures: u32,
     is_running: bool,
     /// Whether something changed while it was running.
     is_due: bool,
@@ -220,14 +220,15 @@ impl Node {
             match outcome {
                 Ok(true) => {
                     (state.is_pending, state.failure) = (false, None);
-                    state.pause = Duration::ZERO;
+                    state.failures = 0;
                 }
                 Ok(false) => state.is_due = true,
                 Err(failure) => {
                     // After a conflict the shard is being loaded again.
                     state.failure = Some(failure).filter(|f| f.code != Code::Conflict);
-                    let pause = (state.pause * 2).max(RETRY_MIN).min(self.options.retry_max);
-                    state.pause = pause;
+                    let pause =
+                        Backoff::new(RETRY_MIN, self.options.retry_max).pause_after(state.failures);
+                    state.failures = state.failures.saturating_add(1);
                     drop(state);
                     shard.check_at(self.components.clock.monotonic() + pause);
                 }

@@ -19,7 +19,7 @@ mod restore;
 use std::{sync::Arc, time::Duration};
 
 use futures::StreamExt;
-use holdfast_runtime::{MemoryKind, Shutdown};
+use holdfast_runtime::{Backoff, MemoryKind, Shutdown};
 use holdfast_storage::{
     archive::{Archive, ArchivedRecord},
     mirror::Position,
@@ -103,24 +103,24 @@ impl Archiver {
     /// returns.
     async fn keep_up(&self) {
         let channel = &self.channel;
-        let mut pause = None;
+        let mut failing = None;
         loop {
             let interval = tokio::time::sleep(channel.node.options.archive_interval);
             if let Err(failure) = self.catch_up().await {
                 metrics::archive_failed();
                 // Its successor archives the rest.
-                if pause.is_none() && failure.code != Code::NotOwner {
+                if failing.is_none() && failure.code != Code::NotOwner {
                     tracing::warn!(
                         channel = %channel.id, error = %failure,
                         "records can't be archived; they stay in the log, which is not trimmed"
                     );
                 }
                 self.backlog.release();
-                let next = pause.map_or(PAUSE_MIN, |last| PAUSE_MAX.min(last * 2));
-                tokio::time::sleep(*pause.insert(next)).await;
+                let backoff = failing.get_or_insert(Backoff::new(PAUSE_MIN, PAUSE_MAX));
+                backoff.wait().await;
                 continue;
             }
-            if pause.take().is_some() {
+            if failing.take().is_some() {
                 tracing::info!(channel = %channel.id, "records are archived again");
             }
             tokio::select! {

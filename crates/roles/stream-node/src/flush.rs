@@ -16,7 +16,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::StreamExt;
 use holdfast_node_api::stream_node::Flushed;
-use holdfast_runtime::{Clock, Shutdown};
+use holdfast_runtime::{Backoff, Clock, Shutdown};
 use holdfast_segment::SealedRows;
 use holdfast_storage::{
     DeleteLogEntry, Manifest, ManifestEvent, Manifests, NextManifest, ObjectInfo, Store,
@@ -183,7 +183,7 @@ impl Flusher {
     pub(crate) async fn run(self: Arc<Self>, wake: Arc<Notify>, shutdown: Shutdown) {
         let mut tick = tokio::time::interval(self.channel.node.options.maintenance_period);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, self.channel.node.options.flush_retry_max);
         let mut not_before = Duration::ZERO;
         // The end of the log is noted twice within the age, so records up to the note before the last
         // are old enough.
@@ -227,8 +227,9 @@ impl Flusher {
                     done = self.flush(&shard) => done,
                 };
                 match done {
-                    Ok(_) => pause = RETRY_MIN,
+                    Ok(_) => backoff.reset(),
                     Err(failure) => {
+                        let pause = backoff.next_pause();
                         metrics::flush_failed();
                         tracing::warn!(
                             shard = %id, error = %failure, retry_in =
@@ -236,7 +237,6 @@ impl Flusher {
                             "flush failed; the rows stay in memory and in the log"
                         );
                         not_before = self.clock().monotonic() + pause;
-                        pause = (pause * 2).min(self.channel.node.options.flush_retry_max);
                     }
                 }
             }

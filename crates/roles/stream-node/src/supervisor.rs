@@ -19,7 +19,7 @@ use std::{
 };
 
 use holdfast_meta::keys;
-use holdfast_runtime::Shutdown;
+use holdfast_runtime::{Backoff, Shutdown};
 use holdfast_types::{ChannelId, Code, Epoch, Failure, Lsn};
 use parking_lot::RwLock;
 use tokio::{
@@ -275,7 +275,7 @@ impl ChannelSupervisor {
     /// Works towards the target role until shutdown.
     pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
         let mut held = None;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         while !shutdown.is_triggered() {
             let done = match self.target() {
                 Target::Nothing => {
@@ -293,7 +293,7 @@ impl ChannelSupervisor {
                 self.readable.send_replace(None);
             }
             match done {
-                Ok(()) => pause = PAUSE_MIN,
+                Ok(()) => backoff.reset(),
                 // Another node was quicker.
                 Err(failure) if failure.code == Code::NotOwner => {
                     tracing::info!(
@@ -302,15 +302,14 @@ impl ChannelSupervisor {
                     );
                 }
                 Err(failure) => {
+                    let pause = backoff.next_pause();
                     tracing::warn!(
-                        channel = %self.id, error = %failure, again_in =
-                        ?pause,
+                        channel = %self.id, error = %failure, again_in = ?pause,
                         "owning or following the channel failed; trying again after a pause"
                     );
                     let before = self.target();
                     let pausing = self.until(&shutdown, |target| target != before);
                     drop(tokio::time::timeout(pause, pausing).await);
-                    pause = (pause * 2).min(PAUSE_MAX);
                 }
             }
         }

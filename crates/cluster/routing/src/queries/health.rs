@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::Backoff;
 use tokio::time::Instant;
 
 /// How long a node is avoided after its first failure. Each further failure doubles that.
@@ -82,9 +83,9 @@ impl Health {
 
     /// The node did not answer, or could not.
     pub(crate) fn failed(&mut self, now: Instant) {
-        let pause = AVOIDED_MIN * 2u32.pow(self.failures.min(8));
+        let pause = Backoff::new(AVOIDED_MIN, AVOIDED_MAX).pause_after(self.failures);
         self.failures += 1;
-        self.avoided_until = Some(now + pause.min(AVOIDED_MAX));
+        self.avoided_until = Some(now + pause);
     }
 
     /// After this time, another node may be asked as well.
@@ -144,7 +145,7 @@ mod tests {
         let mut health = Health::default();
         assert!(health.may_be_asked(start));
         health.failed(start);
-        assert!(!health.may_be_asked(start + AVOIDED_MIN - MS));
+        assert!(!health.may_be_asked(start + AVOIDED_MIN * 3 / 4 - MS));
         let later = start + AVOIDED_MIN;
         assert!(health.may_be_asked(later));
         assert!(!health.may_be_asked(later), "two requests try it");

@@ -9,7 +9,7 @@ use holdfast_types::{Code, Failure, Timestamp};
 use tokio::time::Instant;
 
 use super::{
-    Lane, Pause, Session,
+    BACKOFF, Lane, Session,
     progress::count_gap,
     state::{Observed, Puts},
 };
@@ -85,7 +85,7 @@ impl Session<'_> {
             }
             progress.waiting(Lane::Definitions, Some(since));
             objects = (objects + 1) % CHANGES_MAX;
-            let (era, mut pause) = (self.era, Pause::default());
+            let (era, mut pause) = (self.era, BACKOFF);
             loop {
                 let putting = async {
                     self.put_history(&puts).await?;

@@ -16,7 +16,7 @@ use holdfast_types::{
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Lane, Pause, Session, claim,
+    BACKOFF, Lane, Session, claim,
     state::{self, Shards},
 };
 use crate::{
@@ -99,7 +99,7 @@ impl Files {
     pub(super) async fn run(&mut self, session: &Session<'_>) -> Result<Infallible, Failure> {
         let (progress, period) = (&session.parts.progress, session.parts.retention / 4);
         let (mut base_due, mut garbage_due) = (Instant::now(), Instant::now());
-        let (mut seen, mut pause) = (None, Pause::default());
+        let (mut seen, mut pause) = (None, BACKOFF);
         loop {
             let began = Instant::now();
             let mut state = session.state.lock().await;
@@ -141,7 +141,7 @@ impl Files {
             match copied {
                 Ok(()) => {
                     progress.done(Lane::Files);
-                    (seen, pause) = (Some(version), Pause::default());
+                    (seen, pause) = (Some(version), BACKOFF);
                     base_due = base.map_or(base_due, |_| began + BASE_PERIOD.min(period));
                     sleep(LOOK_EVERY).await;
                 }

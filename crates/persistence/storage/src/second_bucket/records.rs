@@ -12,7 +12,7 @@ use holdfast_types::{ChannelId, Code, Failure, Lsn};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Lane, Pause, Session, claim, progress::count_gap, state};
+use super::{BACKOFF, Lane, Session, claim, progress::count_gap, state};
 use crate::{
     archive::{Archive, ArchiveError, ArchivedRecord, FlushMark},
     imported,
@@ -158,7 +158,7 @@ impl Records {
 
     async fn keep_up(&self, session: &Session<'_>) -> Infallible {
         let (lane, progress) = (Lane::Records(self.channel), &session.parts.progress);
-        let mut pause = Pause::default();
+        let mut pause = BACKOFF;
         loop {
             let (is_known, oldest) = {
                 let positions = self.positions.lock();
@@ -171,7 +171,7 @@ impl Records {
             }
             match self.copy(session).await {
                 Ok(has_copied) => {
-                    pause = Pause::default();
+                    pause = BACKOFF;
                     progress.works(lane);
                     if !has_copied {
                         // The records are not archived yet. Without an owner, some may be.

@@ -8,7 +8,10 @@ use holdfast_meta::{Catalog, MemoryStore, Txn, envelope, keys, testing::new_coll
 use holdfast_runtime::SystemClock;
 use holdfast_types::{Epoch, FileRole, SegmentId, ShardId};
 use object_store::{ObjectMeta, ObjectStoreExt, memory::InMemory, path::Path};
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
 
 use super::*;
 use crate::{

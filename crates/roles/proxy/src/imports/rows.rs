@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use holdfast_jobs::{is_temporary, logged};
 use holdfast_meta::{CollectionMeta, Import, KEY_BLOCK_ROWS, collection_not_found};
 use holdfast_row_files::Piece;
+use holdfast_runtime::Backoff;
 use holdfast_types::Failure;
 
 use crate::{
@@ -21,6 +22,8 @@ use crate::{
 /// Maximum backoff between retries of a temporarily rejected write.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Their pauses add up to about 45 s.
+const RETRIES_MAX: u32 = 9;
 /// The number of a request is the first row and, in these lower bits, how many follow.
 const COUNT_BITS: u32 = 16;
 
@@ -110,15 +113,16 @@ pub(super) async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
     job: i64,
     attempt: impl Fn() -> F,
 ) -> Result<T, Failure> {
-    let mut pause = PAUSE_MIN;
+    let mut retries = 0;
     loop {
         let refused = match attempt().await {
-            Err(refused) if is_temporary(refused.code) && pause < PAUSE_MAX => refused,
+            Err(refused) if is_temporary(refused.code) && retries < RETRIES_MAX => refused,
             done => return done,
         };
+        let pause = Backoff::new(PAUSE_MIN, PAUSE_MAX).pause_after(retries);
         tracing::debug!(job, error = logged(&refused), ?pause, "an import waits");
         tokio::time::sleep(pause).await;
-        pause *= 2;
+        retries += 1;
     }
 }
 

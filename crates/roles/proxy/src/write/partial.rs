@@ -19,7 +19,7 @@ use holdfast_node_api::{
     write::{WritePart, rows_bytes},
 };
 use holdfast_proto::milvus::milvus;
-use holdfast_runtime::MemoryKind;
+use holdfast_runtime::{Backoff, MemoryKind};
 use holdfast_segment::{CancelOnDrop, QuerySpec};
 use holdfast_types::{
     ChannelId, Code, Coded, Failure, FieldId, PartitionId, Pk, PkList, Timestamp,
@@ -43,8 +43,8 @@ use crate::{
     },
 };
 
-/// Maximum backoff before a retry. It doubles with every conflict.
-const PAUSE_MAX: Duration = Duration::from_millis(64);
+/// The pauses after conflicts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(64));
 
 /// Rows are changed in whatever partition they are.
 const ALL_PARTITIONS: Option<Arc<[PartitionId]>> = None;
@@ -207,17 +207,9 @@ async fn write(
         }
         tries += 1;
         tracing::debug!(tries, %failure, "another write changed the rows of a partial upsert; trying again");
-        tokio::time::sleep(pause(tries)).await;
+        tokio::time::sleep(BACKOFF.pause_after(tries)).await;
         attempt = prepare(proxy, meta, partial, fields).await?;
     }
-}
-
-/// Jitter, so that writers that collided once do not keep colliding.
-fn pause(tries: u32) -> Duration {
-    let longest = PAUSE_MAX.min(Duration::from_millis(1 << tries.min(16)));
-    let (_, random) = uuid::Uuid::new_v4().as_u64_pair();
-    let part = (random >> 32) as u32;
-    longest.mul_f64(f64::from(part) / f64::from(u32::MAX))
 }
 
 /// Reads the stored rows with the keys of the upsert.
