@@ -61,7 +61,7 @@ def index_built_for_ivf(client: MilvusClient, name: str) -> str:
 
 def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_server, tmp_path):
     fresh = start_server(name="fresh")
-    assert status(fresh) == {"level": 2, "newest_level": 2, "processes": [], "waiting": []}
+    assert status(fresh) == {"level": 3, "newest_level": 3, "processes": [], "waiting": []}
     with closing(MilvusClient(fresh.uri)) as client:
         create(client, "newer")
     Operator(fresh, tmp_path / "backups").create("newer")
@@ -112,7 +112,7 @@ def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_serve
     before = lose_metadata()
     assert before["level"] == 1 and any("nullkey" in feature for feature in before["waiting"])
     for _ in range(2):
-        assert "format level 2" in finish(server).stdout
+        assert "format level 3" in finish(server).stdout
     assert lose_metadata() == status(fresh)
     with closing(MilvusClient(server.uri)) as client:
         # As a program does at each start.
@@ -136,7 +136,7 @@ def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, t
     token.write_text("guest:another-password")
     assert "does not have the role admin" in finish(server, "--token-file", str(token)).stderr
     token.write_text("root:a-long-password")
-    assert json.loads(finish(server, "--token-file", str(token), "--json").stdout)["level"] == 2
+    assert json.loads(finish(server, "--token-file", str(token), "--json").stdout)["level"] == 3
     server.stop()
     events = [json.loads(line) for line in audit.read_text().splitlines()]
     results = {event["user"]: event["result"] for event in events if event["call"] == "FinishUpgrade"}
@@ -172,27 +172,27 @@ def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unkn
         # Its last start was that of the old release.
         wait_until("n3 is no member", lambda: not etcd.value("member/n3"))
         levels = {process["node"]: process["level"] for process in status(first)["processes"]}
-        assert levels == {"n1": 2, "n2": 2, "n3": 1}
+        assert levels == {"n1": 3, "n2": 3, "n3": 1}
         refused = finish(first)
         assert refused.returncode == 1 and "n3" in refused.stderr and "n2" not in refused.stderr, refused
         assert (len(etcd.value("wal/cluster")), etcd.value(LEVEL)) == (16, b"")
 
         last.start(90)
         assert finish(second).returncode == 0
-        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 2)
+        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 3)
         assert not any("went back in time" in node.tail(1000) for node in cluster.nodes)
 
-        etcd.put(f"/holdfast/default/{LEVEL}", sealed(LEVEL, b"\x03\0\0\0"))
+        etcd.put(f"/holdfast/default/{LEVEL}", sealed(LEVEL, b"\x04\0\0\0"))
         wait_until("all have ended", lambda: not any(node.running() for node in cluster.nodes), 90)
-        assert all("format level 3" in node.tail(1) and node.stop() == 1 for node in cluster.nodes)
+        assert all("format level 4" in node.tail(1) and node.stop() == 1 for node in cluster.nodes)
         before = contents(cluster), etcd.keys()
         for roles in ("all", "log-node"):
             first.roles = roles
             with pytest.raises(StartFailed, match="exited with 1"):
                 first.start()
-            assert "format level 3" in first.tail(1)
+            assert "format level 4" in first.tail(1)
         words = ("bootstrap", "--from", str(cluster.s3.path), "--etcd", etcd.endpoint, "--assume-dead")
-        assert "format level 3" in run_holdfast(*words, env=cluster.s3.env()).stderr
+        assert "format level 4" in run_holdfast(*words, env=cluster.s3.env()).stderr
         assert (contents(cluster), etcd.keys()) == before
     finally:
         cluster.stop()
