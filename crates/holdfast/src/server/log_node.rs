@@ -272,7 +272,10 @@ pub(super) async fn open(
     );
     let disk_failed = node.disk_failed();
     let maintenance = Maintenance::new(
-        config.log_maintenance.clone(),
+        holdfast_log_maintenance::Options {
+            copies: config.log_maintenance.copies.max(config.quorum_wal.copies),
+            ..config.log_maintenance.clone()
+        },
         Dependencies {
             meta: Arc::clone(&store),
             connect: Arc::new(connect),

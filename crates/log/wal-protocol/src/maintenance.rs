@@ -190,6 +190,11 @@ pub fn plan(
                     by: whole,
                 }
             } else {
+                // Its writer may be set to more copies than this log-node knows of.
+                let rule = CopyRule {
+                    copies: rule.copies.max(holders.len()),
+                    ..rule
+                };
                 // Nodes that are draining or have a failed disk hand over their copies, and remain
                 // holders until the new ones have them.
                 let stays = |h: &&CopyHolder| health.state(h) == Some(NodeState::ReadWrite);
@@ -365,10 +370,16 @@ mod tests {
     /// upload it, or its new holders.
     #[track_caller]
     fn check_plan(change: impl Fn(&mut Health), expect: &str) {
-        let nodes = nodes(&["a", "b", "c", "a"]);
+        check_plan_in(&["a", "b", "c", "a"], change, expect);
+    }
+
+    /// The same for a segment on all but the last of the nodes in these zones.
+    #[track_caller]
+    fn check_plan_in(zones: &[&str], change: impl Fn(&mut Health), expect: &str) {
+        let nodes = nodes(zones);
         let ended = SegmentState::Sealed { end: Lsn(9) };
         let mut view = LogView::default();
-        let held = segment(1, ended, copies(&nodes[..3]));
+        let held = segment(1, ended, copies(&nodes[..zones.len() - 1]));
         view.segments.insert(LogSegment(1), held);
         let logs = BTreeMap::from([(ChannelId(1), view)]);
         let mut health = Health {
@@ -422,6 +433,16 @@ mod tests {
             "copy from n0 n1 n2 to n1 n2 n3",
         );
         check_plan(|h| (0..3).for_each(|n| short(h, n)), "lost");
+    }
+
+    #[test]
+    fn a_segment_gets_back_as_many_copies_as_it_was_written_with() {
+        let lose_one = |h: &mut Health| {
+            h.store_down = true;
+            h.silent.insert(disk(0), Duration::ZERO);
+        };
+        let zones = ["a", "b", "c", "a", "b", "c"];
+        check_plan_in(&zones, lose_one, "copy from n1 n2 n3 n4 to n1 n2 n3 n4 n5");
     }
 
     /// A failed disk cannot complete its copy, and a disk that lost promises is not a holder. Both

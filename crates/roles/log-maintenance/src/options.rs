@@ -16,7 +16,8 @@ pub struct Options {
     /// log-nodes.
     #[serde(with = "humantime_serde")]
     pub pass_interval: Duration,
-    /// Number of copies that a log segment should have until it is in object storage.
+    /// Minimum copies of a log segment until it is in object storage. Repairs aim at more if the
+    /// segment was written with more, or if `quorum_wal.copies` is higher.
     pub copies: usize,
     /// A log-node that does not answer for this long counts as lost, and its segments are
     /// re-replicated.
