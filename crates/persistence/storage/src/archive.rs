@@ -115,6 +115,8 @@ struct Writer {
     combined: Lsn,
     /// Files up to here that were combined are deleted.
     swept: Lsn,
+    /// Folders that start before this are empty for good, although the store may still list them.
+    emptied: Lsn,
 }
 
 impl Archive {
@@ -169,6 +171,7 @@ impl Archive {
             folder: (start, own.iter().filter(|its| **its == start).count()),
             combined: marked,
             swept: marked,
+            emptied: Lsn(0),
         });
         Ok(listing)
     }

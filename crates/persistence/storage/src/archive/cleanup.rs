@@ -73,11 +73,29 @@ impl Archive {
         let history = overview.history(self.era);
         let new = &history[first_for(&history, swept.next())..];
         let is_old = |it: &Folder| it.start <= unneeded || it.era < self.era && fork <= unneeded;
+        let emptied = self.writer().await?.emptied;
         let mut folders = overview.folders;
+        folders.retain(|it| it.start >= emptied);
         folders.retain(|it| it.era <= self.era && (is_old(it) || new.contains(it)));
         let mut names = self.files_in(&folders).await?;
+        let used = names.iter().filter_map(|(name, _)| name.folder());
+        if let Some(first_used) = used.chain(new.first().copied()).map(|it| it.start).min() {
+            self.remove_folders(&folders, first_used.min(unneeded))
+                .await;
+        }
         names.extend(overview.names);
         Ok(Listing::new(self.era, names))
+    }
+
+    /// Removes the folders that start before `end`, which are empty. A bucket with a hierarchical
+    /// namespace keeps a folder after its last file. If it refuses, later passes skip the folder.
+    async fn remove_folders(&self, folders: &[Folder], end: Lsn) {
+        for folder in folders.iter().filter(|it| it.start < end) {
+            if let Err(error) = self.store.delete_named(&folder.to_string()).await {
+                tracing::debug!(%error, "an empty folder of the archive can't be removed");
+            }
+            self.remember(|writer| writer.emptied = folder.start.next());
+        }
     }
 
     fn garbage(&self, listing: &Listing, unneeded: Lsn) -> Vec<Name> {

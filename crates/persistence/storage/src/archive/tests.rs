@@ -291,3 +291,27 @@ proptest! {
         });
     }
 }
+
+#[tokio::test]
+async fn a_folder_that_outlives_its_files_is_not_listed_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = Archive {
+        folder_files: 1,
+        ..archive(&dir, 0)
+    };
+    put(&archive, (1..=6).map(|lsn| lsn..=lsn)).await;
+    let first = archive.overview().await.unwrap().folders[0];
+    let first = dir.path().join(first.to_string());
+    let file = first.read_dir().unwrap().next().unwrap().unwrap().path();
+    archive.put_mark(&mark(3)).await.unwrap();
+    for _ in 0..3 {
+        archive.clean_up(Lsn(3)).await.unwrap();
+        assert!(!file.exists());
+        std::fs::create_dir_all(&first).unwrap();
+    }
+    // A pass that listed the folder would delete this.
+    std::fs::write(&file, "x").unwrap();
+    archive.clean_up(Lsn(3)).await.unwrap();
+    assert!(file.exists());
+    assert_eq!(read(&archive, 4).await, (records(0, 4..=6), None));
+}
