@@ -26,13 +26,15 @@ pub use claim::ClaimState;
 mod claim;
 
 /// The folders of a store whose objects no lifecycle rule may expire.
-const FOLDERS: [&str; 9] = [
+const FOLDERS: [&str; 11] = [
     "data/",
     "idx/",
     "del/",
     "man/",
     "catalog/",
     "archive/",
+    "history/",
+    "salvage/",
     "own-backups/",
     "cluster",
     "store-",
@@ -371,6 +373,16 @@ impl StoreConfig {
                 "the bucket will take away objects that are in use"
             );
         }
+        if let Ok(Some(kept)) =
+            lifecycle::kept_after_delete(options, &credentials(options)?, "cluster").await
+        {
+            tracing::warn!(
+                bucket = name,
+                kept,
+                remedy = check::ERASE_DELETED,
+                "the bucket keeps deleted rows"
+            );
+        }
         let cache = CacheOptions {
             folder,
             bytes_max: self.cache_bytes_max.0,
@@ -462,6 +474,10 @@ impl StoreConfig {
         } else if answers {
             let found = rules_of_store(&options, &credentials).await;
             report.add_lifecycle(found, Need::Required, KEEP_OBJECTS);
+        }
+        if answers {
+            let sample = place.map_or("cluster", |_| holdfast_backup::MARKER);
+            report.add_erasure(lifecycle::kept_after_delete(&options, &credentials, sample).await);
         }
         report.advise_for(options.provider);
         let location = format!("{} at {}", options.name(), options.endpoint_name());

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_runtime::Backoff;
 use object_store::{
     BackoffConfig, ClientOptions, ObjectStore, RetryConfig,
     aws::{AmazonS3, AmazonS3Builder, Checksum},
@@ -17,8 +18,9 @@ use crate::{
 };
 
 /// Minimum and maximum backoff before a request is retried.
-pub(crate) const PAUSE_FIRST: Duration = Duration::from_millis(100);
-pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(5);
+const PAUSE_FIRST: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+pub(crate) const BACKOFF: Backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
 
 /// The client of the bucket could not be created.
 #[derive(Debug, thiserror::Error)]

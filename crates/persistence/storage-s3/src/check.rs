@@ -30,6 +30,10 @@ const ALLOW_PUT: &str = "allow s3:PutObject for these credentials";
 const ALLOW_LIST: &str = "allow s3:ListBucket for these credentials";
 const ALLOW_DELETE: &str = "allow s3:DeleteObject for these credentials";
 
+/// What to do about a bucket that keeps deleted objects.
+pub const ERASE_DELETED: &str = "let a lifecycle rule expire noncurrent versions after a day, and turn soft delete off; \
+    otherwise deleted rows stay that much longer";
+
 /// How much Holdfast needs a capability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
@@ -91,6 +95,24 @@ impl Report {
         self.findings.push(Finding {
             what: "lifecycle: no rule of the bucket deletes or archives these objects",
             need,
+            problem: Some(problem),
+            advice,
+        });
+    }
+
+    /// Adds that the bucket [keeps deleted objects](crate::lifecycle::kept_after_delete), or may.
+    pub fn add_erasure(&mut self, kept: Found) {
+        let (problem, advice) = match kept {
+            Ok(None) => return,
+            Ok(Some(kept)) => (kept, ERASE_DELETED),
+            Err(unknown) => (
+                unknown,
+                "look them up at the provider, or allow reading them (s3:GetBucketVersioning, storage.buckets.get)",
+            ),
+        };
+        self.findings.push(Finding {
+            what: "erasure: a deleted object is gone",
+            need: Need::Guard,
             problem: Some(problem),
             advice,
         });

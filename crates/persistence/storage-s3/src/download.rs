@@ -3,21 +3,18 @@
 //! The client library resumes them too, but only for a limited time after the first request. On an
 //! unstable link, an object that takes longer than that would restart from its first byte forever.
 
-use std::{ops::Range, time::Duration};
+use std::ops::Range;
 
 use bytes::Bytes;
 use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use holdfast_runtime::Backoff;
 use object_store::{
     Error, GetOptions, GetRange, GetResult, GetResultPayload, ObjectStore, Result, path::Path,
 };
 
-/// Shortest and longest pause before a download is resumed.
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+use crate::bucket::BACKOFF;
 
 /// A running download of an object.
 struct Download<S> {
@@ -100,7 +97,7 @@ impl<S: ObjectStore + Clone> Download<S> {
             let doublings = u32::try_from(self.failures).unwrap_or(u32::MAX);
             self.failures += 1;
             tracing::info!(object = %self.location, at = self.missing.start, of = self.size, error = %broken, "a download was interrupted and is resumed");
-            let pause = Backoff::new(PAUSE_FIRST, PAUSE_MAX).pause_after(doublings);
+            let pause = BACKOFF.pause_after(doublings);
             tokio::time::sleep(pause).await;
             let options = GetOptions {
                 range: Some(GetRange::Bounded(self.missing.clone())),

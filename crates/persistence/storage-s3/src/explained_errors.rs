@@ -15,7 +15,11 @@ use object_store::{
 use tokio::runtime::Handle;
 
 use crate::{
-    BucketError, Options, Provider, download::resumable, fault::unsupported, writer::Writer,
+    BucketError, Options, Provider,
+    bucket::BACKOFF,
+    download::resumable,
+    fault::{is_contended, unsupported},
+    writer::Writer,
 };
 
 /// Signing a put means hashing its bytes. More bytes than this would block an async thread for too
@@ -52,6 +56,10 @@ fn explain(error: Error, options: &Options) -> Error {
         Some(archived @ BucketError::Archived { .. }) => Error::NotSupported {
             source: Box::new(archived),
         },
+        Some(retained @ BucketError::Retained { .. }) => Error::PermissionDenied {
+            path: options.name(),
+            source: Box::new(retained),
+        },
         Some(fault) => Error::Generic {
             store: match options.provider {
                 Provider::S3 => "S3",
@@ -84,7 +92,16 @@ impl ObjectStore for ExplainedErrors {
     ) -> Result<PutResult> {
         let large = payload.content_length() > HASH_INLINE_BYTES;
         let (writer, location) = (Arc::clone(&self.writer), location.clone());
-        let putting = async move { writer.put(&location, payload, opts).await };
+        let (mut retries_left, mut backoff) = (self.options.retries_max, BACKOFF);
+        let putting = async move {
+            loop {
+                match writer.put(&location, payload.clone(), opts.clone()).await {
+                    Err(error) if retries_left > 0 && is_contended(&error) => retries_left -= 1,
+                    done => return done,
+                }
+                backoff.wait().await;
+            }
+        };
         self.explain(if large {
             let runtime = Handle::current();
             tokio::task::spawn_blocking(move || runtime.block_on(putting)).await?

@@ -9,6 +9,10 @@ use crate::{Options, Provider};
 /// Maximum length in bytes of the bucket's own message that is quoted.
 const ANSWER_BYTES_MAX: usize = 300;
 
+/// The codes with which S3 asks for a retry, because another request for the object was under way.
+/// Their status is 409, which the library takes for "exists already".
+const CONTENDED: [&str; 2] = ["ConditionalRequestConflict", "OperationAborted"];
+
 /// A failed request, with its cause and remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BucketError {
@@ -58,6 +62,16 @@ pub enum BucketError {
     Denied {
         /// What to do.
         remedy: &'static str,
+        /// The bucket.
+        bucket: String,
+        /// The bucket's answer.
+        answer: String,
+    },
+    /// The object can be neither replaced nor deleted yet.
+    #[error(
+        "bucket {bucket:?} retains the object ({answer}): it can't be replaced or deleted until its retention or hold ends"
+    )]
+    Retained {
         /// The bucket.
         bucket: String,
         /// The bucket's answer.
@@ -248,6 +262,12 @@ impl BucketError {
                 region: options.region.clone(),
                 answer,
             },
+            "RetentionPolicyNotMet"
+            | "ObjectUnderActiveHold"
+            | "BlobImmutableDueToPolicy"
+            | "BlobImmutableDueToLegalHold"
+            | "ObjectLockedByBucketPolicy" => Self::Retained { bucket, answer },
+            _ if CONTENDED.contains(&code) => Self::Busy { bucket, answer },
             "SlowDown" | "ServiceUnavailable" | "InternalError" | "RequestLimitExceeded" => {
                 Self::Busy { bucket, answer }
             }
@@ -323,6 +343,11 @@ pub(crate) fn unsupported(operation: &str) -> object_store::Error {
         operation: format!("`{operation}`"),
         implementer: "the bucket".to_owned(),
     }
+}
+
+/// Whether a put stored nothing because it met another request for the same object.
+pub(crate) fn is_contended(error: &object_store::Error) -> bool {
+    between(&chain(error), "<Code>", "</Code>").is_some_and(|code| CONTENDED.contains(&code))
 }
 
 /// Whether the bucket has refused the form of the request.

@@ -3,10 +3,12 @@
 //! They count from the time at which an object was written, whether or not it is still needed.
 
 mod gcs;
+mod versions;
 
 use http::{Method, StatusCode};
 use serde::{Deserialize, de::IgnoredAny};
 
+pub use self::versions::read as kept_after_delete;
 use crate::{
     Credentials, Options, Provider,
     fault::between,
@@ -33,6 +35,7 @@ struct Rule {
     prefix: Option<String>,
     filter: Option<Filter>,
     expiration: Option<Action>,
+    noncurrent_version_expiration: Option<versions::Expiration>,
     #[serde(default)]
     transition: Vec<Action>,
 }
@@ -42,6 +45,8 @@ struct Rule {
 struct Filter {
     prefix: Option<String>,
     tag: Vec<IgnoredAny>,
+    object_size_greater_than: u64,
+    object_size_less_than: Option<u64>,
     and: Option<Box<Filter>>,
 }
 
@@ -77,24 +82,29 @@ pub async fn read(
     found.map_err(|why| format!("the lifecycle rules can't be read: {why}"))
 }
 
+/// A setting as XML; `None` if the bucket does not have or support it.
+async fn setting(requests: &Requests, url: &str) -> Result<Option<String>, String> {
+    let answer = requests.send(Request::new(&Method::GET, url)).await;
+    let answer = answer.map_err(|e| e.to_string())?;
+    match answer.status {
+        StatusCode::OK => Ok(Some(answer.body)),
+        StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED | StatusCode::METHOD_NOT_ALLOWED => {
+            Ok(None)
+        }
+        _ if between(&answer.body, "<Code>", "</Code>") == Some("NotImplemented") => Ok(None),
+        refused => Err(format!("the bucket answers {refused}")),
+    }
+}
+
 async fn read_s3(requests: &Requests, folders: &[String], sample: &str) -> Found {
     let bucket = requests.options.bucket_url();
-    let url = format!("{bucket}?lifecycle=");
-    let answer = requests.send(Request::new(&Method::GET, &url)).await;
-    let answer = answer.map_err(|e| e.to_string())?;
-    let problem = match answer.status {
-        StatusCode::OK => match removals(&answer.body, folders) {
+    let problem = match setting(requests, &format!("{bucket}?lifecycle=")).await {
+        Ok(None) => return Ok(None),
+        Ok(Some(xml)) => match removals(&xml, folders) {
             Ok(found) => return Ok(found),
             Err(error) => error.to_string(),
         },
-        // It has no rules, or does not support them.
-        StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED | StatusCode::METHOD_NOT_ALLOWED => {
-            return Ok(None);
-        }
-        refused => match between(&answer.body, "<Code>", "</Code>") {
-            Some("NotImplemented") => return Ok(None),
-            _ => format!("the bucket answers {refused}"),
-        },
+        Err(problem) => problem,
     };
     let url = format!("{bucket}/{}", requests.options.key(sample));
     let head = requests.send(Request::new(&Method::HEAD, &url)).await.ok();
@@ -131,14 +141,28 @@ fn removals(xml: &str, folders: &[String]) -> Result<Option<String>, quick_xml::
 }
 
 impl Rule {
+    fn filters(&self) -> impl Iterator<Item = &Filter> {
+        std::iter::successors(self.filter.as_ref(), |f| f.and.as_deref())
+    }
+
+    fn prefix(&self) -> &str {
+        let prefix = self.filters().find_map(|filter| filter.prefix.as_deref());
+        prefix.or(self.prefix.as_deref()).unwrap_or_default()
+    }
+
     fn applies_to(&self, folders: &[String]) -> bool {
-        let filters = || std::iter::successors(self.filter.as_ref(), |f| f.and.as_deref());
-        let prefix = filters().find_map(|filter| filter.prefix.as_deref());
-        let prefix = prefix.or(self.prefix.as_deref()).unwrap_or_default();
         // No object of ours has tags.
         self.status == "Enabled"
-            && filters().all(|filter| filter.tag.is_empty())
-            && overlaps(prefix, folders)
+            && self.filters().all(|filter| filter.tag.is_empty())
+            && overlaps(self.prefix(), folders)
+    }
+
+    fn applies_to_all_in(&self, folder: &str) -> bool {
+        let takes_any_size =
+            |it: &Filter| it.object_size_greater_than == 0 && it.object_size_less_than.is_none();
+        self.applies_to(&[folder.to_owned()])
+            && folder.starts_with(self.prefix())
+            && self.filters().all(takes_any_size)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Signed requests that the client library has no call for.
 
-use holdfast_runtime::Backoff;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use object_store::{
     Error, Result,
@@ -11,7 +10,7 @@ use object_store::{
 
 use crate::{
     BucketError, Credentials, Options,
-    bucket::{Client, PAUSE_FIRST, PAUSE_MAX, client_options},
+    bucket::{BACKOFF, Client, client_options},
 };
 
 /// Sends requests to one bucket.
@@ -84,7 +83,7 @@ impl Requests {
     /// Sends an idempotent request about an object, again if the bucket is busy or unreachable.
     /// `None` if the object does not exist.
     pub(crate) async fn call(&self, request: Request<'_>) -> Result<Option<Answer>, BucketError> {
-        let (mut retries, mut backoff) = (0, Backoff::new(PAUSE_FIRST, PAUSE_MAX));
+        let (mut retries, mut backoff) = (0, BACKOFF);
         loop {
             let fault = match self.send(request).await {
                 Ok(answer) if answer.status == StatusCode::NOT_FOUND => return Ok(None),

@@ -4,13 +4,30 @@
 use http::{Method, StatusCode};
 use serde::Deserialize;
 
-use super::{Found, overlaps};
+use super::{
+    Found, overlaps,
+    versions::{soft_deleted, versioned},
+};
 use crate::requests::{Request, Requests};
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 struct Bucket {
     lifecycle: Lifecycle,
+    versioning: Versioning,
+    soft_delete_policy: SoftDelete,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Versioning {
+    enabled: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct SoftDelete {
+    retention_duration_seconds: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -47,12 +64,18 @@ struct Condition {
 }
 
 pub(super) async fn read(requests: &Requests, folders: &[String]) -> Found {
+    removals(&describe(requests).await?, folders).map_err(|e| e.to_string())
+}
+
+/// The settings of the bucket, as JSON.
+pub(super) async fn describe(requests: &Requests) -> Result<String, String> {
     let (service, bucket) = (requests.options.service_url(), &requests.options.bucket);
-    let url = format!("{service}/storage/v1/b/{bucket}?fields=lifecycle");
+    let url =
+        format!("{service}/storage/v1/b/{bucket}?fields=lifecycle,versioning,softDeletePolicy");
     let answer = requests.send(Request::new(&Method::GET, &url)).await;
     let answer = answer.map_err(|e| e.to_string())?;
     match answer.status {
-        StatusCode::OK => removals(&answer.body, folders).map_err(|e| e.to_string()),
+        StatusCode::OK => Ok(answer.body),
         refused => Err(format!("the bucket answers {refused}")),
     }
 }
@@ -71,7 +94,36 @@ fn removals(json: &str, folders: &[String]) -> serde_json::Result<Option<String>
     }))
 }
 
+/// How a bucket keeps the deleted objects of a folder.
+pub(super) fn kept(json: &str, folder: &str) -> serde_json::Result<Vec<String>> {
+    let bucket: Bucket = serde_json::from_str(json)?;
+    let deleting = bucket
+        .lifecycle
+        .rule
+        .iter()
+        .filter(|rule| rule.action.kind == "Delete");
+    let days = deleting.filter_map(|rule| rule.condition.noncurrent_days(folder));
+    let versions = versioned(days.min()).filter(|_| bucket.versioning.enabled);
+    let seconds = bucket.soft_delete_policy.retention_duration_seconds;
+    let soft = soft_deleted(seconds.parse().unwrap_or(0_u64).div_ceil(86_400));
+    Ok(versions.into_iter().chain(soft).collect())
+}
+
 impl Condition {
+    /// After how many days it holds for every deleted object of a folder, if it ever does.
+    fn noncurrent_days(&self, folder: &str) -> Option<u64> {
+        let prefixes = &self.matches_prefix;
+        let is_for_some = self.is_live == Some(true)
+            || self.num_newer_versions > 0
+            || self.noncurrent_time_before.is_some()
+            || self.days_since_custom_time.is_some()
+            || self.custom_time_before.is_some()
+            || !(prefixes.is_empty() || prefixes.iter().any(|it| folder.starts_with(it)));
+        let at_once = (self.is_live == Some(false)).then_some(0);
+        let days = self.days_since_noncurrent_time.max(self.age).or(at_once);
+        days.filter(|_| !is_for_some)
+    }
+
     fn applies_to(&self, folders: &[String]) -> bool {
         let prefixes = &self.matches_prefix;
         let is_for_others = self.is_live == Some(false)
@@ -87,6 +139,26 @@ impl Condition {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn soft_delete_and_versions_keep_deleted_objects() {
+        let kept = |json: &str| kept(json, "dr/").unwrap().join("; ");
+        let soft = |seconds| {
+            format!(r#"{{"softDeletePolicy": {{"retentionDurationSeconds": "{seconds}"}}}}"#)
+        };
+        assert!(kept(&soft(604_800)).contains("for 7 days"));
+        assert_eq!(kept(&soft(0)), "");
+        let versions = |condition| {
+            let rule =
+                format!(r#"{{"action": {{"type": "Delete"}}, "condition": {{{condition}}}}}"#);
+            kept(&format!(
+                r#"{{"versioning": {{"enabled": true}}, "lifecycle": {{"rule": [{rule}]}}}}"#
+            ))
+        };
+        assert_eq!(versions(r#""isLive": false"#), "");
+        assert!(versions(r#""daysSinceNoncurrentTime": 9"#).contains("for 9 days"));
+        assert!(versions(r#""numNewerVersions": 2"#).contains("for ever"));
+    }
 
     #[test]
     fn only_rules_that_delete_our_objects_count() {
