@@ -16,7 +16,7 @@ ROWS = [{"id": n, "vector": [n, 1.0]} for n in range(50)]
 
 
 class PickyProxy(S3Proxy):
-    """Refuses what other providers refuse, below the prefixes `locked` and `plain`."""
+    """Refuses what other providers refuse, below the prefixes `locked`, `plain` and `once`."""
 
     def _handler(self):
         class Handler(super()._handler()):
@@ -31,6 +31,17 @@ class PickyProxy(S3Proxy):
                     return self.refuse(400, "InvalidRequest", "Object Lock needs a checksum.")
                 if "/plain/" in self.path and (has_checksum or names & {"if-none-match", "if-match"}):
                     return self.refuse(501, "NotImplemented", "A header is not implemented.")
+                if "if-none-match" in names and proxy.conflicts:
+                    return self.refuse(409, proxy.conflicts.pop(), "Try again.")
+                if "/once/" in self.path and "if-none-match" not in names:
+                    key = self.path.split("/", 2)[2]
+                    if key in proxy._server.names(key):
+                        return self.refuse(403, "RetentionPolicyNotMet", "It is retained.")
+                return self.forward()
+
+            def do_DELETE(self):
+                if "/once/" in self.path:
+                    return self.refuse(403, "RetentionPolicyNotMet", "It is retained.")
                 return self.forward()
 
             def do_GET(self):
@@ -40,6 +51,7 @@ class PickyProxy(S3Proxy):
 
         proxy = self
         self.hides_rules = False
+        self.conflicts = []
         return Handler
 
 
@@ -161,3 +173,44 @@ def test_under_a_lifecycle_rule_each_backup_is_copied_in_full_and_a_store_is_ref
     proxy.hides_rules = False
     assert (shared["bytes_copied"], full["bytes_copied"]) == (0, first["bytes_copied"])
     assert "s3:GetLifecycleConfiguration" in shared["notes"][0]
+
+
+def test_a_write_once_bucket_takes_retries_and_full_backups_that_outlast_the_first(bucket, source):
+    s3 = bucket[0]
+    with pytest.raises(RuntimeError, match="boks"):
+        Operator(source, f"s3://{BUCKET}/once").create("first", "--collection", "boks")
+    make(source, "once", "first")
+    for name in ("second", "third"):
+        older = s3.names("once/")
+        make(source, "once", name, "--full")
+        for expired in older:
+            s3.client().delete_object(Bucket=BUCKET, Key=expired)
+        assert "is whole" in ask(source, "once", "verify", name, "--restore")
+    assert make(source, "once", "incremental")["bytes_copied"] == 0
+
+
+def test_a_put_that_meets_another_request_is_sent_again(bucket, source):
+    make(source, "contended", "first")
+    bucket[1].conflicts.append("ConditionalRequestConflict")
+    make(source, "contended", "second")
+    assert not bucket[1].conflicts
+    assert "is whole" in ask(source, "contended", "verify", "second")
+
+
+def test_a_bucket_that_keeps_deleted_objects_is_named(bucket, start_server):
+    s3 = bucket[0].client()
+    s3.create_bucket(Bucket="versions")
+    s3.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
+    env = bucket[2] | {"HOLDFAST_STORE__KIND": "s3", "HOLDFAST_STORE__S3__BUCKET": "versions"}
+    kept = "versioning keeps and bills deleted objects for ever"
+    assert kept in run_holdfast("store", "check", env=env, timeout=120).stdout
+    assert kept in start_server(env=env).log.read_text()
+    rule = {
+        "ID": "r",
+        "Status": "Enabled",
+        "Filter": {"Prefix": ""},
+        "NoncurrentVersionExpiration": {"NoncurrentDays": 1},
+    }
+    s3.put_bucket_lifecycle_configuration(Bucket="versions", LifecycleConfiguration={"Rules": [rule]})
+    checked = run_holdfast("store", "check", env=env, timeout=120)
+    assert (checked.returncode, "versioning" in checked.stdout) == (0, False)

@@ -94,3 +94,24 @@ def test_failures_are_shown_and_a_schedule_comes_back_from_the_store(start_serve
     made = run_holdfast("bootstrap", "--from", objects, "--data-dir", str(tmp_path / "new"), timeout=120)
     assert made.returncode == 0, made.stderr
     assert schedule(Operator(start_server(name="new"), None), "list")["nightly"]["when"] == "30 2 * * *"
+
+
+def test_a_failed_backup_holds_up_no_deletion_and_a_stalled_one_is_named(start_server, tmp_path):
+    operator = Operator(start_server(), tmp_path / "backups")
+    with closing(MilvusClient(operator.server.uri)) as client:
+        client.create_collection("books", dimension=2)
+        client.insert("books", [{"id": 1, "vector": [1.0, 1.0]}])
+    with pytest.raises(RuntimeError, match="boks"):
+        operator.create("typo", "--collection", "boks")
+    delete = ("backup", "delete", "good", "--from", str(operator.folder))
+    operator.create("good")
+    operator.run(*delete)
+    assert not list(operator.folder.glob("objects/*/*"))
+
+    (operator.folder / "stalled").mkdir()
+    (operator.folder / "stalled" / "begun").write_text("an attempt of a server that is gone")
+    operator.create("good")
+    with pytest.raises(RuntimeError, match="backup stalled is unfinished"):
+        operator.run(*delete)
+    schedule(operator, "add", "often", "--every", "1h", "--keep", "last=1", "--to", str(operator.folder))
+    wait_until("it is named", lambda: "backup stalled is" in operator.run("backup", "schedule", "list"), 60, 0.3)

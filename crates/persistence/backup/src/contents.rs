@@ -13,7 +13,7 @@ use object_store::path::Path;
 
 use crate::{
     Location,
-    layout::{OBJECTS, ObjectFile, damage_note, object},
+    layout::{OBJECTS, ObjectFile, damage_note},
     location::REQUESTS,
 };
 
@@ -21,6 +21,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     objects: HashMap<Digest, Stored>,
+    /// The copies of an object other than its newest.
+    older: HashMap<Digest, Vec<Path>>,
     /// When each note about damage was written.
     notes: HashMap<Digest, i64>,
 }
@@ -49,6 +51,11 @@ impl Contents {
         self.objects.iter().map(|(digest, o)| (*digest, o.size))
     }
 
+    /// The copies of an object other than its newest.
+    pub(crate) fn older_copies(&self, digest: Digest) -> impl Iterator<Item = Path> {
+        self.older.get(&digest).into_iter().flatten().cloned()
+    }
+
     /// Whether there is a note about an object, even an outdated one.
     pub(crate) fn has_note(&self, digest: Digest) -> bool {
         self.notes.contains_key(&digest)
@@ -74,10 +81,20 @@ impl Location {
     /// The objects of all backups.
     pub(crate) async fn contents(&self) -> Result<Contents, Failure> {
         let mut contents = Contents::default();
-        for found in self.list(&Path::from(OBJECTS)).await? {
+        let files = self.list(&Path::from(OBJECTS)).await?;
+        self.note_renewed(&files);
+        for found in files {
             let written_ms = found.last_modified.timestamp_millis();
             match found.location.filename().and_then(ObjectFile::parse) {
-                Some(ObjectFile::Object(digest)) => {
+                Some(ObjectFile::Object(digest) | ObjectFile::Renewed(digest, _)) => {
+                    if found.location != self.object(digest) {
+                        contents
+                            .older
+                            .entry(digest)
+                            .or_default()
+                            .push(found.location);
+                        continue;
+                    }
                     let size = found.size;
                     let stored = Stored { size, written_ms };
                     contents.objects.insert(digest, stored);
@@ -107,7 +124,7 @@ impl Location {
     }
 
     async fn unreadable(&self, digest: Digest) -> Result<Option<Digest>, Failure> {
-        let is_readable = self.is_readable(&object(digest)).await?;
+        let is_readable = self.is_readable(&self.object(digest)).await?;
         Ok((!is_readable).then_some(digest))
     }
 
@@ -140,6 +157,7 @@ mod tests {
                     written_ms,
                 },
             )]),
+            older: HashMap::new(),
             notes: noted.map(|ms| (content.blake3, ms)).into_iter().collect(),
         };
         assert!(with(5, None).has(content));

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_meta::{CollectionMeta, DatabaseMeta};
+use holdfast_meta::{CollectionMeta, DatabaseMeta, FormatLevel};
 use holdfast_storage::{
     Manifest, ObjectInfo, SegmentEntry, Store, encode_manifest, transfer::Content,
 };
@@ -13,8 +13,9 @@ use holdfast_types::{Code, Failure, Timestamp, backup::Logins};
 use crate::{
     BackedUpCollection, BackedUpUsers, Backup, Location, Progress,
     contents::Contents,
-    layout::{begun, check_name, document, folder_of_attempt, object},
+    layout::{begun, check_name, document, folder_of_attempt},
     location::REQUESTS,
+    renewal::{ObjectWriter, is_retained},
 };
 
 /// Objects that are copied at the same time.
@@ -66,9 +67,16 @@ pub struct Begun {
     attempt: String,
     /// Whether it reuses none of the objects already at the location.
     is_full: bool,
+    level: FormatLevel,
 }
 
 impl Begun {
+    /// Allows the formats of this level, which is that of the server.
+    #[must_use]
+    pub fn at_level(self, level: FormatLevel) -> Self {
+        Self { level, ..self }
+    }
+
     /// Copies all objects, including those already at the location. They are then as new as the
     /// backup, which matters for bucket rules based on an object's age.
     #[must_use]
@@ -88,8 +96,8 @@ impl Location {
     /// `InvalidArgument` for an invalid or taken name; `Unavailable` while objects are being
     /// deleted; or the location is unreachable.
     pub async fn begin(&self, name: &str) -> Result<Begun, Failure> {
-        let begun = self.plan(name)?;
-        self.announce(&begun).await?;
+        let mut begun = self.plan(name)?;
+        self.announce(&mut begun).await?;
         Ok(begun)
     }
 
@@ -105,10 +113,11 @@ impl Location {
             },
             attempt,
             is_full: false,
+            level: FormatLevel::V1,
         })
     }
 
-    pub(crate) async fn announce(&self, backup: &Begun) -> Result<(), Failure> {
+    pub(crate) async fn announce(&self, backup: &mut Begun) -> Result<(), Failure> {
         let Begun {
             name,
             folder,
@@ -123,7 +132,15 @@ impl Location {
             )));
         }
         // The order matters: a deletion does these steps in reverse.
-        self.put(&begun(folder), attempt.clone().into()).await?;
+        match self.try_put(&begun(folder), attempt.clone().into()).await {
+            // The marker of the earlier attempt keeps deletions away as well as a new one would.
+            Err(error) if is_retained(&error) => {
+                let earlier = self.get(&begun(folder)).await?;
+                let earlier = earlier.ok_or_else(|| self.failure(error))?;
+                *attempt = String::from_utf8_lossy(&earlier).into_owned();
+            }
+            done => done.map_err(|error| self.failure(error))?,
+        }
         self.wait_for_deletions(folder).await
     }
 
@@ -158,12 +175,15 @@ impl Location {
             true => Contents::default(),
             false => self.readable_contents(&needed).await?,
         };
-        self.copy_objects(objects, store, &present, progress)
+        let writer = &ObjectWriter::new(self, state.ts, backup.level);
+        self.copy_objects(objects, store, &present, writer, progress)
             .await?;
         manifests.retain(|(content, _)| !present.has(*content));
         let writes = manifests.into_iter().map(|(content, bytes)| async move {
-            let path = object(content.blake3);
-            self.put(&path, bytes).await
+            let bytes = &bytes;
+            let put = |path| async move { self.try_put(&path, bytes.clone()).await };
+            let written = writer.write(content.blake3, put).await;
+            written.map_err(|failure| failure.within(self.name()))
         });
         let writes: Vec<_> = writes.collect();
         let written = stream::iter(writes).buffer_unordered(REQUESTS);
@@ -228,6 +248,7 @@ impl Location {
         objects: BTreeMap<Content, &ObjectInfo>,
         store: &Store,
         present: &Contents,
+        writer: &ObjectWriter<'_>,
         progress: &Progress,
     ) -> Result<(), Failure> {
         let bytes = objects.keys().map(|content| content.size).sum();
@@ -238,7 +259,7 @@ impl Location {
             if self.kept_in.is_some() || present.has(content) {
                 progress.done(content.size);
             } else {
-                missing.push(self.copy_object(object, store, progress));
+                missing.push(self.copy_object(object, store, writer, progress));
             }
         }
         let copies = stream::iter(missing).buffer_unordered(COPIES);
@@ -249,10 +270,11 @@ impl Location {
         &self,
         from: &ObjectInfo,
         store: &Store,
+        writer: &ObjectWriter<'_>,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        let path = object(from.blake3);
-        store.copy_to(from, self.place(&path), progress).await?;
+        let put = |path| async move { store.copy_to(from, self.place(&path), progress).await };
+        writer.write(from.blake3, put).await?;
         progress.done(0);
         Ok(())
     }

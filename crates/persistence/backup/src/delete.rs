@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::{
     Backup, Location, Progress,
-    layout::{DELETIONS, begun, damage_note, deleted, deletion, document, object},
+    layout::{DELETIONS, begun, damage_note, deleted, deletion, document},
     location::REQUESTS,
 };
 
@@ -88,8 +88,7 @@ impl Location {
             return Err(Failure::invalid(none));
         }
         for folder in &folders {
-            let note = Bytes::from_static(b"deleted");
-            self.put(&deleted(folder), note).await?;
+            self.note_deleted(folder).await?;
             self.remove(&document(folder)).await?;
             self.remove(&begun(folder)).await?;
         }
@@ -101,13 +100,35 @@ impl Location {
         Ok(done)
     }
 
+    /// Ends a backup that has failed, so that it does not hold up deletions. What it has copied serves
+    /// later backups, until a deletion finds it unused.
+    ///
+    /// # Errors
+    /// The location is unreachable, or refuses deletes.
+    pub async fn abandon(&self, name: &str) -> Result<(), Failure> {
+        for found in self.find(Some(name)).await? {
+            if !found.is_complete {
+                self.remove(&begun(&found.folder)).await?;
+                self.note_deleted(&found.folder).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets a deletion of this name be repeated. A full volume does without that, or nothing could free it.
+    async fn note_deleted(&self, folder: &str) -> Result<(), Failure> {
+        match self.put(&deleted(folder), Bytes::new()).await {
+            Err(full) if full.code == Code::QuotaExceeded => Ok(()),
+            noted => noted,
+        }
+    }
+
     async fn delete_unused(&self, progress: &Progress) -> Result<Deleted, Failure> {
         let (mut needed, mut done) = (Needed::default(), Deleted::default());
         loop {
             let until = Instant::now() + ROUND_MAX;
             let announcement = deletion(&uuid::Uuid::new_v4().simple().to_string());
-            self.put(&announcement, Bytes::from_static(b"deleting"))
-                .await?;
+            self.put(&announcement, Bytes::new()).await?;
             let round = self.delete_until(until, &mut needed, &mut done, progress);
             let round = round.await;
             self.remove(&announcement).await?;
@@ -163,7 +184,12 @@ impl Location {
             if Instant::now() > until {
                 return Ok(Round::Over);
             }
-            let paths = batch.iter().map(|(digest, _)| object(*digest));
+            // Older copies go first, because one of them may be damaged.
+            let older = batch
+                .iter()
+                .flat_map(|(digest, _)| contents.older_copies(*digest));
+            self.remove_all(older.collect()).await?;
+            let paths = batch.iter().map(|(digest, _)| self.object(*digest));
             self.remove_all(paths.collect()).await?;
             for (_, size) in batch {
                 progress.done(*size);

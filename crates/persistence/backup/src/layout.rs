@@ -7,6 +7,7 @@
 //! <backup>/deleted                    it was deleted; objects that only it needed may be left
 //! objects/<2 digits>/<hash>           the objects of all backups, named by the BLAKE3 of their bytes
 //! objects/<2 digits>/<hash>.damaged   the object was found damaged
+//! objects/renewed/<hash>.<number>     a further copy, where the object could not be replaced
 //! deleting/<number>                   objects are being deleted
 //! ```
 //!
@@ -86,6 +87,14 @@ pub(crate) fn object(content: Digest) -> Path {
     Path::from_iter([OBJECTS, &name[..2], &name])
 }
 
+pub(crate) fn renewed_folder() -> Path {
+    Path::from_iter([OBJECTS, "renewed"])
+}
+
+pub(crate) fn renewed(content: Digest, number: u64) -> Path {
+    renewed_folder().join(format!("{content}.{number}"))
+}
+
 /// The note that an object was found damaged.
 pub(crate) fn damage_note(content: Digest) -> Path {
     let name = content.to_string();
@@ -106,6 +115,7 @@ pub(crate) fn is_of_backups(file: &Path, has_attempts: bool) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ObjectFile {
     Object(Digest),
+    Renewed(Digest, u64),
     DamageNote(Digest),
 }
 
@@ -113,7 +123,13 @@ impl ObjectFile {
     pub(crate) fn parse(file: &str) -> Option<Self> {
         match file.strip_suffix(DAMAGED) {
             Some(digest) => Digest::from_hex(digest).map(Self::DamageNote),
-            None => Digest::from_hex(file).map(Self::Object),
+            None => match file.split_once('.') {
+                Some((digest, number)) => Some(Self::Renewed(
+                    Digest::from_hex(digest)?,
+                    number.parse().ok()?,
+                )),
+                None => Digest::from_hex(file).map(Self::Object),
+            },
         }
     }
 }
@@ -127,6 +143,9 @@ mod tests {
         let digest = Digest::of(b"x");
         let parsed = |path: Path| ObjectFile::parse(path.filename().unwrap());
         assert_eq!(parsed(object(digest)), Some(ObjectFile::Object(digest)));
+        let copy = renewed(digest, 7);
+        assert_eq!(copy.as_ref(), format!("objects/renewed/{digest}.7"));
+        assert_eq!(parsed(copy), Some(ObjectFile::Renewed(digest, 7)));
         let note = parsed(damage_note(digest));
         assert_eq!(note, Some(ObjectFile::DamageNote(digest)));
         assert_eq!(ObjectFile::parse("thesis.txt"), None);

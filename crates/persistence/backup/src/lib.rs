@@ -13,6 +13,7 @@
 //! | [`document`]   | what a backup contains, and how that is encoded                     |
 //! | [`progress`]   | how far a task is, and how fast it may copy                         |
 //! | [`create`]     | copies what is missing, and completes a backup                      |
+//! | `renewal`      | further copies of objects, for a write-once bucket                  |
 //! | [`verify`]     | reads a whole backup and finds damage                               |
 //! | `reports`      | what `list`, `show` and `verify` say, with or without a server      |
 //! | [`delete`]     | deletes a backup, and the objects that no other one needs           |
@@ -35,6 +36,7 @@ mod layout;
 pub mod location;
 pub mod own;
 pub mod progress;
+mod renewal;
 mod reports;
 mod requests;
 pub mod restore;

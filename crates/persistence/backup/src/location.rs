@@ -13,9 +13,8 @@ use object_store::{ObjectStore, path::Path};
 
 use crate::{
     Backup, StorageClass,
-    layout::{
-        MARKER, OWN_MARKER, begun, check_name, document, is_of_backups, name_of_folder, object,
-    },
+    layout::{MARKER, OWN_MARKER, begun, check_name, document, is_of_backups, name_of_folder},
+    renewal::Renewed,
 };
 
 const MARKER_MAGIC: [u8; 4] = *b"HFBL";
@@ -35,6 +34,7 @@ pub struct Location {
     /// The store in which the objects of the backups stay where they are. `None` if each backup has
     /// copies.
     pub(crate) kept_in: Option<Arc<Store>>,
+    pub(crate) renewed: Arc<Renewed>,
 }
 
 /// Resolves the text of a location to its objects.
@@ -102,7 +102,11 @@ impl Location {
     /// `InvalidArgument` if the place was never used for backups; `Corrupt` if another release wrote
     /// them; or it is unreachable.
     pub async fn open(objects: Arc<dyn ObjectStore>, name: &str) -> Result<Self, Failure> {
-        Self::of(objects, name).existing().await
+        Self::of(objects, name)
+            .existing()
+            .await?
+            .with_renewed()
+            .await
     }
 
     /// Opens a location for new backups, initializing it if it is empty.
@@ -113,7 +117,11 @@ impl Location {
         objects: Arc<dyn ObjectStore>,
         name: &str,
     ) -> Result<Self, Failure> {
-        Self::of(objects, name).created().await
+        Self::of(objects, name)
+            .created()
+            .await?
+            .with_renewed()
+            .await
     }
 
     fn of(objects: Arc<dyn ObjectStore>, name: &str) -> Self {
@@ -121,6 +129,7 @@ impl Location {
             objects,
             name: name.to_owned(),
             kept_in: None,
+            renewed: Arc::default(),
         }
     }
 
@@ -130,6 +139,7 @@ impl Location {
             objects: store.folder(OWN_FOLDER),
             name: "the server's own store".to_owned(),
             kept_in: Some(store),
+            renewed: Arc::default(),
         }
     }
 
@@ -272,7 +282,7 @@ impl Location {
 
     /// A small object of a backup, verified.
     pub(crate) async fn read_object(&self, content: Content) -> Result<Bytes, Failure> {
-        let path = object(content.blake3);
+        let path = self.object(content.blake3);
         let damaged = |problem: String| Failure::from(StorageError::damaged(&path, problem));
         let Some(bytes) = self.get(&path).await? else {
             return Err(Failure::new(
@@ -293,7 +303,7 @@ impl Location {
     /// Where an object is that a manifest names.
     pub(crate) fn path_of(&self, named: &ObjectInfo) -> Path {
         match self.kept_in {
-            None => object(named.blake3),
+            None => self.object(named.blake3),
             Some(_) => Path::from(named.path.as_str()),
         }
     }

@@ -86,7 +86,7 @@ impl OwnBackups {
     /// As [`Location::begin`].
     pub async fn begin(&self, name: &str) -> Result<Making, Failure> {
         let location = self.place().await?;
-        let begun = location.plan(name)?;
+        let mut begun = location.plan(name)?;
         let alive = Arc::new(());
         let folder = (begun.folder.clone(), Arc::downgrade(&alive));
         let mut making = self.making.lock().await;
@@ -103,7 +103,7 @@ impl OwnBackups {
         }
         making.push(folder);
         drop(making);
-        location.announce(&begun).await?;
+        location.announce(&mut begun).await?;
         Ok(Making {
             location,
             begun,

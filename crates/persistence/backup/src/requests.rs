@@ -38,8 +38,14 @@ impl Location {
 
     /// Writes an object, or replaces it.
     pub(crate) async fn put(&self, path: &Path, bytes: Bytes) -> Result<(), Failure> {
+        self.try_put(path, bytes).await.map_err(|e| self.failure(e))
+    }
+
+    /// Like [`Self::put`], for callers that look at the cause of an error.
+    pub(crate) async fn try_put(&self, path: &Path, bytes: Bytes) -> Result<(), StorageError> {
         let done = self.objects.put(path, bytes.into()).await;
-        done.map(drop).map_err(|e| self.failed("put", path, e))
+        done.map(drop)
+            .map_err(|e| StorageError::of_store("put", path, e))
     }
 
     pub(crate) async fn remove(&self, path: &Path) -> Result<(), Failure> {

@@ -9,7 +9,7 @@ use holdfast_storage::Digest;
 use holdfast_types::Failure;
 use object_store::path::Path;
 
-use crate::{Location, Progress, delete::Needed, layout::object, location::REQUESTS};
+use crate::{Location, Progress, delete::Needed, location::REQUESTS};
 
 /// Cheaper classes bill a smaller object as if it had this size.
 const BYTES_MIN: u64 = 128 << 10;
@@ -41,7 +41,7 @@ impl Location {
         let bytes = objects.iter().map(|(_, bytes)| bytes).sum();
         progress.expect(objects.len() as u64, bytes);
         let moves = objects.into_iter().map(|(digest, bytes)| async move {
-            let is_moved = class.move_object(&object(digest), bytes).await?;
+            let is_moved = class.move_object(&self.object(digest), bytes).await?;
             // A verification may have found damage meanwhile, and the new date would pass for a repair.
             if is_moved && self.has_damage_note(digest).await? {
                 self.note_damage(digest).await?;

@@ -10,10 +10,7 @@ use holdfast_storage::{
 use holdfast_types::{Code, Failure, ShardId};
 use object_store::path::Path;
 
-use crate::{
-    BackedUpCollection, Backup, Location, Progress, create::COPIES, layout::object,
-    location::REQUESTS,
-};
+use crate::{BackedUpCollection, Backup, Location, Progress, create::COPIES, location::REQUESTS};
 
 /// What was found in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -170,7 +167,7 @@ impl Location {
             }
             Ok(manifest)
         });
-        let path = object(content.blake3);
+        let path = self.object(content.blake3);
         manifest.map_err(|problem| StorageError::damaged(&path, problem).into())
     }
 }

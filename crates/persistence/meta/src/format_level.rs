@@ -73,9 +73,7 @@ impl FormatLevel {
                 "branches, snapshots, and restores and reads of a moment",
                 "the recovery window, which begins with it",
             ],
-            Self::V3 => {
-                &["full backups that store their objects under new names, for write-once buckets"]
-            }
+            Self::V3 => &["repeated full backups to a write-once bucket"],
         }
     }
 

@@ -125,8 +125,8 @@ impl RestoreService {
             | BackupTask::RestoreAt(_)
             | BackupTask::RestoreSnapshot(_)
             | BackupTask::RestoreDropped { .. } => self.remove_remains_of_branch().await,
-            BackupTask::Create(_)
-            | BackupTask::List { .. }
+            BackupTask::Create(new) => self.abandon_backup(&new.backup).await,
+            BackupTask::List { .. }
             | BackupTask::Verify(_)
             | BackupTask::Delete(_)
             | BackupTask::RestoreRows(_)
@@ -149,7 +149,7 @@ pub(crate) fn bytes_per_second(task: &BackupTask) -> Option<u64> {
 pub(crate) fn after_cancel(task: &BackupTask) -> &'static str {
     match task {
         BackupTask::Create(_) => {
-            "cancelled; what was copied stays, so that the next attempt need not copy it again"
+            "cancelled; what was copied stays for the next attempt, until a backup is deleted there"
         }
         BackupTask::RestoreRows(_) => "cancelled; rows that were restored already stay",
         BackupTask::Restore(_) | BackupTask::RestoreAt(_) | BackupTask::RestoreDropped { .. } => {

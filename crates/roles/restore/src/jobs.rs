@@ -140,7 +140,13 @@ impl Executor for RestoreService {
     async fn give_up(&self, job: &Job, failure: &Failure) -> String {
         tracing::warn!(job = job.id, error = %failure, "a job has failed");
         if let Work::Backup(task, _) = &job.work {
-            self.clean_up_after(task).await;
+            // The marker of a backup that was begun again belongs to the other attempt.
+            let is_superseded = matches!(task, BackupTask::Create(_))
+                && failure.code == Code::Conflict
+                && !job.is_cancelled;
+            if !is_superseded {
+                self.clean_up_after(task).await;
+            }
             if job.is_cancelled {
                 return backups::after_cancel(task).to_owned();
             }

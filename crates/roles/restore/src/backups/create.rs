@@ -1,6 +1,6 @@
 //! Making, listing, verifying and deleting backups.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use holdfast_backup::{Backup, Lifecycle, Location, Progress};
 use holdfast_jobs::Claim;
@@ -14,6 +14,8 @@ use crate::RestoreService;
 
 /// The location that means the server's own store.
 const OWN_STORE: &str = "";
+/// How long a failed backup waits for its location, which may be why it has failed.
+const ABANDON_WAIT: Duration = Duration::from_secs(10);
 
 impl RestoreService {
     pub(super) async fn create_backup(
@@ -61,7 +63,8 @@ impl RestoreService {
         let (locations, place) = (Arc::clone(&self.parts.locations), location.clone());
         let objects = may_block(move || locations.for_backups(&place)).await?;
         let location = Location::open_or_create(objects, location).await?;
-        let mut begun = location.begin(name).await?;
+        let level = self.parts.catalog.snapshot().format_level();
+        let mut begun = location.begin(name).await?.at_level(level);
         let lifecycle = self.parts.locations.lifecycle(location.name()).await;
         // Rules count from when an object was written, so older ones would expire before this
         // backup.
@@ -84,6 +87,18 @@ impl RestoreService {
             Lifecycle::Keeps | Lifecycle::Unknown(_) => None,
         };
         Ok((made?, note))
+    }
+
+    /// Keeps a failed or cancelled backup from holding up deletions at its location.
+    pub(super) async fn abandon_backup(&self, BackupName { location, name }: &BackupName) {
+        // Those are withdrawn before each garbage collection.
+        if location == OWN_STORE {
+            return;
+        }
+        let abandoning = async { self.open_location(location).await?.abandon(name).await };
+        if let Ok(Err(error)) = tokio::time::timeout(ABANDON_WAIT, abandoning).await {
+            tracing::debug!(backup = name, %error, "a failed backup stays unfinished");
+        }
     }
 
     pub(super) async fn list_backups(
@@ -129,7 +144,7 @@ impl RestoreService {
             "backup deleted"
         );
         Ok(BackupReport {
-            notes: deleted.left.into_iter().collect(),
+            damage: deleted.left.into_iter().collect(),
             ..BackupReport::default()
         })
     }

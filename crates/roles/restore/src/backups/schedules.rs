@@ -160,6 +160,12 @@ impl RestoreService {
             Some(job) => match &job.state {
                 JobState::Pending | JobState::Running => return Ok(None),
                 JobState::Failed { reason, .. } => Some(reason.clone()),
+                // A deletion yields to running backups. `next_expired` reports one that nobody is making.
+                JobState::Completed
+                    if matches!(job.work, Work::Backup(BackupTask::Delete(_), _)) =>
+                {
+                    None
+                }
                 JobState::Completed => {
                     match catalog.backup_job(&job).await?.and_then(|it| it.outcome) {
                         Some(BackupOutcome::Done(report)) => report.damage.into_iter().next(),
@@ -191,6 +197,8 @@ impl RestoreService {
             .open_location(&schedule.template.backup.location)
             .await?;
         let (complete, unfinished) = location.names().await?;
+        let mut stalled = unfinished.clone();
+        stalled.retain(|name| schedule.time_of(name).is_none());
         let times = |names: Vec<String>| -> BTreeSet<u64> {
             let times = names.iter().filter_map(|name| schedule.time_of(name));
             times.filter(|ms| *ms <= newest_ms).collect()
@@ -203,6 +211,15 @@ impl RestoreService {
             // By name alone, because one location can be spelled in several ways.
             let subject = job.work.describe().1;
             expired.retain(|backup| job.has_ended() || !subject.ends_with(&backup.name));
+            stalled.retain(|name| job.has_ended() || !subject.ends_with(name));
+        }
+        // Its job may have completed it since the listing.
+        if let (None, Some(name)) = (expired.first(), stalled.first())
+            && location.names().await?.1.contains(name)
+        {
+            return Err(Failure::invalid(format!(
+                "no space is freed while backup {name} is unfinished: delete it, unless another server is making it"
+            )));
         }
         Ok(expired.into_iter().next())
     }
