@@ -127,7 +127,14 @@ impl Upgrade for AdminService {
     }
 
     async fn finish(&self, request: Request<UpgradeRequest>) -> Answer {
-        let answer = |_| finish(&*self.meta, &self.reporter.catalog);
+        let answer = |_| async {
+            let sites = self.region.sites_to_upgrade().await?;
+            let status = finish(&*self.meta, &self.reporter.catalog).await?;
+            for site in &sites {
+                self.region.finish_upgrade_at(site).await?;
+            }
+            Ok(status)
+        };
         let call = "FinishUpgrade";
         self.proxy.answer_admin(call, request, answer).await
     }

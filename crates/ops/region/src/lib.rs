@@ -46,6 +46,7 @@ mod serve;
 mod status;
 mod switchover;
 mod terms;
+mod upgrade;
 mod verify;
 mod witness;
 
