@@ -1,7 +1,5 @@
 //! Flush, and statistics of stored segments.
 
-use std::time::Duration;
-
 use holdfast_node_api::coordinator::{
     CollectionName, FlushReport, PartitionBytes, Statistics, StoredSegment,
 };
