@@ -95,3 +95,22 @@ def test_a_log_that_lost_two_of_three_disks_can_be_opened_again(cluster, client)
     assert count(client) == rows
     client.insert("books", [{"id": n, "vector": [n, 1.0]} for n in range(30, 40)])
     assert count(client) == rows + 10
+
+
+def test_verify_fails_unless_it_has_read_every_copy(cluster, client):
+    with pytest.raises(RuntimeError, match="there is no log 99"):
+        wal(cluster, "verify", "99")
+    # Without the bucket, sealed segments stay on the log-nodes.
+    cluster.s3.stop()
+    client.insert("books", [{"id": 40, "vector": [1.0, 1.0]}])
+    copies = open_copies(cluster, 0)
+    # The other log-node of its zone takes its place, which seals the segment.
+    cluster[min(copies, key=lambda node: cluster[node].zone)].kill9()
+
+    def is_replaced():
+        client.upsert("books", [{"id": 40, "vector": [1.0, 1.0]}])
+        return open_copies(cluster, 0).keys() != copies.keys()
+
+    wait_until("the log-node is replaced", is_replaced, timeout=60)
+    with pytest.raises(RuntimeError, match="damaged, incomplete or unreachable"):
+        wal(cluster, "verify")

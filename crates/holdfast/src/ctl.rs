@@ -95,7 +95,11 @@ pub(crate) async fn run(
                 text: format!("there are {count} channels\n"),
             }
         }
-        CtlCommand::Wal { command } => wal::run(&connect().await?, command).await?,
+        CtlCommand::Wal { command } => {
+            let (answer, verdict) = wal::run(&connect().await?, command).await?;
+            complete = verdict;
+            answer
+        }
     };
     Ok((answer.shown(flags.json), complete))
 }

@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use holdfast_admin::{
     ClusterClient,
     wal::{self, DamagedLog, DrainOptions, Loss, LostDisk, Survey, Verification},
@@ -21,12 +21,30 @@ use crate::cli::WalCommand;
 /// Maximum number of segments that are listed by number.
 const LISTED_MAX: usize = 8;
 
-/// Runs a command.
-pub(super) async fn run(client: &ClusterClient, command: &WalCommand) -> anyhow::Result<Answer> {
-    match command {
-        WalCommand::Status => Ok(status(&wal::read_survey(client).await?)),
-        WalCommand::Inspect { log } => inspect(&wal::read_survey(client).await?, ChannelId(*log)),
-        WalCommand::Verify { log } => Ok(verified(&wal::verify(client, log.map(ChannelId)).await?)),
+/// Runs a command. Returns its answer, and an error if that is incomplete or tells of damage.
+pub(super) async fn run(
+    client: &ClusterClient,
+    command: &WalCommand,
+) -> anyhow::Result<(Answer, anyhow::Result<()>)> {
+    let mut verdict = Ok(());
+    let answer = match command {
+        WalCommand::Status => {
+            let survey = wal::read_survey(client).await?;
+            if !survey.damaged.is_empty() {
+                verdict = Err(anyhow!("the metadata of some logs can't be read"));
+            }
+            status(&survey)
+        }
+        WalCommand::Inspect { log } => inspect(&wal::read_survey(client).await?, ChannelId(*log))?,
+        WalCommand::Verify { log } => {
+            let found = wal::verify(client, log.map(ChannelId)).await?;
+            if !found.problems.is_empty() {
+                verdict = Err(anyhow!(
+                    "some copies are damaged, incomplete or unreachable"
+                ));
+            }
+            verified(&found)
+        }
         &WalCommand::Drain {
             ref node,
             cancel,
@@ -38,17 +56,18 @@ pub(super) async fn run(client: &ClusterClient, command: &WalCommand) -> anyhow:
                 wait,
                 force,
             };
-            Ok(drained(node, cancel, &wal::drain(client, node, how).await?))
+            drained(node, cancel, &wal::drain(client, node, how).await?)
         }
         WalCommand::Forget { node } => {
             wal::forget(client, node).await?;
-            Ok(Answer {
+            Answer {
                 json: json!({ "node": node, "forgotten": true }),
                 text: format!("{node} is no longer a log-node of this cluster\n"),
-            })
+            }
         }
-        WalCommand::GiveUp { disk, yes } => give_up(client, disk, *yes).await,
-    }
+        WalCommand::GiveUp { disk, yes } => give_up(client, disk, *yes).await?,
+    };
+    Ok((answer, verdict))
 }
 
 fn status(survey: &Survey) -> Answer {

@@ -37,12 +37,15 @@ pub struct CopyProblem {
 /// Verifies the copies of one log, or of all.
 ///
 /// # Errors
-/// etcd does not answer, or the metadata of a log are damaged.
+/// etcd does not answer, there is no such log, or the metadata of a log are damaged.
 pub async fn verify(
     client: &ClusterClient,
     only: Option<ChannelId>,
 ) -> anyhow::Result<Verification> {
     let survey = read_complete_survey(client).await?;
+    if let Some(log) = only.filter(|log| !survey.logs.contains_key(log)) {
+        anyhow::bail!("there is no log {log}: holdfast ctl wal status lists them");
+    }
     let cluster = cluster_id(&*client.store).await?;
     let owner = ProcessId {
         node: "ctl".into(),
