@@ -20,7 +20,7 @@ from stored_data import ALIVE, BITS, ROWS, UPSERTED, VECTORS, row, store
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(240)]
 
 RELEASED = PROJECT / "tests" / "released"
-VERSIONS = ("56486f7", "383e80d7")
+VERSIONS = ("56486f7", "383e80d7", "b55654ea")
 #: The first release had no backups, texts or users.
 LATER_VERSIONS = VERSIONS[1:]
 
@@ -194,9 +194,10 @@ def test_texts_indexes_and_users_answer_as_they_did(stored, client):
 
     assert found("text_match(body, 'lot5')") == [i for i in alive if i % 37 == 5]
     assert found("phrase_match(body, 'mill lot1')") == [i for i in alive if " mill lot1 " in text(i)]
-    # The analyzer of this field ends a word at a combining mark, in its index and in fresh rows alike.
-    for word in ("nchen", "Mu\u0308nchen"):
-        assert found(f"text_match(body, '{word}')") == [i for i in alive if i % 5 == 3]
+    munich = [i for i in alive if i % 5 == 3]
+    assert found("text_match(body, 'Mu\u0308nchen')") == munich
+    # The first analyzers end a word at a combining mark, in their index and in fresh rows alike.
+    assert found("text_match(body, 'nchen')") == (munich if version == "383e80d7" else [])
     assert found("text_match(body, 'नमस्ते')") == [i for i in alive if i % 5 == 4]
     assert found('j["k"] == 7') == [i for i in alive if i % 19 == 7]
     assert found("added is not null") == list(range(stored_texts.FLUSHED, stored_texts.ROWS))

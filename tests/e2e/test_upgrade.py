@@ -13,6 +13,7 @@ from backups import Operator, moment
 from cluster import ALL_ROLES, Cluster, share_folder
 from importing import Importer
 from pymilvus import DataType, MilvusClient, MilvusException
+from regions import run_regions
 from server import StartFailed, run_holdfast, wait_until
 from test_released_data import unpack
 
@@ -196,3 +197,17 @@ def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unkn
         assert (contents(cluster), etcd.keys()) == before
     finally:
         cluster.stop()
+
+
+def test_sites_finish_an_upgrade_together(tmp_path, request):
+    unpack("standalone-b55654ea", tmp_path / "east")
+    with run_regions(tmp_path, request.getfixturevalue("_servers")) as regions:
+        east, west = regions.sites
+        regions.add_standby()
+        west.kill9()
+        refused = finish(east)
+        assert refused.returncode == 1 and "needs site west" in refused.stderr, refused
+        assert status(east)["level"] == 2
+        west.start().wait_for("standby")
+        assert finish(west).returncode == 0
+        assert [status(site)["level"] for site in regions.sites] == [3, 3]

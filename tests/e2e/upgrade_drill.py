@@ -18,11 +18,12 @@ from pathlib import Path
 
 import pytest
 from cluster import ALL_ROLES, SEPARATE_ROLES, Cluster, Node, run_cluster
+from regions import Site, run_regions
 from server import PROJECT, Server, StartFailed, find_binary, run_holdfast, wait_until
-from upgrade_load import TIMEOUT, Balancer, Load, operate, post
+from upgrade_load import CITY, TIMEOUT, Balancer, Load, operate, post
 
 #: The release whose format level is the one before the newest.
-RELEASE = "383e80d7"
+RELEASE, LEVEL = "b55654ea", 2
 LAYOUTS = {"separate": SEPARATE_ROLES, "all": ALL_ROLES}
 
 
@@ -60,14 +61,14 @@ class Drill:
         self.load = Load(self.balancer, self.imports, self.backups)
         self.step("old release", lambda: None)
         self.step("upgrade", lambda: self.replace(servers, self.new))
-        assert self.status()["level"] == 1
-        self.step("new release at level 1", lambda: None)
+        assert self.status()["level"] == LEVEL
+        self.step(f"new release at level {LEVEL}", lambda: None)
         of_new_release = self.load.backups[-1]
         self.step("roll back", lambda: self.replace(servers, self.old))
         self.restore(of_new_release)
         self.step("upgrade again", lambda: self.upgrade_again(servers))
         self.step("finish", self.finish)
-        self.step("level 2", lambda: self.refuse_old(servers))
+        self.step(f"level {LEVEL + 1}", lambda: self.refuse_old(servers))
         for name in self.load.backups[0], self.load.backups[-1]:
             self.restore(name)
 
@@ -142,7 +143,7 @@ class Drill:
 
     def refuse_old(self, servers: list[Server]) -> None:
         """The old release starts neither as the first process, which is a log-node, nor as the last."""
-        assert self.status()["level"] == 2
+        assert self.status()["level"] == LEVEL + 1
         for server in dict.fromkeys([servers[0], servers[-1]]):
             with self.balancer.without(server):
                 server.stop(timeout=TIMEOUT)
@@ -160,10 +161,49 @@ class Drill:
         done = operate(self.proxy, "restore", "collection", "inserted", *source)
         assert done.returncode == 0, done.stderr
         rows = json.loads(done.stdout)["restored"][0]["rows"]
-        every_row = {"filter": "text_match(text, 'ln')", "outputFields": ["count(*)"]}
+        every_row = {"filter": f"text_match(text, '{CITY}')", "outputFields": ["count(*)"]}
         assert rows > 0 and self.load.call("entities/query", "restored", **every_row) == [{"count(*)": rows}]
         post(self.proxy, "collections/drop", collectionName="restored")
         print(f"    {backup} is restored with {rows} rows", flush=True)
+
+
+class SitesDrill(Drill):
+    """The steps for two sites. Each release is the primary of a standby site of the other."""
+
+    def run_sites(self, east: Site, west: Site) -> None:
+        """Carries out all steps on a primary of the old release, and a standby site that has not joined yet."""
+        self.proxy, self.balancer = east, Balancer([east])
+        self.load = Load(self.balancer, self.imports, self.backups)
+        self.step("upgrade the primary", lambda: self.replace([east], self.new))
+        self.step("a standby of the old release joins", lambda: west.start(TIMEOUT).wait_for("standby"))
+        self.restore(self.load.backups[-1])
+        refused = operate(east, "upgrade", "finish")
+        assert refused.returncode == 1 and "site west" in refused.stderr, refused
+        self.switch_over(west, "the old release is the primary")
+        self.restore(self.load.backups[0])
+        self.switch_over(east, "the new release is the primary")
+        self.step("roll the primary back", lambda: self.replace([east], self.old))
+        self.step("upgrade both", lambda: self.replace([west, east], self.new))
+        self.step("finish", self.finish)
+        self.switch_over(west, f"level {LEVEL + 1}")
+        assert self.status()["level"] == LEVEL + 1
+        west.operate("region", "verify")
+
+    def switch_over(self, site: Site, name: str) -> None:
+        """Compares the sites, and has the clients work at the new primary, because only that makes backups."""
+        site.wait_for("standby")
+        self.proxy.operate("region", "verify")
+        site.operate("region", "switchover")
+        self.proxy = site
+        self.balancer = self.load.balancer = Balancer([site])
+        self.step(name, lambda: None)
+
+
+def sites(options: argparse.Namespace, folder: Path) -> None:
+    """The drill for two standalone servers in different regions."""
+    drill = SitesDrill(options, folder)
+    with run_regions(folder, [], prepare=drill.prepare) as regions:
+        drill.run_sites(regions.east, regions.west)
 
 
 def standalone(options: argparse.Namespace, folder: Path) -> None:
@@ -194,14 +234,14 @@ def main() -> None:
     """Reads the command line, and runs the drills. The folder with the logs stays if one fails."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--old", type=Path, help=f"a binary of {RELEASE}; without this it is built from git")
-    parser.add_argument("--only", choices=["standalone", "cluster"])
+    parser.add_argument("--only", choices=["standalone", "cluster", "sites"])
     parser.add_argument("--roles", choices=LAYOUTS, default="separate", help="12 processes with one, or 3 with all")
     parser.add_argument("--seconds", type=float, default=3.0, help="how long clients go on after each process and step")
     options = parser.parse_args()
     options.old = (options.old or build_release()).resolve()
     folder = Path(tempfile.mkdtemp(prefix="holdfast-upgrade-"))
     print(f"logs are in {folder}", file=sys.stderr)
-    for kind in (standalone, cluster):
+    for kind in (standalone, cluster, sites):
         if options.only in (None, kind.__name__):
             print(kind.__name__, flush=True)
             kind(options, folder / kind.__name__)

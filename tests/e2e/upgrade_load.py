@@ -23,7 +23,7 @@ TIMEOUT = 120
 DIM = 16
 ROWS_PER_INSERT = 20
 ROWS_PER_IMPORT = 2_000
-#: The analyzer of level 1 ends a word at the combining mark, so it finds `ln`.
+#: With a combining mark, which versions of analyzers treat differently.
 CITY = "Ko\u0308ln"
 
 
