@@ -23,7 +23,13 @@ use crate::{
 const GIVEN_KEYS: &str = "allow_insert_auto_id";
 const TTL: &str = "collection.ttl.seconds";
 /// Properties that a copy may have although its source does not.
-const OF_TARGET: [&str; 4] = [GIVEN_KEYS, "auto_id.floor", "recovery.window", "timezone"];
+const OF_TARGET: [&str; 5] = [
+    GIVEN_KEYS,
+    "auto_id.floor",
+    "auto_id.reserved",
+    "recovery.window",
+    "timezone",
+];
 /// The numbers that the protocol keeps for vector types.
 const VECTOR_TYPES: Range<i32> = 100..200;
 /// The `code` and the older `error_code` for a collection without indexes.

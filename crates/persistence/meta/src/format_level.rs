@@ -73,7 +73,10 @@ impl FormatLevel {
                 "branches, snapshots, and restores and reads of a moment",
                 "the recovery window, which begins with it",
             ],
-            Self::V3 => &["repeated full backups to a write-once bucket"],
+            Self::V3 => &[
+                "the property auto_id.reserved",
+                "repeated full backups to a write-once bucket",
+            ],
         }
     }
 

@@ -47,7 +47,7 @@ pub use catalog::{
     collection_snapshots::{CollectionSnapshot, SnapshotPin, snapshot_exists, snapshot_not_found},
     database_not_found,
     file_resources::FileResource,
-    ids::{band_above_keys, floor_above_keys, ids_above},
+    ids::{band_above_keys, floor_above_keys, high_keys_among, ids_above},
     imports::{Import, ImportFile, KEY_BLOCK_ROWS},
     jobs::{Compaction, Job, JobState, Transition, Work, check_no_secret},
     protected::{ProtectedTimestamp, protection_timestamp},

@@ -3,7 +3,7 @@
 //! Clients give them as text. Stored values may be older than the current checks, so a value that
 //! makes no sense counts as not set.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use holdfast_types::{
     DataType, FieldSchema, Timestamp, TtlCutoff, Zone,
@@ -21,6 +21,11 @@ pub const DYNAMIC: &str = "dynamicfield.enabled";
 pub const KEY_FLOOR: &str = "auto_id.floor";
 /// Maximum [`KEY_FLOOR`]. It leaves as many ids again that JavaScript holds exactly.
 pub const KEY_FLOOR_MAX: i64 = 1 << 52;
+/// Of a collection: a range like `5..9` in which no key is generated. It has the keys from
+/// [`KEY_FLOOR_MAX`] to [`GENERATED_KEYS_END`] that rows have brought.
+pub const HIGH_KEYS: &str = "auto_id.reserved";
+/// All generated keys are below this.
+pub const GENERATED_KEYS_END: i64 = 1 << 53;
 /// Of a collection: with the value [`LARGE_TOP_K`], reads may have much larger limits.
 pub const QUERY_MODE: &str = "query_mode";
 /// The only value of [`QUERY_MODE`].
@@ -50,6 +55,14 @@ pub fn is_on(value: &str) -> bool {
 pub fn parse_key_floor(value: &str) -> Option<i64> {
     let floor = value.trim().parse().ok();
     floor.filter(|floor| (0..=KEY_FLOOR_MAX).contains(floor))
+}
+
+/// The range in a value of [`HIGH_KEYS`], if it is valid.
+#[must_use]
+pub fn parse_high_keys(value: &str) -> Option<Range<i64>> {
+    let (start, end) = value.trim().split_once("..")?;
+    let (start, end): (i64, i64) = (start.parse().ok()?, end.parse().ok()?);
+    (KEY_FLOOR_MAX <= start && start < end && end <= GENERATED_KEYS_END).then_some(start..end)
 }
 
 impl CollectionMeta {
@@ -95,6 +108,29 @@ impl CollectionMeta {
     pub fn key_floor(&self) -> i64 {
         let value = self.properties.get(KEY_FLOOR);
         value.and_then(|v| parse_key_floor(v)).unwrap_or(0)
+    }
+
+    /// The range of [`HIGH_KEYS`].
+    #[must_use]
+    pub fn high_keys(&self) -> Option<Range<i64>> {
+        parse_high_keys(self.properties.get(HIGH_KEYS)?)
+    }
+
+    /// The properties to set, so that no key is generated below `floor` or in `high`.
+    #[must_use]
+    pub fn reserving(&self, floor: i64, high: Option<Range<i64>>) -> Vec<(String, String)> {
+        let mut set = Vec::new();
+        if floor > self.key_floor() {
+            set.push((KEY_FLOOR.to_owned(), floor.to_string()));
+        }
+        let both = high.into_iter().chain(self.high_keys());
+        let both = both.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end));
+        if both != self.high_keys()
+            && let Some(Range { start, end }) = both
+        {
+            set.push((HIGH_KEYS.to_owned(), format!("{start}..{end}")));
+        }
+        set
     }
 
     /// Whether its query mode is [`LARGE_TOP_K`].

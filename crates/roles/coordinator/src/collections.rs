@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_meta::{
     CollectionMeta, FormatLevel, NewCollection,
-    property::{DYNAMIC, ISOLATION, KEY_FLOOR, QUERY_MODE, is_on},
+    property::{DYNAMIC, ISOLATION, QUERY_MODE, is_on},
 };
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateCollection, Pair, Params};
 use holdfast_types::{
@@ -220,11 +220,9 @@ impl CoordinatorService {
             }
             properties::check_ttl_field(&old.schema, &new.properties, &kept)?;
             new.properties.extend(kept.iter().cloned());
-            // Several proxies may raise it at once.
-            if new.key_floor() < old.key_floor() {
-                let floor = old.key_floor().to_string();
-                new.properties.insert(KEY_FLOOR.to_owned(), floor);
-            }
+            // Several proxies may reserve keys at once.
+            let reserved = new.reserving(old.key_floor(), old.high_keys());
+            new.properties.extend(reserved);
             check_query_mode_change(old, &new)?;
             if moves_replicas {
                 self.apply_replica_properties(&mut new, name)?;

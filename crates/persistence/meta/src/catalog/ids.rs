@@ -7,6 +7,7 @@
 //! *bands*, and no process hands out an id from a band below that of a collection's id. A restore
 //! gives its collection an id in a band above all its keys, which makes every process discard its
 //! blocks. Rows that bring their own keys do the same through the collection's `auto_id.floor`.
+//! That ends at 2^52, so that no row uses up the ids. Higher keys are skipped when counting gets there.
 //!
 //! With several regions, each site takes its blocks from its own *stripe* of every band. So sites
 //! that can't reach each other never hand out the same id.
@@ -21,10 +22,10 @@ use super::{
     ATTEMPTS_MAX, Catalog, changed_too_often, outages::Outages, put, snapshot::CatalogSnapshot,
 };
 use crate::{
-    MetaError, Txn, TxnOutcome,
+    CollectionMeta, MetaError, Txn, TxnOutcome,
     codec::{self, NextId},
     keys,
-    property::KEY_FLOOR_MAX,
+    property::{GENERATED_KEYS_END, HIGH_KEYS, KEY_FLOOR_MAX},
     topology::{Group, ID_CLASSES, SITES_MAX, SiteId, Topology},
 };
 
@@ -50,6 +51,9 @@ const IDS_SKIPPED: i64 = 1_000_000_000_000;
 /// Every start skips this many ids, and up to as many again: more than a cluster hands out in the
 /// second by which the log-nodes' record of the store lags behind.
 const IDS_SKIPPED_AT_START: u32 = 1 << 22;
+
+/// Given keys are not skipped beyond this, because all collections share the ids that are left.
+const SKIP_MAX: i64 = GENERATED_KEYS_END - (1 << 49);
 
 /// Number of ids in a band.
 const BAND_IDS: i64 = 1 << 32;
@@ -111,6 +115,13 @@ pub fn floor_above_keys(keys: impl Iterator<Item = i64>) -> i64 {
     reachable.max().map_or(0, |key| band_start(key) + BAND_IDS)
 }
 
+/// The bands of the given keys that are too high for a floor, and could be generated.
+pub fn high_keys_among(keys: impl Iterator<Item = i64>) -> Option<Range<i64>> {
+    let high = keys.filter(|key| (KEY_FLOOR_MAX..GENERATED_KEYS_END).contains(key));
+    let bands = high.map(|key| band_start(key)..band_start(key) + BAND_IDS);
+    bands.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end))
+}
+
 /// The first id of a band above all keys that another server has generated for its collection `id`.
 /// `next_id` is the first id that it had not allocated, if that is known.
 #[must_use]
@@ -156,6 +167,33 @@ impl Catalog {
     /// `InvalidArgument` for more than 16 777 216 ids at once; any error of the store.
     pub async fn allocate_ids(&self, count: u32) -> Result<i64, Failure> {
         self.allocate_ids_from(0, count).await
+    }
+
+    /// Like [`Self::allocate_ids`], for primary keys that no row of this collection has brought.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if no such keys are left; or as [`Self::allocate_ids`].
+    pub async fn allocate_keys(&self, meta: &CollectionMeta, count: u32) -> Result<i64, Failure> {
+        let used_up = || {
+            Failure::invalid(format!(
+                "no key can be generated for collection {}, because its rows may have those that are left ({HIGH_KEYS}): give each row its key",
+                meta.name
+            ))
+        };
+        let mut first = self.allocate_ids(count).await?;
+        if let Some(given) = meta.high_keys()
+            && first < given.end
+            && given.start < first + i64::from(count)
+        {
+            if given.end > SKIP_MAX {
+                return Err(used_up());
+            }
+            first = self.allocate_ids_from(given.end, count).await?;
+        }
+        match first + i64::from(count) <= GENERATED_KEYS_END {
+            true => Ok(first),
+            false => Err(used_up()),
+        }
     }
 
     /// Like [`Self::allocate_ids`], with no id below `floor`. With several regions, the first id tells

@@ -7,8 +7,8 @@
 
 use holdfast_meta::limits::{DENY_DDL, Denial, Limit, PARTITION_QUOTA};
 use holdfast_meta::property::{
-    COLLECTIONS_MAX, DYNAMIC, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K, QUERY_MODE,
-    SKIP_LOAD, parse_key_floor,
+    COLLECTIONS_MAX, DYNAMIC, HIGH_KEYS, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K,
+    QUERY_MODE, SKIP_LOAD, parse_high_keys, parse_key_floor,
 };
 use holdfast_restore::{WINDOW, parse_window};
 use holdfast_types::{Code, Failure, Zone};
@@ -42,6 +42,7 @@ enum ValueKind {
     Warmup,
     Consistency,
     KeyFloor,
+    HighKeys,
     Replicas,
     Groups,
     Window,
@@ -67,6 +68,7 @@ const COLLECTION: &[(&str, Support)] = &[
     (DYNAMIC, Applied(ValueKind::Bool)),
     (INSERTED_KEYS, Applied(ValueKind::Bool)),
     (KEY_FLOOR, Applied(ValueKind::KeyFloor)),
+    (HIGH_KEYS, Applied(ValueKind::HighKeys)),
     (AUTO_MERGE, Applied(ValueKind::Bool)),
     (COLLECTION_REPLICAS, Applied(ValueKind::Replicas)),
     (COLLECTION_RESOURCE_GROUPS, Applied(ValueKind::Groups)),
@@ -200,6 +202,11 @@ impl ValueKind {
             Self::Zone => Zone::named(value).map(drop),
             Self::Warmup => check_warmup(key, value),
             Self::Consistency => consistency(value).map(drop),
+            Self::HighKeys => parse_high_keys(value).map(drop).ok_or_else(|| {
+                Failure::invalid(format!(
+                    "invalid {key} value: {value}, expected: FIRST..END, with numbers from 2^52 to 2^53"
+                ))
+            }),
             Self::KeyFloor => parse_key_floor(value).map(drop).ok_or_else(|| {
                 Failure::invalid(format!(
                     "invalid {key} value: {value}, expected: a number from 0 to {KEY_FLOOR_MAX}"

@@ -128,7 +128,7 @@ impl<'j> Importing<'j> {
         while rows > 0 {
             let block = rows.min(KEY_BLOCK_ROWS);
             let count = u32::try_from(block).expect("a block has 2^24 rows");
-            keys.push(self.proxy.catalog.allocate_ids(count).await?);
+            keys.push(self.proxy.catalog.allocate_keys(&meta, count).await?);
             rows -= block;
         }
         self.import.keys = keys;

@@ -1,27 +1,40 @@
 //! Keeps generated keys away from those that rows bring to a collection with `auto_id`. A generated
 //! key that a row already has would replace that row.
 
-use holdfast_meta::{CollectionMeta, collection_not_found, floor_above_keys, property::KEY_FLOOR};
+use std::borrow::Cow;
+
+use holdfast_meta::{
+    CollectionMeta, FormatLevel, collection_not_found, floor_above_keys, high_keys_among,
+    property::KEY_FLOOR,
+};
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
 use holdfast_types::{Failure, PkList};
 
 use crate::Proxy;
 
-/// Raises the collection's floor of generated keys above `keys`, unless it is there. It rises in
+/// Reserves `keys` in the properties of the collection, unless they are. It reserves them in
 /// large steps, so few writes call the coordinator.
 pub(super) async fn reserve(
     proxy: &Proxy,
     meta: &CollectionMeta,
     keys: &PkList,
 ) -> Result<(), Failure> {
-    let floor = match keys {
-        PkList::Int(keys) => floor_above_keys(keys.iter().copied()),
-        PkList::Str(keys) => floor_above_keys(keys.iter().filter_map(|key| key.parse().ok())),
+    let numbers: Cow<'_, [i64]> = match keys {
+        PkList::Int(keys) => Cow::Borrowed(&keys[..]),
+        PkList::Str(keys) => keys
+            .iter()
+            .filter_map(|key| key.parse::<i64>().ok())
+            .collect(),
     };
-    if floor <= meta.key_floor() {
+    let snapshot = proxy.snapshot();
+    let floor = floor_above_keys(numbers.iter().copied());
+    // A coordinator of an earlier level does not know the property.
+    let high = high_keys_among(numbers.iter().copied())
+        .filter(|_| snapshot.format_level() >= FormatLevel::V3);
+    let set = meta.reserving(floor, high);
+    if set.is_empty() {
         return Ok(());
     }
-    let snapshot = proxy.snapshot();
     let database = snapshot.database_by_id(meta.database);
     let database = database.ok_or_else(|| collection_not_found(meta.id))?;
     let name = CollectionName {
@@ -29,7 +42,7 @@ pub(super) async fn reserve(
         collection: meta.name.clone(),
     };
     let change = AlterParams {
-        set: Pair::list(vec![(KEY_FLOOR.to_owned(), floor.to_string())]),
+        set: Pair::list(set),
         remove: Vec::new(),
     };
     let raised = proxy.coordinator.alter_collection(&name, &change).await;

@@ -62,7 +62,7 @@ pub(crate) async fn new_keys(
         .map_err(|_| Failure::invalid(format!("num_rows: {rows} rows are too many at once")))?;
     let first = proxy
         .catalog
-        .allocate_ids(count)
+        .allocate_keys(meta, count)
         .await
         .map_err(|f| f.within("num_rows"))?;
     Ok(generated_keys(meta, first..first + i64::from(count)))
