@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use anyhow::{anyhow, bail};
-use holdfast_recovery::bootstrap::{self, FromBackup, InEtcd, Summary};
+use holdfast_recovery::bootstrap::{self, FromBackup, InEtcd, Intent, Summary, Ties};
 use holdfast_settings::{Config, Kind, Sources};
 use holdfast_storage::mirror::bootstrap::Completeness;
 
@@ -15,7 +15,11 @@ const AS_COPIED: &str = "definitions, users and roles are as this object store h
 
 /// Runs the command. Returns its output, and an error if more than the last writes is missing.
 pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyhow::Result<()>)> {
-    let (from, assume_dead) = (&flags.from, flags.assume_dead);
+    let from = &flags.from;
+    let intent = Intent {
+        assume_dead: flags.assume_dead,
+        is_isolated: flags.isolated,
+    };
     let sources = Sources::new(flags.config.as_deref())
         .flag("data_dir", flags.data_dir.as_ref())
         .flag("etcd.endpoints", flags.etcd.as_ref());
@@ -23,8 +27,9 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         let config = sources.load_client(Some(Kind::Node))?;
         // The bootstrap continues if standard error is closed.
         let say = |text: &str| drop(writeln!(std::io::stderr(), "{text}"));
-        let done = bootstrap::in_etcd(from, &config, assume_dead, &say).await?;
-        return Ok((in_etcd(&done), done.summary.verdict()));
+        let done = bootstrap::in_etcd(from, &config, intent, &say).await?;
+        let reach = reach(&done.ties, &config, intent);
+        return Ok((in_etcd(&done, &reach), done.summary.verdict()));
     }
     let config = sources.load(Some(Kind::Standalone))?;
     match bootstrap::find_store(from, &config.store).await? {
@@ -32,18 +37,58 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
             "--no-users: {from} is an object store, whose users always come back, and no backup"
         ),
         Some(store) => {
-            let summary = bootstrap::from_store(&store, &config, assume_dead).await?;
-            Ok((from_store(&summary, &config), summary.verdict()))
+            let (summary, ties) = bootstrap::from_store(&store, &config, intent).await?;
+            let reach = reach(&ties, &config, intent);
+            Ok((from_store(&summary, &config, &reach), summary.verdict()))
         }
         None => {
             let backup = parse_backup(from).map_err(|problem| anyhow!("--from: {problem}"))?;
-            let done = bootstrap::from_backup(&backup, &config, !flags.no_users).await?;
-            Ok((from_backup(&done, &config), Ok(())))
+            let done =
+                bootstrap::from_backup(&backup, &config, !flags.no_users, flags.isolated).await?;
+            let reach = reach(&Ties::default(), &config, intent);
+            Ok((from_backup(&done, &config, &reach), Ok(())))
         }
     }
 }
 
-fn in_etcd(done: &InEtcd) -> String {
+/// Where the new server will write, and whom it will contact.
+fn reach(ties: &Ties, config: &Config, intent: Intent) -> String {
+    let store = match config.store.bucket_options() {
+        Some(bucket) => bucket.name(),
+        None if config.store.is_separate() => config.store.path.display().to_string(),
+        None => config.data_dir.display().to_string(),
+    };
+    let mut lines = vec![format!("it will write its objects to {store}")];
+    for (name, location) in &ties.schedules {
+        lines.push(match intent.is_isolated {
+            true => format!("schedule {name} is removed, and {location} is only read"),
+            false => format!(
+                "schedule {name} continues: it will write backups to {location}, and delete expired ones there; for a rehearsal, use --isolated"
+            ),
+        });
+    }
+    let (sites, primary) = (ties.sites.join(", "), &config.region.standby_of);
+    if intent.is_isolated {
+        lines.push("it is isolated from the backup locations, the second bucket and the other sites of its source".to_owned());
+    } else {
+        if config.second_bucket.is_on() {
+            let location = &config.second_bucket.location;
+            lines.push(format!("it will write to the second bucket {location}"));
+        }
+        if !sites.is_empty() {
+            lines.push(if ties.keeps_sites {
+                format!("it has the disks and the region.address of its site, and goes on with {sites}")
+            } else if primary.is_empty() {
+                format!("it stands alone, without {sites}; to take the place of its source among them, run: holdfast region rejoin")
+            } else {
+                format!("it will rejoin {sites} and may send writes to {primary}, because region.standby_of is set")
+            });
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
+fn in_etcd(done: &InEtcd, reach: &str) -> String {
     let Summary {
         collections,
         losses,
@@ -70,20 +115,20 @@ fn in_etcd(done: &InEtcd) -> String {
         }
         text += AS_COPIED;
     }
-    text + "the processes of the cluster go on; start those that are stopped\n"
+    text + reach + "the processes of the cluster go on; start those that are stopped\n"
 }
 
-fn from_store(summary: &Summary, config: &Config) -> String {
+fn from_store(summary: &Summary, config: &Config, reach: &str) -> String {
     let shown = config.data_dir.display();
     let mut text = format!(
         "{shown} has {} collections; what was only in the log of the old server is missing\n",
         summary.collections.len()
     );
     text.extend(summary.losses.iter().map(|line| format!("{line}\n")));
-    format!("{text}{AS_COPIED}start it with: holdfast standalone --data-dir {shown}\n")
+    format!("{text}{AS_COPIED}{reach}start it with: holdfast standalone --data-dir {shown}\n")
 }
 
-fn from_backup(done: &FromBackup, config: &Config) -> String {
+fn from_backup(done: &FromBackup, config: &Config, reach: &str) -> String {
     let (backup, shown) = (&done.backup, config.data_dir.display());
     let mut text = format!(
         "{shown} has {} collections with {} rows, as they were at {}\n",
@@ -101,5 +146,5 @@ fn from_backup(done: &FromBackup, config: &Config) -> String {
         true => "start it with the same settings",
         false => "start it with",
     };
-    format!("{text}{settings}: holdfast standalone --data-dir {shown}\n")
+    format!("{text}{reach}{settings}: holdfast standalone --data-dir {shown}\n")
 }

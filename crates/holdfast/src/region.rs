@@ -42,6 +42,9 @@ pub(crate) enum RegionCommand {
     },
     /// Compare the rows, definitions and users of all sites. Fails if they differ.
     Verify,
+    /// Make the bootstrapped server at --server the site that its data came from. That site must be
+    /// gone for good.
+    Rejoin,
     /// Forget a site that is gone for good.
     Remove {
         /// Its name.
@@ -88,6 +91,7 @@ impl RegionCommand {
                 SalvageCommand::Discard { id } => ("salvage/discard", json!({ "id": id })),
             },
             Self::Move { database } => ("move", json!({ "database": database })),
+            Self::Rejoin => ("rejoin", json!({})),
             Self::Verify => ("verify", json!({})),
             Self::Remove { site } => ("remove", json!({ "site": site })),
         }
@@ -112,7 +116,7 @@ pub(crate) async fn run(
     let value: Value = serde_json::from_str(json).context(unknown)?;
     let mut outcome = Ok(());
     let text = match name {
-        "status" => status(&serde_json::from_str(json).context(unknown)?),
+        "status" | "rejoin" => status(&serde_json::from_str(json).context(unknown)?),
         "verify" => {
             let verified: Verified = serde_json::from_str(json).context(unknown)?;
             if !verified.is_equal() {

@@ -319,6 +319,10 @@ pub(crate) struct BootstrapFlags {
     /// its newest complete state.
     #[arg(long)]
     pub(crate) assume_dead: bool,
+    /// For a rehearsal: the new server leaves the backup locations, the second bucket and the other
+    /// sites of its source alone, whatever its settings are.
+    #[arg(long)]
+    pub(crate) isolated: bool,
     /// Leave out the users, roles, privilege groups and API keys of a backup.
     #[arg(long, requires = "data_dir")]
     pub(crate) no_users: bool,

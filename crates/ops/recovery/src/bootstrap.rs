@@ -11,6 +11,7 @@
 //! | `report`    | what the disk of a log-node has, on its way through etcd             |
 //! | `uploads`   | what the uploaded segments of a log have                             |
 //! | `archived`  | a lost log, made from the archive                                    |
+//! | `ties`      | the sites and backup locations that it shares with its source        |
 //! | `summary`   | what each collection has afterwards                                  |
 
 mod archived;
@@ -21,6 +22,7 @@ pub(crate) mod disks;
 mod logs;
 mod report;
 mod summary;
+mod ties;
 mod uploads;
 mod waiting;
 
@@ -36,6 +38,7 @@ pub use cluster::{InEtcd, in_etcd};
 pub use directory::from_store;
 use report::DiskReport;
 pub use summary::Summary;
+pub use ties::{Intent, Ties};
 pub(crate) use waiting::wait_for_metadata;
 
 /// Folder of the copies of definitions in an object store.

@@ -73,6 +73,10 @@ impl Server for Surroundings {
         opened.map_err(|stopped| Failure::internal(stopped.to_string()))?
     }
 
+    fn location(&self) -> &str {
+        &self.location
+    }
+
     async fn cluster(&self) -> Result<String, Failure> {
         let id = cluster_id(&*self.meta).await;
         let id = id.map_err(|error| Failure::new(Code::Unavailable, error.to_string()))?;

@@ -197,20 +197,23 @@ async fn bootstrap_in_place(
     Ok(())
 }
 
-/// Writes the metadata into a new file, which then replaces the old one. With `accepts_loss`, a
-/// collection that lacks objects is rolled back to its newest complete state.
+/// Writes the metadata into a new file, which then replaces the old one. If the server
+/// `is_new`, it stands alone, and a collection that lacks objects goes back to its newest complete state.
 pub(crate) async fn write(
     config: &Config,
     data: &DataDir,
     recovered: &Recovered,
-    accepts_loss: bool,
+    is_new: bool,
 ) -> anyhow::Result<Summary> {
     let (path, file) = (data.meta(), data.meta().with_extension("redb.unfinished"));
     remove(&file)?;
     let meta = RedbStore::open(&file).await?;
     bootstrap::write(&meta, recovered.keys.iter().cloned()).await?;
     let logs = write_channels(config, data, recovered, &meta).await?;
-    let outcome = recovered.open_shards(&logs, accepts_loss).await?;
+    let mut outcome = recovered.open_shards(&logs, is_new).await?;
+    if is_new {
+        recovered.detach(&logs, &mut outcome)?;
+    }
     bootstrap::write(&meta, outcome.keys.iter().cloned()).await?;
     drop(meta);
     let outdated = path.with_extension("redb.outdated");

@@ -34,6 +34,7 @@ pub const COMMANDS: &[Command] = &[
     Command::changing("failover", "RegionFailover"),
     Command::changing("move", "MoveDatabase"),
     Command::changing("move/add", "AddRegionGroup"),
+    Command::changing("rejoin", "RejoinRegion"),
     Command::changing("remove", "RemoveSite"),
     Command::reading("salvage/list", "ListSalvage"),
     Command::changing("salvage/apply", "ApplySalvage"),
@@ -147,6 +148,10 @@ impl Region {
             "move/add" => {
                 self.add_group(options(json)?).await?;
                 answer(&serde_json::json!({}))
+            }
+            "rejoin" => {
+                let NoOptions {} = options(json)?;
+                answer(&self.rejoin().await?)
             }
             "remove" => {
                 let RemoveOptions { site } = options(json)?;

@@ -19,6 +19,7 @@
 //! | `witness`  | the value at a third site that breaks a tie             |
 //! | `switchover` | a planned change of the primary                       |
 //! | `failover` | one without the old primary                             |
+//! | `rejoin`   | a bootstrapped server takes the place of its source     |
 //! | `salvage`  | what only the old primary had                           |
 //! | `protection` | what the loss of the primary would mean               |
 //! | `commands` | the commands of operators                               |
@@ -40,6 +41,7 @@ mod homes;
 mod protection;
 mod records;
 mod region;
+mod rejoin;
 mod salvage;
 mod seed;
 mod serve;

@@ -135,6 +135,7 @@ impl Seeder<'_> {
     /// # Errors
     /// A server that has data is to become a standby, or the metadata store fails.
     pub async fn run(&self) -> Result<(), Failure> {
+        self.rejoin_if_configured().await?;
         self.note_start().await?;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         while self.is_due() {

@@ -20,6 +20,7 @@
 //! | `ids`         | allocates ids in blocks                                    |
 //! | `level`       | raises the format level                                    |
 //! | `topology`    | the sites of several regions, as this one knows them       |
+//! | `origin`      | what a bootstrapped server remembers of its source         |
 //! | `outages`     | calls that wait for each other fail together               |
 //! | [`protected`] | old timestamps at which iterators still read               |
 //! | [`recording`] | tells a recorder about changes before they are committed   |
@@ -44,6 +45,7 @@ pub(crate) mod ids;
 pub mod imports;
 pub mod jobs;
 mod level;
+mod origin;
 mod outages;
 pub mod protected;
 pub mod recording;

@@ -29,11 +29,13 @@
 //! | `file-resource/<name>`               | a file of words that analyzers can name            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
 //! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
+//! | `coordinator/dropped/<key>`          | a primary has deleted this key; for salvages       |
 //! | `coordinator/active`                 | the active coordinator, while it is alive          |
 //! | `cluster/outdated`                   | this etcd lost changes, and must not be used       |
 //! | `cluster/store`                      | the object store that all processes must use       |
 //! | `cluster/channels`                   | the number of channels, the same for all processes |
 //! | `cluster/era`                        | how often the metadata were bootstrapped             |
+//! | `cluster/origin`                     | what a bootstrapped server remembers of its source |
 //! | `cluster/rebuild/…`                  | what log-nodes have, during a bootstrap            |
 //! | `access/user/<name>`                 | a user, with its roles and API keys                |
 //! | `access/role/<name>`                 | a role, with what it grants                        |
@@ -71,6 +73,8 @@ pub const RENAMING: &str = "renaming";
 /// Key of the number of the era: how often the metadata were bootstrapped after a loss. Decimal text,
 /// absent or 0 before the first time.
 pub const ERA: &str = "cluster/era";
+/// Key of what a bootstrapped server remembers of its source.
+pub const ORIGIN: &str = "cluster/origin";
 /// Key of the number of channels, as decimal text.
 pub const CHANNEL_COUNT: &str = "cluster/channels";
 /// Key that exists while the metadata are being bootstrapped. What log-nodes have is below it.

@@ -17,6 +17,7 @@
 //! | [`limits`]   | properties that limit databases and collections           |
 //! | [`schedule`] | when backups are made, and which of them stay             |
 //! | [`topology`] | the sites of several regions, and which is primary        |
+//! | [`origin`]   | what a bootstrapped server remembers of its source        |
 //! | `codec`      | converts stored values to domain types and back           |
 //! | `testing`    | definitions for tests (feature `testing`)                 |
 //! | [`catalog`]  | the [`Catalog`]: snapshots that follow the store, and DDL |
@@ -34,6 +35,7 @@ pub mod keys;
 pub mod limits;
 pub mod model;
 pub mod names;
+pub mod origin;
 pub mod partition_key;
 pub mod property;
 pub mod schedule;

@@ -23,6 +23,9 @@ pub const ID_CLASSES: u32 = crate::channels::CHANNELS_MAX;
 /// Each term has this many epochs: the first half for its primary, the rest for standby sites.
 const TERM_EPOCHS: u64 = 1 << 20;
 
+/// The workers of each site have this many epochs. Those of channels stay below.
+pub const WORKER_EPOCHS: u64 = 1 << 48;
+
 /// Prefixes of the keys that a standby site copies from its primary.
 const FOLLOWED: [&str; 14] = [
     keys::DATABASES,
@@ -291,7 +294,7 @@ impl Topology {
     /// The lowest epoch of this site's workers, for the same reason.
     #[must_use]
     pub fn first_worker_epoch(&self) -> Epoch {
-        Epoch(u64::from(self.me.0) << 48)
+        Epoch(u64::from(self.me.0) * WORKER_EPOCHS)
     }
 
     /// Whether this site follows the primary of a group at present.

@@ -43,6 +43,7 @@ use tokio::sync::Mutex;
 use self::{files::Files, progress::Lane, records::Records, state::State};
 use crate::{Manifests, Mirror, Store, history::History, mirror::Position};
 
+pub use claim::location;
 pub(crate) use claim::promote;
 pub use progress::{Progress, Status};
 
@@ -57,6 +58,11 @@ pub trait Server: Send + Sync {
     /// # Errors
     /// Its settings are invalid, or it is known to hold the server's own data.
     async fn connect(&self) -> Result<Arc<dyn ObjectStore>, Failure>;
+
+    /// Where the settings say that it is; empty if it has no name.
+    fn location(&self) -> &str {
+        ""
+    }
 
     /// The id of the cluster.
     ///
@@ -131,9 +137,10 @@ impl SecondBucket {
     /// Finds out what the second bucket has, and runs all lanes until that has to be done again.
     async fn session(&self, was_claimed: &mut bool) -> Result<Infallible, Failure> {
         let second = Arc::new(Store::without_cache(self.server.connect().await?));
-        let cluster = self.server.cluster().await?;
+        let cluster = claim::owner(&*self.meta, self.server.cluster().await?).await?;
         claim::claim(&second, &cluster, *was_claimed).await?;
         *was_claimed = true;
+        claim::note_location(&second, self.server.location()).await?;
 
         // The second bucket first: if the metadata are read later, they can't be behind it.
         let mirror = Mirror::new(Arc::clone(&second));

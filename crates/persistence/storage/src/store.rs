@@ -197,7 +197,8 @@ impl Store {
     }
 
     /// A store whose objects are written and copied, and never mapped.
-    pub(crate) fn without_cache(objects: Arc<dyn ObjectStore>) -> Self {
+    #[must_use]
+    pub fn without_cache(objects: Arc<dyn ObjectStore>) -> Self {
         Self {
             objects,
             is_plain: false,

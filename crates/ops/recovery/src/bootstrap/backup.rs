@@ -13,11 +13,11 @@ use anyhow::{Context, ensure};
 use holdfast_access::Access;
 use holdfast_backup::{Backup, Location, Placement, Progress, RestoreTarget};
 use holdfast_coordinator::{restore_users, users_of};
-use holdfast_meta::{Catalog, LoadSpec, MetaStore, RedbStore, RestoredCollection};
+use holdfast_meta::{Catalog, LoadSpec, MetaStore, RedbStore, RestoredCollection, origin::Origin};
 use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::{Clock, SystemClock};
 use holdfast_settings::Config;
-use holdfast_storage::{Manifests, Mirror, Store};
+use holdfast_storage::{Manifests, Mirror, Store, mirror::bootstrap::write};
 use holdfast_stores::{Claimant, DataDir, Locations};
 use holdfast_types::{
     ChannelId, Lsn, Timestamp,
@@ -46,6 +46,7 @@ pub async fn from_backup(
     from: &BackupName,
     config: &Config,
     with_users: bool,
+    is_isolated: bool,
 ) -> anyhow::Result<FromBackup> {
     let (new, unfinished) = check_target(&config.data_dir)?;
     let locations = Locations::new(&config.store, &unfinished);
@@ -74,6 +75,14 @@ pub async fn from_backup(
             is_shared: false,
         };
         config.store.confirm(&store, claimant).await?;
+        if is_isolated {
+            let mut origin = Origin::default();
+            // A server is given the full path of a folder.
+            let full = std::fs::canonicalize(&from.location).ok();
+            let full = full.map(|path| path.display().to_string());
+            origin.isolate(full.into_iter().chain([from.location.clone()]));
+            write(&*meta, [origin.encode()?]).await?;
+        }
         let access = Access::open(Arc::clone(&meta)).await?;
         match backup.logins {
             Logins::On => access.note_logins().await?,

@@ -36,10 +36,11 @@ use holdfast_types::Timestamp;
 use holdfast_wal_protocol::{meta::NodeState, place::CopyRule};
 
 use super::{
-    DiskReport, Summary, check_configured,
+    DiskReport, Intent, Summary, Ties, check_configured,
     disks::{Attendance, KnownDisks},
     logs::{Logs, Uploaded},
     store_at,
+    ties::check_is_copy,
 };
 use crate::{
     channel_count::mirrored_count,
@@ -60,6 +61,8 @@ const RESTART_MAX: Duration = Duration::from_secs(45);
 pub struct InEtcd {
     /// What the collections contain.
     pub summary: Summary,
+    /// What the source reached outside its store.
+    pub ties: Ties,
     /// Number of log-nodes whose disks have the logs.
     pub log_nodes: usize,
     /// If those may lack acknowledged writes: the number of known disks that were given up.
@@ -74,11 +77,15 @@ pub struct InEtcd {
 pub async fn in_etcd(
     from: &str,
     config: &Config,
-    assume_dead: bool,
+    intent: Intent,
     say: &(dyn Fn(&str) + Sync),
 ) -> anyhow::Result<InEtcd> {
     let place = store_at(from, &config.store)?;
     check_configured(&place, &config.store)?;
+    let assume_dead = intent.assume_dead;
+    if intent.is_isolated {
+        check_is_copy(&place, config).await?;
+    }
     // Other users must not read the cached objects.
     let mut cache = tempfile::Builder::new();
     let cache = cache
@@ -105,7 +112,8 @@ pub async fn in_etcd(
     refuse_intact(&etcd, &store, &mirrored, assume_dead).await?;
     say("reading the objects");
     let recovered = mirror.bootstrap().await?;
-    let recovered = recovered.context("the copy of the definitions has vanished")?;
+    let mut recovered = recovered.context("the copy of the definitions has vanished")?;
+    let mut ties = Ties::settle(&mut recovered, intent).await?;
     let note = mirror.read_disks(recovered.mirrored.era).await?;
     let known = KnownDisks::new(&recovered.log_nodes, note.as_deref())?;
     // Before any process goes on: each looks for the folder when it starts.
@@ -144,13 +152,23 @@ pub async fn in_etcd(
         now: Timestamp::from_unix_ms(SystemClock::new().unix_ms()),
     };
     let made = logs.keys(&recovered).await?;
-    let outcome = recovered.open_shards(&made.remains, assume_dead).await?;
+    let mut outcome = recovered.open_shards(&made.remains, assume_dead).await?;
+    // A cluster with the disks and the address of a site is that site, and has only lost its etcd.
+    let has_address = recovered.catalog().topology().is_some_and(|topology| {
+        let me = topology.site(topology.me);
+        me.is_some_and(|me| me.address == config.region.address)
+    });
+    ties.keeps_sites = attendance.suffices && has_address && !intent.is_isolated;
+    if !ties.keeps_sites {
+        recovered.detach(&made.remains, &mut outcome)?;
+    }
     let keys = known.kept.into_iter().chain(made.keys);
     let keys = keys.chain(outcome.keys.iter().cloned());
     write(&etcd, keys).await.context("etcd")?;
     finish(&etcd).await?;
     Ok(InEtcd {
         summary: Summary::new(&recovered, outcome),
+        ties,
         log_nodes: disks.len(),
         given_up: (!attendance.suffices).then_some(attendance.missing.len()),
     })

@@ -12,9 +12,10 @@ use holdfast_stores::{DataDir, StoreConfig, StoreKind};
 use object_store::{ObjectStore, ObjectStoreExt, WriteMultipart, local::LocalFileSystem};
 
 use super::{
-    Summary,
+    Intent, Summary, Ties,
     backup::{check_target, publish},
     check_configured,
+    ties::check_is_copy,
 };
 use crate::standalone;
 
@@ -25,20 +26,23 @@ use crate::standalone;
 pub async fn from_store(
     from: &StoreConfig,
     config: &Config,
-    assume_dead: bool,
-) -> anyhow::Result<Summary> {
+    intent: Intent,
+) -> anyhow::Result<(Summary, Ties)> {
     let (new, unfinished) = check_target(&config.data_dir)?;
     let has_own_objects = !config.store.is_separate();
     if !has_own_objects {
         check_configured(from, &config.store)?;
         ensure!(
-            assume_dead,
+            intent.assume_dead,
             "the new server will use the objects where they are, and must be the only one: make sure that the old server never \
              starts again, and say so with --assume-dead"
         );
+        if intent.is_isolated {
+            check_is_copy(from, config).await?;
+        }
     }
     refuse_unknown_level(from).await?;
-    let filled = fill(from, config, &unfinished, has_own_objects).await;
+    let filled = fill(from, config, &unfinished, has_own_objects, intent).await;
     let summary =
         filled.with_context(|| format!("{} is unfinished: delete it", unfinished.display()))?;
     publish(&unfinished, &new)?;
@@ -62,7 +66,8 @@ async fn fill(
     config: &Config,
     root: &Path,
     has_own_objects: bool,
-) -> anyhow::Result<Summary> {
+    intent: Intent,
+) -> anyhow::Result<(Summary, Ties)> {
     let data = DataDir::lock(root)?;
     if has_own_objects {
         copy(from, &data.objects()).await?;
@@ -70,17 +75,26 @@ async fn fill(
     let store = config.store.connect(&data.objects(), data.cache()).await;
     let store: Arc<Store> = Arc::new(store.context("store")?);
     let recovered = Mirror::new(store).bootstrap().await?;
-    let recovered =
+    let mut recovered =
         recovered.context("the object store has no complete copy of the definitions")?;
-    standalone::write(config, &data, &recovered, true).await
+    let ties = Ties::settle(&mut recovered, intent).await?;
+    Ok((
+        standalone::write(config, &data, &recovered, true).await?,
+        ties,
+    ))
+}
+
+/// The objects of a store that exists.
+pub(super) fn objects_of(store: &StoreConfig) -> anyhow::Result<Arc<dyn ObjectStore>> {
+    Ok(match store.kind {
+        StoreKind::S3 | StoreKind::Gcs | StoreKind::Azure => store.bucket()?,
+        StoreKind::Local => Arc::new(LocalFileSystem::new_with_prefix(&store.path)?),
+    })
 }
 
 /// Copies all objects into a folder.
 async fn copy(from: &StoreConfig, folder: &Path) -> anyhow::Result<()> {
-    let source: Arc<dyn ObjectStore> = match from.kind {
-        StoreKind::S3 | StoreKind::Gcs | StoreKind::Azure => from.bucket()?,
-        StoreKind::Local => Arc::new(LocalFileSystem::new_with_prefix(&from.path)?),
-    };
+    let source = objects_of(from)?;
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     let target = LocalFileSystem::new_with_prefix(folder)?.with_fsync(true);
     let mut listed = source.list(None);

@@ -47,6 +47,7 @@ impl Region {
             .catalog
             .update_topology(|now| with_site(now.unwrap_or(&first), &joining));
         let topology = adding.await?;
+        self.forget_former_sites().await?;
         let added = topology
             .sites
             .iter()

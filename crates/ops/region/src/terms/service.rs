@@ -39,8 +39,9 @@ impl Region {
     }
 
     async fn answer_exchange(&self, request: ExchangeRequest) -> Result<ExchangeReply, Failure> {
-        self.heard(&Topology::from_bytes(&request.topology)?)
-            .await?;
+        let theirs = Topology::from_bytes(&request.topology)?;
+        self.rejoin_if_called(&theirs).await?;
+        self.heard(&theirs).await?;
         let policy = self.fence.policy;
         Ok(ExchangeReply {
             // A lease rests on this, so it must not be what this process happens to know.

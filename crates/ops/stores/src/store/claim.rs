@@ -6,6 +6,8 @@
 //! name to the store, and that name to the metadata. A process that does not find the object has
 //! another store.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use holdfast_meta::{MetaError, MetaStore, Txn, store::Expect};
@@ -117,6 +119,14 @@ pub(crate) async fn check_claim(
             Ok(_) | Err(MetaError::OutcomeUnknown { .. }) => {}
             Err(error) => return Err(error).context("metadata"),
         }
+    }
+}
+
+impl crate::StoreConfig {
+    /// Whether these keys of a metadata store say that their server has its objects here.
+    pub fn is_recorded_in(&self, keys: &BTreeMap<String, Bytes>) -> bool {
+        let record = keys.get(STORE).and_then(|value| Record::read(value).ok());
+        record.is_some_and(|record| record.name == self.name())
     }
 }
 

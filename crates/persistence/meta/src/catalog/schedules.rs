@@ -31,6 +31,8 @@ impl Catalog {
         self.snapshot()
             .require_level(FormatLevel::V2, "a schedule")?;
         schedule.check()?;
+        self.check_may_write_to(&schedule.template.backup.location)
+            .await?;
         let (name, key) = (schedule.name(), keys::schedule(schedule.name()));
         for _ in 0..ATTEMPTS_MAX {
             if let Some((mut present, _)) = self.read::<Schedule>(&key).await? {

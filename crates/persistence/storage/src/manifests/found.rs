@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_meta::{MetaStore, ids_above, keys};
+use holdfast_meta::{MetaStore, ids_above, keys, topology::WORKER_EPOCHS};
 use holdfast_types::{CollectionId, Epoch, Lsn, ManifestVersion, ShardId};
 
 use crate::{
@@ -237,7 +237,10 @@ impl FoundManifests {
         {
             self.restored.insert(shard);
         }
-        self.epoch = self.epoch.max(epoch);
+        // No log could continue above the epoch of a merge at another site than the first.
+        if epoch.0 < WORKER_EPOCHS || matches!(name, ObjectName::Manifest { .. }) {
+            self.epoch = self.epoch.max(epoch);
+        }
         self.id = self.id.max(id).max(name.collection().0);
     }
 }

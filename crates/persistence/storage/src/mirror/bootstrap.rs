@@ -5,6 +5,7 @@
 
 mod definitions;
 mod outcome;
+mod source;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use holdfast_meta::{
     Catalog, CatalogSnapshot, CollectionMeta, FormatLevel, MetaError, MetaStore, Txn, TxnOutcome,
     ids_above,
     keys::{self, ERA},
+    origin::Origin,
     store::{MAX_TXN_BYTES, MAX_TXN_OPERATIONS},
 };
 use holdfast_types::{ChannelId, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp};
@@ -58,6 +60,7 @@ pub struct Recovered {
     was_second: bool,
     /// The era that begins with these metadata.
     era: u64,
+    origin: Origin,
     found: FoundManifests,
     /// The definitions, and a catalog over them.
     meta: Arc<dyn MetaStore>,
@@ -225,13 +228,19 @@ impl Mirror {
             }
             all.insert(keys::manifest(*shard), codec::encode_pointer(&found.newest));
         }
+        // A copy of a standby site writes objects of its own, under names that its primary never uses.
+        let lowest = snapshot.topology().and_then(|topology| {
+            let groups = topology.groups.iter();
+            groups.map(|group| topology.first_epoch(group)).min()
+        });
         Ok(Some(Recovered {
+            origin: Origin::decode(all.get(keys::ORIGIN))?,
             keys: all.into_iter().collect(),
             log_nodes,
             mirrored: mirrored.position,
             undone_from,
             covered,
-            epoch: found.epoch,
+            epoch: found.epoch.max(lowest.unwrap_or_default()),
             undefined,
             dropped,
             was_second,

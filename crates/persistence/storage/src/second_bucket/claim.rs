@@ -5,12 +5,48 @@
 
 use bytes::Bytes;
 use futures::StreamExt;
+use holdfast_meta::{MetaStore, keys, origin::Origin};
 use holdfast_types::Failure;
 
 use crate::{StorageError, Store, store::OWNER};
 
 /// The name of the marker.
 const MARKER: &str = "second-bucket";
+
+/// The name of the object that says where the second bucket is, which tells it from a copy.
+const LOCATION: &str = "second-bucket.location";
+/// In the marker of an isolated server, this stands between the id of its cluster and its own.
+const ISOLATED: &str = ", isolated as ";
+
+/// What the marker of this server says.
+pub(super) async fn owner(meta: &dyn MetaStore, cluster: String) -> Result<String, Failure> {
+    let stored = meta.get(keys::ORIGIN).await?;
+    let origin = Origin::decode(stored.as_ref().map(|it| &it.value))?;
+    Ok(match origin.is_isolated() {
+        true => format!("{cluster}{ISOLATED}{}", origin.isolated_id),
+        false => cluster,
+    })
+}
+
+/// The location under which a server has used this store as its second bucket, or the store that
+/// this one is a copy of.
+///
+/// # Errors
+/// The store is unreachable.
+pub async fn location(store: &Store) -> Result<Option<String>, StorageError> {
+    match store.get_named(LOCATION).await {
+        Err(StorageError::NotFound { .. }) => Ok(None),
+        read => Ok(Some(String::from_utf8_lossy(&read?).into_owned())),
+    }
+}
+
+/// Writes what [`location`] reads.
+pub(super) async fn note_location(second: &Store, at: &str) -> Result<(), StorageError> {
+    if location(second).await?.unwrap_or_default() == at {
+        return Ok(());
+    }
+    second.put_named(LOCATION, at.to_owned().into()).await
+}
 
 /// Makes sure that the store is the second bucket of this cluster. An empty store becomes that, and
 /// so does one that `was_claimed` by this process and has been wiped since.
@@ -34,7 +70,8 @@ pub(super) async fn claim(second: &Store, cluster: &str, was_claimed: bool) -> R
         second.put_named(MARKER, id).await?;
     }
     // With this object, the store can be that of the cluster after a bootstrap.
-    Ok(second.claim(cluster).await?)
+    let id = cluster.split_once(ISOLATED).map_or(cluster, |(id, _)| id);
+    Ok(second.claim(id).await?)
 }
 
 /// Whether the store has the marker of this cluster.
@@ -49,7 +86,7 @@ pub(super) async fn is_ours(second: &Store, cluster: &str) -> Result<bool, Failu
     if owner == cluster.as_bytes() {
         return Ok(true);
     }
-    let owner = String::from_utf8_lossy(&owner[..owner.len().min(64)]);
+    let owner = String::from_utf8_lossy(&owner[..owner.len().min(128)]);
     Err(Failure::invalid(format!(
         "it is the second bucket of cluster {}, and this one is {cluster}: give every cluster its own bucket, prefix or folder",
         owner.escape_debug()
@@ -60,6 +97,7 @@ pub(super) async fn is_ours(second: &Store, cluster: &str) -> Result<bool, Failu
 pub(crate) async fn promote(store: &Store) -> Result<bool, StorageError> {
     let is_second = store.has_named(MARKER).await?;
     if is_second {
+        store.delete_named(LOCATION).await?;
         store.delete_named(MARKER).await?;
     }
     Ok(is_second)

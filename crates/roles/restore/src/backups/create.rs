@@ -26,6 +26,7 @@ impl RestoreService {
     ) -> Result<BackupReport, Failure> {
         let BackupName { location, name } = &new.backup;
         check_not_of_snapshot(&new.backup)?;
+        self.parts.catalog.check_may_write_to(location).await?;
         let made = match location.as_str() {
             OWN_STORE => {
                 let made = self.create_own_backup(new, progress, claim).await;
@@ -126,6 +127,7 @@ impl RestoreService {
     ) -> Result<BackupReport, Failure> {
         check_not_of_snapshot(backup)?;
         let BackupName { location, name } = backup;
+        self.parts.catalog.check_may_write_to(location).await?;
         let location = self.open_location(location).await?;
         let deleted = match location.delete(name, progress).await {
             Err(gone) if gone.code == Code::InvalidArgument && claim.is_resumed() => {

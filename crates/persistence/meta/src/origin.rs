@@ -1,0 +1,125 @@
+//! What a bootstrapped server remembers of the server whose data it has.
+//!
+//! That server may still run, so the new one is not one of its sites. It keeps the groups, because
+//! ids and channels belong to them, and is the primary of all.
+
+use std::{collections::BTreeMap, path::Path};
+
+use bytes::Bytes;
+use holdfast_types::{ChannelId, Failure, Lsn};
+
+use crate::{
+    MetaError, codec, keys,
+    topology::{Failover, Freshness, Phase, Topology},
+};
+
+/// The value of [`keys::ORIGIN`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The topology of the source, for as long as this server can take its place there.
+    pub topology: Option<Topology>,
+    /// Where the logs ended at the bootstrap.
+    pub positions: BTreeMap<ChannelId, Lsn>,
+    /// Whether the server has run alone since, and so may have changes that no other site has.
+    pub has_run: bool,
+    /// Tells an isolated server from its source, which has the same cluster id. Empty in others.
+    pub isolated_id: String,
+    /// The backup locations of the source, if the server is isolated.
+    pub locations: Vec<String>,
+}
+
+impl Origin {
+    /// Decodes the stored value. A server without one has the default.
+    ///
+    /// # Errors
+    /// [`MetaError::Damaged`].
+    pub fn decode(value: Option<&Bytes>) -> Result<Self, MetaError> {
+        let decoded = value.map(|value| codec::decode(keys::ORIGIN, value));
+        Ok(decoded.transpose()?.unwrap_or_default())
+    }
+
+    /// The key and the value to store.
+    ///
+    /// # Errors
+    /// The topology is invalid.
+    pub fn encode(&self) -> Result<(String, Bytes), MetaError> {
+        Ok((keys::ORIGIN.to_owned(), codec::encode(keys::ORIGIN, self)?))
+    }
+
+    /// Whether the server was bootstrapped with `--isolated`.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        !self.isolated_id.is_empty()
+    }
+
+    /// Keeps the server from the sites and the second bucket of its source, and from these locations.
+    pub fn isolate(&mut self, locations: impl IntoIterator<Item = String>) {
+        self.isolated_id = new_identity();
+        self.topology = None;
+        self.locations.extend(locations);
+        self.locations.sort_unstable();
+        self.locations.dedup();
+    }
+
+    pub(crate) fn check_may_write_to(&self, location: &str) -> Result<(), Failure> {
+        // As paths, so that a slash at the end makes no difference.
+        let is_same = |known: &String| Path::new(known) == Path::new(location);
+        if self.locations.iter().any(is_same) {
+            return Err(Failure::invalid(format!(
+                "this server was bootstrapped with --isolated, and only reads {location}, which has the backups of its source: choose another location"
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Topology {
+    /// The topology of a copy of this site that stands alone. Its site has a new identity, so the
+    /// other sites and the witness take it for another server.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        let mut alone = self.clone();
+        alone.sites.retain(|site| site.id == self.me);
+        for site in &mut alone.sites {
+            // Clients that ask for the primary would be sent to the source.
+            site.address.clear();
+            site.cluster = new_identity();
+        }
+        for group in &mut alone.groups {
+            group.primary = self.me;
+            (group.phase, group.freshness) = (Phase::Active, Freshness::Current);
+            group.failover = Failover {
+                generation: group.failover.generation + 1,
+                ..Failover::default()
+            };
+        }
+        alone
+    }
+}
+
+fn new_identity() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::envelope;
+
+    #[test]
+    fn an_origin_keeps_its_bytes() {
+        let origin = Origin {
+            topology: None,
+            positions: BTreeMap::from([(ChannelId(1), Lsn(7))]),
+            has_run: true,
+            isolated_id: "a".to_owned(),
+            locations: vec!["/b".to_owned()],
+        };
+        let (key, value) = origin.encode().unwrap();
+        assert_eq!(
+            envelope::open(&key, &value).unwrap()[..],
+            *b"\x12\x04\x08\x01\x10\x07\x18\x01\x22\x01a\x2a\x02/b"
+        );
+        assert_eq!(Origin::decode(Some(&value)).unwrap(), origin);
+    }
+}

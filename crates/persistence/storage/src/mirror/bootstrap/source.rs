@@ -1,0 +1,87 @@
+//! Separates recovered metadata from the server that they came from, which may still run.
+
+use std::collections::BTreeMap;
+
+use holdfast_meta::{Schedule, keys, topology::Phase};
+use holdfast_types::{ChannelId, Lsn};
+
+use super::{BootstrapError, Completeness, LogRemains, Outcome, Recovered, database_of};
+
+impl Recovered {
+    /// The schedules that write outside the server's own store.
+    ///
+    /// # Errors
+    /// One is damaged.
+    pub async fn outside_schedules(&self) -> Result<Vec<Schedule>, BootstrapError> {
+        let (all, _) = self.catalog.schedules().await?;
+        let all = all.into_iter().map(|stored| stored.schedule);
+        Ok(all
+            .filter(|it| !it.template.backup.location.is_empty())
+            .collect())
+    }
+
+    /// Removes [`Self::outside_schedules`] from the keys, and keeps the server from their locations,
+    /// and from the sites and the second bucket of its source.
+    ///
+    /// # Errors
+    /// A schedule is damaged.
+    pub async fn isolate(&mut self) -> Result<(), BootstrapError> {
+        let mut locations = Vec::new();
+        for schedule in self.outside_schedules().await? {
+            let removed = keys::schedule(schedule.name());
+            self.keys.retain(|(key, _)| *key != removed);
+            locations.push(schedule.template.backup.location);
+        }
+        self.origin.isolate(locations);
+        self.keys.retain(|(key, _)| key != keys::ORIGIN);
+        self.keys.push(self.origin.encode()?);
+        Ok(())
+    }
+
+    /// Adds the keys with which the server stands alone, if its source was one of several sites.
+    ///
+    /// # Errors
+    /// The topology can't be encoded.
+    pub fn detach(
+        &self,
+        logs: &BTreeMap<ChannelId, LogRemains>,
+        outcome: &mut Outcome,
+    ) -> Result<(), BootstrapError> {
+        let catalog = self.catalog();
+        let Some(topology) = catalog.topology() else {
+            return Ok(());
+        };
+        let mut origin = self.origin.clone();
+        if topology.sites.len() > 1 && !origin.is_isolated() {
+            origin.topology = Some((**topology).clone());
+            origin.has_run = false;
+            for (channel, log) in logs {
+                let covered = self.covered.get(channel).map_or(Lsn(0), |it| it.lsn);
+                origin.positions.insert(*channel, log.last.max(covered));
+            }
+        }
+        let alone = (keys::TOPOLOGY.to_owned(), topology.detached().to_bytes());
+        outcome.keys.extend([origin.encode()?, alone]);
+
+        // No primary will send what the site was waiting for.
+        let incomplete = topology.incomplete.iter();
+        for meta in incomplete.filter_map(|id| catalog.collection(*id)) {
+            let damaged = Completeness::Damaged {
+                problem: "its files had not arrived from the primary".to_owned(),
+                has_earlier: false,
+            };
+            let name = format!("{}.{}", database_of(&catalog, meta), meta.name);
+            outcome.collections.insert(name, damaged);
+        }
+        // A second bucket gets nothing while its site is seeded.
+        for group in topology.groups.iter().filter(|_| !self.was_second) {
+            if group.phase == Phase::Seeding {
+                outcome.gaps.push(format!(
+                    "the site was being seeded for group {}, so its collections may lack rows or be missing",
+                    group.name
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,116 @@
+"""A bootstrapped server leaves the sites, backups and second bucket of its source alone, until it is told otherwise."""
+
+import json
+import shutil
+
+import pytest
+from backups import Operator
+from regions import TIMEOUT, run_regions
+from server import run_holdfast, wait_until
+from test_failover import call, create, delete, put, rows
+from test_second_bucket import LOCATION, report, wait_for_second
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
+
+
+def bootstrap(site, store, *flags: str) -> str:
+    """Replaces the data of a server by what a store has. Returns the report."""
+    if site.running():
+        site.kill9()
+    shutil.rmtree(site.data_dir)
+    done = run_holdfast("bootstrap", "--from", str(store), "--data-dir", str(site.data_dir), *flags, timeout=TIMEOUT)
+    assert done.returncode == 0, done.stderr + done.stdout
+    return done.stdout
+
+
+@pytest.fixture
+def regions(tmp_path, _servers):
+    """Two sites with three rows, and a second bucket each."""
+
+    def prepare(site):
+        site.env[LOCATION] = str(tmp_path / f"second-{site.name}")
+
+    with run_regions(tmp_path, _servers, env={"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}, prepare=prepare) as running:
+        create(running.east)
+        put(running.east, range(3), "both")
+        call(running.east, "collections/flush", collectionName="books")
+        running.add_standby()
+        yield running
+
+
+BOTH = dict.fromkeys(range(3), "both")
+
+
+def test_a_copy_of_a_standby_stands_alone_until_it_is_told_to_rejoin(regions, tmp_path):
+    (east, west), second = regions.sites, tmp_path / "second-west"
+    call(east, "databases/create", dbName="shop")
+    east.region("move", "shop")
+    assert rows(west) == BOTH
+    wait_for_second([west], second)
+    del west.env[LOCATION]
+
+    # Its settings tell it to.
+    bootstrap(west, second)
+    west.start(TIMEOUT).wait_for("standby")
+
+    standby_of, west.args = west.args, []
+    said = bootstrap(west, second)
+    put(west.start(TIMEOUT), [7], "alone")
+    call(west, "collections/create", dbName="shop", collectionName="empty", dimension=2)
+    assert (rows(east), rows(west)) == (BOTH, BOTH | {7: "alone"})
+    assert call(east, "collections/list", dbName="shop") == []
+    assert "it stands alone, without east" in said
+
+    put(east, [8], "primary")
+    west.region("rejoin")
+    west.wait_for("standby")
+    assert rows(west) == BOTH | {8: "primary"}
+    east.region("salvage", "apply")
+    assert rows(east) == BOTH | {7: "alone", 8: "primary"}
+
+    west.args = standby_of
+    bootstrap(west, second, "--isolated")
+    delete(west.start(TIMEOUT), [0])
+    assert 0 in rows(east) and 0 not in rows(west)
+    with pytest.raises(RuntimeError, match="--isolated"):
+        west.region("rejoin")
+
+
+def test_a_primary_that_is_bootstrapped_at_its_address_is_fenced_by_its_successor(regions, tmp_path):
+    east, west = regions.sites
+    wait_for_second([east], tmp_path / "second-east")
+    bootstrap(east, tmp_path / "second-east")
+    west.region("failover", "--assume-dead")
+    put(west, [5], "new")
+    east.start(TIMEOUT).wait_for("standby")
+    assert rows(east) == BOTH | {5: "new"}
+
+
+def test_an_isolated_server_changes_neither_the_backups_nor_the_second_bucket_of_its_source(start_server, tmp_path):
+    second, backups = tmp_path / "second", tmp_path / "backups"
+    server = start_server(env={LOCATION: str(second)})
+    operator = Operator(server, backups)
+    create(server)
+    operator.create("kept")
+    operator.run("backup", "schedule", "add", "daily", "--every", "1d", "--to", str(backups))
+    wait_for_second([server], second)
+    assert f"it will write backups to {backups}" in bootstrap(server, second)
+
+    def files():
+        return {path: path.stat().st_mtime_ns for top in (second, backups) for path in top.rglob("*")}
+
+    before = files()
+    words = ["bootstrap", "--from", str(second), "--data-dir", str(tmp_path / "other"), "--assume-dead", "--isolated"]
+    assert "the second bucket itself" in run_holdfast(*words, env={"HOLDFAST_STORE__PATH": str(second)}).stderr
+    assert "schedule daily is removed" in bootstrap(server, second, "--isolated")
+    put(server.start(TIMEOUT), [1], "trial")
+    assert json.loads(operator.run("backup", "schedule", "list", "--json"))["schedules"] == []
+    refused = run_holdfast("backup", "delete", f"{backups}/kept", "--server", server.grpc_address)
+    assert refused.returncode == 1 and "--isolated" in refused.stderr
+    [problem] = wait_until("the second bucket is refused", lambda: report(server)["second_bucket"]["problems"])
+    assert "isolated" in problem
+    assert files() == before
+
+    server.stop()
+    server.env[LOCATION] = str(tmp_path / "own")
+    wait_for_second([server.start(TIMEOUT)], tmp_path / "own")
