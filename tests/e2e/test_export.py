@@ -187,6 +187,20 @@ def test_text_keys_and_generated_keys_are_kept(exports, form):
         assert exports.rows(f"{name}_twin") == exports.rows(name)
 
 
+@pytest.mark.parametrize("form", FORMATS)
+def test_a_dynamic_key_that_became_a_field_is_kept(exports, form):
+    client, name = exports.client, f"shadowed_{form}"
+    for made in (name, f"{name}_twin"):
+        client.create_collection(made, dimension=2, consistency_level="Strong")
+    client.insert(name, [{"id": 1, "vector": [0, 1], "year": "unknown"}])
+    for made in (name, f"{name}_twin"):
+        client.add_collection_field(made, "year", DataType.INT64, nullable=True)
+    client.insert(name, [{"id": 2, "vector": [0, 1], "year": 1999}])
+    completed(start(f"{name}_twin", exports.run(name, exports.folder / f"{name}.{form}")["file"]))
+    assert exports.rows(f"{name}_twin") == exports.rows(name)
+    assert [row["id"] for row in client.query(f"{name}_twin", filter='$meta["year"] == "unknown"')] == [1]
+
+
 def test_rows_are_chosen_and_never_left_out_in_silence(exports, tmp_path):
     client = exports.client
     create_small(client, "parts")

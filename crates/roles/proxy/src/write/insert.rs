@@ -103,7 +103,8 @@ pub(crate) async fn prepare(
     new: NewRows,
 ) -> Result<Ready, Failure> {
     let generates_keys = generates_keys(meta, &new.data)?;
-    let given = read_columns(proxy, meta, new.data, new.rows).await?;
+    let is_import = matches!(new.effort, Effort::Import(_) | Effort::Check);
+    let given = read_columns(proxy, meta, new.data, new.rows, is_import).await?;
     let terms = functions::reserve(proxy, &meta.schema, &given)?;
     let given = if generates_keys {
         let keys = match new.generated_keys {
@@ -169,11 +170,12 @@ pub(crate) async fn read_columns(
     meta: &Arc<CollectionMeta>,
     data: Vec<FieldData>,
     rows: u32,
+    is_import: bool,
 ) -> Result<RequestColumns, Failure> {
     let schema = Arc::clone(&meta.schema);
     let bytes = RequestColumns::read_bytes(&data, &schema, rows);
     let zone = meta.zone();
-    let work = move || RequestColumns::read(data, &schema, rows, &zone);
+    let work = move || RequestColumns::read(data, &schema, rows, &zone, is_import);
     proxy.pool.run_sized(bytes, work).await?
 }
 

@@ -44,12 +44,14 @@ impl RequestColumns {
     }
 
     /// Converts and checks the columns of a request. Rows without a value for a field get its
-    /// default, or null. Times without an offset are in `zone`.
+    /// default, or null. Times without an offset are in `zone`. Only in an import may a dynamic key
+    /// have the name of a field: rows from before the field have such keys, and so do their exports.
     pub(crate) fn read(
         data: Vec<FieldData>,
         schema: &CollectionSchema,
         rows: u32,
         zone: &Zone,
+        is_import: bool,
     ) -> Result<Self, Failure> {
         if rows == 0 {
             return Err(Failure::invalid("num_rows: it must be at least 1"));
@@ -81,7 +83,7 @@ impl RequestColumns {
                     field.name
                 )));
             }
-            let column = if field.is_dynamic {
+            let column = if field.is_dynamic && !is_import {
                 field_data::dynamic_to_column(data, schema, rows)?
             } else {
                 field_data::to_column_in(data, field, rows, zone)?

@@ -65,7 +65,7 @@ pub(crate) async fn upsert(
     }
     let rows = request.num_rows;
 
-    let given = read_columns(proxy, &meta, request.fields_data, rows).await?;
+    let given = read_columns(proxy, &meta, request.fields_data, rows, false).await?;
     let _memory = functions::reserve(proxy, &meta.schema, &given)?;
     let keys = given.keys(&meta.schema)?;
     check_unique(&keys)?;
