@@ -16,7 +16,7 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportFlags {
-    /// The collection, which must be loaded.
+    /// The collection. Without --at it must be loaded.
     #[arg(value_name = "[DATABASE.]COLLECTION")]
     collection: String,
     /// A file on this machine, or a folder in which the file gets the name of the collection.
@@ -39,8 +39,11 @@ pub(crate) struct ExportFlags {
     overwrite: bool,
 }
 
-/// Runs `holdfast export`. Returns its output.
-pub(crate) async fn run(server: &RemoteFlags, flags: ExportFlags) -> anyhow::Result<String> {
+/// Runs `holdfast export`. Returns its output, and an error if the file lacks rows.
+pub(crate) async fn run(
+    server: &RemoteFlags,
+    flags: ExportFlags,
+) -> anyhow::Result<(String, anyhow::Result<()>)> {
     ensure!(!flags.collection.contains('@'), "give a moment with --at");
     let (database, collection) = split_collection(&flags.collection);
     let export = Export {
@@ -63,7 +66,7 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ExportFlags) -> anyhow::Res
     };
     line.clear();
     match done.map_err(anyhow::Error::downcast::<Status>) {
-        Ok(done) => Ok(report(&done, server.json)),
+        Ok(done) => Ok((report(&done, server.json), check_complete(&done))),
         Err(Ok(no)) if matches!(no.code(), Code::Unauthenticated | Code::PermissionDenied) => {
             let advice = "give --token-file the login of a user who may read the collection";
             bail!("{}: {advice}", no.message())
@@ -71,6 +74,16 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ExportFlags) -> anyhow::Res
         Err(Ok(refused)) => Err(remote::explain(server, &refused)),
         Err(Err(other)) => Err(other),
     }
+}
+
+fn check_complete(done: &Exported) -> anyhow::Result<()> {
+    ensure!(
+        done.expired == 0,
+        "the file lacks {} rows that expired meanwhile: with --at {} it gets them too",
+        done.expired,
+        done.at.to_utc()
+    );
+    Ok(())
 }
 
 fn report(done: &Exported, as_json: bool) -> String {

@@ -111,9 +111,7 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Backup { server, command } => answer(backups::backup(&server, command)),
         cli::Command::Restore { server, command } => answer(backups::restore(&server, command)),
         cli::Command::Branch { server, branch } => answer(backups::branch(&server, branch)),
-        cli::Command::Export { server, export } => {
-            print(&runtime(None)?.block_on(export::run(&server, export))?)
-        }
+        cli::Command::Export { server, export } => answer(export::run(&server, export)),
         cli::Command::Copy { server, copy } => answer(copy::run(server, *copy)),
         cli::Command::Changes { server, changes } => {
             runtime(None)?.block_on(changes::run(&server, changes))

@@ -92,7 +92,7 @@ pub async fn run<I: Interceptor>(
         show(Progress { rows, rows_done });
     }
     ensure!(
-        rows_done == rows || (pages.has_ttl && rows_done < rows),
+        rows_done == rows || (pages.may_expire && rows_done < rows),
         "the collection had {rows} rows, and {rows_done} were read: its partitions or its time to live changed meanwhile, so export it again"
     );
     writer.finish().map_err(failed)?;

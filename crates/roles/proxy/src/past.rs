@@ -58,7 +58,7 @@ pub(crate) async fn collection(
         .snapshot()
         .require_level(FormatLevel::V2, "going back to a moment")?;
     let request = OpenMomentRequest {
-        collection: id_at(proxy, caller, &target, at)?.map_or(0, |id| id.0),
+        collection: permitted(proxy, caller, &target, at)?.map_or(0, |id| id.0),
         name: target,
         at: at.0,
     };
@@ -67,10 +67,10 @@ pub(crate) async fn collection(
     Ok((meta.ok_or_else(|| closed(name, at))?, at.0))
 }
 
-/// The collection that has the name today, if it existed at `at`. Otherwise the name stands for the
-/// collection that had it then. Only an administrator may read that one, because the privileges for a
-/// name are meant for the collection that has it.
-fn id_at(
+/// The only collection that the caller may read under this name: the one that has it today, if it
+/// existed at `at`. `None` for an administrator who asks for what came before, because the privileges
+/// for a name are meant for the collection that has it. The coordinator decides what the name means.
+fn permitted(
     proxy: &Proxy,
     caller: &Caller,
     name: &CollectionName,
@@ -84,7 +84,13 @@ fn id_at(
             at.to_utc(),
             meta.created.to_utc()
         ))),
-        Err(failure) if failure.code != Code::CollectionNotFound || !caller.is_admin() => {
+        Err(failure)
+            if !caller.is_admin()
+                || !matches!(
+                    failure.code,
+                    Code::CollectionNotFound | Code::DatabaseNotFound
+                ) =>
+        {
             Err(failure)
         }
         _ => Ok(None),

@@ -54,7 +54,8 @@ pub(super) struct Pages<I> {
     pub(super) at: Timestamp,
     /// Number of rows at that time.
     pub(super) rows: u64,
-    pub(super) has_ttl: bool,
+    /// Whether rows may expire before they are read. Those of a past moment never do.
+    pub(super) may_expire: bool,
     client: MilvusServiceClient<InterceptedService<Channel, I>>,
     /// What all pages ask for.
     request: QueryRequest,
@@ -72,9 +73,13 @@ impl<I: Interceptor> Pages<I> {
         export: &Export,
     ) -> anyhow::Result<Self> {
         let mut client = MilvusServiceClient::new(server).max_decoding_message_size(PAGE_BYTES_MAX);
+        let name = match export.at {
+            Some(at) => format!("{}@{}", export.collection, at.to_utc()),
+            None => export.collection.clone(),
+        };
         let mut request = QueryRequest {
             db_name: export.database.clone(),
-            collection_name: export.collection.clone(),
+            collection_name: name.clone(),
             expr: export.filter.trim().to_owned(),
             partition_names: export.partitions.clone(),
             // In other zones, the text of a time may lack the seconds of its offset. The count needs
@@ -86,9 +91,6 @@ impl<I: Interceptor> Pages<I> {
         // First, so that the fields and partitions below include all that existed at the timestamp.
         let mut count = request.clone();
         count.output_fields = vec!["count(*)".to_owned()];
-        if let Some(at) = export.at {
-            count.collection_name = format!("{}@{}", export.collection, at.to_utc());
-        }
         let counted = answer(client.query(count)).await?;
         check(counted.status.as_ref())?;
         let Some((1, Some(Val::Int64Val(rows)))) = counted.fields_data.first().and_then(last_of)
@@ -99,7 +101,7 @@ impl<I: Interceptor> Pages<I> {
 
         let described = answer(client.describe_collection(DescribeCollectionRequest {
             db_name: export.database.clone(),
-            collection_name: export.collection.clone(),
+            collection_name: name,
             ..DescribeCollectionRequest::default()
         }));
         let described = described.await?;
@@ -134,8 +136,11 @@ impl<I: Interceptor> Pages<I> {
         };
         check_countable(&request.expr, &exported)?;
 
-        // A query that names no partitions leaves out those that are not loaded.
-        if export.partitions.is_empty() && !fields.iter().any(|field| field.is_partition_key) {
+        // A query of the present that names no partitions leaves out those that are not loaded.
+        if export.at.is_none()
+            && export.partitions.is_empty()
+            && !fields.iter().any(|field| field.is_partition_key)
+        {
             let shown = answer(client.show_partitions(ShowPartitionsRequest {
                 db_name: export.database.clone(),
                 collection_name: export.collection.clone(),
@@ -149,14 +154,15 @@ impl<I: Interceptor> Pages<I> {
         let key = key.context("the collection has no primary key")?;
         let row_bytes_max: u64 = fields.iter().map(FieldSchema::value_bytes_max).sum();
         let ttl = kv::get(&described.properties, "collection.ttl.seconds");
+        let has_ttl = ttl.is_some_and(|seconds| seconds.trim().parse::<u64>().is_ok_and(|s| s > 0))
+            || kv::get(&described.properties, "ttl_field").is_some();
         Ok(Self {
             key: key.name.clone(),
             fields,
             left_out,
             at: Timestamp(counted.session_ts),
             rows: rows.unsigned_abs(),
-            has_ttl: ttl.is_some_and(|seconds| seconds.trim().parse::<u64>().is_ok_and(|s| s > 0))
-                || kv::get(&described.properties, "ttl_field").is_some(),
+            may_expire: has_ttl && export.at.is_none(),
             client,
             request,
             after: None,

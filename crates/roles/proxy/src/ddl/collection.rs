@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_meta::{
-    CollectionMeta, DatabaseMeta, NameOf, check_name, check_sought_name, collection_not_loaded,
+    CollectionMeta, NameOf, check_name, check_sought_name, collection_not_loaded,
     database_not_found,
     model::CONSISTENCY_MAX,
     property::{DYNAMIC, TIMEZONE},
@@ -19,7 +19,7 @@ use holdfast_proto::{
 };
 use holdfast_text::version;
 use holdfast_types::{
-    Code, CollectionSchema, Failure, Zone,
+    Code, CollectionSchema, DatabaseId, Failure, Zone,
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
 
@@ -258,11 +258,18 @@ pub(crate) async fn describe(
         )
     })?;
     let snapshot = proxy.snapshot();
-    Ok(description(snapshot.database(database)?, &meta))
+    let id = match snapshot.database(database) {
+        Ok(found) => found.id,
+        // The database was dropped since that moment.
+        Err(_) if meta.moment.is_some() => meta.database,
+        Err(failure) => return Err(failure),
+    };
+    Ok(description(database, id, &meta))
 }
 
 fn description(
-    database: &DatabaseMeta,
+    database: &str,
+    database_id: DatabaseId,
     meta: &CollectionMeta,
 ) -> milvus::DescribeCollectionResponse {
     let (mut shown, zone) = (
@@ -286,9 +293,9 @@ fn description(
         consistency_level: meta.consistency,
         collection_name: meta.name.clone(),
         properties: properties(meta),
-        db_name: database.name.clone(),
+        db_name: database.to_owned(),
         num_partitions: i64::try_from(meta.partitions.len()).unwrap_or(i64::MAX),
-        db_id: database.id.0,
+        db_id: database_id.0,
         request_time: 0,
         update_timestamp: meta.updated.0,
         update_timestamp_str: meta.updated.to_string(),
