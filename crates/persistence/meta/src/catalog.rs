@@ -24,6 +24,7 @@
 //! | `outages`     | calls that wait for each other fail together               |
 //! | [`protected`] | old timestamps at which iterators still read               |
 //! | [`recording`] | tells a recorder about changes before they are committed   |
+//! | [`inventory`] | which objects the history of those changes must have       |
 //! | [`restored`]  | collections that come from a backup, and their undoing     |
 //! | `hidden`      | branches that only answer reads of the past                |
 //! | `collection_snapshots` | Milvus's snapshots of collections, and their pins |
@@ -43,6 +44,7 @@ mod groups;
 mod hidden;
 pub(crate) mod ids;
 pub mod imports;
+pub mod inventory;
 pub mod jobs;
 mod level;
 mod origin;

@@ -11,6 +11,7 @@
 //! | `catalog/topology`                   | the sites of several regions, and which is primary |
 //! | `coordinator/followed/<group>`       | how far this site has followed its primary         |
 //! | `names/<database id>/<name>`         | the collection that has this name or alias         |
+//! | `history/<timestamp>.<kind>.<id>`    | a change of which the history must have an object  |
 //! | `renaming`                           | names move in more than one transaction            |
 //! | `ids/next`                           | the first id that is not allocated yet             |
 //! | `channel/<id>/epoch`                 | the epoch of a channel's owner, and who claimed it |
@@ -60,6 +61,8 @@ pub const RESOURCE_GROUPS: &str = "catalog/resource-groups";
 pub const FORMAT_LEVEL: &str = "catalog/format-level";
 /// Key of the timestamp of the last change that was recorded for the recovery window.
 pub const LAST_CHANGE: &str = "catalog/changed";
+/// Prefix of the inventory of the history. Each site has its own.
+pub const HISTORY: &str = "history/";
 /// Key of the topology. It is absent in a server without a standby site.
 pub const TOPOLOGY: &str = "catalog/topology";
 /// Prefix of all manifest pointers.

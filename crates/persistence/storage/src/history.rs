@@ -10,11 +10,13 @@
 //! | module    | responsibility                                    |
 //! |-----------|---------------------------------------------------|
 //! | `listing` | the names of the objects, and which may be deleted |
+//! | `inventory` | which objects must exist, and which do not      |
 //! | `eras`    | carries the history over into a later era          |
 //!
 //! **Invariant:** every change after the oldest base of all collections is there.
 
 mod eras;
+mod inventory;
 mod listing;
 #[cfg(test)]
 mod tests;
@@ -29,6 +31,7 @@ use prost::Message;
 use tokio::sync::OnceCell;
 
 pub(crate) use self::eras::carry_over;
+pub use self::inventory::{Hole, Inventory};
 use self::listing::FOLDER;
 pub use self::listing::{Entry, Kind, Listing, Subject};
 use crate::{

@@ -13,6 +13,8 @@ pub struct Summary {
     pub losses: Vec<String>,
     /// Whether records that may be needed are missing or damaged in the archive.
     pub has_gap: bool,
+    /// Whether objects of the history are missing or damaged.
+    pub has_hole: bool,
 }
 
 impl Summary {
@@ -20,6 +22,7 @@ impl Summary {
         Self {
             losses: losses(recovered, &outcome),
             has_gap: !outcome.gaps.is_empty(),
+            has_hole: !outcome.holes.is_empty(),
             collections: outcome.collections,
         }
     }
@@ -27,7 +30,7 @@ impl Summary {
     /// Whether more is missing than the last writes.
     ///
     /// # Errors
-    /// A collection can't be opened, or the archive has a gap.
+    /// A collection can't be opened, the archive has a gap, or the history has a hole.
     pub fn verdict(&self) -> anyhow::Result<()> {
         let all = self.collections.iter();
         let damaged = all.filter(|(_, has)| matches!(has, Completeness::Damaged { .. }));
@@ -41,6 +44,10 @@ impl Summary {
             !self.has_gap,
             "the archive has a gap, so more than the last writes may be missing: all collections are served, and the report \
              says up to when each is complete"
+        );
+        anyhow::ensure!(
+            !self.has_hole,
+            "the history has a hole: all collections are served, but the moments that need those objects are refused"
         );
         Ok(())
     }
@@ -84,6 +91,8 @@ fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
         lines.push(format!("collection {name}: {said}"));
     }
     lines.extend(outcome.gaps.iter().cloned());
+    lines.extend(outcome.holes.iter().cloned());
+    lines.extend(outcome.shorter_window.clone());
     if let Some(revision) = recovered.undone_from {
         lines.push(format!(
             "changes of databases and collections from revision {revision} on are given up, because an object with an earlier one is \

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use holdfast_meta::{
     Definition, Txn, TxnOutcome,
-    catalog::recording::decode_timestamp,
+    catalog::{inventory::RecordedChange, recording::decode_timestamp},
     channels, keys,
     topology::{Group, Topology, for_this_site, group_of_key},
 };
@@ -14,7 +14,7 @@ use holdfast_storage::{
     history::{History, Subject},
     replica,
 };
-use holdfast_types::{Code, CollectionId, Failure};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use super::{Copier, topology};
 
@@ -82,11 +82,12 @@ impl Copier {
                 continue;
             }
             if let Some(ts) = changed_at
-                && let Some(subject) = subject(&key, ours.as_ref(), new.as_ref())?
+                && let Some(change) = change_at(ts, &key, ours.as_ref(), new.as_ref())?
             {
                 history
-                    .write_change(ts, subject, &(key.clone(), ours.clone()))
+                    .write_change(ts, Subject::from(&change), &(key.clone(), ours.clone()))
                     .await?;
+                txn = change.add_to(txn);
             }
             txn = match new {
                 Some(value) => txn.put(key, value),
@@ -163,12 +164,13 @@ fn may_replace(key: &str, ours: Option<&Bytes>, new: Option<&Bytes>) -> Result<b
     })
 }
 
-/// The definition that clients see change, if any.
-fn subject(
+/// The change of a definition that clients see, if any.
+fn change_at(
+    ts: Timestamp,
     key: &str,
     ours: Option<&Bytes>,
     new: Option<&Bytes>,
-) -> Result<Option<Subject>, Failure> {
+) -> Result<Option<RecordedChange>, Failure> {
     if !key.starts_with(keys::DATABASES) && !key.starts_with(keys::COLLECTIONS) {
         return Ok(None);
     }
@@ -179,10 +181,7 @@ fn subject(
     if before == after {
         return Ok(None);
     }
-    Ok(before.or(after).map(|definition| match definition {
-        Definition::Database(database) => Subject::Database(database.id),
-        Definition::Collection(meta) => Subject::Collection(meta.id),
-    }))
+    Ok(RecordedChange::new(ts, before.as_ref(), after.as_ref()))
 }
 
 /// The collection whose data go with this key: its definition, or one of its pointers.

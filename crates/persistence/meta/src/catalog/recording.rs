@@ -8,9 +8,9 @@ use std::sync::{PoisonError, Weak};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_types::{Coded, Failure, Timestamp};
+use holdfast_types::{Coded, Failure, Timestamp, limits::MAX_NAME_LENGTH};
 
-use super::Catalog;
+use super::{Catalog, inventory::RecordedChange};
 use crate::{CollectionMeta, CollectionState, DatabaseMeta, MetaError, Txn, codec, envelope, keys};
 
 /// Keeps definitions that are about to change.
@@ -78,7 +78,7 @@ impl Catalog {
         *self.recorder.lock().unwrap_or_else(PoisonError::into_inner) = Some(recorder);
     }
 
-    /// Records the changes of a transaction, and adds their timestamp to it.
+    /// Records the changes of a transaction, and adds their timestamp and inventory keys to it.
     pub(super) async fn recorded(&self, txn: Txn) -> Result<Txn, Failure> {
         let recorder = {
             let set = self.recorder.lock().unwrap_or_else(PoisonError::into_inner);
@@ -91,10 +91,21 @@ impl Catalog {
         if changes.is_empty() {
             return Ok(txn);
         }
-        Ok(match recorder.record(&changes).await? {
-            Some(ts) => with_timestamp(txn, ts),
-            None => txn,
-        })
+        let Some(ts) = recorder.record(&changes).await? else {
+            return Ok(txn);
+        };
+        let mut txn = with_timestamp(txn, ts);
+        for DefinitionChange { before, after, .. } in &changes {
+            let Some(mut change) = RecordedChange::new(ts, before.as_ref(), after.as_ref()) else {
+                continue;
+            };
+            if let Some(id) = change.collection.filter(|_| change.is_creation) {
+                let pointers = self.store.range(&keys::manifests(id)).await?;
+                change.has_base = !pointers.items.is_empty();
+            }
+            txn = change.add_to(txn);
+        }
+        Ok(txn)
     }
 
     async fn changes_of(&self, txn: &Txn) -> Result<Vec<DefinitionChange>, MetaError> {
@@ -121,8 +132,14 @@ impl Catalog {
     }
 }
 
-/// Whether a transaction is within the limits of the store once it has a timestamp.
-pub(super) fn fits(txn: Txn) -> bool {
+/// Whether a transaction that changes two collections is within the limits of the store once it is
+/// recorded.
+pub(super) fn fits(mut txn: Txn) -> bool {
+    for change in 0..2 {
+        // More than a key of the inventory and its value take.
+        let value = Bytes::from(vec![0; 2 * MAX_NAME_LENGTH]);
+        txn = txn.put(format!("{}{change}", keys::HISTORY), value);
+    }
     with_timestamp(txn, Timestamp::ZERO).check().is_ok()
 }
 

@@ -168,6 +168,11 @@ impl Listing {
         })
     }
 
+    /// Adds an entry that the store should have.
+    pub(super) fn insert(&mut self, Entry { ts, kind }: Entry) {
+        self.entries.entry(kind).or_default().insert(ts);
+    }
+
     /// All entries, by their kind.
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry> {
         self.entries.keys().flat_map(|kind| self.of_kind(*kind))

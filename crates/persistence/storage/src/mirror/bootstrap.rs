@@ -29,8 +29,11 @@ use crate::{
     StorageError, Store,
     archive::Archive,
     codec,
-    history::{self, Base},
-    manifests::found::{self, FoundManifests},
+    history::{self, Base, History},
+    manifests::{
+        LoadError,
+        found::{self, FoundManifests},
+    },
     second_bucket,
 };
 
@@ -107,6 +110,30 @@ impl Recovered {
     /// The object store is unreachable.
     pub async fn continue_archive(&self, archive: &Archive, last: Lsn) -> Result<(), StorageError> {
         archive.fork(self.era, last).await
+    }
+
+    /// Compares the history with the changes that the definitions have gone through.
+    async fn check_history(&self, outcome: &mut Outcome) -> Result<(), LoadError> {
+        let manifests = crate::Manifests::new(Arc::clone(&self.meta), Arc::clone(&self.store));
+        let history = History::of_era(Arc::new(manifests), self.mirrored.era);
+        let holes = history.check().await?;
+        outcome.holes = holes.into_iter().map(|hole| hole.problem).collect();
+        let (listing, inventory) = history.list_expected().await?;
+        // The history of a second bucket has a beginning of its own.
+        let Some(first) = inventory.begin().filter(|_| !self.was_second) else {
+            return Ok(());
+        };
+        // No hole: the oldest history may have been pruned after the definitions were copied.
+        let begin = listing.oldest_base().map(|base| base.ts);
+        if begin.is_none_or(|begin| first < begin) {
+            let begin = begin.map_or("with this bootstrap".to_owned(), |ts| {
+                format!("at {}", ts.to_utc())
+            });
+            outcome.shorter_window = Some(format!(
+                "the recovery window begins {begin}, because history/ has no earlier base"
+            ));
+        }
+        Ok(())
     }
 
     /// Makes the history of the recovery window a part of the new era, so that the moments before

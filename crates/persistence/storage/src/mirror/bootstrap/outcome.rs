@@ -74,6 +74,10 @@ pub struct Outcome {
     pub collections: BTreeMap<String, Completeness>,
     /// The [`LogRemains::gaps`] of all channels.
     pub gaps: Vec<String>,
+    /// What is missing or damaged in the history.
+    pub holes: Vec<String>,
+    /// Says where the window begins, if the definitions know of earlier changes.
+    pub shorter_window: Option<String>,
 }
 
 impl Completeness {
@@ -183,6 +187,8 @@ impl Recovered {
             let name = format!("{}.{}", database_of(&catalog, collection), collection.name);
             outcome.collections.insert(name, all);
         }
+        let checked = Box::pin(self.check_history(&mut outcome)).await;
+        checked.map_err(holdfast_types::Failure::from)?;
         self.continue_history(&logs).await?;
         Ok(outcome)
     }

@@ -1,0 +1,251 @@
+//! Which objects the history must have, and which of them are missing or damaged.
+//!
+//! The metadata store has a key for each committed change. Those before the oldest base don't count,
+//! so deleting the oldest history never makes a hole. Bases of all collections are not in the
+//! inventory: without one, a replay begins at the one before it.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_meta::{Txn, catalog::inventory::RecordedChange, keys};
+use holdfast_types::{Code, Coded, CollectionId, Timestamp};
+use tokio::sync::OnceCell;
+
+use super::{Entry, History, Kind, Listing, Subject};
+use crate::{Manifests, manifests::LoadError};
+
+/// Objects that are read concurrently.
+const READS: usize = 16;
+
+impl From<&RecordedChange> for Subject {
+    fn from(change: &RecordedChange) -> Self {
+        let database = Self::Database(change.database);
+        change.collection.map_or(database, Self::Collection)
+    }
+}
+
+/// The changes that this site has committed.
+#[derive(Clone, Debug, Default)]
+pub struct Inventory(BTreeMap<(Subject, Timestamp), RecordedChange>);
+
+impl Inventory {
+    /// What is known about a change without its object.
+    #[must_use]
+    pub fn get(&self, subject: Subject, ts: Timestamp) -> Option<&RecordedChange> {
+        self.0.get(&(subject, ts))
+    }
+
+    /// The changes of a database or a collection, in order.
+    pub fn of(&self, subject: Subject) -> impl DoubleEndedIterator<Item = &RecordedChange> {
+        let all = (subject, Timestamp::ZERO)..=(subject, Timestamp::MAX);
+        self.0.range(all).map(|(_, change)| change)
+    }
+
+    /// A collection, the one that it replaced if it is a restore in place, and so on.
+    pub fn lineage(&self, id: CollectionId) -> impl Iterator<Item = CollectionId> {
+        std::iter::successors(Some(id), |id| {
+            let new = self.of(Subject::Collection(*id)).next()?;
+            // The same transaction took the name from the other one.
+            let mut others = self.0.values().filter(|old| {
+                new.is_creation
+                    && !old.is_creation
+                    && (old.ts, old.database, &old.name) == (new.ts, new.database, &new.name)
+            });
+            others.find_map(|old| old.collection)
+        })
+    }
+
+    /// The timestamp of the first change.
+    pub(crate) fn begin(&self) -> Option<Timestamp> {
+        self.0.keys().map(|(_, ts)| *ts).min()
+    }
+
+    /// Adds the objects that a listing must have.
+    fn complete(&self, listing: &mut Listing) {
+        let Some(oldest) = listing.oldest_base() else {
+            return;
+        };
+        let gaps = listing.entries().filter_map(|entry| {
+            let Kind::Gap(after) = entry.kind else {
+                return None;
+            };
+            Some(after.next()..=entry.ts)
+        });
+        let gaps: Vec<_> = gaps.collect();
+        for (&(subject, ts), change) in &self.0 {
+            // The changes within a gap are stored under the timestamp of its end.
+            if ts <= oldest.ts || gaps.iter().any(|gap| gap.contains(&ts)) {
+                continue;
+            }
+            let base = change.has_base.then_some(Kind::Base(change.collection));
+            for kind in base.into_iter().chain([Kind::Change(subject)]) {
+                listing.insert(Entry { ts, kind });
+            }
+        }
+    }
+}
+
+/// An object of the history that is missing or damaged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hole {
+    /// The name of the object.
+    pub name: String,
+    /// What it is about; `None` for a base of all collections.
+    pub subject: Option<Subject>,
+    /// A sentence that names the subject and the object, and says what is wrong.
+    pub problem: String,
+}
+
+impl fmt::Display for Hole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.problem)
+    }
+}
+
+impl History {
+    /// The history of an era that the metadata have left.
+    pub(crate) fn of_era(manifests: Arc<Manifests>, era: u64) -> Self {
+        Self {
+            era: OnceCell::from(era),
+            ..Self::new(manifests)
+        }
+    }
+
+    /// What there is, and what there must be. Reading an entry that the store lacks fails with its
+    /// name.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn list_expected(&self) -> Result<(Listing, Inventory), LoadError> {
+        let inventory = self.inventory().await?;
+        let mut listing = self.list().await?;
+        inventory.complete(&mut listing);
+        Ok((listing, inventory))
+    }
+
+    /// The names of all objects that must exist.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn expected_names(&self) -> Result<Vec<String>, LoadError> {
+        let (era, (listing, _)) = (self.era().await?, self.list_expected().await?);
+        Ok(listing.entries().map(|entry| entry.name(era)).collect())
+    }
+
+    /// Reads all bases and changes, and returns those that are missing or damaged.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn check(&self) -> Result<Vec<Hole>, LoadError> {
+        self.check_where(|_| true).await
+    }
+
+    /// Like [`Self::check`], for the objects whose [`Hole::subject`] is wanted.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn check_where(
+        &self,
+        is_wanted: impl Fn(Option<Subject>) -> bool + Send,
+    ) -> Result<Vec<Hole>, LoadError> {
+        let (era, (listing, inventory)) = (self.era().await?, self.list_expected().await?);
+        let mut reads = Vec::new();
+        for entry in listing.entries() {
+            let subject = match entry.kind {
+                Kind::Base(only) => only.map(Subject::Collection),
+                Kind::Change(subject) => Some(subject),
+                // Only the names of the others are read.
+                _ => continue,
+            };
+            reads.extend(is_wanted(subject).then_some(async move {
+                match self.read(entry).await {
+                    Ok(_) => Ok(None),
+                    Err(error) if error.code() == Code::Corrupt => {
+                        Ok(Some((entry, subject, error)))
+                    }
+                    Err(error) => Err(error),
+                }
+            }));
+        }
+        let read: Vec<_> = stream::iter(reads).buffered(READS).try_collect().await?;
+        let mut bad: Vec<_> = read.into_iter().flatten().collect();
+        if !bad.is_empty() {
+            // The history may have been pruned meanwhile.
+            let (left, _) = self.list_expected().await?;
+            bad.retain(|(entry, ..)| left.entries().any(|kept| kept == *entry));
+        }
+        let holes = bad.into_iter().map(|(entry, subject, error)| {
+            let named = subject.and_then(|subject| inventory.of(subject).next_back());
+            let name = |id: i64| named.map_or_else(|| id.to_string(), |last| last.name.clone());
+            let of = match subject {
+                Some(Subject::Collection(id)) => format!("collection {}", name(id.0)),
+                Some(Subject::Database(id)) => format!("database {}", name(id.0)),
+                None => "all collections".to_owned(),
+            };
+            let at = entry.ts.to_utc();
+            Hole {
+                name: entry.name(era),
+                subject,
+                problem: format!("the history of {of} has a hole at {at}: {error}"),
+            }
+        });
+        Ok(holes.collect())
+    }
+
+    /// Removes from the inventory what [`Self::prune`] has deleted.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn prune_inventory(&self) -> Result<(), LoadError> {
+        // First, because a change has a base before it by the time it is committed.
+        let inventory = self.inventory().await?;
+        if inventory.0.is_empty() {
+            return Ok(());
+        }
+        let oldest = self.list().await?.oldest_base();
+        let is_gone = |ts| oldest.is_none_or(|base| ts <= base.ts);
+        self.remove(&inventory, is_gone).await
+    }
+
+    /// Removes the changes after `after` from the inventory. Call it before their objects are deleted.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn forget_after(&self, after: Timestamp) -> Result<(), LoadError> {
+        let inventory = self.inventory().await?;
+        self.remove(&inventory, |ts| ts > after).await
+    }
+
+    async fn remove(
+        &self,
+        inventory: &Inventory,
+        is_gone: impl Fn(Timestamp) -> bool + Send,
+    ) -> Result<(), LoadError> {
+        let mut txn = Txn::new();
+        for change in inventory.0.values().filter(|change| is_gone(change.ts)) {
+            txn = txn.delete(change.key());
+        }
+        if txn.deletes.is_empty() {
+            return Ok(());
+        }
+        for batch in txn.into_batches() {
+            self.manifests.meta().txn(batch).await.map(drop)?;
+        }
+        Ok(())
+    }
+
+    async fn inventory(&self) -> Result<Inventory, LoadError> {
+        let mut inventory = Inventory::default();
+        for item in self.manifests.meta().range(keys::HISTORY).await?.items {
+            match RecordedChange::decode(&item.key, &item.value) {
+                Ok(change) => {
+                    let subject = Subject::from(&change);
+                    inventory.0.insert((subject, change.ts), change);
+                }
+                // The object itself still says all that a reader needs.
+                Err(error) => tracing::warn!(%error, "a key of the history's inventory is skipped"),
+            }
+        }
+        Ok(inventory)
+    }
+}
