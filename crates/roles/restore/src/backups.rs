@@ -8,7 +8,7 @@
 //! | `restore` | restoring collections, and undoing that                  |
 //! | `resume`  | how a task that was interrupted takes effect once        |
 //! | `branch`  | writable copies that share files                         |
-//! | `past`    | the state at a moment of the past, and restoring to it   |
+//! | `past`    | restoring to a moment, and what was dropped              |
 //! | `hidden`  | branches that answer reads of the past                   |
 //! | `rows`    | restoring some rows to a moment                          |
 //! | `snapshots` | Milvus's snapshots, as backups in the own store        |

@@ -7,7 +7,9 @@
 //! |-------------|-----------------------------------------------------------------|
 //! | `recording` | when bases and changes are written, and their timestamps        |
 //! | `retention` | what garbage collection has to keep, and what it may forget     |
-//! | `moments`   | definitions and rows at a moment, and which moments are refused |
+//! | `moments`   | the changes of a collection, and which moments are refused      |
+//! | `names`     | the catalog at a moment, and what a name means then             |
+//! | `states`    | the rows of one collection, or of many, at a moment             |
 //! | `replay`    | from a base through the archive to exported manifests           |
 //! | `records`   | reads the archive of a channel up to a timestamp                |
 //! | `dropped`   | dropped collections, partitions and databases                   |
@@ -18,10 +20,12 @@ mod definitions;
 mod dropped;
 mod events;
 mod moments;
+mod names;
 mod recording;
 mod records;
 mod replay;
 mod retention;
+mod states;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -31,6 +35,7 @@ use holdfast_types::{CollectionId, Failure, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::states::concerns_one;
 use self::{moments::Past, recording::Written};
 use crate::RestoreService;
 

@@ -54,7 +54,8 @@ pub(crate) fn column(
 }
 
 /// The column of a field that was added after these rows were written: its default value, or null.
-pub(crate) fn default_column(field: &FieldSchema, rows: usize) -> ArrayRef {
+#[must_use]
+pub fn default_column(field: &FieldSchema, rows: usize) -> ArrayRef {
     let column = field
         .default
         .as_ref()

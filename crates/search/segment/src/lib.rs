@@ -81,6 +81,7 @@ pub use cancel::{CancelOnDrop, cancellable};
 pub use cell::Cell;
 pub use error::{DamagedSegment, SegmentError};
 pub use explain::{Explanation, Method, SearchWork};
+pub use fields::default_column;
 pub use filter::eval;
 pub use functions::{analyzers, function_output, min_hasher};
 pub use gather::gather;

@@ -43,14 +43,23 @@ impl RestoreService {
             collection: branch.to_collection.clone(),
         };
         self.check_free(&to)?;
-        let scopes = [BackupScope::Collection {
-            database: branch.database.clone(),
-            collection: branch.collection.clone(),
-        }];
+        let (database, collection) = (branch.database.clone(), branch.collection.clone());
         progress.enter("reading the state");
         let pinned = match branch.at {
-            Some(at) => self.state_at(&scopes, at).await?,
-            None => self.present_state(&scopes).await?,
+            Some(at) => {
+                let name = CollectionName {
+                    database,
+                    collection,
+                };
+                self.collection_at(&name, at).await?.0
+            }
+            None => {
+                let scope = BackupScope::Collection {
+                    database,
+                    collection,
+                };
+                self.present_state(&[scope]).await?
+            }
         };
         let since = self.parts.clock.monotonic();
         let (state, parent) = (&pinned.state, pinned.only()?);

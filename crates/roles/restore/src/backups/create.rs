@@ -73,7 +73,7 @@ impl RestoreService {
             begun = begun.in_full();
         }
         progress.enter("reading the state");
-        let PinnedState { state, pins } = self.state_now(new).await?;
+        let PinnedState { state, pins, .. } = self.state_now(new).await?;
         claim.add_to_checkpoint(&[state.ts.0]).await?;
         let store = &self.parts.store;
         let made = location.complete(&begun, &state, store, progress).await;

@@ -15,10 +15,7 @@ use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration}
 use holdfast_backup::ExportedCollection;
 use holdfast_meta::{CollectionMeta, LoadSpec, Moment};
 use holdfast_node_api::coordinator::{CollectionName, OpenMomentRequest};
-use holdfast_types::{
-    Code, CollectionId, Failure, Timestamp,
-    backup::{BackupReport, BackupScope},
-};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::BackupReport};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -113,6 +110,7 @@ impl RestoreService {
         let shown = snapshot.collection(branch.public_id()).unwrap_or(branch);
         let kept = self.window_of(shown).max(self.options.dead_rows_retention);
         Timestamp(open.request.at) >= self.start_of_window(kept)
+            && open.holder == self.holder_of(&open.request.name)
             && !open.is_abandoned(self.parts.clock.monotonic())
     }
 
@@ -132,11 +130,13 @@ impl RestoreService {
                     .unwrap_or_default();
                 continue;
             };
+            let holder = self.holder_of(&request.name);
             let made = Box::pin(self.make_hidden_branch(&request)).await;
             let state = &mut *moments.state.lock();
             let outcome = made.map(|(id, bytes)| {
                 state.open.add(Open {
                     request,
+                    holder,
                     id,
                     bytes,
                     last_read: self.parts.clock.monotonic(),
@@ -174,12 +174,8 @@ impl RestoreService {
             0 => None,
             id => Some(&**today.require_collection(CollectionId(id))?),
         };
-        let name = self.name_at(&request.name, today, at).await?;
-        let scope = BackupScope::Collection {
-            database: name.database.clone(),
-            collection: name.collection.clone(),
-        };
-        let pinned = self.state_at(&[scope], at).await?;
+        let name = request.name.clone();
+        let (pinned, _) = self.collection_at(&name, at).await?;
         let (then, since) = (pinned.only()?, self.parts.clock.monotonic());
         // The caller's privileges are for this collection only.
         if today.is_some_and(|today| today.id != then.meta.id) {
@@ -225,37 +221,9 @@ impl RestoreService {
         self.parts.catalog.publish_hidden(meta).await
     }
 
-    /// The name that the collection of `today` had at `at`; without one, the name that was asked for.
-    async fn name_at(
-        &self,
-        asked: &CollectionName,
-        today: Option<&CollectionMeta>,
-        at: Timestamp,
-    ) -> Result<CollectionName, Failure> {
-        let Some(today) = today else {
-            return Ok(asked.clone());
-        };
-        if today.updated > at {
-            match self.catalog_in_window(at).await {
-                Ok(then) => {
-                    if let Some(meta) = then.collection(today.id)
-                        && let Some(database) = then.database_by_id(meta.database)
-                    {
-                        return Ok(CollectionName {
-                            database: database.name.clone(),
-                            collection: meta.name.clone(),
-                        });
-                    }
-                }
-                // The last minutes may be known without the window, by the name of today.
-                Err(failure) if failure.code == Code::SnapshotTooOld => {}
-                Err(failure) => return Err(failure),
-            }
-        }
-        Ok(CollectionName {
-            database: asked.database.clone(),
-            collection: today.name.clone(),
-        })
+    /// The collection that has a name today.
+    fn holder_of(&self, name: &CollectionName) -> Option<CollectionId> {
+        self.resolve(name).ok().map(|meta| meta.id)
     }
 
     /// Drops branches until one of this size fits.

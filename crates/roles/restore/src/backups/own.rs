@@ -32,7 +32,7 @@ impl RestoreService {
     ) -> Result<Backup, Failure> {
         let making = self.own_backups.begin(&new.backup.name).await?;
         progress.enter("reading the state");
-        let PinnedState { state, pins } = self.state_now(new).await?;
+        let PinnedState { state, pins, .. } = self.state_now(new).await?;
         claim.add_to_checkpoint(&[state.ts.0]).await?;
         let made = self.own_backups.complete(making, &state, pins, progress);
         made.await

@@ -1,97 +1,22 @@
-//! The state of collections at a moment of the past, and restoring them to it.
+//! Restoring collections to a moment of the past, and bringing back what was dropped.
 
 use holdfast_backup::{BackedUpState, Progress};
 use holdfast_jobs::Claim;
-use holdfast_meta::{CatalogSnapshot, FormatLevel, NameOf, check_name};
+use holdfast_meta::{NameOf, check_name};
+use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
-    Code, Failure, Timestamp,
+    Failure,
     backup::{BackupReport, BackupScope, RestoreAt},
 };
 
 use super::{
     restore::{Destination, Naming, settle_ttl},
     resume::{Published, note_branch},
-    state::{PinnedState, select},
+    state::PinnedState,
 };
-use crate::{RestoreService, STORE_WAIT};
+use crate::{RestoreService, STORE_WAIT, window::concerns_one};
 
 impl RestoreService {
-    /// Collections as they were at `at`: all that existed then in these scopes, or anywhere if there
-    /// is no scope. Its objects are in the server's own store.
-    ///
-    /// # Errors
-    /// `InvalidArgument` for a moment in the future; otherwise as [`Self::state_in_window`].
-    pub(super) async fn state_at(
-        &self,
-        scopes: &[BackupScope],
-        at: Timestamp,
-    ) -> Result<PinnedState, Failure> {
-        let snapshot = self.parts.catalog.snapshot();
-        snapshot.require_level(FormatLevel::V2, "going back to a moment")?;
-        let exporting = Box::pin(self.try_state_at(scopes, at));
-        self.parts.store.unless_down(STORE_WAIT, exporting).await
-    }
-
-    async fn try_state_at(
-        &self,
-        scopes: &[BackupScope],
-        at: Timestamp,
-    ) -> Result<PinnedState, Failure> {
-        let (snapshot, now) = self.present().await?;
-        if at.unix_ms() > now.unix_ms() {
-            return Err(Failure::invalid(format!(
-                "{} is in the future: the server's time is {}",
-                at.to_utc(),
-                now.to_utc()
-            )));
-        }
-        let at = at.min(now);
-        let outside = match Box::pin(self.state_in_window(scopes, at)).await {
-            Err(failure) if failure.code == Code::SnapshotTooOld => failure,
-            state => return state,
-        };
-        // The last minutes need no window, but only a window knows what was dropped.
-        let retained = self
-            .parts
-            .clock
-            .unix_ms_ago(self.options.dead_rows_retention);
-        let is_one = matches!(scopes, [BackupScope::Collection { .. }]);
-        let is_recent = is_one && at.unix_ms() >= retained;
-        if !is_recent && !self.parts.recovery.window.is_zero() {
-            return Err(outside);
-        }
-        let live = self.live_state_at(&snapshot, scopes, at).await;
-        live.map_err(|failure| failure.within(outside))
-    }
-
-    /// Serves a moment from what the collections consist of at present: their definitions, if those
-    /// held then, and the changed and deleted rows that merges have not dropped yet.
-    async fn live_state_at(
-        &self,
-        snapshot: &CatalogSnapshot,
-        scopes: &[BackupScope],
-        at: Timestamp,
-    ) -> Result<PinnedState, Failure> {
-        let mut selection = select(snapshot, scopes)?;
-        if !scopes
-            .iter()
-            .any(|scope| matches!(scope, BackupScope::Collection { .. }))
-        {
-            selection.collections.retain(|meta| meta.created <= at);
-        }
-        for meta in &selection.collections {
-            meta.check_moment(at)?;
-        }
-        let exported = self.export_all(selection, at).await;
-        exported.map_err(|failure| match failure.code {
-            Code::Conflict | Code::SnapshotTooOld => Failure::invalid(format!(
-                "rows of {} are gone ({failure}): choose a time within coordinator.dead_rows_retention, or restore a backup",
-                at.to_utc()
-            )),
-            _ => failure,
-        })
-    }
-
     pub(super) async fn restore_at(
         &self,
         restore: &RestoreAt,
@@ -112,11 +37,31 @@ impl RestoreService {
             *drops_ttl,
         )?;
         let before = self.published_before(claim).await?;
-        if before.is_all {
-            return Ok(before.report);
-        }
         progress.enter("reading the state");
-        let pinned = self.state_at(scope.as_slice(), *at).await?;
+        // Of several collections the state is read in any case, to name those that are left out.
+        let pinned = match scope {
+            None => self.collections_at(None, *at).await?,
+            Some(BackupScope::Database(name)) => self.collections_at(Some(name), *at).await?,
+            Some(BackupScope::Collection { .. }) if before.is_all => return Ok(before.report),
+            Some(BackupScope::Collection {
+                database,
+                collection,
+            }) => {
+                let asked = CollectionName {
+                    database: database.clone(),
+                    collection: collection.clone(),
+                };
+                let (pinned, name) = self.collection_at(&asked, *at).await?;
+                let to = Destination {
+                    database: Some(to.database.unwrap_or(database)),
+                    collection: Some(to.collection.unwrap_or(&name)),
+                    ..to
+                };
+                return self
+                    .restore_state(&pinned, to, before, progress, claim)
+                    .await;
+            }
+        };
         let notes = self.about_others(scope.as_ref(), &pinned.state);
         let mut report = self
             .restore_state(&pinned, to, before, progress, claim)
@@ -180,9 +125,6 @@ impl RestoreService {
 
     /// Says what a restore of several collections leaves out.
     fn about_others(&self, scope: Option<&BackupScope>, state: &BackedUpState) -> Vec<String> {
-        if matches!(scope, Some(BackupScope::Collection { .. })) {
-            return Vec::new();
-        }
         let snapshot = self.parts.catalog.snapshot();
         let mut notes = Vec::new();
         if self.parts.recovery.window.is_zero() {
@@ -206,6 +148,7 @@ impl RestoreService {
 
     /// Publishes the collections of a state as branches, each replacing the collection of the same
     /// name. Creates the databases that do not exist, and leaves out what was published `before`.
+    /// One of several that can't be restored is left out too, and named in the report.
     pub(super) async fn restore_state(
         &self,
         pinned: &PinnedState,
@@ -215,6 +158,17 @@ impl RestoreService {
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         let (state, since) = (&pinned.state, self.parts.clock.monotonic());
+        let (mut report, mut noted) = (before.report, Vec::new());
+        report.damage.extend(pinned.left_out.iter().cloned());
+        let leave_out = |name: &CollectionName, failure: Failure| {
+            if state.collections.len() == 1 || !concerns_one(&failure) {
+                return Err(failure);
+            }
+            let (database, name) = (&name.database, &name.collection);
+            Ok(format!(
+                "collection {database}.{name} is left out: {failure}"
+            ))
+        };
         let mut named = Vec::with_capacity(state.collections.len());
         for collection in &state.collections {
             let meta = &collection.meta;
@@ -231,19 +185,28 @@ impl RestoreService {
             let name = to.name_of(&database.name, &meta.name);
             check_name(NameOf::Database, &name.database)?;
             check_name(NameOf::Collection, &name.collection)?;
-            self.check_no_alias(&name)?;
-            named.push((collection, name));
+            match self.check_no_alias(&name) {
+                Ok(()) => named.push((collection, name)),
+                Err(failure) => report.damage.push(leave_out(&name, failure)?),
+            }
         }
         let _not_given_up = self.branch_lock.read().await;
         progress.enter("publishing");
         let points = self.points_after(state.ts).await?;
-        let (mut report, mut noted) = (before.report, Vec::new());
         let mut ready = Vec::with_capacity(named.len());
         for (collection, name) in named {
-            let mut meta = self
-                .branch_of(state, collection, &name, &points, &mut report)
-                .await?;
-            self.check_shared_files(&meta, since).await?;
+            let branch = self.branch_of(state, collection, &name, &points, &mut report);
+            let mut meta = match branch.await {
+                Ok(meta) => meta,
+                Err(failure) => {
+                    report.damage.push(leave_out(&name, failure)?);
+                    continue;
+                }
+            };
+            if let Err(failure) = self.check_shared_files(&meta, since).await {
+                report.damage.push(leave_out(&name, failure)?);
+                continue;
+            }
             report.notes.extend(settle_ttl(&mut meta, to.drops_ttl));
             noted.extend(note_branch(collection.meta.id, meta.id, collection.rows()));
             ready.push((name, meta, collection.rows()));

@@ -3,6 +3,12 @@
 //! The rows that matched a filter then are compared with the current rows with the same keys. What
 //! is missing or differs is written again, like an upsert. Both states are read from files, so the
 //! collection need not be loaded. A second run finds nothing more to write.
+//!
+//! | module   | what it knows                                        |
+//! |----------|------------------------------------------------------|
+//! | `fields` | how rows of an earlier schema become rows of today's |
+
+mod fields;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -10,12 +16,15 @@ use std::{
     time::Duration,
 };
 
-use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
+use arrow_array::{RecordBatch, UInt32Array};
 use arrow_select::take::take_record_batch;
 use holdfast_backup::{ExportedCollection, Progress};
 use holdfast_expr::Predicate;
 use holdfast_meta::{CollectionMeta, KeyPartitions};
-use holdfast_node_api::write::{EncodedRows, WritePart, WriteRequest};
+use holdfast_node_api::{
+    coordinator::CollectionName,
+    write::{EncodedRows, WritePart, WriteRequest},
+};
 use holdfast_runtime::CpuPool;
 use holdfast_scan::{IndexFiles, Query, open_segment};
 use holdfast_segment::{QuerySpec, Rows, SealedSegment};
@@ -25,6 +34,7 @@ use holdfast_types::{
     columns,
 };
 
+use self::fields::{FieldMap, are_related};
 use crate::RestoreService;
 
 /// Rows compared and written per batch, unless they are large.
@@ -39,8 +49,11 @@ const WRITE_PAUSE: Duration = Duration::from_millis(200);
 struct RowRestore<'r> {
     then: &'r ExportedCollection,
     now: &'r ExportedCollection,
-    /// Reads every field of the rows that match.
-    spec: QuerySpec,
+    fields: FieldMap,
+    /// Reads the rows that matched then.
+    old_spec: QuerySpec,
+    /// Reads today's rows, once it has their keys.
+    new_spec: QuerySpec,
     is_dry_run: bool,
     /// Not the threads that answer searches.
     pool: Arc<CpuPool>,
@@ -60,42 +73,70 @@ impl RestoreService {
             at,
             is_dry_run,
         } = restore;
-        // An invalid filter is rejected before anything is exported.
-        let snapshot = self.parts.catalog.snapshot();
-        let meta = snapshot.resolve(database, collection)?;
-        let schema = Arc::clone(&meta.schema);
-        let filter = parse(filter, &schema, &meta.zone())?;
+        let name = CollectionName {
+            database: database.clone(),
+            collection: collection.clone(),
+        };
         let scopes = [BackupScope::Collection {
             database: database.clone(),
             collection: collection.clone(),
         }];
+        let target = self.resolve(&name)?.id;
         progress.enter("reading the state");
-        let past = self.state_at(&scopes, *at).await?;
+        let (past, _) = self.collection_at(&name, *at).await?;
+        let then = past.only()?;
+        let filter = parse(filter, &then.meta.schema, &then.meta.zone())?;
         let present = self.present_state(&scopes).await?;
-        let (then, now) = (past.only()?, present.only()?);
-        let partitions = same_partitions(&then.meta, &now.meta, &schema)?;
-        let partitions: Vec<_> = match schema.partition_key() {
-            Some(_) => vec![None],
-            None => partitions.into_iter().map(Some).collect(),
+        let now = present.only()?;
+        if now.meta.id != target {
+            let problem =
+                format!("another collection got the name {collection} meanwhile: try again");
+            return Err(Failure::new(Code::Conflict, problem));
+        }
+        if let Some(other) = self.parts.catalog.snapshot().collection(then.meta.id)
+            && !are_related(&then.meta, &now.meta)
+        {
+            return Err(Failure::invalid(format!(
+                "at {} the name {collection} belonged to another collection, which is called {} today: name that one, or choose a later time",
+                at.to_utc(),
+                other.name
+            )));
+        }
+        let fields = FieldMap::new(&then.meta, &now.meta)?;
+        let mut report = BackupReport::default();
+        for field in &fields.dropped {
+            let note = format!("field {field} was dropped since then, and its values stay gone");
+            report.notes.push(note);
+        }
+        let new_spec = QuerySpec {
+            filter: None,
+            keys: None,
+            fields: fields.read_today(),
+            limit: Some(PAGE_ROWS),
+            after: None,
+            // An export has only the rows of its moment.
+            at: present.state.ts,
+            ttl_before: now.meta.expired(|age| self.parts.clock.unix_ms_ago(age)),
         };
+        let had_expiry =
+            (now.meta.ttl_field()).is_none_or(|it| fields.earlier(it.id) == Some(it.id));
         let mut work = RowRestore {
             then,
             now,
-            spec: QuerySpec {
+            old_spec: QuerySpec {
                 filter: Some(filter),
-                keys: None,
-                fields: schema.fields.iter().map(|field| field.id).collect(),
-                limit: Some(PAGE_ROWS),
-                after: None,
-                // An export has only the rows of its moment.
-                at: present.state.ts,
-                ttl_before: now.meta.expired(|age| self.parts.clock.unix_ms_ago(age)),
+                fields: fields.read_then(),
+                ttl_before: new_spec.ttl_before.filter(|_| had_expiry),
+                ..new_spec.clone()
             },
+            new_spec,
+            fields,
             is_dry_run: *is_dry_run,
             pool: CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?,
             counts: RestoredRows::default(),
         };
         progress.enter("comparing rows");
+        let partitions = self.pair_partitions(&work, &mut report).await?;
         for shard in now.meta.shard_ids() {
             for partition in &partitions {
                 let restored = self.restore_partition(&mut work, shard.index, *partition);
@@ -104,10 +145,44 @@ impl RestoreService {
                     .map_err(|failure| work.after_writes(failure))?;
             }
         }
-        Ok(BackupReport {
-            rows: Some(work.counts),
-            ..BackupReport::default()
-        })
+        report.rows = Some(work.counts);
+        Ok(report)
+    }
+
+    /// The partitions for [`Self::restore_partition`]. Reports the dropped ones that had matching rows.
+    async fn pair_partitions(
+        &self,
+        work: &RowRestore<'_>,
+        report: &mut BackupReport,
+    ) -> Result<Vec<Option<(PartitionId, PartitionId)>>, Failure> {
+        let (then, now, pool) = (&work.then.meta, &work.now.meta, &work.pool);
+        if now.schema.partition_key().is_some() {
+            return Ok(vec![None]);
+        }
+        let mut pairs = Vec::new();
+        for was in &then.partitions {
+            if let Some(is) = now.partition(&was.name) {
+                pairs.push(Some((was.id, is.id)));
+                continue;
+            }
+            for shard in then.shard_ids() {
+                let segments = self
+                    .open_rows(work.then, shard.index, Some(was.id), pool)
+                    .await?;
+                let any = QuerySpec {
+                    limit: Some(1),
+                    ..work.old_spec.clone()
+                };
+                if !self.read_page(any, then, &segments, pool).await?.is_empty() {
+                    report.damage.push(format!(
+                        "the rows of partition {} are left out, because it was dropped since then: create it, and run the command again",
+                        was.name
+                    ));
+                    break;
+                }
+            }
+        }
+        Ok(pairs)
     }
 
     /// Restores the rows of one shard and partition, given by its ids then and now. `None` stands
@@ -129,22 +204,25 @@ impl RestoreService {
         loop {
             let page = QuerySpec {
                 after,
-                ..work.spec.clone()
+                ..work.old_spec.clone()
             };
-            let old = self.read_page(page, &meta, &old_segments, &pool).await?;
+            let old = self
+                .read_page(page, &work.then.meta, &old_segments, &pool)
+                .await?;
             if old.is_empty() {
                 return Ok(());
             }
             let same_keys = QuerySpec {
-                filter: None,
                 keys: Some(keys_of(&old)?),
-                ..work.spec.clone()
+                ..work.new_spec.clone()
             };
             let new = self
                 .read_page(same_keys, &meta, &new_segments, &pool)
                 .await?;
-            let of = Arc::clone(&meta);
-            let compared = pool.run(move || compare(&of, is, &old, &new)).await??;
+            let (of, fields) = (Arc::clone(&meta), work.fields.clone());
+            let compared = pool
+                .run(move || compare(&of, &fields, is, &old, &new))
+                .await??;
             if !compared.to_write.is_empty() && !work.is_dry_run {
                 self.write_rows(&meta, shard, compared.to_write).await?;
             }
@@ -250,38 +328,6 @@ fn parse(filter: &str, schema: &CollectionSchema, zone: &Zone) -> Result<Arc<Pre
     ))
 }
 
-/// The old and current ids of each partition of that time. Rejects rows that no longer fit.
-fn same_partitions(
-    then: &CollectionMeta,
-    now: &CollectionMeta,
-    schema: &CollectionSchema,
-) -> Result<Vec<(PartitionId, PartitionId)>, Failure> {
-    let refused = |what: String| {
-        Failure::invalid(format!(
-            "collection {} {what} since then: restore it --as another name, and copy the rows from there",
-            now.name
-        ))
-    };
-    let is_same = |meta: &CollectionMeta| {
-        meta.schema.fields == schema.fields && meta.schema.functions == schema.functions
-    };
-    if !is_same(then)
-        || !is_same(now)
-        || then.shards.len() != now.shards.len()
-        || then.num_partitions != now.num_partitions
-    {
-        return Err(refused("has got another schema".to_owned()));
-    }
-    let partitions = then
-        .partitions
-        .iter()
-        .map(|was| match now.partition(&was.name) {
-            Some(is) => Ok((was.id, is.id)),
-            None => Err(refused(format!("has lost its partition {}", was.name))),
-        });
-    partitions.collect()
-}
-
 /// What a page of old rows needs.
 struct Compared {
     counts: RestoredRows,
@@ -295,45 +341,44 @@ struct Compared {
 /// Rows go to `partition`, or else where their partition key says.
 fn compare(
     meta: &CollectionMeta,
+    fields: &FieldMap,
     partition: Option<PartitionId>,
     old: &Rows,
     new: &Rows,
 ) -> Result<Compared, Failure> {
-    let schema = &*meta.schema;
     let (old_keys, new_keys) = (keys_of(old)?, keys_of(new)?);
-    let (old_values, new_values) = (values_of(schema, old)?, values_of(schema, new)?);
+    let pairs = fields.pairs(&old.batch, &new.batch)?;
     let (mut counts, mut last) = (RestoredRows::default(), None);
-    let (mut is_written, mut next) = (vec![false; old.len()], 0);
+    let (mut restored, mut next) = (Vec::new(), 0);
     for (row, key) in old_keys.iter().enumerate() {
         if new.is_cut && next == new_keys.len() {
             break;
         }
         if next < new_keys.len() && new_keys.get(next) == key {
-            let mut pairs = old_values.iter().zip(&new_values);
-            is_written[row] = pairs.any(|(old, new)| *old.slice(row, 1) != *new.slice(next, 1));
-            match is_written[row] {
-                true => counts.changed += 1,
-                false => counts.unchanged += 1,
+            if (pairs.iter()).any(|(old, new)| *old.slice(row, 1) != *new.slice(next, 1)) {
+                restored.push((row, Some(next)));
+                counts.changed += 1;
+            } else {
+                counts.unchanged += 1;
             }
             next += 1;
         } else {
-            is_written[row] = true;
+            restored.push((row, None));
             counts.deleted += 1;
         }
         last = Some(key);
     }
+    let all = fields.convert(&old.batch, &new.batch, &restored)?;
     let partitions = match partition {
-        Some(partition) => vec![partition; old.len()],
-        None => key_partitions(meta, old)?,
+        Some(partition) => vec![partition; all.num_rows()],
+        None => key_partitions(meta, &all)?,
     };
     let mut written: BTreeMap<PartitionId, Vec<u32>> = BTreeMap::new();
-    for row in (0..old.len()).filter(|row| is_written[*row]) {
-        written.entry(partitions[row]).or_default().push(row as u32);
+    for (row, partition) in (0..).zip(partitions) {
+        written.entry(partition).or_default().push(row);
     }
-    let encode = |rows: Vec<u32>| {
-        let all = RecordBatch::try_new(columns::row_schema(schema), old_values.clone())?;
-        EncodedRows::encode(take_record_batch(&all, &UInt32Array::from(rows))?)
-    };
+    let encode =
+        |rows: Vec<u32>| EncodedRows::encode(take_record_batch(&all, &UInt32Array::from(rows))?);
     let to_write: Result<Vec<_>, _> = written
         .into_iter()
         .map(|(partition, rows)| encode(rows).map(|rows| (partition, rows)))
@@ -347,9 +392,9 @@ fn compare(
 }
 
 /// The partition of each row, by its partition key.
-fn key_partitions(meta: &CollectionMeta, rows: &Rows) -> Result<Vec<PartitionId>, Failure> {
+fn key_partitions(meta: &CollectionMeta, rows: &RecordBatch) -> Result<Vec<PartitionId>, Failure> {
     let key = meta.schema.partition_key();
-    let column = key.and_then(|key| columns::column(&rows.batch, key.id));
+    let column = key.and_then(|key| columns::column(rows, key.id));
     let values = column.and_then(|column| PkList::from_array(&**column));
     let values = values.ok_or_else(|| Failure::internal("a query left out the partition key"))?;
     let partitions = KeyPartitions::of(meta)?;
@@ -360,13 +405,4 @@ fn key_partitions(meta: &CollectionMeta, rows: &Rows) -> Result<Vec<PartitionId>
 fn keys_of(rows: &Rows) -> Result<PkList, Failure> {
     let keys = PkList::from_array(&**rows.batch.column(0));
     keys.ok_or_else(|| Failure::internal("the first column of a query has no keys"))
-}
-
-/// The columns of all fields, in the order of the schema.
-fn values_of(schema: &CollectionSchema, rows: &Rows) -> Result<Vec<ArrayRef>, Failure> {
-    let values = schema.fields.iter().map(|field| {
-        let column = columns::column(&rows.batch, field.id).cloned();
-        column.ok_or_else(|| Failure::internal(format!("a query left out field {}", field.name)))
-    });
-    values.collect()
 }

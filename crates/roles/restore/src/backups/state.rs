@@ -31,6 +31,8 @@ const RENEWAL: Duration = Duration::from_secs(30);
 pub(crate) struct PinnedState {
     pub(crate) state: BackedUpState,
     pub(crate) pins: Vec<Pin>,
+    /// A line for each collection that it should have, and lacks.
+    pub(crate) left_out: Vec<String>,
 }
 
 impl PinnedState {
@@ -130,7 +132,7 @@ impl RestoreService {
     }
 
     /// Asks the shard owners to export collections whose definitions held at `ts`.
-    pub(super) async fn export_all(
+    pub(crate) async fn export_all(
         &self,
         selection: Selection,
         ts: Timestamp,
@@ -159,6 +161,7 @@ impl RestoreService {
                 next_id: self.parts.catalog.next_id().await?,
             },
             pins: pins.into_iter().flatten().collect(),
+            left_out: Vec::new(),
         })
     }
 

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use holdfast_meta::{CollectionMeta, DatabaseMeta, Definition};
 use holdfast_storage::history::Subject;
-use holdfast_types::{Code, DatabaseId, Failure, Timestamp, backup::BackupScope};
+use holdfast_types::{Code, Coded, DatabaseId, Failure, Timestamp, backup::BackupScope};
 
 use super::{moments::Past, replay::Target};
 use crate::{RestoreService, backups::PinnedState};
@@ -23,7 +23,7 @@ impl RestoreService {
     ///
     /// # Errors
     /// `CollectionNotFound` or `DatabaseNotFound` if there is none in the window. Otherwise as
-    /// [`Self::state_in_window`].
+    /// [`Self::collection_at`].
     pub(crate) async fn dropped_state(&self, scope: &BackupScope) -> Result<PinnedState, Failure> {
         let past = self.past().await?;
         let (name, only) = match scope {
@@ -73,7 +73,7 @@ impl RestoreService {
     ///
     /// # Errors
     /// `PartitionNotFound` if none of this name was dropped in the window. Otherwise as
-    /// [`Self::state_in_window`].
+    /// [`Self::collection_at`].
     pub(crate) async fn state_with_partition(
         &self,
         database: &str,
@@ -151,7 +151,25 @@ impl RestoreService {
             if exists || ts > past.now {
                 continue;
             }
-            match self.window.history.definition_before(subject, ts).await? {
+            let definition = match self.window.history.definition_before(subject, ts).await {
+                Err(error) if error.code() == Code::Corrupt => {
+                    let found = past.unreadable(subject, ts, error);
+                    // An earlier one of the same name must not be taken for the last.
+                    let is_wanted = match subject {
+                        Subject::Database(_) => found.may_be_called(database),
+                        Subject::Collection(_) => {
+                            ids.iter().any(|id| found.may_be_in(*id))
+                                && only.is_some_and(|name| found.may_be_called(name))
+                        }
+                    };
+                    match is_wanted {
+                        true => return Err(found.failure),
+                        false => continue,
+                    }
+                }
+                read => read?,
+            };
+            match definition {
                 Some(Definition::Database(found)) if found.name == database => {
                     ids.push(found.id);
                     last.get_or_insert_with(|| Arc::new(found));

@@ -9,6 +9,7 @@ use std::{
 };
 
 use holdfast_meta::CollectionMeta;
+use holdfast_storage::history::Subject;
 use holdfast_types::{
     ChannelId, Code, Failure, PkList, Timestamp,
     backup::{BackupReport, History, HistoryEvent},
@@ -59,7 +60,7 @@ impl RestoreService {
     /// Deletes are looked for from `deletes_since` on.
     ///
     /// # Errors
-    /// As [`Self::state_in_window`].
+    /// As [`Self::collection_at`].
     pub(crate) async fn history(
         &self,
         database: &str,
@@ -78,7 +79,13 @@ impl RestoreService {
                     .meta
             }
         };
-        let mut changes = self.changes_of(&past, meta.id, Timestamp::ZERO).await?;
+        let is_needed =
+            |of: Option<Subject>| of.is_none_or(|of| of == Subject::Collection(meta.id));
+        let holes = self.window.history.check_where(is_needed).await?;
+        let mut damage: Vec<String> = holes.into_iter().map(|hole| hole.problem).collect();
+        let mut changes = self
+            .readable_changes_of(&past, meta.id, Timestamp::ZERO)
+            .await?;
         changes.retain(|(ts, _)| *ts <= past.now);
         let from = self.begin_of(&past, &meta, &changes)?;
         let dropped = changes.last().filter(|_| present.is_none());
@@ -89,6 +96,14 @@ impl RestoreService {
         let (mut events, mut notes) = (Vec::new(), Vec::new());
         for (i, (ts, before)) in changes.iter().enumerate().filter(|(_, c)| c.0 >= from) {
             let next = changes.get(i + 1);
+            // What a change has led to is unknown if the next one is in a hole.
+            let listed = past
+                .listing
+                .changes(Subject::Collection(meta.id), *ts)
+                .next();
+            if listed.filter(|ts| *ts <= past.now) != next.map(|(ts, _)| *ts) {
+                continue;
+            }
             let after = next.map_or(present.map(|meta| &**meta), |(_, next)| next.as_ref());
             let found = differences(before.as_ref(), after).into_iter();
             events.extend(found.map(|what| HistoryEvent { ts: *ts, what }));
@@ -98,7 +113,11 @@ impl RestoreService {
                 // The catalog has the timestamp of the last channel, and a restore must be before all.
                 let since = earlier(after.truncated, TRUNCATE_SPREAD).max(before.truncated.next());
                 let found = self.removals(&past, &meta, since.max(from), after.truncated);
-                let first = or_note(found.await, "a truncate may have begun earlier", &mut notes)?;
+                let first = or_damage(
+                    found.await,
+                    "a truncate may have begun earlier",
+                    &mut damage,
+                )?;
                 events.push(HistoryEvent {
                     ts: first.first_truncate.unwrap_or(after.truncated),
                     what: "truncated".to_owned(),
@@ -114,14 +133,18 @@ impl RestoreService {
         let found = self
             .removals(&past, &meta, deletes_since.max(from), to)
             .await;
-        events.extend(or_note(found, "deletes are not shown", &mut notes)?.largest_runs());
+        events.extend(or_damage(found, "deletes are not shown", &mut damage)?.largest_runs());
         if present.is_some() {
-            notes.extend(self.about_predecessor(&past, database, &meta).await?);
+            notes.extend(match self.about_predecessor(&past, database, &meta).await {
+                Err(hole) if hole.code == Code::Corrupt => Some(hole.message),
+                note => note?,
+            });
         }
         events.sort_by_key(|event| event.ts);
         Ok(BackupReport {
             history: Some(History { from, to, events }),
             notes,
+            damage,
             ..BackupReport::default()
         })
     }
@@ -235,17 +258,17 @@ impl Removals {
     }
 }
 
-/// A gap in the archive does not hide the other events: it becomes a note.
-fn or_note(
+/// A gap in the archive does not hide the other events: it is reported beside them.
+fn or_damage(
     found: Result<Removals, Failure>,
     consequence: &str,
-    notes: &mut Vec<String>,
+    damage: &mut Vec<String>,
 ) -> Result<Removals, Failure> {
     found.or_else(|failure| {
         if failure.code != Code::Corrupt {
             return Err(failure);
         }
-        notes.push(format!("{consequence}: {failure}"));
+        damage.push(format!("{consequence}: {failure}"));
         Ok(Removals::default())
     })
 }

@@ -1,4 +1,4 @@
-//! Definitions and rows at a moment of the window, and which moments are refused.
+//! The changes of a collection within the window, and which moments are refused.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,23 +7,19 @@ use holdfast_backup::{BackedUpState, ExportedCollection};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta, Definition, FormatLevel};
 use holdfast_storage::{
     gc::Pin,
-    history::{Listing, Subject},
+    history::{Inventory, Listing, Subject},
 };
-use holdfast_types::{
-    Code, CollectionId, Failure, Timestamp,
-    backup::{BackupScope, Logins},
-};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::Logins};
 
-use super::{READS, WINDOW, replay::Target};
-use crate::{
-    RestoreService,
-    backups::{PinnedState, Selection, select},
-};
+use super::{READS, WINDOW};
+use crate::{RestoreService, backups::PinnedState};
 
 /// The catalog, and the history that leads to it.
 pub(super) struct Past {
     pub(super) snapshot: Arc<CatalogSnapshot>,
+    /// Includes the objects that are missing, so that no reader takes a hole for "no change".
     pub(super) listing: Listing,
+    pub(super) inventory: Inventory,
     /// The history has nothing before this.
     pub(super) begin: Timestamp,
     /// Every later change has a higher timestamp.
@@ -34,53 +30,6 @@ pub(super) struct Past {
 pub(super) type Before = (Timestamp, Option<CollectionMeta>);
 
 impl RestoreService {
-    /// The state of these scopes, or of everything, at a moment that has passed. Names are those of that moment.
-    ///
-    /// # Errors
-    /// `SnapshotTooOld` for a moment outside the window; `DatabaseNotFound`, `CollectionNotFound`;
-    /// `Corrupt` for damage, and for a gap in the archive; or a node or a store is unreachable.
-    pub(crate) async fn state_in_window(
-        &self,
-        scopes: &[BackupScope],
-        at: Timestamp,
-    ) -> Result<PinnedState, Failure> {
-        let past = self.past().await?;
-        let then = self.catalog_at(&past, at).await?;
-        let Selection {
-            databases,
-            collections,
-        } = select(&then, scopes)
-            .map_err(|failure| failure.within(format_args!("at {}", at.to_utc())))?;
-        let (mut exported, mut pins, mut targets) = (Vec::new(), Vec::new(), Vec::new());
-        for meta in collections {
-            let changes = self.changes_of(&past, meta.id, at).await?;
-            self.check_in_window(&past, &meta, &changes, at)?;
-            // The owners of its shards have the newest segments and indexes, and need no replay. But
-            // they can't tell whether merges have dropped rows that expired since.
-            if changes.is_empty() && !meta.has_ttl() {
-                match self.export(Arc::clone(&meta), at).await {
-                    Ok((collection, kept)) => {
-                        exported.push(collection);
-                        pins.extend(kept);
-                        continue;
-                    }
-                    Err(failure) => {
-                        tracing::debug!(collection = %meta.id, error = %failure, "the moment is replayed");
-                    }
-                }
-            }
-            targets.push(Target {
-                meta,
-                at,
-                base_until: at,
-            });
-        }
-        let (replayed, kept) = self.replay(&past.listing, &targets).await?;
-        exported.extend(replayed);
-        pins.extend(kept);
-        self.pinned_state(at, databases, exported, pins).await
-    }
-
     /// The present catalog and its history.
     ///
     /// # Errors
@@ -98,54 +47,21 @@ impl RestoreService {
     ) -> Result<Past, Failure> {
         snapshot.require_level(FormatLevel::V2, "the recovery window")?;
         // After the snapshot, so that it has every change of that.
-        let listing = self.window.history.list().await?;
+        let (listing, inventory) = self.window.history.list_expected().await?;
         let oldest = listing.oldest_base().ok_or_else(|| {
-            let problem = format!("no recovery window is kept: {WINDOW} is zero");
+            let problem = match self.parts.recovery.window.is_zero() {
+                true => format!("no recovery window is kept: {WINDOW} is zero"),
+                false => "the recovery window has not begun: history/ has no base".to_owned(),
+            };
             Failure::new(Code::SnapshotTooOld, problem)
         })?;
         Ok(Past {
             snapshot,
             listing,
+            inventory,
             begin: oldest.ts,
             now,
         })
-    }
-
-    /// The catalog at a moment of the window.
-    ///
-    /// # Errors
-    /// As [`Self::state_in_window`].
-    pub(crate) async fn catalog_in_window(
-        &self,
-        at: Timestamp,
-    ) -> Result<CatalogSnapshot, Failure> {
-        self.catalog_at(&self.past().await?, at).await
-    }
-
-    async fn catalog_at(&self, past: &Past, at: Timestamp) -> Result<CatalogSnapshot, Failure> {
-        if at < past.begin {
-            return Err(outside(at, "the recovery window", past.begin));
-        }
-        if let Some((after, until)) = past.listing.gap_at(at) {
-            let (at, after, until) = (at.to_utc(), after.to_utc(), until.to_utc());
-            let problem = format!(
-                "{at} is in a gap of the history: the second bucket missed when definitions changed between {after} and {until}; choose a time before or after that"
-            );
-            return Err(Failure::new(Code::SnapshotTooOld, problem));
-        }
-        let mut reads = Vec::new();
-        for (subject, _) in past.listing.changed() {
-            let next = past.listing.changes(subject, at).next();
-            reads.extend(next.map(|ts| async move {
-                let before = self.window.history.key_before(subject, ts).await;
-                before.map(|before| (ts, before))
-            }));
-        }
-        let mut keys: Vec<_> = stream::iter(reads).buffered(READS).try_collect().await?;
-        // Two databases may have had the same key. The earliest change counts, so it is applied last.
-        keys.sort_by_key(|(ts, _)| std::cmp::Reverse(*ts));
-        let keys: Vec<_> = keys.into_iter().map(|(_, before)| before).collect();
-        Ok(past.snapshot.with_earlier(&keys)?)
     }
 
     /// A collection before each of its changes after `after`, in order.
@@ -158,6 +74,21 @@ impl RestoreService {
         let changes = past.listing.changes(Subject::Collection(id), after);
         let reads: Vec<_> = changes.map(|ts| self.before(id, ts)).collect();
         stream::iter(reads).buffered(READS).try_collect().await
+    }
+
+    /// Like [`Self::changes_of`], without those in holes. Enough to tell where its window begins,
+    /// because a replay checks that the objects are still there.
+    pub(super) async fn readable_changes_of(
+        &self,
+        past: &Past,
+        id: CollectionId,
+        after: Timestamp,
+    ) -> Result<Vec<Before>, Failure> {
+        let changes = past.listing.changes(Subject::Collection(id), after);
+        let reads: Vec<_> = changes.map(|ts| self.before(id, ts)).collect();
+        let mut read: Vec<_> = stream::iter(reads).buffered(READS).collect().await;
+        read.retain(|change| !matches!(change, Err(failure) if failure.code == Code::Corrupt));
+        read.into_iter().collect()
     }
 
     /// A collection before its change at `ts`.
@@ -237,7 +168,11 @@ impl RestoreService {
             users: None,
             next_id: self.parts.catalog.next_id().await?,
         };
-        Ok(PinnedState { state, pins })
+        Ok(PinnedState {
+            state,
+            pins,
+            left_out: Vec::new(),
+        })
     }
 }
 
@@ -247,7 +182,7 @@ pub(super) fn earlier(ts: Timestamp, by: Duration) -> Timestamp {
     Timestamp(ts.0.saturating_sub(Timestamp::from_unix_ms(ms).0))
 }
 
-fn outside(at: Timestamp, window: &str, begin: Timestamp) -> Failure {
+pub(super) fn outside(at: Timestamp, window: &str, begin: Timestamp) -> Failure {
     let (at, begin) = (at.to_utc(), begin.to_utc());
     Failure::new(
         Code::SnapshotTooOld,

@@ -40,6 +40,10 @@ impl RestoreService {
         let horizon = horizons.values().copied().chain(default).min();
         let had_base = listing.oldest_base().is_some();
         let pruned = history.prune(listing, horizon, self.wall_clock()).await;
+        // On a full disk this may fail, and garbage has to be collected all the more.
+        if let Err(error) = history.prune_inventory().await {
+            tracing::warn!(%error, "the inventory of the history could not be pruned yet; it is tried again");
+        }
         if horizon.is_none() && had_base {
             *self.window.written.lock().await = Written::default();
         }

@@ -14,6 +14,8 @@ const IDLE_MAX: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) request: OpenMomentRequest,
+    /// The collection that had the name when it was made. With another, the name may mean other rows.
+    pub(super) holder: Option<CollectionId>,
     pub(super) id: CollectionId,
     /// Its memory on query-nodes.
     pub(super) bytes: u64,
@@ -142,6 +144,7 @@ mod tests {
         for at in 1..=3 {
             branches.add(Open {
                 request: moment(at),
+                holder: None,
                 id: CollectionId(at.cast_signed()),
                 bytes: 20,
                 last_read: Duration::from_secs(at),

@@ -1,0 +1,153 @@
+//! How rows of an earlier schema become rows of today's.
+
+use std::{collections::HashMap, sync::Arc};
+
+use arrow_array::{ArrayRef, RecordBatch};
+use arrow_select::interleave::interleave;
+use holdfast_index::Cancel;
+use holdfast_meta::CollectionMeta;
+use holdfast_segment::{default_column, function_output};
+use holdfast_types::{CollectionSchema, Failure, FieldId, FieldSchema, columns};
+
+/// The fields that two definitions have in common.
+#[derive(Clone, Debug)]
+pub(super) struct FieldMap {
+    today: Arc<CollectionSchema>,
+    /// Their ids then and today. What follows from other fields is computed again instead.
+    shared: Vec<(FieldId, FieldId)>,
+    /// The names of the fields that only the earlier one has.
+    pub(super) dropped: Vec<String>,
+}
+
+impl FieldMap {
+    /// # Errors
+    /// `InvalidArgument` if the earlier rows may not fit.
+    pub(super) fn new(then: &CollectionMeta, today: &CollectionMeta) -> Result<Self, Failure> {
+        let refused = |what: &str| {
+            Failure::invalid(format!(
+                "collection {} has got {what} since then: restore it --as another name, and copy the rows from there",
+                today.name
+            ))
+        };
+        let (old, new) = (&*then.schema, &*today.schema);
+        let key = |schema: &CollectionSchema| schema.partition_key().map(|key| key.name.clone());
+        if then.shards.len() != today.shards.len() {
+            return Err(refused("another number of shards"));
+        }
+        if key(old) != key(new) {
+            return Err(refused("another partition key"));
+        }
+        // A field that was dropped and added again is another field.
+        let is_same = |was: &FieldSchema, is: &FieldSchema| {
+            was.name == is.name && (was.id == is.id || !are_related(then, today))
+        };
+        let earlier = |is: &FieldSchema| stored(old).find(|was| is_same(was, is));
+        let mut shared = Vec::new();
+        for is in stored(new) {
+            let mut siblings = is.parent.into_iter().flat_map(|id| new.fields_of(id));
+            let may_be_absent = (is.nullable || is.default.is_some())
+                && new.function_of(is.id).is_none()
+                && siblings.all(|sibling| earlier(sibling).is_none());
+            match earlier(is) {
+                Some(was) if fits(was, is) => shared.push((was.id, is.id)),
+                Some(_) => return Err(refused(&format!("another type for field {}", is.name))),
+                None if may_be_absent => {}
+                None => return Err(refused(&format!("the required field {}", is.name))),
+            }
+        }
+        let dropped = stored(old).filter(|was| shared.iter().all(|(id, _)| *id != was.id));
+        Ok(Self {
+            today: Arc::clone(&today.schema),
+            dropped: dropped.map(|was| was.name.clone()).collect(),
+            shared,
+        })
+    }
+
+    /// The fields to read of the earlier rows.
+    pub(super) fn read_then(&self) -> Vec<FieldId> {
+        self.shared.iter().map(|(was, _)| *was).collect()
+    }
+
+    /// The fields to read of today's rows.
+    pub(super) fn read_today(&self) -> Vec<FieldId> {
+        stored(&self.today).map(|field| field.id).collect()
+    }
+
+    /// The id that a field of today had then.
+    pub(super) fn earlier(&self, id: FieldId) -> Option<FieldId> {
+        let found = self.shared.iter().find(|(_, is)| *is == id);
+        found.map(|(was, _)| *was)
+    }
+
+    /// The old and the new column of each common field.
+    pub(super) fn pairs<'b>(
+        &self,
+        old: &'b RecordBatch,
+        new: &'b RecordBatch,
+    ) -> Result<Vec<(&'b ArrayRef, &'b ArrayRef)>, Failure> {
+        let pairs = self.shared.iter();
+        let pairs = pairs.map(|(was, is)| Ok((column(old, *was)?, column(new, *is)?)));
+        pairs.collect()
+    }
+
+    /// Builds rows of today's schema. Each is given by its position in `old`, and in `new` if it still
+    /// exists. Then it keeps its values of later fields; otherwise those get their default, or null.
+    pub(super) fn convert(
+        &self,
+        old: &RecordBatch,
+        new: &RecordBatch,
+        rows: &[(usize, Option<usize>)],
+    ) -> Result<RecordBatch, Failure> {
+        let schema = &*self.today;
+        let failed = |e| Failure::internal(format!("restored rows can't be built: {e}"));
+        let of_old: Vec<_> = rows.iter().map(|(row, _)| (0, *row)).collect();
+        let of_new = rows
+            .iter()
+            .map(|(_, row)| row.map_or((1, 0), |row| (0, row)));
+        let of_new: Vec<_> = of_new.collect();
+        let mut values = HashMap::new();
+        for field in stored(schema) {
+            let default = || default_column(field, 1);
+            let picked = match self.earlier(field.id) {
+                Some(was) => interleave(&[&**column(old, was)?], &of_old),
+                None => interleave(&[&**column(new, field.id)?, &*default()], &of_new),
+            };
+            values.insert(field.id, picked.map_err(failed)?);
+        }
+        for function in schema.local_functions() {
+            let input = |id| values.get(&id).cloned();
+            // The offsets of an Arrow column have 32 bits.
+            let output =
+                function_output(function, schema, input, i32::MAX as usize, &Cancel::new())?;
+            values.insert(function.output, output);
+        }
+        let all = schema.fields.iter().filter_map(|it| values.remove(&it.id));
+        RecordBatch::try_new(columns::row_schema(schema), all.collect()).map_err(failed)
+    }
+}
+
+/// Whether two definitions go back to the same creation, through any restores and branches. Those keep
+/// the ids of fields, and the time of the first partition.
+pub(super) fn are_related(a: &CollectionMeta, b: &CollectionMeta) -> bool {
+    let created = |meta: &CollectionMeta| meta.partitions.first().map(|first| first.created);
+    created(a) == created(b)
+}
+
+/// The fields that don't follow from others.
+fn stored(schema: &CollectionSchema) -> impl Iterator<Item = &FieldSchema> {
+    let fields = schema.fields.iter();
+    fields.filter(|field| schema.local_functions().all(|it| it.output != field.id))
+}
+
+/// Whether every value of one field is a value of another.
+fn fits(was: &FieldSchema, is: &FieldSchema) -> bool {
+    (&was.data_type, was.dim, was.is_primary) == (&is.data_type, is.dim, is.is_primary)
+        && was.max_length <= is.max_length
+        && was.max_capacity <= is.max_capacity
+        && (is.nullable || !was.nullable)
+}
+
+fn column(batch: &RecordBatch, id: FieldId) -> Result<&ArrayRef, Failure> {
+    let found = columns::column(batch, id);
+    found.ok_or_else(|| Failure::internal(format!("a query left out field {id}")))
+}

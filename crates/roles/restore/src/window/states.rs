@@ -1,0 +1,310 @@
+//! The state of one collection, of a database, or of everything at a moment of the past.
+
+use std::sync::Arc;
+
+use holdfast_backup::ExportedCollection;
+use holdfast_meta::{CatalogSnapshot, CollectionMeta, FormatLevel};
+use holdfast_node_api::coordinator::CollectionName;
+use holdfast_storage::{gc::Pin, history::Subject};
+use holdfast_types::{Code, DatabaseId, Failure, Timestamp, backup::BackupScope};
+
+use super::{moments::Past, names::CatalogAt, replay::Target};
+use crate::{
+    RestoreService, STORE_WAIT,
+    backups::{PinnedState, Selection, select},
+};
+
+/// A moment that has passed.
+struct Moment {
+    at: Timestamp,
+    today: Arc<CatalogSnapshot>,
+    /// The history and the catalog then, or why the moment is outside the history.
+    recorded: Result<(Past, CatalogAt), Failure>,
+}
+
+/// The rows of some collections.
+#[derive(Default)]
+struct Gathered {
+    collections: Vec<ExportedCollection>,
+    pins: Vec<Pin>,
+    /// The collections whose moment is gone or damaged.
+    refused: Vec<(Arc<CollectionMeta>, Failure)>,
+}
+
+impl Gathered {
+    /// Notes a failure that concerns only this collection, and returns any other.
+    fn refuse(&mut self, meta: Arc<CollectionMeta>, failure: Failure) -> Result<(), Failure> {
+        if !concerns_one(&failure) {
+            return Err(failure);
+        }
+        self.refused.push((meta, failure));
+        Ok(())
+    }
+}
+
+impl RestoreService {
+    /// The collection that a name [means](CatalogAt::resolve) at `at`, as it was then, and the name
+    /// that a restore in place gives it. Its objects are in the server's own store.
+    ///
+    /// # Errors
+    /// `InvalidArgument` for a moment in the future, `SnapshotTooOld` for one outside the window;
+    /// `DatabaseNotFound`, `CollectionNotFound`; `Corrupt` for damage, a hole in the history or a gap
+    /// in the archive; or a node or a store is unreachable.
+    pub(crate) async fn collection_at(
+        &self,
+        name: &CollectionName,
+        at: Timestamp,
+    ) -> Result<(PinnedState, String), Failure> {
+        let reading = Box::pin(async {
+            let moment = self.moment(at).await?;
+            let (at, today) = (moment.at, &moment.today);
+            // The last minutes need no window.
+            let may_be_live = self.parts.recovery.window.is_zero()
+                || at >= self.start_of_window(self.options.dead_rows_retention);
+            let (meta, database, name) = match &moment.recorded {
+                Ok((past, then)) => {
+                    let meant = then.resolve(past, name).map_err(|f| dated(f, at))?;
+                    let database = then.database_of(&meant.then)?;
+                    (meant.then, database, meant.name)
+                }
+                Err(outside) if !may_be_live => return Err(outside.clone()),
+                // Only the history knows any other collection than today's.
+                Err(outside) => {
+                    let found = today.resolve(&name.database, &name.collection);
+                    let meta = found.map_err(|failure| failure.within(outside))?;
+                    let database = today.database(&name.database)?;
+                    (Arc::clone(meta), database, meta.name.clone())
+                }
+            };
+            let mut rows = self.gather(&moment, vec![meta], may_be_live).await?;
+            if let Some((_, failure)) = rows.refused.pop() {
+                return Err(failure);
+            }
+            let databases = vec![Arc::clone(database)];
+            let pinned = self.pinned_state(at, databases, rows.collections, rows.pins);
+            Ok::<_, Failure>((pinned.await?, name))
+        });
+        self.parts.store.unless_down(STORE_WAIT, reading).await
+    }
+
+    /// The collections that a database, or any, had at `at`, under their names then. Those whose
+    /// moment is gone or damaged are left out.
+    ///
+    /// # Errors
+    /// As [`Self::collection_at`], if no collection remains.
+    pub(crate) async fn collections_at(
+        &self,
+        database: Option<&str>,
+        at: Timestamp,
+    ) -> Result<PinnedState, Failure> {
+        let reading = Box::pin(async {
+            let moment = self.moment(at).await?;
+            let (at, may_be_live) = (moment.at, self.parts.recovery.window.is_zero());
+            let (catalog, mut left_out) = match &moment.recorded {
+                Ok((_, then)) => {
+                    let unreadable = unreadable_in(then, database).map_err(|f| dated(f, at))?;
+                    (&then.known, unreadable)
+                }
+                Err(_) if may_be_live => (&*moment.today, Vec::new()),
+                Err(outside) => return Err(outside.clone()),
+            };
+            let scope = database.map(|name| BackupScope::Database(name.to_owned()));
+            let Selection {
+                databases,
+                mut collections,
+            } = select(catalog, scope.as_slice())?;
+            if moment.recorded.is_err() {
+                collections.retain(|meta| meta.created <= at);
+            }
+            let rows = self.gather(&moment, collections, may_be_live).await?;
+            for (meta, failure) in rows.refused {
+                left_out.push(leave_out(catalog, meta.database, &meta.name, failure));
+            }
+            let lines: Vec<String> = left_out.iter().map(|it| it.message.clone()).collect();
+            if let Some(first) = left_out.first().filter(|_| rows.collections.is_empty()) {
+                let all = lines.len();
+                return Err(first
+                    .clone()
+                    .within(format!("none of {all} can be restored")));
+            }
+            let pinned = self.pinned_state(at, databases, rows.collections, rows.pins);
+            let mut pinned = pinned.await?;
+            pinned.left_out = lines;
+            Ok::<_, Failure>(pinned)
+        });
+        self.parts.store.unless_down(STORE_WAIT, reading).await
+    }
+
+    async fn moment(&self, at: Timestamp) -> Result<Moment, Failure> {
+        let (today, now) = self.present().await?;
+        today.require_level(FormatLevel::V2, "going back to a moment")?;
+        if at.unix_ms() > now.unix_ms() {
+            return Err(Failure::invalid(format!(
+                "{} is in the future: the server's time is {}",
+                at.to_utc(),
+                now.to_utc()
+            )));
+        }
+        let at = at.min(now);
+        let recorded = match self.past_of(Arc::clone(&today), now).await {
+            Ok(past) => self.catalog_at(&past, at).await.map(|then| (past, then)),
+            Err(failure) => Err(failure),
+        };
+        match recorded {
+            Err(failure) if failure.code != Code::SnapshotTooOld => Err(failure),
+            recorded => Ok(Moment {
+                at,
+                today,
+                recorded,
+            }),
+        }
+    }
+
+    /// The rows of collections at a moment. If `may_be_live`, those that the window lacks are taken
+    /// from what the collection consists of today.
+    async fn gather(
+        &self,
+        moment: &Moment,
+        collections: Vec<Arc<CollectionMeta>>,
+        may_be_live: bool,
+    ) -> Result<Gathered, Failure> {
+        let mut rows = match &moment.recorded {
+            Ok((past, _)) => Box::pin(self.gather_in_window(past, collections, moment.at)).await?,
+            Err(outside) => Gathered {
+                refused: (collections.into_iter().map(|it| (it, outside.clone()))).collect(),
+                ..Gathered::default()
+            },
+        };
+        for (meta, outside) in std::mem::take(&mut rows.refused) {
+            let may_be_live = may_be_live && outside.code == Code::SnapshotTooOld;
+            let Some(today) = moment.today.collection(meta.id).filter(|_| may_be_live) else {
+                rows.refused.push((meta, outside));
+                continue;
+            };
+            match Box::pin(self.live_state(today, Arc::clone(&meta), moment.at)).await {
+                Ok(live) => {
+                    rows.collections.extend(live.state.collections);
+                    rows.pins.extend(live.pins);
+                }
+                Err(failure) => rows.refuse(meta, failure.within(outside))?,
+            }
+        }
+        Ok(rows)
+    }
+
+    async fn gather_in_window(
+        &self,
+        past: &Past,
+        collections: Vec<Arc<CollectionMeta>>,
+        at: Timestamp,
+    ) -> Result<Gathered, Failure> {
+        let (mut rows, mut targets) = (Gathered::default(), Vec::new());
+        for meta in collections {
+            let changes = self.readable_changes_of(past, meta.id, at).await?;
+            if let Err(failure) = self.check_in_window(past, &meta, &changes, at) {
+                rows.refuse(meta, failure)?;
+                continue;
+            }
+            // The owners of its shards have the newest segments and indexes, and need no replay. But
+            // they can't tell whether merges have dropped rows that expired since.
+            if changes.is_empty() && !meta.has_ttl() {
+                match self.export(Arc::clone(&meta), at).await {
+                    Ok((collection, pins)) => {
+                        rows.collections.push(collection);
+                        rows.pins.extend(pins);
+                        continue;
+                    }
+                    Err(failure) => {
+                        tracing::debug!(collection = %meta.id, error = %failure, "the moment is replayed");
+                    }
+                }
+            }
+            targets.push(Target {
+                meta,
+                at,
+                base_until: at,
+            });
+        }
+        // A replay reads the archive once for all its collections. Halving finds those that fail it.
+        let mut groups = vec![&targets[..]];
+        while let Some(group) = groups.pop() {
+            match (self.replay(&past.listing, group).await, group) {
+                (Ok((collections, pins)), _) => {
+                    rows.collections.extend(collections);
+                    rows.pins.extend(pins);
+                }
+                (Err(failure), [one]) => rows.refuse(Arc::clone(&one.meta), failure)?,
+                (Err(failure), [_, _, ..]) if concerns_one(&failure) => {
+                    let (first, second) = group.split_at(group.len() / 2);
+                    groups.extend([second, first]);
+                }
+                (Err(failure), _) => return Err(failure),
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Serves a moment from the changed and deleted rows that merges have not dropped yet, if the
+    /// definition has not changed since.
+    async fn live_state(
+        &self,
+        today: &CollectionMeta,
+        then: Arc<CollectionMeta>,
+        at: Timestamp,
+    ) -> Result<PinnedState, Failure> {
+        today.check_moment(at)?;
+        let selection = Selection {
+            databases: Vec::new(),
+            collections: vec![then],
+        };
+        let exported = self.export_all(selection, at).await;
+        exported.map_err(|failure| match failure.code {
+            Code::Conflict | Code::SnapshotTooOld => Failure::invalid(format!(
+                "rows of {} are gone ({failure}): choose a time within coordinator.dead_rows_retention, or restore a backup",
+                at.to_utc()
+            )),
+            _ => failure,
+        })
+    }
+}
+
+/// Whether a failure says something about a collection, and not about a node or a store.
+pub(crate) fn concerns_one(failure: &Failure) -> bool {
+    matches!(
+        failure.code,
+        Code::SnapshotTooOld | Code::Corrupt | Code::InvalidArgument
+    )
+}
+
+/// What a database, or any, may have had that the history does not tell.
+fn unreadable_in(then: &CatalogAt, database: Option<&str>) -> Result<Vec<Failure>, Failure> {
+    let only = database.map(|name| then.database(name)).transpose()?;
+    let mut found = Vec::new();
+    for (subject, unreadable) in &then.unreadable {
+        if only.is_none_or(|only| unreadable.may_be_in(only.id)) {
+            let failure = unreadable.failure.clone();
+            found.push(match (subject, &unreadable.name) {
+                (Subject::Collection(_), Some((database, name))) => {
+                    leave_out(&then.known, *database, name, failure)
+                }
+                _ => failure,
+            });
+        }
+    }
+    for meta in then.known.collections().filter(|_| only.is_none()) {
+        if let Err(failure) = then.database_of(meta) {
+            found.push(leave_out(&then.known, meta.database, &meta.name, failure));
+        }
+    }
+    Ok(found)
+}
+
+fn leave_out(catalog: &CatalogSnapshot, database: DatabaseId, name: &str, why: Failure) -> Failure {
+    let found = catalog.database_by_id(database);
+    let database = found.map_or_else(|| database.to_string(), |found| found.name.clone());
+    why.within(format_args!("collection {database}.{name} is left out"))
+}
+
+fn dated(failure: Failure, at: Timestamp) -> Failure {
+    failure.within(format_args!("at {}", at.to_utc()))
+}
