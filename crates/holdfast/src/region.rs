@@ -34,6 +34,11 @@ pub(crate) enum RegionCommand {
         #[command(subcommand)]
         command: Option<SalvageCommand>,
     },
+    /// Open a restored collection whose files were lost with the old primary, without their rows.
+    AcceptLoss {
+        /// NAME or DATABASE.NAME, as `status` shows it.
+        collection: String,
+    },
     /// Make the site at --server the home of a database: its primary, while others have theirs
     /// elsewhere. The first time, the database must be empty.
     Move {
@@ -90,6 +95,7 @@ impl RegionCommand {
                 ),
                 SalvageCommand::Discard { id } => ("salvage/discard", json!({ "id": id })),
             },
+            Self::AcceptLoss { collection } => ("accept-loss", json!({ "collection": collection })),
             Self::Move { database } => ("move", json!({ "database": database })),
             Self::Rejoin => ("rejoin", json!({})),
             Self::Verify => ("verify", json!({})),
@@ -186,7 +192,27 @@ fn status(status: &SiteStatus) -> String {
     for (site, problem) in problems.iter().filter(|(_, problem)| !problem.is_empty()) {
         text += &format!("{site}: {problem}\n");
     }
+    for site in std::iter::once(status).chain(&status.others) {
+        for group in &site.groups {
+            for name in &group.arriving {
+                text += &format!(
+                    "{}: the files of {name} have not arrived, so a failover would leave it incomplete\n",
+                    site.site
+                );
+            }
+            for name in &group.incomplete {
+                text += &format!("{}: {}", site.site, incomplete(name));
+            }
+        }
+    }
     text
+}
+
+fn incomplete(collection: &str) -> String {
+    format!(
+        "{collection} is incomplete and can't be read: its files had not arrived at the failover. \
+         Start the former primary, and run `holdfast region salvage apply`\n"
+    )
 }
 
 fn cells(group: &GroupStatus) -> [String; 5] {
@@ -226,6 +252,7 @@ fn role_change(change: &RoleChange) -> String {
             "it has all writes up to {time}; `holdfast region salvage` lists later ones when {previous} is back\n"
         );
     }
+    text.extend(change.incomplete.iter().map(|name| incomplete(name)));
     text
 }
 

@@ -27,6 +27,9 @@ pub struct Options {
     /// Maximum bytes per second that this site reads from its primary. Records go before files. 0:
     /// no limit.
     pub bandwidth_max: u64,
+    /// Whether a large import waits while standby sites copy its files, so that it does not hold up
+    /// other writes there. In synchronous mode it always does.
+    pub throttle_imports: bool,
     /// Whether a primary acknowledges only what a standby site has too: `off`, `fall_back` (unless
     /// the standby site is away) or `wait` (changes fail while it is away).
     pub synchronous: Synchronous,
@@ -64,6 +67,7 @@ impl Default for Options {
             cert_file: PathBuf::new(),
             key_file: PathBuf::new(),
             bandwidth_max: 0,
+            throttle_imports: true,
             synchronous: Synchronous::Off,
             witness: String::new(),
             peer_timeout: Duration::from_secs(2),

@@ -110,6 +110,8 @@ interface GroupStatus {
   term: number;
   lag_seconds: number;
   lag_bytes: number;
+  arriving: string[];
+  incomplete: string[];
   problem: string;
   protection: { is_synchronous: boolean; automatic_failover: boolean; problem: string };
 }

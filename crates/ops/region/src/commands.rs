@@ -1,7 +1,7 @@
 //! The commands of operators, by name. Their options and answers are JSON, because the command
 //! line, the HTTP routes and other sites all use them.
 
-use holdfast_meta::topology::DEFAULT_GROUP;
+use holdfast_meta::{DEFAULT_DATABASE, topology::DEFAULT_GROUP};
 use holdfast_proto::admin::{
     RegionAnswer, RegionCommand,
     regions_server::{Regions, RegionsServer},
@@ -39,6 +39,7 @@ pub const COMMANDS: &[Command] = &[
     Command::reading("salvage/list", "ListSalvage"),
     Command::changing("salvage/apply", "ApplySalvage"),
     Command::changing("salvage/discard", "DiscardSalvage"),
+    Command::changing("accept-loss", "AcceptLoss"),
     Command::reading("verify", "VerifyRegions"),
     Command::reading("verify/read", "ReadForVerify"),
 ];
@@ -115,6 +116,13 @@ struct DiscardOptions {
     id: String,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AcceptLossOptions {
+    /// `NAME` or `DATABASE.NAME`.
+    collection: String,
+}
+
 impl Region {
     /// The gRPC service `holdfast.admin.Regions`.
     #[must_use]
@@ -170,6 +178,14 @@ impl Region {
                 let DiscardOptions { id } = options(json)?;
                 self.salvage_discard(&id).await?;
                 answer(&serde_json::json!({ "discarded": id }))
+            }
+            "accept-loss" => {
+                let AcceptLossOptions { collection } = options(json)?;
+                let (database, name) = collection
+                    .split_once('.')
+                    .unwrap_or((DEFAULT_DATABASE, &collection));
+                self.accept_loss(database, name).await?;
+                answer(&serde_json::json!({ "opened": collection }))
             }
             "verify" => {
                 let NoOptions {} = options(json)?;

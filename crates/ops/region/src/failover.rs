@@ -34,7 +34,7 @@ impl Region {
                  acknowledging. If it runs, use holdfast region switchover; if it is lost, say so with --assume-dead",
             ));
         }
-        if before.phase == Phase::Seeding || before.failover.diverged.is_some() {
+        if before.phase == Phase::Seeding {
             return Err(not_following(before));
         }
         let followed = self.followed(group).await?.unwrap_or_default();
@@ -61,8 +61,14 @@ impl Region {
                 fence.tell_all(&topology).await;
             }
         }));
+        let incomplete = self.incomplete(group);
+        let complete_until = incomplete
+            .iter()
+            .map(|it| it.since)
+            .fold(followed.closed, Timestamp::min);
         Ok(RoleChange {
-            complete_until: (followed.term == before.term).then(|| followed.closed.to_utc()),
+            complete_until: (followed.term == before.term).then(|| complete_until.to_utc()),
+            incomplete: incomplete.into_iter().map(|it| it.name).collect(),
             ..RoleChange::new(&topology, before, after.term)
         })
     }
@@ -82,6 +88,12 @@ impl Region {
             };
             for channel in self.channels_of(&held) {
                 fork.positions.insert(channel, self.log_end(channel).await?);
+            }
+            // Other sites have other records from there on, and must salvage them.
+            if let Some(diverged) = &held.failover.diverged {
+                for (channel, lsn) in &mut fork.positions {
+                    *lsn = (*lsn).min(diverged.positions.get(channel).copied().unwrap_or_default());
+                }
             }
             let followed = self.followed(&held.name).await?.unwrap_or_default();
             fork.revision = match followed.term == held.term {

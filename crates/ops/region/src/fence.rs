@@ -3,8 +3,10 @@
 //! | module   | responsibility                                            |
 //! |----------|-----------------------------------------------------------|
 //! | `leases` | renews the leases, and makes acknowledgements wait for them |
+//! | `files`  | waits for the files of restores and imports to be copied  |
 //! | `store`  | the metadata store behind the fence                       |
 
+mod files;
 mod leases;
 mod store;
 
@@ -39,6 +41,7 @@ use crate::{
 /// without other sites.
 pub struct Fence {
     pub(crate) policy: Policy,
+    throttles_imports: bool,
     /// Its own, so that no lease waits behind records.
     pub(crate) link: Arc<Link>,
     pub(crate) witness: Option<Witness>,
@@ -64,6 +67,7 @@ impl Fence {
     ) -> Result<Arc<Self>, Failure> {
         Ok(Arc::new(Self {
             policy: Policy::new(options),
+            throttles_imports: options.throttle_imports,
             link: Link::new(options)?,
             witness: Witness::new(options, locations)?,
             compared: Arc::default(),

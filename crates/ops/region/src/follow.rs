@@ -7,13 +7,17 @@
 //! |-------------|------------------------------------------------------------|
 //! | `receive`   | hands keys to the metadata store, and records to the logs  |
 //! | `manifests` | installs a pointer once its objects and records are here   |
+//! | `restored`  | keeps restored collections closed until their rows are here |
+//! | `prefetch`  | copies the files of an import ahead of its record          |
 //! | `memory`    | asks the primary to flush when memory is short here        |
 //! | `progress`  | how far it is, and whether reads are stale                 |
 
 mod manifests;
 mod memory;
+mod prefetch;
 mod progress;
 mod receive;
+mod restored;
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
@@ -64,7 +68,7 @@ fn sources(topology: Option<&Topology>) -> Sources {
     {
         if let Some(primary) = topology
             .site(group.primary)
-            .filter(|_| topology.follows(group))
+            .filter(|_| topology.follows(group) && !group.failover.is_reseeding)
         {
             sources.insert(group.name.clone(), (group.term, primary.address.clone()));
         }
@@ -111,6 +115,7 @@ impl Follower {
         tokio::select! {
             never = Box::pin(self.keep_receiving()) => never,
             never = Box::pin(self.install_manifests()) => never,
+            never = Box::pin(self.prefetch_imports()) => never,
             never = Box::pin(self.report_progress()) => never,
             never = Box::pin(self.protect_reads()) => never,
             never = Box::pin(self.free_memory()) => never,
@@ -142,17 +147,9 @@ impl Follower {
         let (group, mut backoff) = (&self.copier.group, Backoff::new(PAUSE_MIN, PAUSE_MAX));
         loop {
             let Err(mut failure) = self.receive().await;
-            if failure.code == Code::SnapshotTooOld
-                && let Err(refusal) = self.region.check_may_seed(group).await
-            {
-                failure = refusal;
-            } else if failure.code == Code::SnapshotTooOld {
+            if failure.code == Code::SnapshotTooOld {
                 tracing::warn!(group, error = %failure, "this site can't continue where it is, and is seeded again");
-                let seeding = self.update(|topology| {
-                    if let Some(group) = topology.group_mut(group) {
-                        group.phase = Phase::Seeding;
-                    }
-                });
+                let seeding = self.region.begin_seeding(group, self.term);
                 failure = seeding.await.err().unwrap_or(failure);
             }
             let mut before = String::new();

@@ -9,9 +9,10 @@
 //! | `records`  | the records of a channel, from the log or the archive   |
 //! | `serve`    | what a primary answers its standby sites                |
 //! | `copy`     | keys and objects of the primary into the stores here    |
-//! | `seed`     | makes this site a copy, before its roles start          |
+//! | `seed`     | makes this site a copy of its primary                   |
 //! | `follow`   | keeps it one                                            |
 //! | `followed` | how far a standby site is                               |
+//! | `incomplete` | restored collections that lack rows at this site      |
 //! | `forwarding` | what the proxy needs to forward calls                 |
 //! | `holding`  | a switchover waits for the calls that have begun        |
 //! | `terms`    | which site is the primary: terms, leases, pairing       |
@@ -38,6 +39,7 @@ mod forwarding;
 mod gauges;
 mod holding;
 mod homes;
+mod incomplete;
 mod protection;
 mod records;
 mod region;

@@ -91,6 +91,12 @@ impl Region {
         topology: &Topology,
         ours: &Group,
     ) -> Result<Failover, String> {
+        if ours.failover.is_reseeding {
+            return Err(
+                "until this site is seeded, it can take over only with its earlier state"
+                    .to_owned(),
+            );
+        }
         if ours.phase == Phase::Fenced {
             return Err("this site is fenced: another has taken over. If it stays so, see holdfast region salvage list".to_owned());
         }

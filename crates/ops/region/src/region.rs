@@ -62,6 +62,9 @@ impl Region {
         let region = self.clone();
         let driving = async move { region.drive_terms().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(driving)));
+        let region = self.clone();
+        let seeding = async move { region.reseed_groups().await };
+        drop(term.spawn(term.token().run_until_cancelled_owned(seeding)));
         drop(term.spawn(self.clone().report(term.clone())));
     }
 

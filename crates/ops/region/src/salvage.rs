@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Region,
-    terms::{self, known_group, peer::Peer, transitions::salvaged},
+    terms::{known_group, peer::Peer},
 };
 
 const MAGIC: [u8; 4] = *b"HFSV";
@@ -258,15 +258,10 @@ impl Region {
         let summary = decode(&salvages.get(id, None).await?)?;
         let (_, group) = known_group(&self.catalog, &summary.group)?;
         let diverged = group.failover.diverged.as_ref();
-        let is_fenced_for_it = diverged.is_some_and(|it| it.term == summary.term);
-        if is_fenced_for_it {
-            self.check_may_seed(&group.name).await?;
+        if diverged.is_some_and(|it| it.term == summary.term) {
+            self.begin_seeding(&group.name, group.term).await?;
         }
-        salvages.delete(id).await?;
-        if is_fenced_for_it {
-            terms::store(&self.catalog, &group, salvaged(&group)).await?;
-        }
-        Ok(())
+        Ok(salvages.delete(id).await?)
     }
 }
 

@@ -1,10 +1,22 @@
-//! Makes this site a copy of its primary, before its roles start: at the first start, after it fell
-//! too far behind, and after it lost a failover.
+//! Makes this site a copy of its primary: at the first start, after it fell too far behind, and after
+//! it lost a failover.
 //!
-//! It can be repeated after a break at any point. Objects that are here are not sent again.
+//! The copy is first **staged** beside what the site has, and then **installed** before its roles
+//! start. Only the first step needs the primary, and only the second discards anything. So a site
+//! that has a state always has one with which it can take over. Both steps can be repeated after a
+//! break at any point, and objects that are here are not sent again.
+//!
+//! | module    | responsibility                                    |
+//! |-----------|---------------------------------------------------|
+//! | `stage`   | copies keys, records and files into the store     |
+//! | `install` | replaces the logs and keys of this site by those  |
+//! | `reseed`  | stages while the roles run, and then stops them   |
+
+mod install;
+mod reseed;
+mod stage;
 
 use std::{
-    collections::BTreeMap,
     convert::Infallible,
     sync::{
         Arc,
@@ -13,34 +25,24 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
-    Catalog, DEFAULT_DATABASE, MetaStore, Sessions, Txn, campaign, claim_from, keys,
+    Catalog, DEFAULT_DATABASE, MetaStore, Sessions, campaign, keys,
     topology::{Freshness, Group, Phase, SiteId, Topology},
 };
-use holdfast_proto::admin::{self as pb, follow_message::Body};
+use holdfast_proto::admin as pb;
 use holdfast_runtime::Backoff;
 use holdfast_sites::{Link, Options, failure_of};
-use holdfast_storage::{
-    ObjectPath, Store,
-    archive::{Archive, ArchivedRecord},
-    history::History,
-    replica,
-};
-use holdfast_stream_node::{LostChannel, append_records};
-use holdfast_types::{ChannelId, Code, CollectionId, Epoch, Failure, Lsn, Timestamp};
-use holdfast_wal::{Wal, WalWriter};
+use holdfast_storage::{Store, staging::Staging};
+use holdfast_types::{Code, Failure};
+use holdfast_wal::Wal;
 use tokio::time::sleep;
 
-use crate::{
-    Followed, Region,
-    copy::{Copier, Fetched, Keys, Messages, client, topology},
-    terms::{known_group, machine::HOLD_MAX},
-};
+pub(crate) use self::stage::Base;
+use self::stage::{Seed, is_damage, stage};
+use crate::copy::{Copier, client, topology};
 
-/// Pause after the first failure; it doubles up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// Pauses after failures.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 /// Time between two reports of progress.
 const REPORT_PERIOD: Duration = Duration::from_millis(250);
 /// Shards that are copied concurrently.
@@ -102,33 +104,6 @@ fn seeding(topology: &Topology) -> Option<&Group> {
     groups.find(|group| group.phase == Phase::Seeding)
 }
 
-impl Region {
-    /// Checks that this site can stop its roles to be seeded for a group. If it is the primary of
-    /// others, two sites might each wait for the other to start. So the one with the lower number goes
-    /// first, and the other once that has caught up.
-    pub(crate) async fn check_may_seed(&self, name: &str) -> Result<(), Failure> {
-        let (topology, group) = known_group(&self.catalog, name)?;
-        let asking = async {
-            for home in &topology.groups {
-                if !topology.is_home(home) {
-                    continue;
-                }
-                self.fence.exchange(&topology, group.primary).await?;
-                if group.primary < topology.me {
-                    let peer = self.fence.peer(&topology, group.primary)?;
-                    let wanted = self.everything(home).await?;
-                    peer.confirm(home, &wanted, HOLD_MAX).await?;
-                }
-            }
-            Ok::<_, Failure>(())
-        };
-        let asked = Box::pin(asking).await;
-        asked.map_err(|failure| {
-            failure.within("this site has to be seeded, and waits for the primary")
-        })
-    }
-}
-
 impl Seeder<'_> {
     /// Returns once the roles may start. It waits for the primary for as long as that takes.
     ///
@@ -137,14 +112,13 @@ impl Seeder<'_> {
     pub async fn run(&self) -> Result<(), Failure> {
         self.rejoin_if_configured().await?;
         self.note_start().await?;
-        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        let mut retries = RETRIES;
         while self.is_due() {
             self.check_empty()?;
             if let Err(failure) = Box::pin(self.seed_alone()).await {
-                let pause = backoff.next_pause();
-                tracing::warn!(error = %failure, again_in = ?pause, "seeding from the primary failed; it is resumed");
+                tracing::warn!(error = %failure, "seeding from the primary failed; it is resumed");
                 (self.report)(failure.message);
-                sleep(pause).await;
+                retries.wait().await;
             }
         }
         Ok(())
@@ -251,7 +225,7 @@ impl Seeder<'_> {
                 .wait_for_others("other processes of this site have to restart first")
                 .await;
         }
-        self.seed(&group.name).await
+        self.seed(group).await
     }
 
     /// Has the primary add this site, and stores the topology.
@@ -293,224 +267,45 @@ impl Seeder<'_> {
         Ok(())
     }
 
-    async fn seed(&self, group: &str) -> Result<(), Failure> {
-        let copier = Copier::new(
-            group,
-            (self.options, self.link),
-            self.meta,
-            self.catalog,
-            self.store,
-        )?;
-        let address = &copier.address;
-        tracing::info!(group, primary = address, "seeding");
-        (self.report)(format!("reading the log of {address}"));
-        let mut messages = copier.messages(Vec::new(), true).await?;
-        let (mut base, end) = self.read_base(&copier, &mut messages).await?;
-        // Only now that the primary has answered is anything discarded.
-        History::new(Arc::clone(&copier.manifests))
-            .delete_all()
-            .await?;
-        self.copy_logs(&copier, &end.logs, messages).await?;
-
-        let missing = AtomicU64::new(0);
-        let manifests = tokio::select! {
-            never = self.report_missing(address, &missing) => match never {},
-            copied = copy_shards(&copier, &base, &missing) => copied?,
-        };
-        let collections = base.keys().filter_map(|key| keys::collection_id(key));
-        let mut newest: BTreeMap<CollectionId, Vec<ObjectPath>> =
-            collections.map(|id| (id, Vec::new())).collect();
-        for Fetched {
-            object, manifest, ..
-        } in &manifests
-        {
-            let paths = newest.entry(manifest.shard.collection).or_default();
-            paths.push(object.path.clone());
-        }
-        self.store.discard_diverged(&newest).await?;
-        let mut puts = Vec::new();
-        for Fetched {
-            object,
-            manifest,
-            bytes,
-        } in &manifests
-        {
-            puts.push(self.store.receive_manifest(object, manifest, bytes.clone()));
-        }
-        stream::iter(puts)
-            .buffer_unordered(SHARDS)
-            .try_collect::<()>()
-            .await?;
-        // The history begins after these definitions.
-        base.remove(keys::LAST_CHANGE);
-        let changes = copier.difference(base).await?;
-        copier
-            .store_keys(changes, &|_, group| group.phase == Phase::Seeding)
-            .await?;
-        let defined = |id: &CollectionId| newest.contains_key(id);
-        self.finish(group, defined).await?;
-        tracing::info!(group, shards = manifests.len(), "seeded");
-        Ok(())
-    }
-
-    async fn read_base(
-        &self,
-        copier: &Copier,
-        messages: &mut Messages,
-    ) -> Result<(Keys, pb::ReplicatedBaseEnd), Failure> {
-        let mut base = Keys::new();
-        loop {
-            match messages.try_next().await?.ok_or_else(ended)? {
-                Body::Topology(theirs) => {
-                    self.adopt(&copier.group, &Topology::from_bytes(&theirs)?)
-                        .await?;
+    async fn seed(&self, group: &Group) -> Result<(), Failure> {
+        let link = (self.options, self.link);
+        let copier = Copier::new(&group.name, link, self.meta, self.catalog, self.store)?;
+        let staging = Staging::new(self.store, &group.name);
+        let seeded = async {
+            let seed = match Seed::load(&staging).await? {
+                Some(seed) if seed.base.is_of(group) => seed,
+                Some(_) | None => {
+                    let missing = AtomicU64::new(0);
+                    tokio::select! {
+                        never = self.report_missing(&copier, &missing) => match never {},
+                        staged = Box::pin(stage(&copier, &missing)) => staged?,
+                    }
                 }
-                Body::Base(part) => copier.select(part.keys, &mut base)?,
-                Body::BaseEnd(end) => return Ok((base, end)),
-                Body::Change(_) | Body::Records(_) | Body::Progress(_) => return Err(ended()),
-            }
-        }
-    }
-
-    /// Takes the term of another site, unless it is an earlier one. There is nothing here to lose.
-    async fn adopt(&self, name: &str, theirs: &Topology) -> Result<(), Failure> {
-        let known = topology(self.catalog)?;
-        let adopting = self.catalog.update_topology(|now| {
-            let mut now = now.unwrap_or(&known).clone();
-            now.learn(theirs);
-            let me = now.me;
-            if let Some((ours, theirs)) = now.group_mut(name).zip(theirs.group(name))
-                && theirs.term >= ours.term
-                && theirs.primary != me
-            {
-                (ours.primary, ours.term, ours.since) = (theirs.primary, theirs.term, theirs.since);
-                ours.forks.clone_from(&theirs.forks);
-            }
-            Ok(now)
-        });
-        adopting.await.map(drop)
-    }
-
-    /// Replaces the logs of the group's channels by the records that complete the base.
-    async fn copy_logs(
-        &self,
-        copier: &Copier,
-        logs: &[pb::ReplicatedLog],
-        mut messages: Messages,
-    ) -> Result<(), Failure> {
-        let mut writers: BTreeMap<u32, (Box<dyn WalWriter>, u64)> = BTreeMap::new();
-        for log in logs {
-            let writer = self.reset_log(log).await?;
-            writers.insert(log.channel, (writer, log.before));
-        }
-        while let Some(body) = messages.try_next().await? {
-            let Body::Records(records) = body else {
-                return Err(ended());
             };
-            let (writer, last) = writers.get_mut(&records.channel).ok_or_else(ended)?;
-            let mut batch = Vec::new();
-            for (lsn, payload) in (records.first..).zip(records.payloads) {
-                match copier.copy_imported(&payload).await {
-                    // They are gone only if a manifest covers the record.
-                    Err(failure) if failure.code == Code::SnapshotTooOld => {}
-                    copied => copied?,
-                }
-                batch.push(ArchivedRecord {
-                    lsn: Lsn(lsn),
-                    epoch: Epoch(0),
-                    payload,
-                });
-                *last = lsn;
-            }
-            append_records(&**writer, stream::iter([Ok(batch)])).await?;
+            (self.report)("installing the copy of the primary".to_owned());
+            let shards = seed.manifests.len();
+            Box::pin(self.install(&copier, seed)).await?;
+            tracing::info!(group = group.name, shards, "seeded");
+            Ok::<_, Failure>(())
+        };
+        let seeded = seeded.await;
+        // After any other failure the next attempt needs no primary.
+        if seeded.as_ref().err().is_none_or(is_damage) {
+            staging.clear().await?;
         }
-        let is_complete = |log: &pb::ReplicatedLog| writers[&log.channel].1 == log.last;
-        match logs.iter().all(is_complete) {
-            true => Ok(()),
-            false => Err(ended()),
-        }
+        seeded
     }
 
-    /// Discards the log and the archive of a channel. Its next record is the first of `log`.
-    async fn reset_log(&self, log: &pb::ReplicatedLog) -> Result<Box<dyn WalWriter>, Failure> {
-        let (id, before) = (ChannelId(log.channel), Lsn(log.before));
-        let topology = topology(self.catalog)?;
-        let lowest = topology.first_epoch(topology.group_of(id));
-        let key = keys::channel_epoch(id);
-        let epoch = claim_from(&**self.meta, &key, "seeding", lowest)
-            .await?
-            .epoch;
-        let now = Timestamp(log.closed);
-        let start = LostChannel {
-            id,
-            epoch,
-            before,
-            now,
-        }
-        .keys()?
-        .into_iter();
-        let start = start.fold(Txn::new(), |txn, (key, value)| txn.put(key, value));
-        self.meta.txn(start).await.map(drop)?;
-        Archive::delete_all(self.store, id).await?;
-        Ok(self.wal.reset(id, epoch, before).await?)
-    }
-
-    async fn report_missing(&self, address: &str, missing: &AtomicU64) -> Infallible {
+    async fn report_missing(&self, copier: &Copier, missing: &AtomicU64) -> Infallible {
         loop {
-            let megabytes = missing.load(Ordering::Relaxed).div_ceil(1_000_000);
-            (self.report)(format!(
-                "copying files from {address}, at least {megabytes} MB more"
-            ));
+            (self.report)(copying(copier, missing.load(Ordering::Relaxed)));
             sleep(REPORT_PERIOD).await;
         }
     }
-
-    /// Lets the roles start. `is_complete` tells the collections that have all their files.
-    async fn finish(
-        &self,
-        name: &str,
-        is_complete: impl Fn(&CollectionId) -> bool + Send + Sync,
-    ) -> Result<(), Failure> {
-        self.meta
-            .txn(Txn::new().delete(Followed::key(name)))
-            .await
-            .map(drop)?;
-        let known = topology(self.catalog)?;
-        let finishing = self.catalog.update_topology(|now| {
-            let mut now = now.unwrap_or(&known).clone();
-            now.incomplete.retain(|id| !is_complete(id));
-            if let Some(group) = now.group_mut(name) {
-                (group.phase, group.freshness) = (Phase::Active, Freshness::Starting);
-            }
-            Ok(now)
-        });
-        finishing.await.map(drop)
-    }
 }
 
-/// Copies the objects of all manifests of a base, and returns those.
-async fn copy_shards(
-    copier: &Copier,
-    base: &Keys,
-    missing: &AtomicU64,
-) -> Result<Vec<Fetched>, Failure> {
-    let mut copies = Vec::new();
-    for (key, value) in base {
-        if let Some(value) = value.as_ref().filter(|_| key.starts_with(keys::MANIFESTS)) {
-            let (_, object) = replica::pointer(key, value)?;
-            copies.push(async move {
-                let fetched = copier.fetch_manifest(&object).await?;
-                copier.copy_objects(&fetched.manifest, missing).await?;
-                Ok::<_, Failure>(fetched)
-            });
-        }
-    }
-    stream::iter(copies)
-        .buffer_unordered(SHARDS)
-        .try_collect()
-        .await
-}
-
-fn ended() -> Failure {
-    Failure::new(Code::Unavailable, "the primary has not sent everything")
+/// Says how far the copy is.
+fn copying(copier: &Copier, missing_bytes: u64) -> String {
+    let (address, megabytes) = (&copier.address, missing_bytes.div_ceil(1_000_000));
+    format!("copying files from {address}, at least {megabytes} MB more")
 }

@@ -196,6 +196,15 @@ impl Replication for Region {
         Ok(self.until_shutdown(starts.map(read).buffered(PARTS_AHEAD).boxed()))
     }
 
+    async fn prefetch(
+        &self,
+        request: Request<pb::PrefetchRequest>,
+    ) -> Result<Response<pb::PrefetchReply>, Status> {
+        let request = self.proxy.admit_site("Prefetch", request).await?;
+        let reply = self.answer_prefetch(&request).await;
+        reply.map(Response::new).map_err(|it| status_of(&it))
+    }
+
     async fn protect(
         &self,
         request: Request<pb::ProtectRequest>,

@@ -72,10 +72,16 @@ pub struct GroupStatus {
     pub primary: String,
     /// The term.
     pub term: u64,
-    /// How old the newest moment is of which this site has all writes. 0 at the primary.
+    /// How old the newest moment is of which this site has all writes and restores. 0 at the primary.
     pub lag_seconds: f64,
     /// Bytes of records and objects that have not arrived.
     pub lag_bytes: u64,
+    /// Restored collections whose files are on their way to this site.
+    #[serde(default)]
+    pub arriving: Vec<String>,
+    /// Restored collections whose files were lost with a former primary.
+    #[serde(default)]
+    pub incomplete: Vec<String>,
     /// Why this site does not follow; empty if it does.
     pub problem: String,
     /// Synchronous mode and automatic failover.
@@ -156,20 +162,35 @@ impl Region {
             term: group.term,
             lag_seconds: 0.0,
             lag_bytes: 0,
+            arriving: Vec::new(),
+            incomplete: Vec::new(),
             problem: String::new(),
             protection: self.protection(&group.name).await?,
         };
-        if status.role == Role::Standby {
+        let mut restored = Timestamp::MAX;
+        for collection in self.incomplete(&group.name) {
+            if collection.is_lost {
+                status.incomplete.push(collection.name);
+            } else {
+                restored = restored.min(collection.since);
+                status.arriving.push(collection.name);
+            }
+        }
+        if status.role == Role::Standby || group.failover.is_reseeding {
             let followed = self.followed(&group.name).await?.unwrap_or_default();
             // What the follower has stored may be a second old.
             let closed = followed
                 .closed
                 .max(self.applied(group).await)
-                .max(group.since);
+                .max(group.since)
+                .min(restored);
             let lag = self.clock.unix_ms().saturating_sub(closed.unix_ms());
             status.lag_seconds = Duration::from_millis(lag).as_secs_f64();
             status.lag_bytes = followed.pending_bytes;
             status.problem = followed.problem;
+        }
+        if group.failover.is_reseeding {
+            "seeding".clone_into(&mut status.phase);
         }
         Ok(status)
     }

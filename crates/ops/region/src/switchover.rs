@@ -38,6 +38,9 @@ pub struct RoleChange {
     pub term: u64,
     /// After a failover: the time up to which this site is known to have all writes.
     pub complete_until: Option<String>,
+    /// After a failover: the restored collections whose files had not arrived.
+    #[serde(default)]
+    pub incomplete: Vec<String>,
 }
 
 impl RoleChange {
@@ -50,6 +53,7 @@ impl RoleChange {
             previous: name(before.primary).unwrap_or_default(),
             term,
             complete_until: None,
+            incomplete: Vec::new(),
         }
     }
 }
@@ -65,7 +69,7 @@ impl Region {
         if topology.is_home(before) {
             return Ok(RoleChange::new(&topology, before, before.term));
         }
-        if before.phase != Phase::Active {
+        if before.phase != Phase::Active || before.failover.is_reseeding {
             return Err(not_following(before));
         }
         let peer = self.fence.peer(&topology, before.primary)?;
@@ -164,7 +168,7 @@ impl Region {
                 .zip(points.iter().map(|it| it.lsn))
                 .collect(),
             revision,
-            with_manifests: false,
+            ..Wanted::default()
         })
     }
 
@@ -211,6 +215,7 @@ impl Region {
 /// The failure of a site that can't become the primary in this phase.
 pub(crate) fn not_following(group: &Group) -> Failure {
     let why = match group.phase {
+        _ if group.failover.is_reseeding => "it is being seeded from the primary",
         Phase::Fenced | Phase::Seeding => "it has yet to be seeded from the primary",
         Phase::Active | Phase::Draining | Phase::Holding | Phase::Held => "its role is changing",
     };

@@ -285,6 +285,10 @@ impl RestoreTarget {
         };
         let shards = stream::iter(shards).buffer_unordered(at_once);
         shards.try_collect::<()>().await?;
+        // A hidden branch only answers reads, and can be made again.
+        if meta.moment.is_none() {
+            self.catalog.wait_for_standby(id).await?;
+        }
         Ok(ids.renamed(meta, placement))
     }
 
@@ -391,6 +395,7 @@ impl NewIds {
 
     /// The definition under its new ids and its new name.
     fn renamed(&self, old: &CollectionMeta, placement: &Placement) -> CollectionMeta {
+        // They keep their times, by which `CollectionMeta::is_restored` tells.
         let partitions = old.partitions.iter().map(|partition| PartitionMeta {
             id: self.partitions[&partition.id],
             ..partition.clone()

@@ -199,4 +199,13 @@ pub trait MetaStore: Send + Sync {
     /// changes: list again, and watch from there. Any other error is final, because a store that
     /// can be unreachable for a while reconnects automatically.
     async fn watch(&self, prefix: &str, after_revision: u64) -> Result<WatchStream, MetaError>;
+
+    /// Waits until a synchronous standby site has the pointers below `prefix`, and the files that
+    /// they lead to. Most stores have no such site.
+    ///
+    /// # Errors
+    /// [`MetaError::NoLease`] if that site is away, and this one must not go on without it.
+    async fn wait_for_standby(&self, _prefix: &str) -> Result<(), MetaError> {
+        Ok(())
+    }
 }

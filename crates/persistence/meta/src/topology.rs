@@ -3,11 +3,14 @@
 //! Each site stores its own copy. Its roles follow that copy, so storing another one is all that it
 //! takes to change between primary and standby. A server without a standby has none.
 
+mod incomplete;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_types::{ChannelId, Code, CollectionId, DatabaseId, Epoch, Failure, Lsn, Timestamp};
 
+pub use self::incomplete::defines_restored;
 use crate::{CollectionMeta, DatabaseMeta, MetaError, codec, keys};
 
 /// Maximum number of sites. Each has its own ids.
@@ -149,6 +152,9 @@ pub struct Failover {
     pub is_suspecting: bool,
     /// Where a fenced site has left the history of the primary. The term is the last one of its own.
     pub diverged: Option<Fork>,
+    /// It copies the primary's state beside its own, with which it can still take over.
+    /// [`Phase::Seeding`] comes next.
+    pub is_reseeding: bool,
 }
 
 /// Channels that have the same primary. Each group but the first has one database, and its name.
@@ -196,9 +202,11 @@ pub struct Topology {
     pub sites: Vec<Site>,
     /// At least one.
     pub groups: Vec<Group>,
-    /// Collections that may have rows which no log has, and whose first manifests have not arrived
-    /// here. They can't be read.
+    /// Restored collections of which this site lacks rows that no log has. They can't be read.
     pub incomplete: Vec<CollectionId>,
+    /// Restored collections whose files were lost with a primary, and when their rows were back.
+    /// A standby site has [`Timestamp::MAX`] for those that are incomplete at its primary.
+    pub lost: BTreeMap<CollectionId, Timestamp>,
 }
 
 impl Topology {
@@ -341,6 +349,13 @@ impl Topology {
                 });
             }
         }
+    }
+
+    /// Whether this site is copying the state of a primary, whose files no manifest here names yet.
+    #[must_use]
+    pub fn is_reseeding(&self) -> bool {
+        let mut groups = self.groups.iter();
+        groups.any(|group| group.failover.is_reseeding || group.phase == Phase::Seeding)
     }
 
     /// The form in which it is stored, and sent to other sites.

@@ -19,6 +19,7 @@
 //! | [`second_bucket`] | another store that gets the history continuously                         |
 //! | [`replica`]    | objects between the stores of a primary and a standby site                  |
 //! | [`salvage`]    | records that only a former primary site had                                 |
+//! | [`staging`]    | what a site has received for seeding, until it is installed                 |
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
 //! | [`imported`]   | segments that a record of the log names, and how long they are kept         |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
@@ -50,6 +51,7 @@ pub mod paths;
 pub mod replica;
 pub mod salvage;
 pub mod second_bucket;
+pub mod staging;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -67,6 +67,7 @@ impl CoordinatorService {
         partition: Option<&str>,
     ) -> Result<Statistics, Failure> {
         let meta = self.resolve(name)?;
+        self.parts.catalog.snapshot().check_complete(&meta)?;
         let only = match partition {
             None => None,
             Some(name) => Some(

@@ -42,6 +42,10 @@ impl CoordinatorService {
     /// # Errors
     /// A store is unreachable, or it is unknown what is needed. The next pass continues.
     pub async fn collect_garbage(&self) -> Result<(), Failure> {
+        let topology = self.parts.catalog.snapshot().topology().cloned();
+        if topology.is_some_and(|it| it.is_reseeding()) {
+            return Ok(());
+        }
         let mut collector = self.collector.lock().await;
         collector.keep_for(self.restore.pin_needed_objects().await?);
         // Neither a clock step nor a machine whose clock is behind makes an object older.

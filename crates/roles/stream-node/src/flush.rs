@@ -220,6 +220,10 @@ impl Flusher {
                 let Some(shard) = self.channel.state.shard(id) else {
                     continue;
                 };
+                // An import may hold it while its files travel, and flushes it afterwards.
+                if shard.flushing.try_lock().is_err() {
+                    continue;
+                }
                 let done = tokio::select! {
                     // Objects that were written by then and are in no manifest are deleted as
                     // garbage.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use holdfast_node_api::write::WriteAck;
 use holdfast_types::{ChannelId, Failure, Lsn};
 
@@ -22,6 +23,10 @@ pub trait WriteGuard: Send + Sync {
     /// # Errors
     /// `OutcomeUnknown`.
     async fn acknowledge(&self, channel: ChannelId, term: u64, lsn: Lsn) -> Result<(), Failure>;
+
+    /// Waits while standby sites copy the files of these segments, which a record is about to name.
+    /// A site that is away or far behind is not waited for. Cancel safe.
+    async fn send_ahead(&self, channel: ChannelId, segments: &[Bytes]);
 
     /// Makes sure that no other site has taken the channel over by itself.
     ///

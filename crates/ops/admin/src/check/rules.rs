@@ -108,6 +108,20 @@ fn mistakes(facts: &Facts) -> Vec<Gap> {
             r#"set recovery.window = "1day""#,
         ));
     }
+    for group in facts
+        .site
+        .groups
+        .iter()
+        .filter(|it| !it.incomplete.is_empty())
+    {
+        gaps.push(gap(
+            format!(
+                "a failover has left {} incomplete",
+                names(&group.incomplete)
+            ),
+            "start the former primary, then: holdfast region salvage apply",
+        ));
+    }
     for it in facts.status.problems.iter().take(NAMES_MAX) {
         gaps.push(gap(
             format!("collection {} can't be served: {}", it.name, it.problem),
@@ -413,6 +427,8 @@ fn why_not_following(group: &GroupStatus) -> Option<String> {
         Some("it is fenced".to_owned())
     } else if !group.problem.is_empty() {
         Some(group.problem.clone())
+    } else if !group.arriving.is_empty() {
+        Some(format!("it lacks the files of {}", names(&group.arriving)))
     } else if group.lag_seconds > LAG_SECONDS_MAX as f64 {
         Some(format!("it is {:.0} s behind", group.lag_seconds))
     } else {

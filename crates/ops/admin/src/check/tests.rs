@@ -26,6 +26,8 @@ fn site(name: &str, role: Role) -> SiteStatus {
             term: 1,
             lag_seconds: 0.1,
             lag_bytes: 0,
+            arriving: Vec::new(),
+            incomplete: Vec::new(),
             problem: String::new(),
             protection: Protection {
                 is_synchronous: true,

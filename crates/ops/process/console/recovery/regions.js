@@ -101,6 +101,8 @@ function siteCard(site, isHere) {
         ["Term", status.term],
       ]),
       [status.problem, protection.problem].map((problem) => problem && notice(problem, "warn")),
+      status.arriving.map((name) => notice(`The files of ${name} have not arrived.`, "warn")),
+      status.incomplete.map((name) => notice(`${name} is incomplete: apply the former primary's salvage.`, "bad")),
       isStandby && actions,
     );
   };

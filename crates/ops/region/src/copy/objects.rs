@@ -29,6 +29,19 @@ pub(crate) struct Fetched {
     pub(crate) bytes: Bytes,
 }
 
+impl Fetched {
+    /// Verifies and decodes the bytes of a manifest.
+    pub(crate) fn new(object: &ObjectInfo, bytes: Bytes) -> Result<Self, Failure> {
+        object.check(&bytes)?;
+        let manifest = decode_manifest(&bytes);
+        Ok(Self {
+            manifest: manifest.map_err(|problem| StorageError::damaged(&object.path, problem))?,
+            object: object.clone(),
+            bytes,
+        })
+    }
+}
+
 /// Counts bytes as missing until they have arrived, or the transfer is given up.
 struct Missing<'c> {
     all: &'c AtomicU64,
@@ -58,14 +71,7 @@ impl Copier {
     /// Reads a manifest of the primary.
     pub(crate) async fn fetch_manifest(&self, object: &ObjectInfo) -> Result<Fetched, Failure> {
         let parts: Vec<Bytes> = self.download(object).try_collect().await?;
-        let bytes = Bytes::from(parts.concat());
-        object.check(&bytes)?;
-        let manifest = decode_manifest(&bytes);
-        Ok(Fetched {
-            manifest: manifest.map_err(|problem| StorageError::damaged(&object.path, problem))?,
-            object: object.clone(),
-            bytes,
-        })
+        Fetched::new(object, parts.concat().into())
     }
 
     /// Copies the objects that a manifest names and this site lacks. `missing` counts their bytes
@@ -90,16 +96,24 @@ impl Copier {
     }
 
     /// Copies the files that a record names. Only that of an import has any.
-    pub(crate) async fn copy_imported(&self, payload: &Bytes) -> Result<(), Failure> {
+    pub(crate) async fn copy_imported(
+        &self,
+        payload: &Bytes,
+        missing: &AtomicU64,
+    ) -> Result<(), Failure> {
         if imported::is_import(payload) {
             let objects = imported::objects(payload)?;
-            self.copy_lacking(&objects, &AtomicU64::new(0)).await?;
+            self.copy_lacking(&objects, missing).await?;
         }
         Ok(())
     }
 
-    /// Returns whether any was lacking.
-    async fn copy_lacking(&self, objects: &[ObjectInfo], all: &AtomicU64) -> Result<bool, Failure> {
+    /// Copies those of these objects that this site lacks. Returns whether there were any.
+    pub(crate) async fn copy_lacking(
+        &self,
+        objects: &[ObjectInfo],
+        all: &AtomicU64,
+    ) -> Result<bool, Failure> {
         let mut checks = Vec::new();
         for object in objects {
             checks.push(async move {

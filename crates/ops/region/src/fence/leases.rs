@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use holdfast_meta::topology::{Group, Pairing, Topology};
 use holdfast_sites::Synchronous;
 use holdfast_stream_node::WriteGuard;
@@ -219,6 +220,10 @@ impl WriteGuard for Fence {
         self.wait_for_permit(name, term, &wanted).await
     }
 
+    async fn send_ahead(&self, channel: ChannelId, segments: &[Bytes]) {
+        self.prefetch(channel, segments).await;
+    }
+
     async fn check_current(&self, channel: ChannelId) -> Result<(), Failure> {
         let topology = self.topology().ok_or_else(no_other_site)?;
         let group = topology.group_of(channel);
@@ -266,6 +271,7 @@ mod tests {
         let (options, clock) = (Options::default(), ManualClock::new(1));
         let fence = Fence {
             policy: Policy::new(&options),
+            throttles_imports: true,
             link: Link::new(&options).unwrap(),
             witness: None,
             compared: Arc::default(),

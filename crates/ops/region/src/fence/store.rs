@@ -165,4 +165,8 @@ impl MetaStore for FencedStore {
     async fn watch(&self, prefix: &str, after_revision: u64) -> Result<WatchStream, MetaError> {
         self.fence.meta.watch(prefix, after_revision).await
     }
+
+    async fn wait_for_standby(&self, prefix: &str) -> Result<(), MetaError> {
+        self.fence.wait_for_pointers(prefix).await
+    }
 }

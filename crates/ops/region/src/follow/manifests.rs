@@ -11,9 +11,8 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use holdfast_meta::keys;
-use holdfast_node_api::stream_node::FollowedRecords;
 use holdfast_storage::{Manifest, ObjectInfo};
-use holdfast_types::{Code, CollectionId, Failure, ManifestVersion, ShardId};
+use holdfast_types::{Code, CollectionId, Failure, ShardId};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};
 
@@ -75,7 +74,7 @@ impl Pending {
         self.pointers.lock().0.len() as u64
     }
 
-    fn shards_of(&self, collection: CollectionId) -> Vec<ShardId> {
+    pub(super) fn shards_of(&self, collection: CollectionId) -> Vec<ShardId> {
         let [first, last] = [0, u32::MAX].map(|index| ShardId { collection, index });
         let (pointers, _) = &*self.pointers.lock();
         pointers
@@ -209,57 +208,6 @@ impl Follower {
         tracing::debug!(%shard, version = %manifest.version, "a manifest of the primary is installed");
         self.pending.end_turn(shard, Some(&value));
         self.progress.send_modify(Progress::installed);
-        Ok(())
-    }
-
-    /// Opens the collections for reads whose first manifests have all arrived.
-    async fn complete_collections(&self) -> Infallible {
-        let mut progress = self.progress.subscribe();
-        loop {
-            // Before the base it is unknown which manifests there are.
-            drop(progress.changed().await);
-            let has_base = progress.borrow_and_update().has_base();
-            if has_base && let Err(error) = self.complete_some().await {
-                tracing::warn!(%error, "a restored collection can't be opened here yet; trying again");
-                sleep(PAUSE).await;
-            }
-        }
-    }
-
-    async fn complete_some(&self) -> Result<(), Failure> {
-        let region = &self.region;
-        if region.topology()?.incomplete.is_empty() {
-            return Ok(());
-        }
-        // A collection is marked before it is defined.
-        let _in_turn = self.pending.storing.lock().await;
-        let topology = region.topology()?;
-        'collections: for id in &topology.incomplete {
-            let meta = region.catalog.snapshot().collection(*id).cloned();
-            let channels: BTreeSet<_> = meta.iter().flat_map(|it| &it.shards).copied().collect();
-            if channels
-                .iter()
-                .any(|it| topology.group_of(*it).name != self.copier.group)
-            {
-                continue;
-            }
-            for shard in self.pending.shards_of(*id) {
-                if self.copier.manifests.version(shard).await? == ManifestVersion(0) {
-                    continue 'collections;
-                }
-            }
-            for channel in channels {
-                let completed = FollowedRecords {
-                    channel: channel.0,
-                    term: self.term,
-                    completed: vec![id.0],
-                    ..FollowedRecords::default()
-                };
-                region.streams.append_followed(&completed).await?;
-            }
-            self.update(|topology| topology.incomplete.retain(|other| other != id))
-                .await?;
-        }
         Ok(())
     }
 }

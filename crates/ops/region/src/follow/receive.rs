@@ -46,7 +46,9 @@ impl Follower {
             match next?.ok_or_else(stopping)? {
                 Body::Topology(theirs) => {
                     self.append(&mut batch).await?;
-                    self.region.heard(&Topology::from_bytes(&theirs)?).await?;
+                    let theirs = Topology::from_bytes(&theirs)?;
+                    self.region.heard(&theirs).await?;
+                    self.inherit_losses(&theirs).await?;
                 }
                 Body::Base(part) => self.copier.select(part.keys, &mut base)?,
                 Body::BaseEnd(end) => {
@@ -119,7 +121,9 @@ impl Follower {
             self.append(batch).await?;
         }
         for payload in &records.payloads {
-            self.copier.copy_imported(payload).await?;
+            self.copier
+                .copy_imported(payload, &self.pending.missing)
+                .await?;
         }
         batch.bytes += bytes;
         let entry = self.entry(batch, records.channel);
@@ -179,22 +183,9 @@ impl Follower {
                 }
             }
         }
-        // A collection that comes with manifests may have been restored: no log has its rows.
-        let snapshot = self.region.catalog.snapshot();
-        let defined = now.iter().filter(|(_, value)| value.is_some());
-        let mut new: Vec<CollectionId> = defined
-            .filter_map(|(key, _)| keys::collection_id(key))
-            .collect();
-        new.retain(|id| snapshot.collection_in_any_state(*id).is_none());
-        self.note_restored(&new, &now).await?;
-        new.retain(|id| self.pending.has(*id));
-        if !new.is_empty() {
-            let marking = self.update(|topology| {
-                topology.incomplete.retain(|id| !new.contains(id));
-                topology.incomplete.extend(&new);
-            });
-            marking.await?;
-        }
+        let restored = self.newly_restored(&now)?;
+        self.note_restored(&restored, &now).await?;
+        self.mark_incomplete(&restored).await?;
         self.copier
             .store_keys(now, &|topology, group| self.is_allowed(topology, group))
             .await?;

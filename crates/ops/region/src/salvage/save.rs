@@ -23,13 +23,7 @@ use holdfast_wal::{
 };
 
 use super::{BATCH_BYTES, database_of, decode, encode};
-use crate::{
-    Region,
-    terms::{
-        store,
-        transitions::{UNKNOWN_REVISION, salvaged},
-    },
-};
+use crate::{Region, terms::transitions::UNKNOWN_REVISION};
 
 /// What keys begin with, and what their definitions are called.
 const KINDS: [(&str, &str); 7] = [
@@ -95,8 +89,7 @@ impl Region {
                 ),
             ));
         }
-        self.check_may_seed(&group.name).await?;
-        store(&self.catalog, group, salvaged(group)).await.map(drop)
+        self.begin_seeding(&group.name, group.term).await
     }
 }
 

@@ -118,7 +118,9 @@ impl Driver<'_> {
     async fn step(&self, name: &str) -> Result<(), Failure> {
         let region = self.region;
         let (topology, group) = known_group(&region.catalog, name)?;
-        if let Some(diverged) = &group.failover.diverged {
+        if let Some(diverged) = &group.failover.diverged
+            && !group.failover.is_reseeding
+        {
             return region.salvage(&topology, &group, diverged).await;
         }
         let action = self

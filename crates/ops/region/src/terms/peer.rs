@@ -28,6 +28,8 @@ pub(crate) struct Peer {
     client: TermsClient<Connection>,
     /// How long it may take for a call that waits for nothing.
     timeout: Duration,
+    /// Whether acknowledgements of this site wait for a standby site.
+    is_synchronous: bool,
     compared: Arc<Compared>,
 }
 
@@ -47,6 +49,8 @@ pub(crate) struct Wanted {
     pub(crate) revision: u64,
     /// Also the manifests up to it.
     pub(crate) with_manifests: bool,
+    /// If there are any: only some manifest for each of these keys.
+    pub(crate) pointers: Vec<String>,
 }
 
 impl Fence {
@@ -59,6 +63,7 @@ impl Fence {
             site,
             client: client.max_decoding_message_size(ANSWER_BYTES_MAX),
             timeout: self.policy.timeout,
+            is_synchronous: self.policy.is_synchronous(),
             compared: Arc::clone(&self.compared),
         })
     }
@@ -148,6 +153,8 @@ impl Peer {
             records,
             revision: wanted.revision,
             with_manifests: wanted.with_manifests,
+            pointers: wanted.pointers.clone(),
+            with_restored: self.is_synchronous,
             ..confirm_request(group, wait)
         };
         let mut client = self.client();

@@ -98,16 +98,10 @@ impl Region {
             return Ok(None);
         }
         let followed = self.followed(&request.group).await?.unwrap_or_default();
-        let manifests = followed.pending_manifests;
-        Ok(
-            if followed.term != request.term || followed.revision < request.revision {
-                Some("definitions".to_owned())
-            } else if request.with_manifests && manifests > 0 {
-                Some(format!("the files of {manifests} manifests"))
-            } else {
-                None
-            },
-        )
+        if followed.term != request.term || followed.revision < request.revision {
+            return Ok(Some("definitions".to_owned()));
+        }
+        self.lacking_files(request, &followed).await
     }
 }
 

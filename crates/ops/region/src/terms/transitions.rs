@@ -97,7 +97,7 @@ fn divergence(me: SiteId, ours: &Group, theirs: &Group, common: usize) -> Fork {
     found
 }
 
-/// The group at a fenced site that has saved what only it had.
+/// The group at a site that has saved what only it had, and has staged a copy of its primary.
 pub(crate) fn salvaged(group: &Group) -> Group {
     changed(group, |next| {
         next.phase = Phase::Seeding;

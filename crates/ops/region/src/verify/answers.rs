@@ -91,7 +91,9 @@ async fn definitions(region: &Region) -> Result<Definitions, Failure> {
 
 async fn rows(region: &Region, question: RowsQuestion) -> Result<Rows, Failure> {
     let (id, at) = (CollectionId(question.collection), Timestamp(question.at));
-    let is_complete = |now: Option<&Topology>| now.is_none_or(|it| !it.incomplete.contains(&id));
+    let is_complete = |now: Option<&Topology>| {
+        now.is_none_or(|it| !it.incomplete.contains(&id) || it.is_lost(id))
+    };
     let completing = region.catalog.wait_for_topology(is_complete);
     within(
         CATCH_UP_MAX,

@@ -150,6 +150,14 @@ impl Catalog {
         }
     }
 
+    /// Waits until a synchronous standby site has the files of a collection that is being restored.
+    ///
+    /// # Errors
+    /// `Unavailable` if that site is away, and this one must not go on without it.
+    pub async fn wait_for_standby(&self, id: CollectionId) -> Result<(), Failure> {
+        Ok(self.store.wait_for_standby(&keys::manifests(id)).await?)
+    }
+
     /// Shows a restored collection to clients. A database's maximum number of collections does not
     /// apply here: it would reject what a backup of the same database has.
     ///
@@ -162,6 +170,8 @@ impl Catalog {
         now: Timestamp,
     ) -> Result<PublishedCollection, Failure> {
         check_name(NameOf::Collection, &restored.meta.name)?;
+        // The standby site may have come back since the files were written.
+        self.wait_for_standby(restored.meta.id).await?;
         let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             if let Some(published) = self.try_publish(restored, now).await? {

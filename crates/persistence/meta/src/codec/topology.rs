@@ -30,6 +30,7 @@ impl Stored for Topology {
             sites,
             groups,
             incomplete,
+            lost,
         } = self;
         let site = |site: &Site| pb::Site {
             id: site.id.0,
@@ -37,11 +38,16 @@ impl Stored for Topology {
             cluster: site.cluster.clone(),
             address: site.address.clone(),
         };
+        let lost = lost.iter().map(|(id, until)| pb::LostFiles {
+            collection: id.0,
+            until: until.0,
+        });
         pb::Topology {
             me: me.0,
             sites: sites.iter().map(site).collect(),
             groups: groups.iter().map(group_to_wire).collect(),
             incomplete: incomplete.iter().map(|id| id.0).collect(),
+            lost: lost.collect(),
         }
     }
 
@@ -51,7 +57,9 @@ impl Stored for Topology {
             sites,
             groups,
             incomplete,
+            lost,
         } = wire;
+        let loss = |it: pb::LostFiles| (CollectionId(it.collection), Timestamp(it.until));
         if groups.is_empty() {
             return Err(InvalidField::new("groups", "there is none"));
         }
@@ -65,6 +73,7 @@ impl Stored for Topology {
             sites: sites.collect::<Result<_, _>>()?,
             groups: groups.collect::<Result<_, _>>()?,
             incomplete: incomplete.into_iter().map(CollectionId).collect(),
+            lost: lost.into_iter().map(loss).collect(),
         })
     }
 }
@@ -218,6 +227,7 @@ fn failover_to_wire(failover: &Failover) -> pb::Failover {
     };
     pb::Failover {
         generation: failover.generation,
+        is_reseeding: failover.is_reseeding,
         pairing: pairing.into(),
         partner: failover.partner.0,
         is_synchronous: failover.is_synchronous,
@@ -241,6 +251,7 @@ fn failover_from_wire(wire: pb::Failover) -> Result<Failover, InvalidField> {
     };
     Ok(Failover {
         generation: wire.generation,
+        is_reseeding: wire.is_reseeding,
         pairing,
         partner: site_id("failover.partner", wire.partner)?,
         is_synchronous: wire.is_synchronous,
@@ -278,6 +289,16 @@ mod tests {
             Topology::from_bytes(&topology.to_bytes()).unwrap(),
             topology
         );
+    }
+
+    #[test]
+    fn lost_files_and_reseeding_keep_their_bytes() {
+        let more = b"\x7a\x0b\x08\x05\x11\x09\0\0\0\0\0\0\0\x1a\x06\x20\x01\x4a\x02\x78\x01";
+        let topology = decode(&[GOLDEN, more].concat()).unwrap();
+        assert_eq!(topology.lost, [(CollectionId(5), Timestamp(9))].into());
+        assert!(topology.groups[1].failover.is_reseeding);
+        let again = Topology::from_bytes(&topology.to_bytes());
+        assert_eq!(again.unwrap(), topology);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Rows get their timestamp with the record, which comes after the files. So the flush writes the
 //! Columns file again, and takes all other files as they are.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use arrow_array::RecordBatch;
 use holdfast_meta::{CollectionMeta, FormatLevel};
@@ -23,6 +23,8 @@ use crate::{
 
 /// The timestamp of the rows in the files that a record names.
 const NO_TIMESTAMP: Timestamp = Timestamp(1);
+/// How often an import that waits for standby sites checks whether it still should.
+const CHECK_PERIOD: Duration = Duration::from_millis(100);
 
 impl Flusher {
     /// Makes rows of one shard durable and visible, without logging them. Gives up if
@@ -64,6 +66,7 @@ impl Flusher {
             let storing = self.store_part(meta, (shard.id, partition), rows, after);
             parts.push(storing.await?);
         }
+        self.send_ahead(&parts, abandoned).await;
         // Storing takes seconds, and the rows of a cancelled import must not appear that much later.
         if abandoned.is_cancelled() {
             let problem = "the import was stopped before its rows were logged";
@@ -90,6 +93,25 @@ impl Flusher {
             );
         }
         Ok(ack)
+    }
+
+    /// Waits until standby sites have the files. They can't append the record without them, so all
+    /// later records would wait too. The shard can't be flushed meanwhile, so a shortage of memory
+    /// ends the wait.
+    async fn send_ahead(&self, parts: &[ImportPart], abandoned: &Cancel) {
+        let Some(guard) = self.channel.guard() else {
+            return;
+        };
+        let segments: Vec<_> = parts.iter().flat_map(|it| it.segments.clone()).collect();
+        let given_up = async {
+            while !abandoned.is_cancelled() && !self.channel.memory_is_short() {
+                tokio::time::sleep(CHECK_PERIOD).await;
+            }
+        };
+        tokio::select! {
+            () = guard.send_ahead(self.channel.id, &segments) => {}
+            () = given_up => {}
+        }
     }
 
     /// Stores the rows of one partition, for a record after this position.

@@ -318,9 +318,16 @@ impl StreamNode for StreamNodeService {
     async fn export(&self, shards: Shards, at: Timestamp) -> Result<Vec<ExportedShard>, Failure> {
         let meta = self.meta(shards.collection, |_| true).await?;
         self.check_complete(&meta)?;
-        for owned in self.channels_of(&meta, &shards)? {
-            owned.channel.issued_point(at).await?;
-        }
+        let at = if at == Timestamp::MAX {
+            self.node.hlc.next()
+        } else {
+            let catalog = self.node.components.catalog.snapshot();
+            catalog.check_complete_at(&meta, at)?;
+            for owned in self.channels_of(&meta, &shards)? {
+                owned.channel.issued_point(at).await?;
+            }
+            at
+        };
         let mut exported = Vec::new();
         for (index, id) in Self::requested(&meta, &shards) {
             let owned = self.owned_channel(id)?;

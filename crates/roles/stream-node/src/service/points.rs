@@ -8,7 +8,7 @@ use holdfast_node_api::{
     read::{Guarantee, ReadPoint, ShardPoint},
     stream_node::Shards,
 };
-use holdfast_types::{Code, Failure, ShardId};
+use holdfast_types::{Failure, ShardId};
 
 use super::StreamNodeService;
 use crate::supervisor::OwnedChannel;
@@ -25,6 +25,10 @@ impl StreamNodeService {
         let collection = meta.id;
         let is_followed = channels.iter().any(|owned| owned.channel.is_followed());
         self.check_complete(meta)?;
+        if let Guarantee::Exactly(at) = guarantee {
+            let catalog = self.node.components.catalog.snapshot();
+            catalog.check_complete_at(meta, at)?;
+        }
         let points = channels
             .iter()
             .map(|owned| owned.channel.read_point(guarantee));
@@ -74,18 +78,6 @@ impl StreamNodeService {
     /// Refuses a collection whose files have not all arrived from the primary site.
     pub(super) fn check_complete(&self, meta: &CollectionMeta) -> Result<(), Failure> {
         let catalog = self.node.components.catalog.snapshot();
-        let topology = catalog.topology();
-        if !topology.is_some_and(|topology| topology.incomplete.contains(&meta.id)) {
-            return Ok(());
-        }
-        let remedy = match catalog.is_home_of(meta) {
-            true => "they were lost with it: drop the collection, and restore it again",
-            false => "try again, or read at the primary",
-        };
-        let name = &meta.name;
-        let problem = format!(
-            "the files of collection {name} have not arrived from the primary site; {remedy}"
-        );
-        Err(Failure::new(Code::Unavailable, problem))
+        catalog.check_complete(meta)
     }
 }

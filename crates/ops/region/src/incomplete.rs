@@ -1,0 +1,110 @@
+//! Restored collections that lack rows at this site: what it says about them, and how one whose files
+//! were lost is opened again.
+
+use holdfast_meta::CollectionMeta;
+use holdfast_proto::admin::ConfirmRequest;
+use holdfast_types::{Failure, Timestamp};
+
+use crate::{Followed, Region, terms::no_other_site};
+
+/// A collection that clients see, and that lacks rows at this site.
+pub(crate) struct Incomplete {
+    /// With its database.
+    pub(crate) name: String,
+    /// When it was restored.
+    pub(crate) since: Timestamp,
+    /// Whether the primary lacks them too.
+    pub(crate) is_lost: bool,
+}
+
+impl Region {
+    /// The incomplete collections of a group.
+    pub(crate) fn incomplete(&self, group: &str) -> Vec<Incomplete> {
+        let snapshot = self.catalog.snapshot();
+        let Some(topology) = snapshot.topology() else {
+            return Vec::new();
+        };
+        let described = |id| {
+            let meta = snapshot.collection(id).filter(|it| it.moment.is_none())?;
+            let database = snapshot.database_by_id(meta.database)?;
+            Some(Incomplete {
+                name: format!("{}.{}", database.name, meta.name),
+                since: meta.created,
+                is_lost: topology.is_lost(id),
+            })
+        };
+        let ids = topology.incomplete_in(group).into_iter();
+        ids.filter_map(described).collect()
+    }
+
+    /// The first files of those asked for that are not here. The keys that were asked for are.
+    pub(crate) async fn lacking_files(
+        &self,
+        request: &ConfirmRequest,
+        followed: &Followed,
+    ) -> Result<Option<String>, Failure> {
+        for key in &request.pointers {
+            if self.meta.get(key).await?.is_none() {
+                return Ok(Some("the files of a restore".to_owned()));
+            }
+        }
+        let manifests = followed.pending_manifests;
+        if request.with_manifests && request.pointers.is_empty() && manifests > 0 {
+            return Ok(Some(format!("the files of {manifests} manifests")));
+        }
+        if request.with_manifests || request.with_restored {
+            // The follower may run in another process, so the catalog here may be behind.
+            let (topology, _) = self.fence.stored().await?;
+            for id in topology.arriving_in(&request.group) {
+                if let Some(meta) = self.catalog.latest(id).await?
+                    && (request.with_manifests || meta.moment.is_none())
+                {
+                    return Ok(Some(format!("the files of collection {}", meta.name)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Opens a collection whose files were lost, with the rows that were written since its restore.
+    /// A salvage that turns up later still adds the others.
+    ///
+    /// # Errors
+    /// It has lost nothing, or this site is not its primary.
+    pub async fn accept_loss(&self, database: &str, collection: &str) -> Result<(), Failure> {
+        let meta = self
+            .catalog
+            .snapshot()
+            .resolve(database, collection)?
+            .clone();
+        if !self.topology()?.is_lost(meta.id) {
+            return Err(Failure::invalid(format!(
+                "collection {collection} has lost no files: see holdfast region status"
+            )));
+        }
+        self.mark_complete(&meta).await
+    }
+
+    /// Lets a collection be read from now on, if it was incomplete. This site must be its primary.
+    pub(crate) async fn mark_complete(&self, meta: &CollectionMeta) -> Result<(), Failure> {
+        let now = Timestamp::from_unix_ms(self.clock.unix_ms());
+        let mut until = now;
+        for channel in &meta.shards {
+            until = until.max(self.streams.point_of_channel(*channel, now).await?.ts);
+        }
+        // No read may choose an earlier timestamp from now on.
+        for channel in &meta.shards {
+            self.streams.point_of_channel(*channel, until).await?;
+        }
+        let marking = self.catalog.update_topology(|topology| {
+            let mut topology = topology.ok_or_else(no_other_site)?.clone();
+            topology.check_writable(topology.group_of_id(meta.id.0))?;
+            if topology.incomplete.contains(&meta.id) {
+                topology.incomplete.retain(|id| *id != meta.id);
+                topology.lost.insert(meta.id, until);
+            }
+            Ok(topology)
+        });
+        Box::pin(marking).await.map(drop)
+    }
+}

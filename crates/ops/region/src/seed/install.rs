@@ -1,0 +1,153 @@
+//! Replaces the logs and keys of this site by a staged seed. The primary may be gone by then.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicU64},
+};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_meta::{
+    Txn, claim_from, keys,
+    topology::{Freshness, Phase, Topology},
+};
+use holdfast_proto::admin as pb;
+use holdfast_storage::{
+    ObjectPath,
+    archive::{Archive, ArchivedRecord},
+    history::History,
+    staging::Staging,
+};
+use holdfast_stream_node::{LostChannel, append_records};
+use holdfast_types::{ChannelId, CollectionId, Epoch, Failure, Lsn, Timestamp};
+use holdfast_wal::WalWriter;
+use prost::Message;
+
+use super::{
+    SHARDS, Seeder,
+    stage::{Seed, damaged},
+};
+use crate::{
+    Followed,
+    copy::{Copier, topology},
+};
+
+impl Seeder<'_> {
+    /// Installs a seed, and lets the roles start.
+    pub(super) async fn install(&self, copier: &Copier, seed: Seed) -> Result<(), Failure> {
+        // A pass of garbage collection that began before the staging may have deleted files.
+        let mut files = Vec::new();
+        for fetched in &seed.manifests {
+            files.extend(fetched.manifest.objects().cloned());
+        }
+        files.retain(|file| seed.damaged.iter().all(|path| path != file.path.as_str()));
+        copier.copy_lacking(&files, &AtomicU64::new(0)).await?;
+
+        History::new(Arc::clone(&copier.manifests))
+            .delete_all()
+            .await?;
+        self.install_logs(&copier.group, &seed).await?;
+        self.install_manifests(&seed).await?;
+        let mut base = seed.base.keys;
+        // The history begins after these definitions.
+        base.remove(keys::LAST_CHANGE);
+        let changes = copier.difference(base).await?;
+        copier
+            .store_keys(changes, &|_, group| group.phase == Phase::Seeding)
+            .await?;
+        self.finish(&copier.group, &seed.base.topology).await
+    }
+
+    /// Replaces the logs of the group's channels by the staged records.
+    async fn install_logs(&self, group: &str, seed: &Seed) -> Result<(), Failure> {
+        let (staging, mut writers) = (Staging::new(self.store, group), BTreeMap::new());
+        for log in &seed.base.logs {
+            writers.insert(log.channel, self.reset_log(log).await?);
+        }
+        for name in &seed.records {
+            let staged = pb::StagedRecords::decode(staging.get(name).await?).map_err(damaged)?;
+            for records in staged.batches {
+                let writer = writers.get(&records.channel);
+                let writer = writer.ok_or_else(|| damaged("it has an unknown channel"))?;
+                let mut batch = Vec::new();
+                for (lsn, payload) in (records.first..).zip(records.payloads) {
+                    batch.push(ArchivedRecord {
+                        lsn: Lsn(lsn),
+                        epoch: Epoch(0),
+                        payload,
+                    });
+                }
+                append_records(&**writer, stream::iter([Ok(batch)])).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Discards the log and the archive of a channel. Its next record is the first of `log`.
+    async fn reset_log(&self, log: &pb::ReplicatedLog) -> Result<Box<dyn WalWriter>, Failure> {
+        let (id, before) = (ChannelId(log.channel), Lsn(log.before));
+        let topology = topology(self.catalog)?;
+        let lowest = topology.first_epoch(topology.group_of(id));
+        let key = keys::channel_epoch(id);
+        let epoch = claim_from(&**self.meta, &key, "seeding", lowest)
+            .await?
+            .epoch;
+        let now = Timestamp(log.closed);
+        let start = LostChannel {
+            id,
+            epoch,
+            before,
+            now,
+        }
+        .keys()?
+        .into_iter();
+        let start = start.fold(Txn::new(), |txn, (key, value)| txn.put(key, value));
+        self.meta.txn(start).await.map(drop)?;
+        Archive::delete_all(self.store, id).await?;
+        Ok(self.wal.reset(id, epoch, before).await?)
+    }
+
+    /// Replaces the manifests of the seed's collections by its own.
+    async fn install_manifests(&self, seed: &Seed) -> Result<(), Failure> {
+        let collections = seed
+            .base
+            .keys
+            .keys()
+            .filter_map(|key| keys::collection_id(key));
+        let mut newest: BTreeMap<CollectionId, Vec<ObjectPath>> =
+            collections.map(|id| (id, Vec::new())).collect();
+        for fetched in &seed.manifests {
+            let paths = newest.entry(fetched.manifest.shard.collection).or_default();
+            paths.push(fetched.object.path.clone());
+        }
+        self.store.discard_diverged(&newest).await?;
+        let mut puts = Vec::new();
+        for it in &seed.manifests {
+            puts.push(
+                self.store
+                    .receive_manifest(&it.object, &it.manifest, it.bytes.clone()),
+            );
+        }
+        let puts = stream::iter(puts).buffer_unordered(SHARDS);
+        Ok(puts.try_collect::<()>().await?)
+    }
+
+    /// Lets the roles start. This site lacks exactly what the primary lacked.
+    async fn finish(&self, name: &str, primary: &Topology) -> Result<(), Failure> {
+        self.meta
+            .txn(Txn::new().delete(Followed::key(name)))
+            .await
+            .map(drop)?;
+        let known = topology(self.catalog)?;
+        let finishing = self.catalog.update_topology(|now| {
+            let mut now = now.unwrap_or(&known).clone();
+            let replaced = now.incomplete_in(name);
+            now.incomplete.retain(|id| !replaced.contains(id));
+            now.inherit_losses(primary, name);
+            if let Some(group) = now.group_mut(name) {
+                (group.phase, group.freshness) = (Phase::Active, Freshness::Starting);
+            }
+            Ok(now)
+        });
+        finishing.await.map(drop)
+    }
+}

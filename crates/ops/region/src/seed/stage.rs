@@ -1,0 +1,276 @@
+//! Copies the keys, records and files of a primary into the store of this site, and changes nothing
+//! that the site has.
+
+use std::{collections::BTreeMap, sync::atomic::AtomicU64};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_meta::{
+    keys,
+    topology::{Group, Phase, Topology},
+};
+use holdfast_proto::admin::{self as pb, follow_message::Body};
+use holdfast_storage::{Manifest, ObjectInfo, replica, staging::Staging};
+use holdfast_types::{Code, Failure};
+use prost::Message;
+
+use super::SHARDS;
+use crate::copy::{Copier, Fetched, Keys, Messages, topology};
+
+/// Bytes of records after which an object ends.
+const RECORDS_BYTES: usize = 4 << 20;
+
+/// The keys of a group at its primary, at one revision.
+pub(crate) struct Base {
+    /// The primary's, from just before.
+    pub(crate) topology: Topology,
+    pub(crate) keys: Keys,
+    /// The records that complete the manifests.
+    pub(super) logs: Vec<pb::ReplicatedLog>,
+}
+
+/// A state of the primary whose records and files are all in the store of this site.
+pub(super) struct Seed {
+    pub(super) base: Base,
+    /// In the order of their keys.
+    pub(super) manifests: Vec<Fetched>,
+    /// The names of the staged records, in order.
+    pub(super) records: Vec<String>,
+    /// The files that were left out, because they are missing or damaged at the primary.
+    pub(super) damaged: Vec<String>,
+}
+
+impl Base {
+    /// Asks the primary. Its records are in the messages that are left.
+    pub(crate) async fn read(copier: &Copier) -> Result<(Self, Messages), Failure> {
+        let mut messages = copier.messages(Vec::new(), true).await?;
+        let (mut topology, mut keys) = (None, Keys::new());
+        loop {
+            match messages.try_next().await?.ok_or_else(ended)? {
+                Body::Topology(theirs) => {
+                    adopt(copier, topology.insert(Topology::from_bytes(&theirs)?)).await?;
+                }
+                Body::Base(part) => copier.select(part.keys, &mut keys)?,
+                Body::BaseEnd(end) => {
+                    let (topology, logs) = (topology.ok_or_else(ended)?, end.logs);
+                    return Ok((
+                        Self {
+                            topology,
+                            keys,
+                            logs,
+                        },
+                        messages,
+                    ));
+                }
+                Body::Change(_) | Body::Records(_) | Body::Progress(_) => return Err(ended()),
+            }
+        }
+    }
+
+    /// Whether it is of the term that this site knows.
+    pub(super) fn is_of(&self, group: &Group) -> bool {
+        let theirs = self.topology.group(&group.name);
+        theirs.is_some_and(|it| (it.term, it.primary) == (group.term, group.primary))
+    }
+
+    /// The manifests that its pointers name.
+    fn manifests(&self) -> Result<Vec<ObjectInfo>, Failure> {
+        let mut objects = Vec::new();
+        for (key, value) in &self.keys {
+            if let Some(value) = value.as_ref().filter(|_| key.starts_with(keys::MANIFESTS)) {
+                objects.push(replica::pointer(key, value)?.1);
+            }
+        }
+        Ok(objects)
+    }
+}
+
+impl Seed {
+    /// The seed that was staged, if it is complete.
+    pub(super) async fn load(staging: &Staging<'_>) -> Result<Option<Self>, Failure> {
+        let Some(summary) = staging.summary().await? else {
+            return Ok(None);
+        };
+        let wire = pb::StagedSeed::decode(summary).map_err(damaged)?;
+        let base = Base {
+            topology: Topology::from_bytes(&wire.topology)?,
+            keys: wire.keys.into_iter().map(|it| (it.key, it.value)).collect(),
+            logs: wire.logs,
+        };
+        let (mut manifests, mut stored) = (Vec::new(), wire.manifests.into_iter());
+        for object in base.manifests()? {
+            manifests.push(Fetched::new(&object, stored.next().unwrap_or_default())?);
+        }
+        let records = wire.records;
+        Ok(Some(Self {
+            base,
+            manifests,
+            records,
+            damaged: wire.damaged,
+        }))
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let keys = self.base.keys.clone().into_iter();
+        let wire = pb::StagedSeed {
+            topology: self.base.topology.to_bytes(),
+            keys: keys
+                .map(|(key, value)| pb::ReplicatedKey { key, value })
+                .collect(),
+            logs: self.base.logs.clone(),
+            manifests: self.manifests.iter().map(|it| it.bytes.clone()).collect(),
+            records: self.records.clone(),
+            damaged: self.damaged.clone(),
+        };
+        wire.encode_to_vec()
+    }
+}
+
+/// Stages the present state of the primary. `missing` counts the bytes of files meanwhile.
+pub(super) async fn stage(copier: &Copier, missing: &AtomicU64) -> Result<Seed, Failure> {
+    let (base, messages) = Base::read(copier).await?;
+    tracing::info!(group = copier.group, primary = copier.address, "seeding");
+    let staging = Staging::new(copier.store(), &copier.group);
+    staging.clear().await?;
+    let records = stage_records(copier, &staging, &base.logs, messages, missing).await?;
+    let mut copies = Vec::new();
+    for (at, object) in base.manifests()?.into_iter().enumerate() {
+        copies.push(async move {
+            let fetched = copier.fetch_manifest(&object).await?;
+            // Also those that the manifests here name, which may be lost.
+            let files: Vec<_> = fetched.manifest.objects().cloned().collect();
+            let damaged = match copier.copy_lacking(&files, missing).await {
+                Err(failure) if is_damage(&failure) => {
+                    Box::pin(copy_intact(copier, &fetched.manifest, missing)).await?
+                }
+                copied => copied.map(|_| Vec::new())?,
+            };
+            Ok::<_, Failure>((at, (fetched, damaged)))
+        });
+    }
+    let copied: BTreeMap<_, _> = stream::iter(copies)
+        .buffer_unordered(SHARDS)
+        .try_collect()
+        .await?;
+    let (manifests, damaged): (_, Vec<_>) = copied.into_values().unzip();
+    let seed = Seed {
+        base,
+        manifests,
+        records,
+        damaged: damaged.concat(),
+    };
+    staging.put_summary(&seed.encode()).await?;
+    Ok(seed)
+}
+
+/// Whether an object is missing or has wrong bytes.
+pub(super) fn is_damage(failure: &Failure) -> bool {
+    matches!(failure.code, Code::Corrupt | Code::SnapshotTooOld)
+}
+
+/// Copies the files of a manifest that the primary can read, and returns the paths of the others. One
+/// damaged collection must not leave all without a standby site; the scrub reports and repairs it.
+///
+/// # Errors
+/// Also if a file is gone because the primary has replaced it.
+async fn copy_intact(
+    copier: &Copier,
+    manifest: &Manifest,
+    missing: &AtomicU64,
+) -> Result<Vec<String>, Failure> {
+    let (objects, mut failed): (Vec<_>, _) = (manifest.objects().cloned().collect(), Vec::new());
+    for one in objects.chunks(1) {
+        match copier.copy_lacking(one, missing).await {
+            Err(failure) if is_damage(&failure) => failed.push((one[0].path.clone(), failure)),
+            copied => copied.map(drop)?,
+        }
+    }
+    let key = keys::manifest(manifest.shard);
+    let pointer = Base::read(copier).await?.0.keys.remove(&key).flatten();
+    let (_, newest) = replica::pointer(&key, &pointer.ok_or_else(ended)?)?;
+    let newest = copier.fetch_manifest(&newest).await?.manifest;
+    let mut damaged = Vec::new();
+    for (path, error) in failed {
+        if newest.paths().all(|named| *named != path) {
+            return Err(error);
+        }
+        tracing::error!(%path, %error, "a file is damaged at the primary, so this site is seeded without it: run holdfast store scrub --repair");
+        damaged.push(path.to_string());
+    }
+    Ok(damaged)
+}
+
+/// Stores the records of these logs, and the files of imports. Returns the names of the records.
+async fn stage_records(
+    copier: &Copier,
+    staging: &Staging<'_>,
+    logs: &[pb::ReplicatedLog],
+    mut messages: Messages,
+    missing: &AtomicU64,
+) -> Result<Vec<String>, Failure> {
+    let mut ends: BTreeMap<u32, u64> = logs.iter().map(|it| (it.channel, it.before)).collect();
+    let (mut names, mut held, mut bytes) = (Vec::new(), pb::StagedRecords::default(), 0);
+    while let Some(body) = messages.try_next().await? {
+        let Body::Records(records) = body else {
+            return Err(ended());
+        };
+        let end = ends.get_mut(&records.channel);
+        let end = end.filter(|end| end.checked_add(1) == Some(records.first));
+        *end.ok_or_else(ended)? += records.payloads.len() as u64;
+        for payload in &records.payloads {
+            match copier.copy_imported(payload, missing).await {
+                // They are gone only if a manifest covers the record.
+                Err(failure) if failure.code == Code::SnapshotTooOld => {}
+                copied => copied?,
+            }
+        }
+        bytes += records.encoded_len();
+        held.batches.push(records);
+        if bytes >= RECORDS_BYTES {
+            names.push(staging.put_records(&held.encode_to_vec()).await?);
+            held.batches.clear();
+            bytes = 0;
+        }
+    }
+    if logs.iter().any(|log| ends[&log.channel] != log.last) {
+        return Err(ended());
+    }
+    if !held.batches.is_empty() {
+        names.push(staging.put_records(&held.encode_to_vec()).await?);
+    }
+    Ok(names)
+}
+
+/// Takes the term of another site, unless it is an earlier one, if the roles here are stopped. While
+/// they run, terms change by the rules of [`crate::terms`].
+async fn adopt(copier: &Copier, theirs: &Topology) -> Result<(), Failure> {
+    let (known, name) = (topology(&copier.catalog)?, &copier.group);
+    if known
+        .group(name)
+        .is_none_or(|it| it.phase != Phase::Seeding)
+    {
+        return Ok(());
+    }
+    let adopting = copier.catalog.update_topology(|now| {
+        let mut now = now.unwrap_or(&known).clone();
+        now.learn(theirs);
+        let me = now.me;
+        if let Some((ours, theirs)) = now.group_mut(name).zip(theirs.group(name))
+            && theirs.term >= ours.term
+            && theirs.primary != me
+        {
+            (ours.primary, ours.term, ours.since) = (theirs.primary, theirs.term, theirs.since);
+            ours.forks.clone_from(&theirs.forks);
+        }
+        Ok(now)
+    });
+    adopting.await.map(drop)
+}
+
+fn ended() -> Failure {
+    Failure::new(Code::Unavailable, "the primary has not sent everything")
+}
+
+pub(super) fn damaged(problem: impl std::fmt::Display) -> Failure {
+    let problem = format!("the staged copy of the primary is damaged: {problem}");
+    Failure::new(Code::Corrupt, problem)
+}
