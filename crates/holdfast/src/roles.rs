@@ -368,6 +368,8 @@ impl Process<'_> {
             let reporting = async move { region.report_holding(&node).await };
             drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(reporting)));
         }
+        let fencing = region.clone().fence_owners();
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(fencing)));
         let admin = AdminService {
             proxy: proxy.with_sites(Arc::new(region.clone())),
             config: Arc::new(config.clone()),

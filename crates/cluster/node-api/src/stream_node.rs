@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use holdfast_proto::internal::node::{FollowedEnd, FollowedRecords};
+pub use holdfast_proto::internal::node::{
+    ChannelCheck, ChannelHealth, FollowedEnd, FollowedRecords, LaterTerm,
+};
 use holdfast_types::{CollectionId, Lsn, PartitionId, SegmentId, Timestamp};
 
 /// The result of a flush.

@@ -28,7 +28,8 @@ use holdfast_node_api::{
         PartialGroups, ReadPoint, ReadView, RowSet, SortedRows, TermStatistics,
     },
     stream_node::{
-        ChannelPoint, ExportedShard, Flushed, FollowedEnd, FollowedRecords, FreshSegment, Shards,
+        ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, Flushed, FollowedEnd,
+        FollowedRecords, FreshSegment, LaterTerm, Shards,
     },
     write::{WriteAck, WriteRequest},
 };
@@ -496,6 +497,16 @@ impl StreamNode for StreamRouter {
             async move { node.point_of_channel(channel, ts).await }.boxed()
         });
         point.await
+    }
+
+    async fn check_channel(&self, check: &ChannelCheck) -> Result<ChannelHealth, Failure> {
+        let owner = self.owner_address(ChannelId(check.channel))?;
+        self.clients.stream_node(&owner).check_channel(check).await
+    }
+
+    async fn fence_channel(&self, later: &LaterTerm) -> Result<(), Failure> {
+        let owner = self.owner_address(ChannelId(later.channel))?;
+        self.clients.stream_node(&owner).fence_channel(later).await
     }
 
     async fn append_followed(&self, records: &FollowedRecords) -> Result<FollowedEnd, Failure> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_meta::topology::{Failover, Fork, Group, Pairing, Phase};
-use holdfast_types::{Failure, Timestamp};
+use holdfast_types::{Code, Failure, Timestamp};
 
 use crate::{
     Region, RoleChange,
@@ -26,6 +26,9 @@ impl Region {
         let (topology, _) = self.fence.stored().await?;
         let before = require_group(&topology, group)?;
         if topology.is_home(before) {
+            if let Some(why) = self.fence.why_stopped(before) {
+                return Err(Failure::new(Code::Unavailable, why));
+            }
             return Ok(RoleChange::new(&topology, before, before.term));
         }
         if !assume_dead {
@@ -38,7 +41,7 @@ impl Region {
             return Err(not_following(before));
         }
         let followed = self.followed(group).await?.unwrap_or_default();
-        let mut term = before.term;
+        let mut term = before.term.max(self.fence.leases_of(group).latest().0);
         // Only a site that the witness has fenced knows no better than the witness.
         if let Some(witness) = self
             .fence
@@ -100,6 +103,10 @@ impl Region {
                 true => followed.revision,
                 false => UNKNOWN_REVISION,
             };
+            // The old primary may have been lost in the middle of a first move.
+            for group in &self.topology()?.groups {
+                self.add_channels_of(group, &*self.meta).await?;
+            }
             let now = Timestamp::from_unix_ms(self.clock.unix_ms());
             Ok(forked(
                 &held,

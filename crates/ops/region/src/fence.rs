@@ -5,8 +5,10 @@
 //! | `leases` | renews the leases, and makes acknowledgements wait for them |
 //! | `files`  | waits for the files of restores and imports to be copied  |
 //! | `store`  | the metadata store behind the fence                       |
+//! | `later_terms` | stops all processes, even if nothing can be stored   |
 
 mod files;
+mod later_terms;
 mod leases;
 mod store;
 
@@ -19,16 +21,17 @@ use futures::{FutureExt, future::join_all};
 use holdfast_backup::OpenLocation;
 use holdfast_meta::{
     Catalog, MetaError, MetaStore, keys,
-    topology::{Group, Phase, Topology},
+    topology::{Group, Topology},
 };
 use holdfast_runtime::{Clock, Shutdown};
 use holdfast_sites::{Link, Options};
-use holdfast_types::{Code, Failure};
+use holdfast_types::Failure;
 use tokio::sync::watch;
 
+use self::later_terms::Contacts;
 use crate::{
     terms::{
-        self, for_each, group_names,
+        for_each, group_names,
         lease::{Leases, Policy},
         log_change, no_other_site,
         peer::Compared,
@@ -52,6 +55,7 @@ pub struct Fence {
     catalog: OnceLock<Weak<Catalog>>,
     /// By group.
     leases: watch::Sender<BTreeMap<String, Leases>>,
+    contacts: Contacts,
 }
 
 impl Fence {
@@ -75,6 +79,7 @@ impl Fence {
             clock,
             catalog: OnceLock::new(),
             leases: watch::Sender::default(),
+            contacts: Contacts::new(options),
         }))
     }
 
@@ -98,16 +103,23 @@ impl Fence {
         let known = catalog.snapshot().topology().cloned();
         if let Some(topology) = known.filter(|it| it.groups.iter().any(|group| it.is_home(group))) {
             let asking =
-                async { tokio::join!(self.tell_all(&topology), self.ask_witness(catalog)) };
-            Box::pin(asking).await.1?;
+                async { tokio::join!(self.tell_all(&topology), self.ask_witness(&topology)) };
+            Box::pin(asking).await;
+            // The answers may have changed which groups there are.
+            for name in group_names(&self.topology().unwrap_or(topology)) {
+                Box::pin(self.store_if_superseded(catalog, &name)).await?;
+            }
         }
         let (fence, catalog) = (Arc::clone(self), Arc::clone(catalog));
         let renewing = async move {
             let fence = &*fence;
-            for_each(&catalog, group_names, |name| {
+            let keeping = for_each(&catalog, group_names, |name| {
                 fence.keep_leases(name).boxed()
-            })
-            .await;
+            });
+            tokio::select! {
+                () = keeping => {}
+                () = fence.resolve_doubts() => {}
+            }
         };
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(renewing)));
         Ok(())
@@ -126,26 +138,25 @@ impl Fence {
         }
     }
 
-    /// Fences the groups whose terms the witness has ended.
-    async fn ask_witness(&self, catalog: &Catalog) -> Result<(), Failure> {
-        let (Some(witness), Some(topology)) = (&self.witness, self.topology()) else {
-            return Ok(());
+    /// The witness, unless there is no other site. A copy of a server must leave that of its source alone.
+    pub(crate) fn witness_for(&self, topology: &Topology) -> Option<&Witness> {
+        self.witness.as_ref().filter(|_| topology.sites.len() > 1)
+    }
+
+    /// Takes note of the terms that the witness has.
+    async fn ask_witness(&self, topology: &Topology) {
+        let Some(witness) = self.witness_for(topology) else {
+            return;
         };
         for group in &topology.groups {
-            let Ok(reading) = witness.read(&topology, &group.name).await else {
+            let Ok(reading) = witness.read(topology, &group.name).await else {
                 // Without it, only a lease lets this site acknowledge, or it has no successor.
-                return Ok(());
+                return;
             };
-            if topology.is_home(group) && reading.value.is_some_and(|it| it.supersedes(group)) {
-                match terms::store(catalog, group, transitions::in_phase(group, Phase::Fenced))
-                    .await
-                {
-                    Err(failure) if failure.code != Code::Conflict => return Err(failure),
-                    Ok(_) | Err(_) => {}
-                }
+            if let Some(value) = reading.value {
+                self.note_term(topology, group, (value.term, value.primary));
             }
         }
-        Ok(())
     }
 
     fn catalog(&self) -> Option<Arc<Catalog>> {
@@ -177,15 +188,27 @@ impl Fence {
         let (Some(catalog), Some(before)) = (self.catalog(), self.topology()) else {
             return Err(no_other_site());
         };
-        if merged(&before, theirs, self.policy)? == *before {
+        let next = merged(&before, theirs, self.policy)?;
+        for group in &before.groups {
+            if let Some(newer) = next.counterpart(group) {
+                self.note_term(&before, group, newer.rank());
+            }
+        }
+        self.note_known_term(theirs.me);
+        if next == *before {
             return Ok(());
         }
         let merging = catalog
             .update_topology(|ours| merged(ours.ok_or_else(no_other_site)?, theirs, self.policy));
         let after = Box::pin(merging).await?;
-        for (old, new) in before.groups.iter().zip(&after.groups) {
-            if old.term != new.term {
-                log_change(new);
+        for old in &before.groups {
+            match after.counterpart(old) {
+                Some(new) if old.term != new.term => log_change(new),
+                Some(_) => {}
+                None => tracing::warn!(
+                    database = old.name,
+                    "a move is undone, because the site that has taken over had not heard of it"
+                ),
             }
         }
         Ok(())
@@ -213,7 +236,7 @@ fn merged(ours: &Topology, theirs: &Topology, policy: Policy) -> Result<Topology
     let mut next = ours.clone();
     next.learn(theirs);
     for group in &mut next.groups {
-        let newer = theirs.group(&group.name);
+        let newer = theirs.counterpart(group);
         if let Some(new) = newer.and_then(|newer| transitions::heard(ours.me, group, newer, policy))
         {
             *group = new;

@@ -2,12 +2,15 @@
 //!
 //! Such a database has its own group, with its own channel and term. The primary of the first group
 //! adds groups, so no two get the same channel. From then on, a move is a switchover of the group.
+//!
+//! A group gets its channel only when all sites know it. So it is still empty if a site takes over
+//! without knowing it, and is then given up (`Topology::learn`).
 
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use holdfast_meta::{
-    DatabaseMeta, channels, database_from_bytes, database_to_bytes,
+    DatabaseMeta, MetaStore, channels, database_from_bytes, database_to_bytes,
     topology::{DEFAULT_GROUP, Group, SiteId},
 };
 use holdfast_proto::admin::{RegionCommand, regions_client::RegionsClient};
@@ -113,15 +116,11 @@ impl Region {
         if topology.site(home).is_none() {
             return Err(Failure::invalid("home: there is no such site"));
         }
-        // A site that takes over without knowing the group would use its channel for others.
-        self.tell_every_site().await?;
+        // So that nothing is begun that can't be finished.
+        self.tell_every_site(&topology.groups[0]).await?;
         let present = self.channels.count();
         let group = self.catalog.add_group(&database, home, present).await?;
-        self.tell_every_site().await?;
-        let needed = group.channels.iter().map(|id| id.0 + 1).max().unwrap_or(0);
-        if channels::recorded(&*self.meta).await?.unwrap_or(present) < needed {
-            channels::grow(&*self.fence.store(), present, needed).await?;
-        }
+        self.finish_group(&group).await?;
         tracing::info!(
             database = group.name,
             site = home.0,
@@ -130,14 +129,44 @@ impl Region {
         Ok(())
     }
 
-    async fn tell_every_site(&self) -> Result<(), Failure> {
+    /// Adds the channel of a new group, once all sites know that.
+    pub(crate) async fn finish_group(&self, group: &Group) -> Result<(), Failure> {
+        self.tell_every_site(group).await?;
+        self.add_channels_of(group, &*self.fence.store()).await
+    }
+
+    /// Adds the channels of a group that this site lacks.
+    pub(crate) async fn add_channels_of(
+        &self,
+        group: &Group,
+        store: &dyn MetaStore,
+    ) -> Result<(), Failure> {
+        let present = self.channels.count();
+        let needed = group.channels.iter().map(|id| id.0 + 1).max().unwrap_or(0);
+        if present < needed && channels::recorded(store).await?.unwrap_or(present) < needed {
+            channels::grow(store, present, needed).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless all sites have stored a group.
+    async fn tell_every_site(&self, group: &Group) -> Result<(), Failure> {
         let topology = self.topology()?;
         let mut calls = Vec::new();
         for site in topology.sites.iter().filter(|site| site.id != topology.me) {
             calls.push(self.fence.exchange(&topology, site.id));
         }
-        let told = try_join_all(calls).await.map(drop);
-        told.map_err(|failure| failure.within("a database gets a home only while all sites answer"))
+        let told = try_join_all(calls).await;
+        let told =
+            told.map_err(|it| it.within("a database gets a home only while all sites answer"))?;
+        if told
+            .iter()
+            .any(|it| it.topology.counterpart(group).is_none())
+        {
+            let problem = "another site has taken over meanwhile: repeat the move";
+            return Err(Failure::new(Code::Unavailable, problem));
+        }
+        Ok(())
     }
 
     async fn until_open(&self, group: &Group) -> Result<(), Failure> {

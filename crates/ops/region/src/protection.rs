@@ -41,8 +41,8 @@ impl Region {
             state: "unknown".to_owned(),
             problem: String::new(),
         };
-        let failover = match Box::pin(self.state_of_primary(&topology, &ours)).await {
-            Ok(failover) => failover,
+        let (failover, unhealthy) = match Box::pin(self.state_of_primary(&topology, &ours)).await {
+            Ok(state) => state,
             Err(problem) => {
                 return Ok(Protection {
                     problem,
@@ -60,7 +60,7 @@ impl Region {
         };
         state.clone_into(&mut protection.state);
         let mut witness_problem = None;
-        if let Some(witness) = &self.fence.witness {
+        if let Some(witness) = self.fence.witness_for(&topology) {
             match witness.read(&topology, group).await {
                 Ok(reading) => {
                     let value = reading.value.filter(|it| it.term == ours.term);
@@ -82,30 +82,47 @@ impl Region {
             }
             Pairing::Paired => "",
         };
-        protection.problem = witness_problem.unwrap_or_else(|| problem.to_owned());
+        protection.problem = match unhealthy.is_empty() {
+            true => witness_problem.unwrap_or_else(|| problem.to_owned()),
+            false => format!("the primary is unhealthy: {unhealthy}"),
+        };
         Ok(protection)
     }
 
+    /// Its pairing, and why it is unhealthy.
     async fn state_of_primary(
         &self,
         topology: &Topology,
         ours: &Group,
-    ) -> Result<Failover, String> {
+    ) -> Result<(Failover, String), String> {
         if ours.failover.is_reseeding {
             return Err(
                 "until this site is seeded, it can take over only with its earlier state"
                     .to_owned(),
             );
         }
+        if let Some(why) = self
+            .fence
+            .why_stopped(ours)
+            .filter(|_| ours.primary == topology.me)
+        {
+            return Err(why.to_owned());
+        }
         if ours.phase == Phase::Fenced {
             return Err("this site is fenced: another has taken over. If it stays so, see holdfast region salvage list".to_owned());
         }
-        if topology.is_home(ours) || !self.fence.policy.pairs() {
-            return Ok(ours.failover.clone());
+        if topology.is_home(ours) {
+            return Ok((ours.failover.clone(), self.health_problem(ours).await));
         }
-        let exchanged = self.fence.exchange(topology, ours.primary).await;
-        let theirs = exchanged.map_err(|it| it.message)?.topology;
-        let theirs = require_group(&theirs, &ours.name).map_err(|it| it.message)?;
-        Ok(theirs.failover.clone())
+        if !self.fence.policy.pairs() {
+            return Ok((ours.failover.clone(), String::new()));
+        }
+        let exchanged = self
+            .fence
+            .exchange_and_check(topology, ours.primary, Some(ours))
+            .await;
+        let exchanged = exchanged.map_err(|it| it.message)?;
+        let theirs = require_group(&exchanged.topology, &ours.name).map_err(|it| it.message)?;
+        Ok((theirs.failover.clone(), exchanged.problem))
     }
 }

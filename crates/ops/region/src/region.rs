@@ -105,10 +105,21 @@ impl Region {
     /// What does not work although this site answers.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.groups_with(
+        let mut warnings = self.groups_with(
             Freshness::Stale,
             "answers with old rows, because it does not follow",
-        )
+        );
+        if let Ok(topology) = self.topology() {
+            let mut own = topology
+                .groups
+                .iter()
+                .filter(|it| it.primary == topology.me);
+            warnings.extend(
+                own.find_map(|it| self.fence.why_stopped(it))
+                    .map(str::to_owned),
+            );
+        }
+        warnings
     }
 
     fn groups_with(&self, freshness: Freshness, what: &str) -> Vec<String> {

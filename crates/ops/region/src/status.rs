@@ -154,6 +154,7 @@ impl Region {
             group: group.name.clone(),
             role: match group.phase {
                 Phase::Fenced => Role::Fenced,
+                _ if self.fence.leases_of(&group.name).is_superseded(group) => Role::Fenced,
                 _ if topology.is_home(group) => Role::Primary,
                 _ => Role::Standby,
             },

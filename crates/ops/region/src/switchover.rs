@@ -73,6 +73,7 @@ impl Region {
             return Err(not_following(before));
         }
         let peer = self.fence.peer(&topology, before.primary)?;
+        self.wait_until_healthy(before).await?;
         let request = HandOverRequest {
             topology: topology.to_bytes(),
             group: group.to_owned(),

@@ -9,15 +9,19 @@
 //! | `rules`       | what these three must keep to                                |
 //! | `simulation`  | runs them under faults                                       |
 //! | `driver`      | runs the machine, in the process with the active coordinator |
+//! | `health`      | whether this site can store and acknowledge a write          |
+//! | `refusal`     | tells a caller that is refused whether it was replaced       |
 //! | `peer`        | calls to another site                                        |
 //! | `service`     | answers them                                                 |
 //! | `history`     | whether the primary has all that this site has               |
 
 mod driver;
+mod health;
 mod history;
 pub(crate) mod lease;
 pub(crate) mod machine;
 pub(crate) mod peer;
+mod refusal;
 mod rules;
 mod service;
 #[cfg(test)]
@@ -120,7 +124,7 @@ pub(crate) async fn within<T>(
     })
 }
 
-/// Runs one task for each key that the topology has or gets, until the catalog ends.
+/// Runs one task for each key while the topology has it, until the catalog ends.
 pub(crate) async fn for_each<'r, K: Clone + Ord + Send + Sync>(
     catalog: &Catalog,
     keys: fn(&Topology) -> Vec<K>,
@@ -131,15 +135,29 @@ pub(crate) async fn for_each<'r, K: Clone + Ord + Send + Sync>(
         let known = catalog.snapshot().topology().map(|it| keys(it));
         for key in known.unwrap_or_default() {
             if started.insert(key.clone()) {
-                running.push(run(key));
+                let task = run(key.clone());
+                running.push(async move {
+                    let is_gone =
+                        |now: Option<&Topology>| now.is_none_or(|it| !keys(it).contains(&key));
+                    tokio::select! {
+                        () = task => {}
+                        _ = catalog.wait_for_topology(is_gone) => {}
+                    }
+                    // A task that has ended by itself does not start again.
+                    catalog.wait_for_topology(is_gone).await.ok()?;
+                    Some(key)
+                });
             }
         }
         let grown = catalog.wait_for_topology(|topology| {
             topology.is_some_and(|it| keys(it).iter().any(|key| !started.contains(key)))
         });
-        tokio::select! {
-            grown = grown => if grown.is_err() { return },
-            Some(()) = running.next() => {}
+        let gone = tokio::select! {
+            grown = grown => if grown.is_err() { return } else { None },
+            Some(gone) = running.next() => gone,
+        };
+        if let Some(key) = gone {
+            started.remove(&key);
         }
     }
 }

@@ -5,7 +5,7 @@
 
 mod incomplete;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_types::{ChannelId, Code, CollectionId, DatabaseId, Epoch, Failure, Lsn, Timestamp};
@@ -191,6 +191,12 @@ impl Group {
     pub fn id_class(&self) -> i64 {
         self.channels.first().map_or(0, |id| id.0.into())
     }
+
+    /// Orders the primaries of a group. Of two that were forced into one term, the higher site wins.
+    #[must_use]
+    pub fn rank(&self) -> (u64, SiteId) {
+        (self.term, self.primary)
+    }
 }
 
 /// All sites and groups, as one site knows them.
@@ -236,6 +242,14 @@ impl Topology {
     #[must_use]
     pub fn group(&self, name: &str) -> Option<&Group> {
         self.groups.iter().find(|group| group.name == name)
+    }
+
+    /// The entry for a group of another site. One that was given up and added again has only the same
+    /// name.
+    #[must_use]
+    pub fn counterpart(&self, theirs: &Group) -> Option<&Group> {
+        let found = self.group(&theirs.name);
+        found.filter(|it| it.channels == theirs.channels && it.first_id == theirs.first_id)
     }
 
     /// The group of this name, to change it.
@@ -329,6 +343,9 @@ impl Topology {
 
     /// Takes over the sites that another one knows, and the groups that are new here. Terms and
     /// phases stay.
+    ///
+    /// The later term of the first group decides which groups there are. A primary that took over
+    /// without knowing one may have used its database and its channel, so both return to the first.
     pub fn learn(&mut self, theirs: &Self) {
         for site in &theirs.sites {
             match self.sites.iter_mut().find(|known| known.id == site.id) {
@@ -339,6 +356,14 @@ impl Topology {
             }
         }
         self.sites.sort_by_key(|site| site.id);
+        let rank = |topology: &Self| topology.groups.first().map(Group::rank);
+        match rank(theirs).cmp(&rank(self)) {
+            Ordering::Less => return,
+            Ordering::Equal => {}
+            Ordering::Greater => self
+                .groups
+                .retain(|it| it.channels.is_empty() || theirs.counterpart(it).is_some()),
+        }
         for group in &theirs.groups {
             if self.group(&group.name).is_none() {
                 self.groups.push(Group {
@@ -440,6 +465,31 @@ mod tests {
             }
         }
         assert!(epochs.windows(2).all(|two| two[0] + 60_000 < two[1]));
+    }
+
+    #[test]
+    fn a_group_that_the_next_primary_never_heard_of_is_given_up() {
+        let shop = |first_id| Group {
+            name: "shop".to_owned(),
+            channels: vec![ChannelId(5)],
+            first_id,
+            ..Group::default()
+        };
+        let learnt = |ours: &Topology, theirs: &Topology| {
+            let mut ours = ours.clone();
+            ours.learn(theirs);
+            ours.groups.split_off(1)
+        };
+        let mut new = Topology::alone(Site::default());
+        let mut old = new.clone();
+        old.groups.push(shop(100));
+        assert_eq!(learnt(&new, &old), [shop(100)]);
+        assert_eq!(learnt(&old, &new), [shop(100)]);
+        new.groups[0].term = 2;
+        assert_eq!(learnt(&new, &old), []);
+        assert_eq!(learnt(&old, &new), []);
+        new.groups.push(shop(200));
+        assert_eq!(learnt(&old, &new), [shop(200)]);
     }
 
     #[test]

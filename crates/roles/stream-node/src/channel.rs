@@ -14,10 +14,12 @@
 //! | `read_points` | the points at which reads see everything they must        |
 //! | `covering`    | keeps later owners above the timestamp of an exact read   |
 //! | `following`   | a channel whose primary is at another site                |
+//! | `health`      | whether the channel could take a write                    |
 
 mod applying;
 mod covering;
 mod following;
+mod health;
 mod preparing;
 mod read_points;
 mod sequencing;
@@ -38,7 +40,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 pub use self::following::PrimarySite;
 pub(crate) use self::following::SiteRole;
-use self::{following::Following, sequencing::Sequencer};
+use self::{following::Following, health::Symptoms, sequencing::Sequencer};
 use crate::{
     archiver::Backlog,
     channel_state::{ChannelState, StateAt},
@@ -105,6 +107,7 @@ pub(crate) struct Channel {
     inflight: Arc<Semaphore>,
     applied: watch::Sender<Applied>,
     attempts: AtomicU32,
+    pub(crate) symptoms: Symptoms,
 }
 
 /// What a channel is opened with.
@@ -174,6 +177,7 @@ impl Channel {
                 sequence: 0,
             }),
             attempts: AtomicU32::new(0),
+            symptoms: Symptoms::default(),
         });
         let applier = match role.is_home {
             true => tokio::spawn(Arc::clone(&channel).apply_all(pending)),

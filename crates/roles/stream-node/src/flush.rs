@@ -230,6 +230,7 @@ impl Flusher {
                     () = shutdown.triggered() => return,
                     done = self.flush(&shard) => done,
                 };
+                self.channel.symptoms.note_flush(done.is_ok());
                 match done {
                     Ok(_) => backoff.reset(),
                     Err(failure) => {

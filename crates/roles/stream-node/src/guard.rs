@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_node_api::write::WriteAck;
+use holdfast_node_api::{stream_node::LaterTerm, write::WriteAck};
 use holdfast_types::{ChannelId, Failure, Lsn};
 
 use crate::channel::Channel;
@@ -33,6 +33,12 @@ pub trait WriteGuard: Send + Sync {
     /// # Errors
     /// `Unavailable`.
     async fn check_current(&self, channel: ChannelId) -> Result<(), Failure>;
+
+    /// Whether this process has no lease for a channel, and does not reach the site that gives them.
+    fn is_cut_off(&self, channel: ChannelId) -> bool;
+
+    /// Acknowledges nothing more in a term before this one.
+    fn fence(&self, later: &LaterTerm);
 }
 
 impl Channel {

@@ -4,7 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_meta::topology::{Group, Pairing, Topology};
+use futures::future::join;
+use holdfast_meta::topology::{Group, Pairing, SiteId, Topology};
+use holdfast_node_api::stream_node::LaterTerm;
 use holdfast_sites::Synchronous;
 use holdfast_stream_node::WriteGuard;
 use holdfast_types::{ChannelId, Code, Failure, Lsn};
@@ -43,11 +45,25 @@ impl Fence {
             };
             let changed = catalog.wait_for_topology(|now| now != Some(&*topology));
             tokio::select! {
-                () = renewing => {}
+                ((), ()) = join(renewing, self.compare_ahead(&topology, &group)) => {}
                 changed = changed => if changed.is_err() { return },
             }
             // Those who wait look at the topology again.
             self.leases.send_modify(|_| {});
+        }
+    }
+
+    /// Compares histories with the partner before the first synchronous write of this process has
+    /// to. By then the metadata store may be down.
+    async fn compare_ahead(&self, topology: &Topology, group: &Group) {
+        while topology.is_home(group)
+            && group.failover.is_synchronous
+            && let Ok(peer) = self.peer(topology, group.failover.partner)
+            && Box::pin(peer.compare_history(group, self.policy.timeout))
+                .await
+                .is_err()
+        {
+            sleep(self.policy.timeout).await;
         }
     }
 
@@ -64,16 +80,14 @@ impl Fence {
         }
         let partner = group.failover.partner;
         let exchanged = self.exchange(topology, partner).await?;
-        if gives_lease(
-            require_group(&exchanged.topology, name)?,
-            group.term,
-            topology.me,
-        ) {
-            self.leases.send_modify(|all| {
-                let leases = all.entry(name.clone()).or_default();
+        let theirs = require_group(&exchanged.topology, name)?;
+        self.leases.send_modify(|all| {
+            let leases = all.entry(name.clone()).or_default();
+            leases.reached(self.clock.monotonic());
+            if gives_lease(theirs, group.term, topology.me) {
                 leases.given(partner, group.term, asked + exchanged.lease);
-            });
-        }
+            }
+        });
         Ok(())
     }
 
@@ -92,14 +106,15 @@ impl Fence {
     ) -> Result<(Arc<Topology>, Option<Permit>), Failure> {
         let mut changes = self.leases.subscribe();
         loop {
-            let leases = changes.borrow_and_update().get(name).copied();
+            changes.mark_unchanged();
+            let leases = self.leases_of(name);
             let topology = self.topology().ok_or_else(no_other_site)?;
             let group = require_group(&topology, name)?;
             if group.term != term || !topology.is_home(group) {
                 return Ok((topology, None));
             }
             let now = self.clock.monotonic();
-            let permit = leases.unwrap_or_default().permit(group, self.policy, now);
+            let permit = leases.permit(group, self.policy, now);
             if is_enough(permit) {
                 return Ok((topology, Some(permit)));
             }
@@ -110,7 +125,7 @@ impl Fence {
 
     /// Waits until this process has a lease for a group, or its site is not the primary.
     pub(super) async fn wait_for_lease(&self, group: &Group) -> Result<(), Failure> {
-        if !self.policy.needs_lease(group) {
+        if !self.policy.needs_lease(group) && self.why_stopped(group).is_none() {
             return Ok(());
         }
         let waiting = self.until(&group.name, group.term, |it| it != Permit::NotYet);
@@ -134,6 +149,9 @@ impl Fence {
     }
 
     fn why_not(&self, group: &Group) -> &'static str {
+        if let Some(why) = self.why_stopped(group) {
+            return why;
+        }
         match self.policy.synchronous {
             _ if group.failover.pairing == Pairing::Alone => {
                 "this site can't read from its metadata store that it is still the primary"
@@ -228,9 +246,26 @@ impl WriteGuard for Fence {
         let topology = self.topology().ok_or_else(no_other_site)?;
         let group = topology.group_of(channel);
         // Without a witness no other site takes over by itself.
-        match group.failover.has_witness {
+        match group.failover.has_witness || self.why_stopped(group).is_some() {
             true => self.wait_for_lease(group).await,
             false => Ok(()),
+        }
+    }
+
+    fn is_cut_off(&self, channel: ChannelId) -> bool {
+        self.topology().is_some_and(|topology| {
+            let (group, now) = (topology.group_of(channel), self.clock.monotonic());
+            topology.is_home(group)
+                && self
+                    .leases_of(&group.name)
+                    .is_cut_off(group, self.policy, now)
+        })
+    }
+
+    fn fence(&self, later: &LaterTerm) {
+        if let Some(topology) = self.topology() {
+            let group = topology.group_of(ChannelId(later.channel));
+            self.stop_before(&group.name, (later.term, SiteId(later.primary)));
         }
     }
 }
@@ -241,7 +276,7 @@ mod tests {
 
     use holdfast_meta::{
         Catalog, MemoryStore, MetaStore,
-        topology::{Failover, Site, SiteId},
+        topology::{Failover, Site},
     };
     use holdfast_runtime::ManualClock;
     use holdfast_sites::{Link, Options};
@@ -249,7 +284,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::terms::lease::Policy;
+    use crate::{fence::later_terms::Contacts, terms::lease::Policy};
 
     #[tokio::test(start_paused = true)]
     async fn a_primary_that_may_have_been_replaced_vouches_for_no_read_of_another_site() {
@@ -279,6 +314,7 @@ mod tests {
             clock: Arc::new(clock.clone()),
             catalog: OnceLock::from(Arc::downgrade(&catalog)),
             leases: watch::Sender::default(),
+            contacts: Contacts::default(),
         };
         fence.leases.send_modify(|all| {
             let leases = all.entry(topology.groups[0].name.clone()).or_default();

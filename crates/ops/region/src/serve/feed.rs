@@ -1,6 +1,8 @@
 //! The keys and records of a group as one stream, in which a definition comes before the records
 //! that need it. A standby site would otherwise take them for those of a dropped collection.
 
+mod definitions;
+
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -10,7 +12,7 @@ use futures::{
     stream::{self, BoxStream, SelectAll},
 };
 use holdfast_meta::{
-    Changes, Expect, MetaError, Txn, TxnOutcome, WatchStream, keys,
+    keys,
     topology::{Group, is_followed},
 };
 use holdfast_proto::admin::{self as pb, follow_message::Body};
@@ -21,8 +23,9 @@ use holdfast_wal::{WalEntry, WalError};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
+use self::definitions::Watch;
 use super::{Answers, not_primary};
-use crate::{Region, forwarding::BARRIER};
+use crate::Region;
 
 /// Time between two reports of progress.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -46,13 +49,6 @@ struct Feed {
 struct Logs {
     batches: SelectAll<Batches>,
     open: Vec<ChannelId>,
-}
-
-/// The changes of the metadata after the base.
-struct Watch {
-    changes: WatchStream,
-    /// All up to here were sent.
-    revision: u64,
 }
 
 /// The answer to a request. Its task ends when the stream is dropped.
@@ -134,10 +130,7 @@ impl Feed {
             logs: Vec::new(),
         };
         self.send(Body::BaseEnd(end)).await?;
-        let watch = Watch {
-            changes: read_ahead(region.meta.watch("", revision).await?),
-            revision,
-        };
+        let watch = Watch::new(region.meta.watch("", revision).await?, revision);
         // Beside the rest: closing a timestamp takes locks that must not wait for the reader.
         let (closing, closed) = watch::channel(Vec::new());
         tokio::select! {
@@ -245,7 +238,7 @@ impl Feed {
                 change = watch.changes.next() => self.send_change(&mut watch, change).await?,
                 Some(batch) = logs.batches.next() => {
                     let batch = batch?;
-                    self.send_definitions(&mut watch).await?;
+                    self.send_definitions(&mut watch, batch.channel).await?;
                     self.check_term(group)?;
                     self.send(Body::Records(batch)).await?;
                 }
@@ -314,56 +307,6 @@ impl Feed {
         Ok(batches(channel, records))
     }
 
-    async fn send_change(
-        &self,
-        watch: &mut Watch,
-        change: Option<Result<Changes, MetaError>>,
-    ) -> Result<(), Failure> {
-        let ended = || MetaError::Closed("its watch has ended".to_owned());
-        let Changes { revision, events } = change.ok_or_else(ended)??;
-        let (mut keys, mut is_awaited) = (Vec::new(), false);
-        for event in events {
-            if is_sent(&event.key) {
-                let (key, value) = (event.key, event.value);
-                keys.push(pb::ReplicatedKey { key, value });
-            } else if event.key == BARRIER {
-                is_awaited = true;
-            } else if let Some(value) = event.value.filter(|_| event.key == keys::TOPOLOGY) {
-                is_awaited = true;
-                self.send(Body::Topology(value)).await?;
-            }
-        }
-        if is_awaited || !keys.is_empty() {
-            self.send(Body::Change(pb::ReplicatedKeys { revision, keys }))
-                .await?;
-        }
-        watch.revision = revision;
-        Ok(())
-    }
-
-    /// Sends every definition that was stored before the call. It asks no channel's owner, which
-    /// may be waiting for the standby site.
-    async fn send_definitions(&self, watch: &mut Watch) -> Result<(), Failure> {
-        let meta = &self.region.meta;
-        let present = meta.range(keys::CLUSTER_ID).await?.revision;
-        while watch.revision < present {
-            let change = match watch.changes.next().now_or_never() {
-                Some(change) => change,
-                None => {
-                    // Revisions that others use in a shared store never arrive.
-                    let unchanged =
-                        Txn::new().expect(keys::CATALOG, Expect::NoPutAfter(watch.revision));
-                    if meta.txn(unchanged).await? != TxnOutcome::Failed {
-                        return Ok(());
-                    }
-                    watch.changes.next().await
-                }
-            };
-            self.send_change(watch, change).await?;
-        }
-        Ok(())
-    }
-
     /// Closes the present timestamp in all channels, again and again. One without an owner is left
     /// out.
     async fn close_timestamps(
@@ -424,24 +367,6 @@ fn check_nothing_lost(ours: Lsn, theirs: &pb::ReplicatedEnd) -> Result<(), Failu
     Err(Failure::new(Code::Corrupt, problem))
 }
 
-/// Polls a watch in a task of its own. One that is left halfway through a change, because the reader
-/// is slow, may hold a lock of the mirror, for which changes of definitions wait.
-fn read_ahead(mut changes: WatchStream) -> WatchStream {
-    let (ahead, mut read) = mpsc::channel(1);
-    drop(tokio::spawn(async move {
-        let reading = async {
-            while let Some(change) = changes.next().await
-                && ahead.send(change).await.is_ok()
-            {}
-        };
-        tokio::select! {
-            () = ahead.closed() => {}
-            () = reading => {}
-        }
-    }));
-    stream::poll_fn(move |context| read.poll_recv(context)).boxed()
-}
-
 /// Whether a standby site gets this key. It decides itself which group a key belongs to.
 fn is_sent(key: &str) -> bool {
     is_followed(key) || key == keys::LAST_CHANGE
@@ -490,30 +415,5 @@ mod tests {
         }
         let refused = check_nothing_lost(Lsn(4_000 + 1_000_000_000_000), &theirs);
         assert_eq!(refused.unwrap_err().code, Code::Corrupt);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_watch_that_nobody_polls_keeps_no_lock() {
-        let lock = Arc::new(tokio::sync::Mutex::new(()));
-        let held = Arc::clone(&lock);
-        let (settle, settled) = tokio::sync::oneshot::channel::<()>();
-        let settling = stream::once(async move {
-            let _mirror = held.lock().await;
-            settled.await.unwrap();
-            let events = Vec::new();
-            Ok(Changes {
-                revision: 1,
-                events,
-            })
-        });
-        let mut changes = read_ahead(settling.boxed());
-        assert!(changes.next().now_or_never().is_none());
-        while lock.try_lock().is_ok() {
-            tokio::task::yield_now().await;
-        }
-        settle.send(()).unwrap();
-        let freed = tokio::time::timeout(Duration::from_secs(1), lock.lock()).await;
-        assert!(freed.is_ok());
-        assert_eq!(changes.next().await.unwrap().unwrap().revision, 1);
     }
 }

@@ -57,6 +57,9 @@ impl Region {
             for_each(catalog, group_names, |name| driver
                 .watch_witness(name)
                 .boxed()),
+            for_each(catalog, group_names, |name| driver
+                .watch_health(name)
+                .boxed()),
             for_each(catalog, contacts, |(name, site)| driver
                 .contact(name, site)
                 .boxed()),
@@ -117,11 +120,22 @@ impl Driver<'_> {
 
     async fn step(&self, name: &str) -> Result<(), Failure> {
         let region = self.region;
+        region
+            .fence
+            .store_if_superseded(&region.catalog, name)
+            .await?;
         let (topology, group) = known_group(&region.catalog, name)?;
         if let Some(diverged) = &group.failover.diverged
             && !group.failover.is_reseeding
         {
             return region.salvage(&topology, &group, diverged).await;
+        }
+        // Such a group may still be given up, so the witness must not have a value for it.
+        if region.channels_of(&group).is_empty() {
+            return match topology.is_maintained(&topology.groups[0]) {
+                true => region.finish_group(&group).await,
+                false => Ok(()),
+            };
         }
         let action = self
             .machine(&topology, name)
@@ -131,7 +145,7 @@ impl Driver<'_> {
             None => Ok(()),
             Some(Action::Store(next)) => store(&region.catalog, &group, *next).await.map(drop),
             Some(Action::Publish { over, value }) => {
-                if let Some(witness) = &region.fence.witness {
+                if let Some(witness) = region.fence.witness_for(&topology) {
                     witness.publish(&topology, name, over, value).await?;
                 }
                 self.read_witness(name).await
@@ -156,14 +170,33 @@ impl Driver<'_> {
     }
 
     async fn read_witness(&self, name: &str) -> Result<(), Failure> {
-        let (topology, _) = known_group(&self.region.catalog, name)?;
-        let Some(witness) = &self.region.fence.witness else {
+        let (topology, group) = known_group(&self.region.catalog, name)?;
+        let fence = &self.region.fence;
+        let Some(witness) = fence.witness_for(&topology) else {
             return Ok(());
         };
         let reading = witness.read(&topology, name).await;
+        if let Some(value) = reading.as_ref().ok().and_then(|it| it.value) {
+            fence.note_term(&topology, &group, (value.term, value.primary));
+        }
         let machine = self.machine(&topology, name);
         machine.lock().witnessed(reading.as_ref().ok().copied());
         reading.map(drop)
+    }
+
+    async fn watch_health(&self, name: String) {
+        let (policy, mut outage) = (self.region.fence.policy, Outage::default());
+        while let Ok((topology, group)) = known_group(&self.region.catalog, &name) {
+            if policy.has_witness || group.failover.has_witness {
+                let began = self.now();
+                let outcome = Box::pin(self.region.check_stores(&group)).await;
+                self.machine(&topology, &name)
+                    .lock()
+                    .checked(began, outcome.is_ok());
+                outage.note("the health check of this site", outcome.map(drop));
+            }
+            sleep(policy.timeout / 8).await;
+        }
     }
 
     async fn contact(&self, name: String, site: SiteId) {
@@ -184,11 +217,21 @@ impl Driver<'_> {
 
     async fn ask(&self, ours: &Topology, group: &Group, site: SiteId) -> Result<(), Failure> {
         let (region, fence) = (self.region, &self.region.fence);
-        let exchanged = fence.exchange(ours, site).await?;
+        let checked = (site == group.primary && fence.policy.has_witness).then_some(group);
+        let exchanged = fence.exchange_and_check(ours, site, checked).await?;
         let theirs = require_group(&exchanged.topology, &group.name)?;
         let machine = self.machine(ours, &group.name);
         if site == group.primary && exchanged.topology.is_home(theirs) {
-            machine.lock().primary_answered(self.now());
+            let problem = &exchanged.problem;
+            machine
+                .lock()
+                .primary_answered(self.now(), problem.is_empty());
+            if !problem.is_empty() {
+                let problem = format!("the primary is unhealthy: {problem}");
+                return Err(Failure::new(Code::Unavailable, problem));
+            }
+        } else if site == group.failover.partner {
+            machine.lock().partner_answered(self.now());
         }
         let may_pair = ours.is_home(group) && fence.policy.needs_lease(group);
         if !may_pair || !gives_lease(theirs, group.term, ours.me) {
@@ -197,7 +240,12 @@ impl Driver<'_> {
         // A switchover asks for everything itself, and its channels may be closed.
         if group.phase == Phase::Active {
             let timeout = fence.policy.timeout;
-            let wanted = within(timeout, "this site", region.everything(group)).await?;
+            let wanted = within(timeout, "this site", region.everything(group)).await;
+            let wanted = wanted.inspect_err(|_| {
+                let mut machine = machine.lock();
+                machine.checked(self.now(), false);
+                machine.partner_answered(self.now());
+            })?;
             let peer = fence.peer(ours, site)?;
             peer.confirm(group, &wanted, timeout).await?;
         }

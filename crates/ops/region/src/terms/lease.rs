@@ -67,7 +67,7 @@ pub(crate) enum Permit {
     Now,
     /// Once this site has it too.
     After(SiteId),
-    /// Not before a lease is renewed.
+    /// Not before a lease is renewed, or it is settled which site is the primary.
     NotYet,
 }
 
@@ -84,6 +84,12 @@ pub(crate) struct Leases {
     alone: Lease,
     from_partner: Lease,
     partner: SiteId,
+    /// When the partner last answered, with or without a lease.
+    reached: Option<Duration>,
+    /// The highest [`Group::rank`] that another site or the witness has shown.
+    later: (u64, SiteId),
+    /// Another site runs, but has not told its term since this process started.
+    pub(crate) is_in_doubt: bool,
 }
 
 impl Leases {
@@ -103,11 +109,40 @@ impl Leases {
         self.partner = partner;
     }
 
+    /// Takes note of an answer of the partner.
+    pub(crate) fn reached(&mut self, now: Duration) {
+        self.reached = Some(now);
+    }
+
+    /// Takes note of a term and its primary. It need not be stored at this site.
+    pub(crate) fn saw(&mut self, rank: (u64, SiteId)) {
+        self.later = self.later.max(rank);
+    }
+
+    /// The highest term that was seen, and its primary.
+    pub(crate) fn latest(&self) -> (u64, SiteId) {
+        self.later
+    }
+
+    /// Whether the term of `group` is known to have ended.
+    pub(crate) fn is_superseded(&self, group: &Group) -> bool {
+        self.later > group.rank() && kept(Rule::FenceBeforeStoring)
+    }
+
+    /// Whether it lacks a lease that it can't ask for. One that the partner withholds does not count,
+    /// or a suspicion would keep itself alive.
+    pub(crate) fn is_cut_off(&self, group: &Group, policy: Policy, now: Duration) -> bool {
+        self.permit(group, policy, now) == Permit::NotYet
+            && self.reached.is_none_or(|at| now >= at + policy.lease())
+    }
+
     /// What the primary of `group` may do now. The group may be out of date.
     pub(crate) fn permit(&self, group: &Group, policy: Policy, now: Duration) -> Permit {
         let holds = |lease: Lease| lease.term == group.term && now < lease.until;
         let waits = group.failover.is_synchronous || policy.is_synchronous();
-        if !policy.needs_lease(group) || holds(self.alone) {
+        if self.is_superseded(group) || self.is_in_doubt {
+            Permit::NotYet
+        } else if !policy.needs_lease(group) || holds(self.alone) {
             Permit::Now
         } else if !holds(self.from_partner) && kept(Rule::LeaseBeforeAck) {
             Permit::NotYet

@@ -7,6 +7,8 @@
 //! When the two lose each other, both go to the witness, and its compare-and-set lets one of them
 //! continue. Everything that safety depends on is stored, so a machine may be replaced at any moment,
 //! and the old one may go on running.
+//!
+//! A site that can't store a write stays out of that race, so that the other one wins it.
 
 use std::time::Duration;
 
@@ -38,7 +40,7 @@ pub(crate) struct WitnessValue {
 impl WitnessValue {
     /// Whether it has ended the term of this group.
     pub(crate) fn supersedes(&self, group: &Group) -> bool {
-        (self.term, self.primary) > (group.term, group.primary)
+        (self.term, self.primary) > group.rank()
     }
 }
 
@@ -81,6 +83,11 @@ pub(crate) struct Machine {
     answered: Duration,
     confirmation: Option<Confirmation>,
     witness: Option<Reading>,
+    /// When the last check began that this site passed, and whether it has failed one since.
+    healthy: Option<Duration>,
+    is_unhealthy: bool,
+    /// When the partner last answered while this site had nothing for it to confirm.
+    excused: Option<Duration>,
 }
 
 impl Machine {
@@ -93,12 +100,44 @@ impl Machine {
             answered: Duration::ZERO,
             confirmation: None,
             witness: None,
+            healthy: None,
+            is_unhealthy: false,
+            excused: None,
         }
     }
 
     /// The primary has answered this standby site.
-    pub(crate) fn primary_answered(&mut self, now: Duration) {
-        self.answered = now;
+    pub(crate) fn primary_answered(&mut self, now: Duration, is_healthy: bool) {
+        if is_healthy || !kept(Rule::UnhealthyIsAway) {
+            self.answered = now;
+        }
+    }
+
+    /// This site has checked whether it can store a write.
+    pub(crate) fn checked(&mut self, began: Duration, is_healthy: bool) {
+        self.is_unhealthy = !is_healthy;
+        if is_healthy {
+            self.healthy = Some(began);
+        }
+    }
+
+    /// The partner has answered. If this primary is unhealthy, the partner can do no more than that,
+    /// and gets its full time to confirm afterwards.
+    pub(crate) fn partner_answered(&mut self, now: Duration) {
+        if self.is_unhealthy {
+            self.excused = Some(now);
+        }
+    }
+
+    /// Whether a lack of confirmations may be the fault of this primary. A check takes as long to
+    /// fail as the partner takes to be away, so only one that was passed well into the silence counts.
+    fn may_be_at_fault(&self, now: Duration, is_away: bool) -> bool {
+        let timeout = self.policy.timeout;
+        let is_cleared = self
+            .healthy
+            .is_some_and(|at| at >= self.answered + timeout / 2)
+            && self.excused.is_none_or(|at| now >= at + timeout);
+        (self.is_unhealthy || is_away && !is_cleared) && kept(Rule::HealthBeforeLeaving)
     }
 
     /// A standby site has confirmed what this primary asked while its state was `asked`.
@@ -131,12 +170,18 @@ impl Machine {
         let age = now.saturating_sub(self.since);
         match group.phase {
             Phase::Fenced | Phase::Seeding => None,
-            _ if group.primary == self.me => self.as_primary(group, is_away, age),
-            _ => self.as_standby(group, is_away, age),
+            _ if group.primary == self.me => self.as_primary(now, group, is_away, age),
+            _ => self.as_standby(now, group, is_away, age),
         }
     }
 
-    fn as_primary(&self, group: &Group, is_away: bool, age: Duration) -> Option<Action> {
+    fn as_primary(
+        &self,
+        now: Duration,
+        group: &Group,
+        is_away: bool,
+        age: Duration,
+    ) -> Option<Action> {
         let value = self.witness.and_then(|reading| reading.value);
         if value.is_some_and(|value| value.supersedes(group)) {
             return store(in_phase(group, Phase::Fenced));
@@ -150,6 +195,15 @@ impl Machine {
             let has_lost_partner = is_away && group.failover.pairing != Pairing::Alone;
             let gives_up = age >= limit || has_lost_partner;
             return gives_up.then(|| Action::Store(in_phase(group, Phase::Active).into()));
+        }
+        if group.failover.has_witness && self.may_be_at_fault(now, is_away) {
+            // It keeps its successor, or still names the one that it was about to.
+            if group.failover.pairing == Pairing::Paired {
+                return self.publish(group, is_away);
+            }
+            if value.is_none_or(|value| value.successor.is_some()) {
+                return None;
+            }
         }
         let next = self.next_pairing(group, is_away, age);
         match next.filter(|next| *next != group.failover) {
@@ -229,11 +283,24 @@ impl Machine {
         })
     }
 
-    fn as_standby(&self, group: &Group, is_away: bool, age: Duration) -> Option<Action> {
+    fn as_standby(
+        &self,
+        now: Duration,
+        group: &Group,
+        is_away: bool,
+        age: Duration,
+    ) -> Option<Action> {
         let reading = self.witness.unwrap_or_default();
         let value = reading.value;
         let won = value.filter(|it| it.primary == self.me && it.term > group.term);
+        // One failed check does not start the wait again.
+        let is_unfit = self.is_unhealthy
+            && self
+                .healthy
+                .is_none_or(|at| now >= at + self.policy.lease())
+            && kept(Rule::HealthBeforeTakeover);
         let may_try = is_away
+            && !is_unfit
             && value.is_some_and(|it| {
                 (it.term, it.primary) == (group.term, group.primary)
                     && (it.successor == Some(self.me) || !kept(Rule::SuccessorOnly))

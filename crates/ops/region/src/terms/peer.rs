@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tonic::{Response, Status};
 
-use super::{machine::HOLD_MAX, within};
+use super::{machine::HOLD_MAX, refusal::later_terms, within};
 use crate::Fence;
 
 /// The largest answer: a file of a salvage that ends with the largest record.
@@ -39,6 +39,8 @@ pub(crate) struct Exchanged {
     pub(crate) has_witness: bool,
     /// The length of the leases that it gives.
     pub(crate) lease: Duration,
+    /// Why it is unhealthy; empty if it is healthy, or has not checked.
+    pub(crate) problem: String,
 }
 
 /// What a standby site is to have.
@@ -76,11 +78,28 @@ impl Fence {
 
     /// Lets this site and another take each other's topologies into account.
     pub(crate) async fn exchange(&self, ours: &Topology, id: SiteId) -> Result<Exchanged, Failure> {
+        self.exchange_and_check(ours, id, None).await
+    }
+
+    /// Like [`Self::exchange`]. The other site also checks its health as the primary of a group.
+    pub(crate) async fn exchange_and_check(
+        &self,
+        ours: &Topology,
+        id: SiteId,
+        checked: Option<&Group>,
+    ) -> Result<Exchanged, Failure> {
         let peer = self.peer(ours, id)?;
-        let topology = ours.to_bytes();
+        let request = ExchangeRequest {
+            topology: ours.to_bytes(),
+            checked_group: checked.map(|it| it.name.clone()).unwrap_or_default(),
+        };
         let mut client = peer.client();
-        let asking = client.exchange(ExchangeRequest { topology });
-        let reply = peer.answer(Duration::ZERO, asking).await?;
+        let asking = async {
+            let answer = client.exchange(request).await;
+            answer.inspect_err(|refusal| self.note_refusal(ours, id, refusal))
+        };
+        let wait = checked.map_or(Duration::ZERO, |_| self.policy.timeout / 4);
+        let reply = peer.answer(wait, asking).await?;
         let topology = Topology::from_bytes(&reply.topology)?;
         if topology.me != id {
             let Site { name, address, .. } = &peer.site;
@@ -94,7 +113,22 @@ impl Fence {
             topology,
             has_witness: reply.has_witness,
             lease: Duration::from_millis(reply.lease_ms),
+            problem: reply.problem,
         })
+    }
+
+    fn note_refusal(&self, ours: &Topology, site: SiteId, refusal: &Status) {
+        if let Some(ended) = later_terms(refusal, ours) {
+            for (group, rank) in ended.into_iter().filter(|(_, rank)| rank.1 != ours.me) {
+                self.note_term(ours, group, rank);
+            }
+            self.note_known_term(site);
+        } else if matches!(
+            refusal.code(),
+            tonic::Code::Unauthenticated | tonic::Code::PermissionDenied
+        ) {
+            self.note_unknown_term(site);
+        }
     }
 }
 
@@ -118,7 +152,11 @@ impl Peer {
     }
 
     /// Checks that positions and revisions mean the same at both sites, unless that is known.
-    async fn compare_history(&self, group: &Group, wait: Duration) -> Result<(), Failure> {
+    pub(crate) async fn compare_history(
+        &self,
+        group: &Group,
+        wait: Duration,
+    ) -> Result<(), Failure> {
         let key = (self.site.id, group.name.clone());
         let compared = Arc::clone(self.compared.lock().entry(key).or_default());
         let comparing = || async move {

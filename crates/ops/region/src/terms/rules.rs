@@ -1,5 +1,5 @@
-//! The rules that keep two sites from acknowledging. A test can break one for its own thread, to
-//! show that the simulation notices.
+//! The rules that keep two sites from acknowledging, and one of them at work. A test can break one
+//! for its own thread, to show that the simulation notices.
 
 /// A rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +20,14 @@ pub(crate) enum Rule {
     WaitBeforePairing,
     /// A site that may have records which its new primary lacks is fenced.
     FenceDiverged,
+    /// A process that hears of a later term stops acknowledging, before that is stored.
+    FenceBeforeStoring,
+    /// Only a healthy primary removes its successor.
+    HealthBeforeLeaving,
+    /// The answer of an unhealthy primary counts as none.
+    UnhealthyIsAway,
+    /// An unhealthy standby site does not try to take over.
+    HealthBeforeTakeover,
 }
 
 #[cfg(test)]

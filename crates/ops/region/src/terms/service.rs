@@ -15,11 +15,13 @@ use holdfast_types::{ChannelId, Code, Failure, Lsn};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
-use super::{known_group, machine::DRAIN_MAX, require_group};
+use super::{known_group, machine::DRAIN_MAX, refusal::with_later_terms, require_group, within};
 use crate::Region;
 
 /// Maximum size of a request. It is decoded before its sender is known.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
+/// Maximum size of a topology that is decoded although its sender is refused.
+const REFUSED_BYTES_MAX: usize = 64 << 10;
 /// A standby site that lacks something looks again after an eighth of the time that it has waited,
 /// within these limits.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -43,9 +45,15 @@ impl Region {
         self.rejoin_if_called(&theirs).await?;
         self.heard(&theirs).await?;
         let policy = self.fence.policy;
+        // A lease rests on this, so it must not be what this process happens to know.
+        let (stored, _) = within(policy.timeout, "its metadata store", self.fence.stored()).await?;
+        let problem = match stored.group(&request.checked_group) {
+            Some(group) if stored.is_home(group) => self.health_problem(group).await,
+            Some(_) | None => String::new(),
+        };
         Ok(ExchangeReply {
-            // A lease rests on this, so it must not be what this process happens to know.
-            topology: self.fence.stored().await?.0.to_bytes(),
+            topology: stored.to_bytes(),
+            problem,
             has_witness: policy.has_witness,
             lease_ms: u64::try_from(policy.lease().as_millis()).unwrap_or(u64::MAX),
         })
@@ -120,8 +128,19 @@ fn check_follows(topology: &Topology, request: &ConfirmRequest) -> Result<(), Fa
 #[tonic::async_trait]
 impl Terms for Region {
     async fn exchange(&self, request: Request<ExchangeRequest>) -> Answer<ExchangeReply> {
-        let request = self.proxy.admit_site("Exchange", request).await?;
-        answer(self.answer_exchange(request).await)
+        let theirs = request.get_ref().topology.clone();
+        let answered = match self.proxy.admit_site("Exchange", request).await {
+            Ok(request) => answer(self.answer_exchange(request).await),
+            Err(refusal) => Err(refusal),
+        };
+        answered.map_err(|refusal| {
+            let is_small = theirs.len() <= REFUSED_BYTES_MAX;
+            let decoded = is_small.then(|| Topology::from_bytes(&theirs));
+            match (self.topology(), decoded) {
+                (Ok(ours), Some(Ok(theirs))) => with_later_terms(refusal, &ours, &theirs),
+                _ => refusal,
+            }
+        })
     }
 
     async fn confirm(&self, request: Request<ConfirmRequest>) -> Answer<ConfirmReply> {

@@ -2,7 +2,11 @@
 //!
 //! Each site has two processes. Both write, and both run a [`Machine`], as an old and a new
 //! coordinator may. Their clocks differ in value and rate. Calls are lost in one direction or both,
-//! or arrive seconds late. Processes pause, and miss changes of their own site's topology.
+//! or arrive seconds late. Processes pause, and miss changes of their own site's topology. A site
+//! loses its metadata store, its log, its bucket or its login.
+
+mod outages;
+mod tests;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,10 +14,10 @@ use holdfast_meta::topology::{Fork, Group, Pairing, Phase, SiteId};
 use holdfast_sites::Synchronous;
 use holdfast_types::{ChannelId, Lsn, Timestamp};
 
+use self::outages::Outage;
 use super::{
     lease::{Leases, Permit, Policy, gives_lease},
     machine::{Action, Confirmation, Machine, Reading, WitnessValue},
-    rules::{BROKEN, Rule},
     transitions::{forked, heard, in_phase, salvaged},
 };
 
@@ -45,7 +49,12 @@ enum Message {
         ours: Group,
         theirs: Group,
         asked: Duration,
+        is_healthy: bool,
     },
+    /// The other site refuses the login, and has this term and primary.
+    Refused((u64, SiteId)),
+    /// The result of a health check of its own site that began at this time.
+    Checked(Duration, bool),
     /// To the other site: whether it has this many records, the last of which may be a write.
     Confirm {
         ours: Group,
@@ -78,6 +87,13 @@ struct Site {
     cut_until: u64,
     blind_until: u64,
     stalled_until: u64,
+    /// Until when it can't read its metadata, can't change them, can't append, and can't log in.
+    unread_until: u64,
+    frozen_until: u64,
+    crippled_until: u64,
+    refused_until: u64,
+    /// The highest term and primary of which one of its processes has heard.
+    told: (u64, SiteId),
 }
 
 struct Process {
@@ -179,17 +195,10 @@ impl World {
     /// Returns the number of takeovers.
     fn run(mut self) -> Result<usize, String> {
         while self.tick < FAULTY_TICKS + QUIET_TICKS {
-            self.tick += 1;
             if self.tick < FAULTY_TICKS && self.below(50) == 0 {
                 self.disturb();
             }
-            self.deliver()?;
-            for process in 0..self.processes.len() {
-                self.work(process)?;
-            }
-            for site in 0..2 {
-                self.follow(site)?;
-            }
+            self.advance()?;
             if self.tick > FAULTY_TICKS + 150 && self.has_settled() {
                 return self.check_writes().map(|()| self.takeovers);
             }
@@ -198,10 +207,19 @@ impl World {
         Err(format!("not settled: {:?}, {:?}", one.group, other.group))
     }
 
+    fn advance(&mut self) -> Result<(), String> {
+        self.tick += 1;
+        self.deliver()?;
+        for process in 0..self.processes.len() {
+            self.work(process)?;
+        }
+        (0..2).try_for_each(|site| self.follow(site))
+    }
+
     fn disturb(&mut self) {
         let (site, process) = (self.below(2) as usize, self.below(4) as usize);
         let until = self.tick + 10 + self.below(130);
-        match self.below(12) {
+        match self.below(16) {
             0 => self.sites[site].cut_until = until,
             1 => self.sites.iter_mut().for_each(|it| it.cut_until = until),
             2..=4 => {
@@ -213,6 +231,11 @@ impl World {
             7 => self.processes[process].paused_until = until,
             8 => self.processes[process].stale_until = until,
             9 => self.slow_until = until,
+            12 => self.lose(site, Outage::Metadata, until),
+            13 => self.lose(site, Outage::Log, until),
+            14 => self.lose(site, Outage::Bucket, until),
+            15 => self.lose(site, Outage::Login, until),
+            _ if self.tick < self.sites[site].frozen_until => {}
             10 if self.mode == Mode::Forced => {
                 let group = &self.sites[site].group;
                 if group.primary != id(site) && group.phase == Phase::Active {
@@ -260,7 +283,9 @@ impl World {
         let site = &self.sites[self.processes[process].site];
         let fails_until = match message {
             Message::Read | Message::Reading(_) | Message::Publish { .. } => site.blind_until,
-            Message::Store(..) | Message::TakeOver { .. } => self.processes[process].stale_until,
+            Message::Store(..) | Message::TakeOver { .. } => {
+                self.processes[process].stale_until.max(site.frozen_until)
+            }
             _ => site.cut_until,
         };
         if self.tick < fails_until {
@@ -276,10 +301,15 @@ impl World {
         self.messages.push((self.tick + delay, process, message));
     }
 
-    fn hear(&mut self, site: usize, theirs: &Group) {
-        if let Some(next) = heard(id(site), &self.sites[site].group, theirs, self.policy) {
-            self.sites[site].group = next;
+    /// False if something had to be stored, and could not be.
+    fn hear(&mut self, site: usize, theirs: &Group) -> bool {
+        self.tell(site, theirs.rank());
+        match heard(id(site), &self.sites[site].group, theirs, self.policy) {
+            Some(_) if self.tick < self.sites[site].frozen_until => return false,
+            Some(next) => self.sites[site].group = next,
+            None => {}
         }
+        true
     }
 
     fn deliver(&mut self) -> Result<(), String> {
@@ -302,14 +332,22 @@ impl World {
         let other = 1 - site;
         match message {
             Message::Exchange { ours, asked } => {
-                self.hear(other, &ours);
+                if self.tick < self.sites[site].refused_until {
+                    self.send(process, Message::Refused(self.sites[other].group.rank()));
+                    return Ok(());
+                }
+                if !self.hear(other, &ours) || self.tick < self.sites[other].unread_until {
+                    return Ok(());
+                }
                 let theirs = self.sites[other].group.clone();
+                let is_healthy = self.can_store(other) && !self.is_cut_off(other);
                 self.send(
                     process,
                     Message::Exchanged {
                         ours,
                         theirs,
                         asked,
+                        is_healthy,
                     },
                 );
             }
@@ -317,18 +355,26 @@ impl World {
                 ours,
                 theirs,
                 asked,
+                is_healthy,
             } => {
+                self.tell(site, theirs.rank());
                 if self.tick >= self.processes[process].stale_until {
                     self.hear(site, &theirs);
                 }
                 let it = &mut self.processes[process];
                 if is_home(&theirs, other) {
-                    it.machine.primary_answered(now);
+                    it.machine.primary_answered(now, is_healthy);
+                } else if ours.failover.pairing != Pairing::Alone {
+                    it.machine.partner_answered(now);
+                    it.leases.reached(now);
                 }
                 if gives_lease(&theirs, ours.term, id(site)) {
                     if ours.failover.pairing != Pairing::Alone {
                         it.leases
                             .given(id(other), ours.term, asked + self.policy.lease());
+                    }
+                    if !self.can_store(site) {
+                        return Ok(());
                     }
                     let (records, write) = (self.sites[site].log.len(), None);
                     self.send(
@@ -347,7 +393,8 @@ impl World {
                 write,
             } => {
                 let theirs = &self.sites[other];
-                if theirs.group.term == ours.term && theirs.log.len() >= records {
+                let answers = self.tick >= theirs.unread_until.max(self.sites[site].refused_until);
+                if answers && theirs.group.term == ours.term && theirs.log.len() >= records {
                     self.send(process, Message::Confirmed { ours, write });
                 }
             }
@@ -370,11 +417,20 @@ impl World {
                     .permit(&ours, self.policy, now)
                     != Permit::NotYet
                 {
-                    self.acknowledge(write, ours.term)?;
+                    self.acknowledge(site, write, ours.term)?;
                 }
             }
             Message::Read => self.send(process, Message::Reading(self.witness)),
-            Message::Reading(reading) => self.processes[process].machine.witnessed(Some(reading)),
+            Message::Reading(reading) => {
+                if let Some(value) = reading.value {
+                    self.tell(site, (value.term, value.primary));
+                }
+                self.processes[process].machine.witnessed(Some(reading));
+            }
+            Message::Refused(rank) => self.tell(site, rank),
+            Message::Checked(began, is_healthy) => {
+                self.processes[process].machine.checked(began, is_healthy)
+            }
             Message::Publish { over, value } => {
                 if self.witness.version == over {
                     self.witness = Reading {
@@ -424,6 +480,7 @@ impl World {
         if (tick + process as u64).is_multiple_of(4) {
             let ours = self.processes[process].view.clone();
             self.send(process, Message::Exchange { ours, asked: now });
+            self.check_health(process);
         }
         if policy.has_witness && (tick + process as u64).is_multiple_of(10) {
             self.send(process, Message::Read);
@@ -442,13 +499,13 @@ impl World {
             return Ok(());
         }
         let permit = it.leases.permit(&it.view, self.policy, self.now(process));
-        if permit == Permit::NotYet {
+        if permit == Permit::NotYet || self.tick < self.sites[site].crippled_until {
             return Ok(());
         }
         let write = self.tick * 4 + process as u64;
         self.sites[site].log.push(write);
         if permit == Permit::Now {
-            return self.acknowledge(write, term);
+            return self.acknowledge(site, write, term);
         }
         let message = Message::Confirm {
             ours: it.view.clone(),
@@ -459,7 +516,12 @@ impl World {
         Ok(())
     }
 
-    fn acknowledge(&mut self, write: u64, term: u64) -> Result<(), String> {
+    fn acknowledge(&mut self, site: usize, write: u64, term: u64) -> Result<(), String> {
+        if self.sites[site].told > (term, id(site)) {
+            return Err(format!(
+                "site {site} acknowledges in term {term}, and knows a later one"
+            ));
+        }
         self.acknowledged.push(write);
         if term >= self.newest.0 {
             self.newest = (term, self.tick);
@@ -480,12 +542,20 @@ impl World {
     /// Following, salvage and seeding.
     fn follow(&mut self, site: usize) -> Result<(), String> {
         let [ours, theirs] = self.sites.get_disjoint_mut([site, 1 - site]).unwrap();
+        let is_frozen = self.tick < ours.frozen_until && ours.group.phase != Phase::Active;
+        if is_frozen || self.tick < ours.crippled_until {
+            return Ok(());
+        }
         if let Some(diverged) = &ours.group.failover.diverged {
             self.salvage
                 .extend(ours.log.drain(diverged.positions[&CHANNEL].0 as usize..));
             ours.group = salvaged(&ours.group);
         }
-        let is_cut = self.tick < ours.cut_until.max(ours.stalled_until);
+        let is_cut = self.tick
+            < ours
+                .cut_until
+                .max(ours.stalled_until)
+                .max(ours.refused_until);
         if is_cut || !is_home(&theirs.group, 1 - site) || theirs.group.term != ours.group.term {
             return Ok(());
         }
@@ -529,66 +599,5 @@ impl World {
             Some(write) => Err(format!("the write of tick {} is lost", write / 4)),
             None => Ok(()),
         }
-    }
-}
-
-#[track_caller]
-fn check(mode: Mode, seeds: u64) {
-    let takeovers = (0..seeds).map(|seed| match World::new(seed, mode).run() {
-        Ok(takeovers) => takeovers,
-        Err(problem) => panic!("{mode:?}, seed {seed}: {problem}"),
-    });
-    let takeovers: usize = takeovers.sum();
-    println!("{mode:?}: {takeovers} takeovers under {seeds} seeds");
-    assert!(takeovers as u64 >= seeds / 8, "only {takeovers} takeovers");
-}
-
-/// `HOLDFAST_SEEDS` makes the runs longer.
-#[expect(clippy::disallowed_methods, reason = "a test has no settings")]
-fn seeds() -> u64 {
-    std::env::var("HOLDFAST_SEEDS").map_or(40, |seeds| seeds.parse().unwrap())
-}
-
-#[test]
-fn with_a_witness_two_sites_never_acknowledge() {
-    check(Mode::Asynchronous, seeds());
-}
-
-#[test]
-fn a_synchronous_pair_loses_nothing() {
-    check(Mode::Synchronous, seeds());
-}
-
-#[test]
-fn after_forced_failovers_one_primary_is_left_and_the_rest_is_salvaged() {
-    check(Mode::Forced, seeds());
-}
-
-#[test]
-fn each_broken_rule_is_noticed() {
-    for (rule, mode, expect) in [
-        (Rule::LeaseBeforeAck, Mode::Asynchronous, "two sites"),
-        (Rule::PartnerBeforeAck, Mode::Synchronous, "is lost"),
-        (
-            Rule::NoLeaseWhileSuspecting,
-            Mode::Asynchronous,
-            "two sites",
-        ),
-        (Rule::WaitBeforeTakeover, Mode::Asynchronous, "two sites"),
-        (Rule::SuccessorOnly, Mode::Asynchronous, "two sites"),
-        (Rule::WitnessBeforeAlone, Mode::Asynchronous, "two sites"),
-        (Rule::WaitBeforePairing, Mode::Synchronous, "is lost"),
-        (Rule::FenceDiverged, Mode::Forced, "differs"),
-    ] {
-        BROKEN.set(Some(rule));
-        let shows = |seed: &u64| {
-            World::new(*seed, mode)
-                .run()
-                .is_err_and(|it| it.contains(expect))
-        };
-        let seed = (0..400).find(shows);
-        BROKEN.set(None);
-        println!("{rule:?}: seed {seed:?}");
-        assert!(seed.is_some(), "no seed shows that {rule:?} is broken");
     }
 }

@@ -32,6 +32,7 @@ impl Channel {
             } = pending;
             let decided = done.await;
             drop(queued);
+            self.note_append(&decided, &record);
             let result = match decided {
                 Ok(lsn) => {
                     self.state.logged(lsn, payload.len() as u64);

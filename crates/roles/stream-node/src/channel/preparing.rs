@@ -152,6 +152,7 @@ impl Channel {
         let budget = &node.components.budget;
         let reserved = budget.reserve(MemoryKind::Growing, bytes, node.options.memory_wait_max);
         reserved.await.map_err(|e| {
+            self.note_lack_of_memory();
             e.to_failure().within(
                 "quota exceeded[reason=memory]: wait until rows are flushed, send fewer rows at a \
                  time, or raise memory_budget",

@@ -15,7 +15,8 @@ use holdfast_node_api::{
         PartialGroups, ReadPoint, RowSet, ShardPoint, SortedRows, TermStatistics,
     },
     stream_node::{
-        ChannelPoint, ExportedShard, Flushed, FollowedEnd, FollowedRecords, FreshSegment, Shards,
+        ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, Flushed, FollowedEnd,
+        FollowedRecords, FreshSegment, LaterTerm, Shards,
     },
     write::{WriteAck, WriteRequest},
 };
@@ -302,6 +303,18 @@ impl StreamNode for StreamNodeService {
             lsn: point.lsn,
             ts: point.ts,
         })
+    }
+
+    async fn check_channel(&self, check: &ChannelCheck) -> Result<ChannelHealth, Failure> {
+        let owned = self.owned_channel(ChannelId(check.channel))?;
+        Ok(owned.channel.health(check.wait_ms).await)
+    }
+
+    async fn fence_channel(&self, later: &LaterTerm) -> Result<(), Failure> {
+        if let Some(guard) = self.node.guard.get() {
+            guard.fence(later);
+        }
+        Ok(())
     }
 
     async fn append_followed(&self, records: &FollowedRecords) -> Result<FollowedEnd, Failure> {

@@ -1,0 +1,97 @@
+//! Tells a site whose call is refused whether it was replaced. No I/O.
+//!
+//! After a failover, the key of the lost site is often revoked, or the site is removed. If it comes
+//! back, it must stop all the same. The caller has not logged in, so it changes nothing here. It learns
+//! only numbers of terms and sites, and only if it knows the identity of this cluster.
+
+use holdfast_meta::topology::{Group, SiteId, Topology};
+use tonic::Status;
+
+/// A list of `group:term:primary`, where a group is its position in the caller's topology.
+const HEADER: &str = "holdfast-later-terms";
+/// Stands for an empty list, because proxies may drop an empty header.
+const NONE: &str = "none";
+
+/// Adds the terms of `ours` that have ended those of the caller.
+pub(super) fn with_later_terms(mut refusal: Status, ours: &Topology, theirs: &Topology) -> Status {
+    let both = ours.site(ours.me).zip(theirs.site(ours.me));
+    if theirs.me == ours.me || both.is_none_or(|(ours, theirs)| ours.cluster != theirs.cluster) {
+        return refusal;
+    }
+    let mut terms = Vec::new();
+    for group in &ours.groups {
+        let has_ended = theirs
+            .counterpart(group)
+            .is_some_and(|it| it.rank() < group.rank());
+        // A copy that was bootstrapped has not taken over from anybody.
+        let has_taken_over = group
+            .forks
+            .last()
+            .is_some_and(|it| (it.term, it.primary) == group.rank());
+        let position = theirs.groups.iter().position(|it| it.name == group.name);
+        if let Some(position) = position.filter(|_| has_ended && has_taken_over) {
+            terms.push(format!("{position}:{}:{}", group.term, group.primary.0));
+        }
+    }
+    if terms.is_empty() {
+        terms.push(NONE.to_owned());
+    }
+    if let Ok(value) = terms.join(",").parse() {
+        refusal.metadata_mut().insert(HEADER, value);
+    }
+    refusal
+}
+
+/// A group, with a later term and its primary.
+type Ended<'t> = (&'t Group, (u64, SiteId));
+
+/// The groups of `ours` whose terms have ended; `None` if the refusal does not say.
+pub(super) fn later_terms<'t>(refusal: &Status, ours: &'t Topology) -> Option<Vec<Ended<'t>>> {
+    let parse = |entry: &str| -> Option<Ended<'t>> {
+        let (position, rank) = entry.split_once(':')?;
+        let (term, primary) = rank.split_once(':')?;
+        let group = ours.groups.get(position.parse::<usize>().ok()?)?;
+        Some((group, (term.parse().ok()?, SiteId(primary.parse().ok()?))))
+    };
+    let list = refusal.metadata().get(HEADER)?.to_str().ok()?;
+    list.split(',')
+        .filter(|it| *it != NONE)
+        .map(parse)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_meta::topology::{Fork, Site};
+    use holdfast_types::Timestamp;
+
+    use super::*;
+    use crate::terms::transitions::forked;
+
+    #[test]
+    fn only_a_caller_that_knows_this_cluster_learns_its_term() {
+        let told = |ours: &Topology, theirs: &Topology| {
+            let refusal = with_later_terms(Status::unauthenticated(""), ours, theirs);
+            later_terms(&refusal, theirs).map(|all| all.first().map(|(_, rank)| *rank))
+        };
+        let mut east = Topology::alone(Site::default());
+        east.sites.push(Site {
+            id: SiteId(1),
+            cluster: "west".to_owned(),
+            ..Site::default()
+        });
+        let mut west = east.clone();
+        west.me = SiteId(1);
+        assert_eq!(told(&west, &east), Some(None));
+        let fork = Fork {
+            term: 2,
+            primary: west.me,
+            ..Fork::default()
+        };
+        west.groups[0] = forked(&west.groups[0], fork, Timestamp::ZERO);
+        west.sites.remove(0);
+        assert_eq!(told(&west, &east), Some(Some((2, SiteId(1)))));
+        east.sites[1].cluster = "another".to_owned();
+        assert_eq!(told(&west, &east), None);
+    }
+}
