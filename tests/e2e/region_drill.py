@@ -22,6 +22,7 @@ import numpy as np
 from cluster import Etcd
 from link import Link
 from region_load import COLLECTION, ROW_BYTES, Ledger, repeating
+from region_outages import DEPENDENCIES, FATAL, Outages
 from regions import TIMEOUT, Regions, Site, run_regions
 from server import wait_until
 
@@ -31,6 +32,8 @@ INTERVAL = 0.02
 WRITE_TIMEOUT = 1.0
 #: Seconds that loading and seeding the rows may take.
 LOAD_TIMEOUT = 3_600
+#: Seconds within which one site takes writes after a site has lost a dependency.
+RECOVERY = 15
 RECEIVED = "holdfast_region_received_bytes_total"
 
 
@@ -163,6 +166,23 @@ class Drills:
             show("writable after", spread(takeovers), "10 s", max(takeovers) <= 10)
             self._settle(regions)[0].region("salvage", "apply")
 
+    def outages(self) -> None:
+        """Two clusters with a witness and `fall_back`. Each loses each of its dependencies in turn."""
+        with ExitStack() as stack:
+            self.folder.mkdir(parents=True)
+            etcd = Etcd(self.folder).start()
+            stack.callback(etcd.stop)
+            outages = Outages(stack, etcd, self.options.round_trip / 1000)
+            settings = {"PROXY__FORWARD_WRITES": "false", "REGION__SYNCHRONOUS": "fall_back"}
+            sites = self._sites(settings, outages.prepare, login="root:Drill-123", clusters=("east", "west"))
+            regions, ledger = stack.enter_context(sites)
+            regions.add_standby()
+            writers = [(0.1, lambda site=site: ledger.write(site, 8, WRITE_TIMEOUT)) for site in regions.sites]
+            with repeating(*writers):
+                for dependency, role in itertools.product(self.options.lose, ("primary", "standby")):
+                    self._outage(regions, ledger, outages, role, dependency)
+                self._settle(regions)
+
     def synchronous(self) -> None:
         """The latency of synchronous mode, and a failover that loses nothing."""
         with self._sites({"REGION__SYNCHRONOUS": "wait"}) as (regions, ledger):
@@ -181,12 +201,12 @@ class Drills:
 
     @contextmanager
     def _sites(
-        self, settings: dict[str, str] | None = None, prepare: Callable[[Site], None] | None = None
+        self, settings: dict[str, str] | None = None, prepare: Callable[[Site], None] | None = None, **more
     ) -> Iterator[tuple[Regions, Ledger]]:
         """A primary with the collection. After the block, both sites are compared with the ledger."""
         link = Link(self.options.round_trip / 1000, self.options.bandwidth * 1e6)
         env = {f"HOLDFAST_{key}": value for key, value in (settings or {}).items()}
-        with run_regions(self.folder, [], link, env, prepare=prepare) as regions:
+        with run_regions(self.folder, [], link, env, prepare=prepare, **more) as regions:
             ledger = Ledger(regions.sites)
             ledger.create(regions.east)
             yield regions, ledger
@@ -247,6 +267,25 @@ class Drills:
 
         return wait_until("the sites are a pair", settled, TIMEOUT, interval=0.1)
 
+    def _outage(self, regions: Regions, ledger: Ledger, outages: Outages, role: str, dependency: str) -> None:
+        """Shows which site takes writes while one lacks a dependency, and for how long none does."""
+        old, new = self._settle(regions)
+        self._wait_for_writes(ledger, old)
+        with outages.without(regions, old if role == "primary" else new, dependency):
+            began, first = time.monotonic(), len(ledger.writes)
+            wait_until("a site takes writes", lambda: ledger.writes[-1].began > began + RECOVERY, TIMEOUT)
+            writes = ledger.writes[first:]
+        taken_over = min((write.ended for write in writes if write.site is new), default=None)
+        late = [write for write in writes if taken_over and write.site is old and write.began > taken_over]
+        assert not late, f"{old.name} acknowledged {len(late)} writes after {new.name} had begun"
+        ends = sorted([began, *(write.ended for write in writes)])
+        pause = max(later - earlier for earlier, later in itertools.pairwise(ends))
+        outcome = f"failover after {taken_over - began:.1f} s" if taken_over else "no failover"
+        is_fatal = role == "primary" and dependency in FATAL
+        is_met = bool(taken_over) == is_fatal and max(pause, (taken_over or began) - began) <= RECOVERY
+        target = f"{'failover' if is_fatal else 'no failover'}, {RECOVERY} s"
+        show(f"{role} without {dependency}", f"{outcome}, longest pause {pause:.1f} s", target, is_met)
+
     def _fault(self, regions: Regions, ledger: Ledger, witness: dict[str, Link], must_fail_over: bool) -> list[float]:
         """Injects one fault and ends it. With `must_fail_over`, returns the time until the standby took a write."""
         old, new = self._settle(regions)
@@ -301,6 +340,7 @@ def main() -> None:
     parser.add_argument("--switchovers", type=int, default=20, help="how many")
     parser.add_argument("--failovers", type=int, default=5, help="how many forced ones")
     parser.add_argument("--faults", type=int, default=100, help="partitions and pauses; every third ends in a failover")
+    parser.add_argument("--lose", nargs="+", choices=DEPENDENCIES, default=DEPENDENCIES, help="in the drill outages")
     parser.add_argument("--seed", type=int, default=1, help="decides the faults")
     options = parser.parse_args()
     if unknown := set(options.drills) - set(names):

@@ -51,6 +51,11 @@ def insert_request(keys: range) -> milvus_pb2.InsertRequest:
     return request
 
 
+def login_of(site: Site) -> list[tuple[str, str]]:
+    """The metadata with which a call logs in."""
+    return [("authorization", f"Bearer {site.login}")] if site.login else []
+
+
 class Ledger:
     """Writes to the sites, and remembers the outcomes. Only `with_pymilvus` may send a write twice."""
 
@@ -82,7 +87,7 @@ class Ledger:
         request = insert_request(keys)
 
         def send():
-            status = self._services[site].Insert(request, timeout=timeout).status
+            status = self._services[site].Insert(request, timeout=timeout, metadata=login_of(site)).status
             if status.code:
                 raise MilvusException(status.code, status.reason)
 
@@ -160,7 +165,7 @@ class Ledger:
             consistency_level=level,
             query_params=[{"key": "limit", "value": str(PAGE_ROWS)}],
         )
-        answer = self._services[site].Query(request, timeout=TIMEOUT)
+        answer = self._services[site].Query(request, timeout=TIMEOUT, metadata=login_of(site))
         assert answer.status.code == 0, f"{site.name}: {answer.status.reason}"
         return answer.fields_data
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from cluster import ALL_ROLES, PATIENT, Cluster, share_folder, trust_one_authority
 from link import Link
 from pymilvus import MilvusClient
 from server import Server, run_holdfast, wait_until
@@ -86,12 +87,42 @@ class Site(Server):
         return sum(float(line.rpartition(" ")[2]) for line in lines if line.startswith(start))
 
 
+class ClusterSite(Site):
+    """Three nodes with their own etcd and a shared folder. Clients and the other site call the first node."""
+
+    def __init__(self, folder: Path, name: str, link: Link, env: dict[str, str], login: str):
+        super().__init__(folder, name, link, PATIENT | trust_one_authority(folder) | env, login)
+        self.cluster = Cluster(folder / f"{name}-cluster", ALL_ROLES)
+        self.cluster.folder.mkdir()
+        share_folder(self.cluster)
+        first = self.cluster.nodes[0]
+        first.grpc_port, first.http_port, self.log = self.grpc_port, self.http_port, first.log
+
+    def start(self, timeout: float = TIMEOUT) -> ClusterSite:
+        """Starts all its processes."""
+        for node in self.cluster.nodes:
+            node.env |= self.env
+            node.args = self.args
+        self.cluster.start()
+        return self
+
+    def running(self) -> bool:
+        """Whether any of its processes runs."""
+        return bool(self.cluster.etcd.process) or any(node.running() for node in self.cluster.nodes)
+
+    def kill9(self) -> None:
+        """Ends it for good."""
+        self.cluster.stop()
+
+
 class Regions:
     """The sites `east`, which is the first primary, and `west`."""
 
-    def __init__(self, folder: Path, link: Link, env: dict[str, str], login: str):
+    def __init__(self, folder: Path, link: Link, env: dict[str, str], login: str, clusters: tuple[str, ...] = ()):
         self.link = link
-        self.sites = self.east, self.west = [Site(folder, name, link, env, login) for name in ("east", "west")]
+        self.sites = self.east, self.west = [
+            (ClusterSite if name in clusters else Site)(folder, name, link, env, login) for name in ("east", "west")
+        ]
         self.west.args += ["--standby-of", self.east.address]
 
     def add_standby(self, timeout: float = TIMEOUT) -> None:
@@ -117,13 +148,14 @@ def run_regions(
     env: dict[str, str] | None = None,
     login: str = "",
     prepare: Callable[[Site], None] | None = None,
+    clusters: tuple[str, ...] = (),
 ) -> Iterator[Regions]:
     """Runs the primary during the `with` block, and the standby from `add_standby` on. With `login`, such as
     `root:password`, clients must log in. The logs of `servers` are shown when a test fails. `prepare` can change
-    each site before it starts.
+    each site before it starts. The sites named in `clusters` are clusters.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    regions = Regions(folder, link or Link(), env or {}, login)
+    regions = Regions(folder, link or Link(), env or {}, login, clusters)
     for site in regions.sites if prepare else []:
         prepare(site)
     servers.extend(regions.sites)

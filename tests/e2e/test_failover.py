@@ -25,6 +25,8 @@ class Refused(Exception):
 def call(site, route: str, **request):
     """A REST call, which unlike one of pymilvus is never sent again."""
     body, headers = json.dumps(request).encode(), {"Content-Type": "application/json"}
+    if login := getattr(site, "login", ""):
+        headers["Authorization"] = f"Bearer {login}"
     asked = urllib.request.Request(f"{site.uri}/v2/vectordb/{route}", body, headers)
     try:
         with urllib.request.urlopen(asked, timeout=TIMEOUT) as answer:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
@@ -158,6 +159,38 @@ def test_each_database_is_written_at_its_home_and_read_everywhere_and_its_home_m
     west.start(TIMEOUT)
     swapped = [{"default": "standby", "eu": "primary"}, {"default": "primary", "eu": "standby"}]
     wait_until("both follow", lambda: [roles(east), roles(west)] == swapped, 2 * TIMEOUT, interval=0.1)
+
+
+@pytest.mark.parametrize("has_heard", [False, True])
+def test_a_failover_in_the_middle_of_a_first_move_hides_nothing(regions, has_heard):
+    east, west = regions.sites
+    call(west, "databases/create", dbName="eu")
+    # Each step of the move takes long enough to be seen.
+    regions.link.round_trip = 2
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(east.ask, "/region/move", {"database": "eu"})
+        wait_until("the group is stored", lambda: "eu" in roles(west if has_heard else east), TIMEOUT, 0.02)
+        west.kill9()
+        east.kill9()
+    regions.link.round_trip = 0.01
+    west.start(TIMEOUT)
+    groups = roles(west)
+    for group in groups:
+        west.region("failover", "--assume-dead", "--group", group)
+    wait_until("the database takes a collection", lambda: succeeds(lambda: create(west, "eu")), TIMEOUT)
+    put(west, "eu", [1, 2])
+
+    east.start(TIMEOUT)
+    wait_until("east follows", lambda: roles(east) == dict.fromkeys(groups, "standby"), TIMEOUT, interval=0.1)
+    assert roles(west) == dict.fromkeys(groups, "primary")
+    # The next group may get the same channel.
+    call(west, "databases/create", dbName="us")
+    east.region("move", "us")
+    create(east, "us")
+    put(east, "us", [3])
+    for site in regions.sites:
+        assert (keys(site, "eu"), keys(site, "us")) == ([1, 2], [3])
+    assert west.region("verify")["differences"] == []
 
 
 def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_damage(regions):
