@@ -62,6 +62,8 @@ impl RestoreService {
         let mut bases = BTreeMap::new();
         let mut channels: BTreeMap<ChannelId, Shards> = BTreeMap::new();
         for target in targets {
+            let catalog = self.parts.catalog.snapshot();
+            catalog.check_complete_at(&target.meta, target.at)?;
             let shards = self.start(listing, target, &mut bases, &mut pins).await;
             let shards =
                 shards.map_err(|f| f.within(format!("collection {}", target.meta.name)))?;
