@@ -223,13 +223,29 @@ def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_dam
     assert [change["key"] for change in copy.read(east)] == [3]
 
     assert east.region("verify")["rows"] == 4
+    create(west, "default", "quiet")
+    # A reader from before the lost write, and two that begin after it.
+    quiet, late, late_books = Copy("quiet"), Copy("quiet"), Copy("books")
+    quiet.read(west)
+    put(west, "default", [1], "quiet")
+    assert keys(east, "default", "quiet") == [1]
     east.kill9()
     safe = copy.lines[-1]["cursor"]
     put(west, "default", [4])
     assert [change["key"] for change in copy.read(west)] == [4]
+    assert [change["key"] for change in quiet.read(west)] == [1]
+    late.read(west)
+    late_books.read(west)
     west.kill9()
     east.start(TIMEOUT)
     east.region("failover", "--assume-dead")
+    assert late.read(east) == []
+    # It takes the position of the lost write.
+    put(east, "default", [2], "quiet")
+    for reader in (quiet, late):
+        assert [change["key"] for change in reader.read(east)] == [2]
+    with pytest.raises(RuntimeError, match="past changes that were lost"):
+        late_books.read(east)
     for key in (5, 6):
         put(east, "default", [key])
     with pytest.raises(RuntimeError, match="past changes that were lost"):

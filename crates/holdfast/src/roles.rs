@@ -256,6 +256,7 @@ impl Process<'_> {
             catalog: Arc::clone(&catalog),
             manifests,
             store,
+            wal: Arc::clone(&wal),
             streams: Arc::clone(&nodes.streams),
             queries: Arc::clone(&nodes.queries),
             worker: nodes.worker,

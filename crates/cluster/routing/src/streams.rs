@@ -29,7 +29,7 @@ use holdfast_node_api::{
     },
     stream_node::{
         ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, Flushed, FollowedEnd,
-        FollowedRecords, FreshSegment, LaterTerm, Shards,
+        FollowedRecords, FreshSegment, LaterTerm, PositionsReply, PositionsRequest, Shards,
     },
     write::{WriteAck, WriteRequest},
 };
@@ -507,6 +507,22 @@ impl StreamNode for StreamRouter {
     async fn fence_channel(&self, later: &LaterTerm) -> Result<(), Failure> {
         let owner = self.owner_address(ChannelId(later.channel))?;
         self.clients.stream_node(&owner).fence_channel(later).await
+    }
+
+    async fn channel_positions(
+        &self,
+        request: &PositionsRequest,
+    ) -> Result<PositionsReply, Failure> {
+        let channel = ChannelId(request.channel);
+        let found = self.call_owner(channel, calls::ChannelPositions::IDEMPOTENCY, |node| {
+            // An earlier release refuses the call as `Unavailable`, which would be retried for long.
+            let given_up = |failure: Failure| match failure.code == Code::Unavailable {
+                true => Failure::new(Code::Unsupported, failure.message),
+                false => failure,
+            };
+            async move { node.channel_positions(request).await.map_err(given_up) }.boxed()
+        });
+        found.await
     }
 
     async fn append_followed(&self, records: &FollowedRecords) -> Result<FollowedEnd, Failure> {

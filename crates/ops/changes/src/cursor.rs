@@ -2,8 +2,8 @@
 //! (docs/formats/cursor.md).
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use holdfast_meta::CollectionMeta;
-use holdfast_types::Failure;
+use holdfast_meta::{CollectionMeta, topology::Fork};
+use holdfast_types::{ChannelId, Failure};
 use prost::Message;
 
 const VERSION: u8 = 1;
@@ -44,6 +44,30 @@ pub(crate) struct Position {
     /// If it was delivered in part, the number of its changes that were; otherwise zero.
     #[prost(uint64, tag = "4")]
     pub(crate) delivered: u64,
+    /// No record after this one, up to `lsn`, has changed the collection.
+    #[prost(uint64, tag = "5")]
+    pub(crate) changed: u64,
+    /// The term of the channel in which it was read; zero if that and `changed` are unknown.
+    #[prost(uint64, tag = "6")]
+    pub(crate) term: u64,
+    /// The site that began that term; zero in the first one.
+    #[prost(uint32, tag = "7")]
+    pub(crate) primary: u32,
+}
+
+impl Position {
+    /// The last record that it shares with a log with these `forks`, if a failover has lost later
+    /// ones that it has read.
+    pub(crate) fn lost_after(&self, forks: &[Fork]) -> Option<u64> {
+        // Two sites may have taken over with the same term. The forks of one say nothing about the other.
+        let is_rival = |fork: &Fork| fork.term == self.term && fork.primary.0 != self.primary;
+        if self.term == 0 || forks.iter().any(is_rival) {
+            return None;
+        }
+        let later = forks.iter().filter(|fork| fork.term > self.term);
+        let shared = later.filter_map(|fork| fork.positions.get(&ChannelId(self.channel)));
+        shared.map(|lsn| lsn.0).min().filter(|lsn| *lsn < self.lsn)
+    }
 }
 
 impl Cursor {
@@ -96,6 +120,9 @@ pub(crate) fn fingerprint(meta: Option<&CollectionMeta>) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_meta::topology::SiteId;
+    use holdfast_types::Lsn;
+
     use super::*;
 
     const GOLDEN: &str =
@@ -114,10 +141,37 @@ mod tests {
                 lsn: 7,
                 ts: 8,
                 delivered: 9,
+                ..Position::default()
             }],
         };
         assert_eq!(cursor.to_text(), GOLDEN);
         assert_eq!(Cursor::parse(GOLDEN).unwrap(), cursor);
+    }
+
+    #[test]
+    fn only_failovers_after_its_term_have_lost_records_of_a_position() {
+        let forks = [(2, 10), (3, 30), (4, 20)].map(|(term, lsn)| Fork {
+            term,
+            positions: [(ChannelId(0), Lsn(lsn))].into(),
+            primary: SiteId(1),
+            ..Fork::default()
+        });
+        let at = |term, primary, lsn| Position {
+            lsn,
+            term,
+            primary,
+            ..Position::default()
+        };
+        assert_eq!(at(1, 0, 11).lost_after(&forks), Some(10));
+        assert_eq!(at(2, 1, 35).lost_after(&forks), Some(20));
+        for position in [at(1, 0, 10), at(4, 1, 35), at(0, 0, 35), at(2, 2, 35)] {
+            assert_eq!(position.lost_after(&forks), None, "{position:?}");
+        }
+        let position = Position {
+            changed: 3,
+            ..at(2, 1, 0)
+        };
+        assert_eq!(position.encode_to_vec(), [0x28, 3, 0x30, 2, 0x38, 1]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
+use holdfast_history::{self as history, ImportedSegment, Rows, primary_keys};
 use holdfast_meta::CollectionMeta;
 use holdfast_proto::{
     admin::{
@@ -12,14 +13,10 @@ use holdfast_proto::{
     field_data,
 };
 use holdfast_region::Region;
-use holdfast_scan::{IndexFiles, check_intact, open_segment};
-use holdfast_segment::SealedSegment;
 use holdfast_storage::{SegmentEntry, imported};
 use holdfast_types::{
-    ChannelId, CollectionId, Failure, FieldId, FieldSchema, FileRole, PartitionId, Pk, PkList,
-    RowIdx, Timestamp, columns,
+    ChannelId, Failure, FieldSchema, PartitionId, Pk, PkList, Timestamp, columns,
 };
-use holdfast_wal::record::Record;
 use serde_json::{Map, Value, json};
 
 /// Consecutive changes of one kind in one shard.
@@ -34,70 +31,42 @@ enum Content {
     Deletes(Arc<PkList>),
     Rows(PartitionId, RecordBatch),
     /// Rows of an import. [`Run::open`] makes them readable.
-    Stored(Arc<SegmentEntry>, Option<Arc<SealedSegment>>),
+    Stored(Arc<SegmentEntry>, Option<ImportedSegment>),
     Truncate,
-}
-
-/// The collection that a record changes, if it changes any.
-pub(crate) fn collection_of(record: &Record) -> Option<CollectionId> {
-    match record {
-        Record::Write(write) => (!write.parts.is_empty()).then_some(write.collection),
-        Record::Import(import) => Some(import.collection),
-        Record::Truncate { collection, .. } => Some(*collection),
-    }
-}
-
-/// Whether a definition has all partitions and fields of a record's rows.
-pub(crate) fn knows(meta: &CollectionMeta, record: &Record) -> bool {
-    if let Record::Import(import) = record {
-        let mut parts = import.parts.iter();
-        return parts.all(|part| meta.partition_by_id(part.partition).is_some());
-    }
-    record.parts().iter().all(|part| {
-        part.rows.as_ref().is_none_or(|rows| {
-            let mut fields = rows.schema_ref().fields().iter();
-            meta.partition_by_id(part.partition).is_some()
-                && fields.all(|it| columns::field_id(it).is_none_or(|id| id < meta.next_field_id))
-        })
-    })
 }
 
 /// The changes of a record of this channel. Deletes come first, because they spare the rows of their
 /// own record.
 pub(crate) fn runs(
-    record: Record,
+    change: &history::Change<'_>,
     channel: ChannelId,
     meta: &CollectionMeta,
 ) -> Result<Vec<Run>, Failure> {
     let (mut runs, mut inserts) = (Vec::new(), Vec::new());
-    match record {
-        Record::Write(write) => {
-            for part in write.parts {
-                let run = |content| Run {
-                    shard: part.shard,
-                    content,
-                };
-                runs.extend(part.deletes.map(|keys| run(Content::Deletes(keys.into()))));
-                inserts.extend((part.rows).map(|rows| run(Content::Rows(part.partition, rows))));
+    for part in &change.parts {
+        let shard = part.shard.index;
+        let run = |content| Run { shard, content };
+        let deletes = part.deletes.cloned();
+        runs.extend(deletes.map(|keys| run(Content::Deletes(keys.into()))));
+        match part.rows {
+            None => {}
+            Some(Rows::Logged(rows)) => {
+                inserts.push(run(Content::Rows(part.partition, rows.clone())))
             }
-        }
-        Record::Import(import) => {
-            for part in import.parts {
-                for segment in &part.segments {
-                    inserts.push(Run {
-                        shard: part.shard,
-                        content: Content::Stored(Arc::new(imported::decode(segment)?), None),
-                    });
+            Some(Rows::Imported(import)) => {
+                for segment in &import.segments {
+                    let entry = Arc::new(imported::decode(segment)?);
+                    inserts.push(run(Content::Stored(entry, None)));
                 }
             }
         }
-        Record::Truncate { .. } => {
-            let shards = (0..).zip(&meta.shards).filter(|(_, its)| **its == channel);
-            runs.extend(shards.map(|(shard, _)| Run {
-                shard,
-                content: Content::Truncate,
-            }));
-        }
+    }
+    if change.truncates {
+        let shards = (0..).zip(&meta.shards).filter(|(_, its)| **its == channel);
+        runs.extend(shards.map(|(shard, _)| Run {
+            shard,
+            content: Content::Truncate,
+        }));
     }
     runs.append(&mut inserts);
     Ok(runs)
@@ -121,8 +90,8 @@ impl Run {
         meta: &CollectionMeta,
     ) -> Result<(), Failure> {
         if let Content::Stored(entry, segment @ None) = &mut self.content {
-            let (pool, no_indexes) = (region.proxy.pool(), IndexFiles::default());
-            *segment = Some(open_segment(&region.store, pool, entry, meta, no_indexes).await?);
+            let pool = region.proxy.pool();
+            *segment = Some(ImportedSegment::open(&region.store, pool, entry, meta).await?);
         }
         Ok(())
     }
@@ -155,14 +124,11 @@ impl Run {
             Content::Rows(partition, rows) => (*partition, rows.slice(first, count)),
             Content::Stored(entry, segment) => {
                 let closed = || Failure::internal("an imported segment is not open");
-                let segment = segment.as_deref().ok_or_else(closed)?;
-                let rows = stored_rows(entry, segment, (first, count), meta)?;
-                (entry.partition, rows)
+                let segment = segment.as_ref().ok_or_else(closed)?;
+                (entry.partition, segment.rows(first, count)?)
             }
         };
-        let keys = columns::column(&rows, meta.schema.primary().id);
-        let keys = keys.and_then(|column| PkList::from_array(&**column));
-        let keys = keys.ok_or_else(|| Failure::internal("logged rows have no keys"))?;
+        let keys = primary_keys(&rows, meta.schema.primary().id)?;
         // A write that raced with the drop of its partition only replaces older rows.
         let Some(partition) = meta.partition_by_id(partition) else {
             return Ok(keys.iter().map(delete).collect());
@@ -175,23 +141,6 @@ impl Run {
         });
         Ok(inserts.collect())
     }
-}
-
-/// Rows of an imported segment, without vector fields that it has no file for.
-fn stored_rows(
-    entry: &SegmentEntry,
-    segment: &SealedSegment,
-    (first, count): (usize, usize),
-    meta: &CollectionMeta,
-) -> Result<RecordBatch, Failure> {
-    let has_file = |id| entry.files.iter().any(|it| it.role == FileRole::Vector(id));
-    let fields = meta.schema.fields.iter();
-    let fields = fields.filter(|field| !field.data_type.has_vectors() || has_file(field.id));
-    let fields: Vec<FieldId> = fields.map(|field| field.id).collect();
-    let rows: Vec<RowIdx> = (0..).skip(first).take(count).map(RowIdx).collect();
-    let rows = segment.fetch(&rows, &fields)?;
-    check_intact(segment)?;
-    Ok(rows)
 }
 
 /// The fields that a query for `*` returns. One that was added during the write has its default.

@@ -1,11 +1,12 @@
 //! The records of one channel after a reader's position.
 
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
+use holdfast_node_api::stream_node::PositionsRequest;
 use holdfast_region::Region;
-use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
+use holdfast_types::{ChannelId, Code, Failure, Lsn};
 use holdfast_wal::{WalEntry, record::Record};
 
-use crate::cursor::{Position, in_lost_tail};
+use crate::cursor::{Cursor, Position, in_lost_tail};
 
 type Entries = BoxStream<'static, Result<WalEntry, Failure>>;
 
@@ -31,16 +32,51 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Opens the records after `position`, up to `end`.
-    ///
-    /// After a failover, other records have the positions of those that were lost. So the record at the
-    /// position is read again, and must be the one that the reader has seen. A reader that `is_new` has
-    /// not seen it, and learns its timestamp.
+    /// Opens the records after a `position` of a cursor, up to `end`. If a failover has lost records
+    /// before it, and none of them changed the collection, it continues where the new term began.
     pub(crate) async fn open(
+        region: &Region,
+        cursor: &Cursor,
+        mut position: Position,
+        end: Lsn,
+    ) -> Result<Self, Failure> {
+        let (channel, snapshot) = (ChannelId(position.channel), region.catalog.snapshot());
+        let forks = (snapshot.topology()).map_or(&[][..], |it| &it.group_of(channel).forks);
+        let mut is_suspect = false;
+        match position.lost_after(forks) {
+            // While it skips records by their timestamps, it would skip those of the new term too.
+            Some(shared) if position.changed <= shared && cursor.since == 0 => {
+                (position.lsn, position.ts) = (shared, 0);
+            }
+            lost => is_suspect = lost.is_some(),
+        }
+        if position.term == 0 {
+            // The reader begins with a copy of the rows, which has the changes before the position.
+            let request = PositionsRequest {
+                channel: channel.0,
+                collection: cursor.collection,
+            };
+            position.changed = match region.streams.channel_positions(&request).await {
+                Err(failure) if failure.code == Code::Unsupported => position.lsn,
+                found => found?.changed.min(position.lsn),
+            };
+        }
+        let term = forks.last().map_or((1, 0), |it| (it.term, it.primary.0));
+        let is_new = (position.term, position.primary) != term;
+        (position.term, position.primary) = term;
+        Self::open_at(region, position, end, is_new, is_suspect).await
+    }
+
+    /// After a failover or a recovery, other records have the positions of those that were lost. So
+    /// the record at the position is read again, and must be the one that the reader has seen. That
+    /// waits for the next record unless the position `is_new` in this term. One that `is_suspect` is
+    /// refused unless the comparison is possible.
+    async fn open_at(
         region: &Region,
         position: Position,
         end: Lsn,
         is_new: bool,
+        is_suspect: bool,
     ) -> Result<Self, Failure> {
         let (channel, last) = (ChannelId(position.channel), Lsn(position.lsn));
         if last > end {
@@ -58,13 +94,17 @@ impl Log {
         }
         match log.read_again(region).await {
             // It may be the last record that was deleted.
-            Err(failure) if failure.code == Code::SnapshotTooOld && position.delivered == 0 => {
+            Err(failure)
+                if failure.code == Code::SnapshotTooOld
+                    && position.delivered == 0
+                    && !is_suspect =>
+            {
                 log.entries = None;
             }
             read => {
                 let seen = read.map_err(explain)?;
                 let ts = seen.as_ref().map_or(0, |seen| seen.record.ts().0);
-                if position.ts != 0 && position.ts != ts {
+                if (position.ts != 0 || is_suspect) && position.ts != ts {
                     let what = format!("record {last} of channel {channel} is another one");
                     return Err(in_lost_tail(&what));
                 }
@@ -86,7 +126,7 @@ impl Log {
         Ok(log)
     }
 
-    /// The record at the position; `None` at the beginning of the log, or if it was lost for good.
+    /// The record at the position; `None` at the beginning of the log.
     async fn read_again(&mut self, region: &Region) -> Result<Option<Next>, Failure> {
         let last = Lsn(self.position.lsn);
         if last == Lsn(0) {
@@ -95,9 +135,6 @@ impl Log {
         let entries = region.records(ChannelId(self.position.channel), last);
         self.entries = Some(entries.await?);
         let entry = self.next_entry().await?;
-        if entry.is_lost() && entry.lsn == last {
-            return Ok(None);
-        }
         let mut seen = self.decode(region, entry).await?;
         seen.delivered = self.position.delivered;
         Ok(Some(seen))
@@ -122,15 +159,12 @@ impl Log {
     // `&mut`, because the stream of entries is not `Sync`.
     async fn decode(&mut self, region: &Region, entry: WalEntry) -> Result<Next, Failure> {
         let (channel, lsn, bytes) = (self.position.channel, entry.lsn, entry.payload.len());
-        if entry.is_lost() {
-            let what = format!("records up to {lsn} of channel {channel} were given up");
-            return Err(in_lost_tail(&what));
-        }
-        let pool = region.proxy.pool();
-        let decoded = pool.run_sized(bytes as u64, move || Record::decode(entry.payload));
-        let record = decoded.await?.map_err(|error| {
-            (error.to_failure()).within(format_args!("channel {channel}, record {lsn}"))
-        })?;
+        let decode = move || holdfast_history::decode(ChannelId(channel), &entry);
+        let record = region
+            .proxy
+            .pool()
+            .run_sized(bytes as u64, decode)
+            .await??;
         Ok(Next {
             lsn,
             record,

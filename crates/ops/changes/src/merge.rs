@@ -4,18 +4,18 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use holdfast_history as history;
 use holdfast_meta::{CollectionMeta, collection_from_bytes};
 use holdfast_node_api::coordinator::DefinitionsReply;
 use holdfast_proto::admin::{Change, ChangeBatch};
 use holdfast_region::Region;
 use holdfast_types::{ChannelId, CollectionId, Failure, Timestamp};
-use holdfast_wal::record::Record;
 use prost::Message;
 
 use crate::{
     cursor::{Cursor, fingerprint, not_a_cursor},
     events::{self, Run},
-    log::{Log, Next},
+    log::Log,
 };
 
 /// A batch ends after this many bytes of records, even if all were about other collections.
@@ -125,7 +125,12 @@ impl Merge<'_> {
             };
             let lsn = next.lsn;
             scanned += next.bytes;
-            let delivered = self.deliver(ChannelId(log.position.channel), next).await?;
+            let (change, mut delivered) = (history::Change::of(&next.record), None);
+            if change.collection == CollectionId(self.cursor.collection) && !change.is_empty() {
+                let channel = ChannelId(log.position.channel);
+                delivered = self.deliver(channel, &change, next.delivered).await?;
+                log.position.changed = lsn.0;
+            }
             (log.position.lsn, log.position.ts) = (lsn.0, ts.0);
             log.position.delivered = delivered.unwrap_or(0);
             if delivered.is_some() {
@@ -167,9 +172,9 @@ impl Merge<'_> {
 
     /// The definition that the rows of a record are read with. If clocks differ, or a standby site has
     /// got several changes as one, rows can be older than their definition. That comes first then.
-    fn definition_for(&mut self, record: &Record) -> Option<Arc<CollectionMeta>> {
+    fn definition_for(&mut self, change: &history::Change<'_>) -> Option<Arc<CollectionMeta>> {
         let knows = |meta: &Option<Arc<CollectionMeta>>| {
-            meta.as_ref().is_some_and(|it| events::knows(it, record))
+            meta.as_ref().is_some_and(|it| change.is_known_to(it))
         };
         if !knows(&self.definitions.current) {
             let mut later = self.definitions.later.iter();
@@ -180,22 +185,27 @@ impl Merge<'_> {
         self.definitions.current.clone()
     }
 
-    /// Adds the changes of a record. If not all of them fit, returns how many are delivered by now.
-    async fn deliver(&mut self, channel: ChannelId, next: Next) -> Result<Option<u64>, Failure> {
-        let ts = next.record.ts();
-        let collection = CollectionId(self.cursor.collection);
-        if events::collection_of(&next.record) != Some(collection) || ts.0 <= self.cursor.since {
+    /// Adds the changes of a record, except the first `done`. If not all of them fit, returns how many
+    /// are delivered by now.
+    async fn deliver(
+        &mut self,
+        channel: ChannelId,
+        change: &history::Change<'_>,
+        done: u64,
+    ) -> Result<Option<u64>, Failure> {
+        let ts = change.ts;
+        if ts.0 <= self.cursor.since {
             return Ok(None);
         }
         if ts < self.definitions.begin && ts.0 < self.cursor.ts {
             return Err(not_a_cursor());
         }
-        let Some(meta) = self.definition_for(&next.record) else {
+        let Some(meta) = self.definition_for(change) else {
             return Ok(None);
         };
         let mut before = 0;
-        for mut run in events::runs(next.record, channel, &meta)? {
-            let skipped = next.delivered.saturating_sub(before);
+        for mut run in events::runs(change, channel, &meta)? {
+            let skipped = done.saturating_sub(before);
             let mut first = usize::try_from(skipped).unwrap_or(usize::MAX);
             while first < run.len() {
                 let delivered = before + first as u64;

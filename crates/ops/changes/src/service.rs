@@ -206,7 +206,7 @@ impl ChangeStream {
         );
         let _memory = memory.await.map_err(|over| over.to_failure())?;
         let logs = cursor.positions.iter().zip(&closed);
-        let logs = logs.map(|(position, end)| Log::open(region, *position, end.lsn, is_new));
+        let logs = logs.map(|(position, end)| Log::open(region, &cursor, *position, end.lsn));
         let logs: Vec<_> = logs.collect();
         let logs = try_join_all(logs).await?;
         let mut merge = Merge {

@@ -5,13 +5,18 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_backup::OpenLocation;
 use holdfast_coordinator::Components;
+use holdfast_history::Reader;
 use holdfast_meta::MetaStore;
-use holdfast_node_api::StreamNode;
+use holdfast_node_api::{StreamNode, stream_node::PositionsRequest};
 use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::Shutdown;
-use holdfast_storage::second_bucket::{Progress, SecondBucket, Server};
+use holdfast_storage::{
+    archive::{Archive, ArchivedRecord},
+    second_bucket::{Progress, SecondBucket, Server},
+};
 use holdfast_stores::SecondBucketConfig;
 use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
+use holdfast_wal::Wal;
 use object_store::ObjectStore;
 
 /// What the process with the active coordinator does for the second bucket.
@@ -31,6 +36,7 @@ impl Copier {
                 locations: Arc::clone(&coordinator.locations),
                 meta: Arc::clone(meta),
                 streams: Arc::clone(&coordinator.streams),
+                wal: Arc::clone(&coordinator.wal),
             }),
             meta: Arc::clone(meta),
             manifests: Arc::clone(&coordinator.manifests),
@@ -62,6 +68,7 @@ struct Surroundings {
     locations: Arc<dyn OpenLocation>,
     meta: Arc<dyn MetaStore>,
     streams: Arc<dyn StreamNode>,
+    wal: Arc<dyn Wal>,
 }
 
 #[async_trait]
@@ -86,5 +93,27 @@ impl Server for Surroundings {
     async fn last_record(&self, channel: ChannelId) -> Result<Lsn, Failure> {
         let point = self.streams.point_of_channel(channel, Timestamp::ZERO);
         Ok(point.await?.lsn)
+    }
+
+    async fn archived_records(
+        &self,
+        channel: ChannelId,
+        archive: Archive,
+        from: Lsn,
+    ) -> Result<Vec<ArchivedRecord>, Failure> {
+        let request = PositionsRequest {
+            channel: channel.0,
+            collection: 0,
+        };
+        let archived = Lsn(self.streams.channel_positions(&request).await?.archived);
+        let mut reader =
+            Reader::new(&self.wal, channel, from, async { Ok(archive) }).until(archived);
+        let entries = reader.next_batch().await?.into_iter().flatten();
+        let records = entries.map(|entry| ArchivedRecord {
+            lsn: entry.lsn,
+            epoch: entry.epoch,
+            payload: entry.payload,
+        });
+        Ok(records.collect())
     }
 }

@@ -2,7 +2,7 @@
 //! bootstrap.
 //!
 //! It has the layout of the first store, but is not a copy of its listing. It follows the metadata:
-//! definitions come from a watch, records from the archive, and files from the manifests that the
+//! definitions come from a watch, records from the log once they are archived, and files from the manifests that the
 //! pointers name. So nothing that happens to the objects of the first store is repeated, and an idle
 //! server makes no puts.
 //!
@@ -41,7 +41,12 @@ use object_store::ObjectStore;
 use tokio::sync::Mutex;
 
 use self::{files::Files, progress::Lane, records::Records, state::State};
-use crate::{Manifests, Mirror, Store, history::History, mirror::Position};
+use crate::{
+    Manifests, Mirror, Store,
+    archive::{Archive, ArchivedRecord},
+    history::History,
+    mirror::Position,
+};
 
 pub use claim::location;
 pub(crate) use claim::promote;
@@ -75,6 +80,18 @@ pub trait Server: Send + Sync {
     /// # Errors
     /// Its owner does not answer.
     async fn last_record(&self, channel: ChannelId) -> Result<Lsn, Failure>;
+
+    /// Some records from `from` on that the owner of the channel has put into `archive`; none if it
+    /// has not yet. They come from the log while that has them, which costs the store no request.
+    ///
+    /// # Errors
+    /// The owner does not say how far it is, or the first record can't be read.
+    async fn archived_records(
+        &self,
+        channel: ChannelId,
+        archive: Archive,
+        from: Lsn,
+    ) -> Result<Vec<ArchivedRecord>, Failure>;
 }
 
 /// Keeps a second bucket up to date. One process of a cluster runs it at a time; if two overlap for

@@ -35,6 +35,7 @@ pub(crate) fn service(
         catalog: Arc::clone(&parts.catalog),
         manifests: Arc::clone(&parts.manifests),
         store: Arc::clone(&parts.store),
+        wal: Arc::clone(&parts.wal),
         streams: Arc::clone(&parts.streams),
         queries: Arc::clone(&parts.queries),
         budget: Arc::clone(&parts.budget),

@@ -15,6 +15,7 @@ use holdfast_storage::{
     gc::{Collector, Pins},
 };
 use holdfast_types::{CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp};
+use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
 use crate::{
@@ -34,6 +35,8 @@ pub struct Components {
     pub manifests: Arc<Manifests>,
     /// The object store.
     pub store: Arc<Store>,
+    /// The logs, which the recovery window reads.
+    pub wal: Arc<dyn Wal>,
     /// The stream-nodes, as one service.
     pub streams: Arc<dyn StreamNode>,
     /// The query-nodes, as one service.

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use holdfast_history::Change;
 use holdfast_types::{CollectionId, Lsn, ShardId};
 use holdfast_wal::record::Record;
 
@@ -69,24 +70,15 @@ impl LogIndex {
     pub(crate) fn add(&mut self, records: &[(Lsn, Record)]) {
         let id = |collection: CollectionId, index: u32| ShardId { collection, index };
         for (lsn, record) in records {
-            match record {
-                Record::Write(write) => {
-                    for part in &write.parts {
-                        let shard = id(write.collection, part.shard);
-                        match part.rows.is_none() && part.deletes.is_none() {
-                            true => self.cut(shard, *lsn),
-                            false => self.add_position(shard, *lsn),
-                        }
-                    }
+            let change = Change::of(record);
+            for part in &change.parts {
+                match part.is_empty() {
+                    true => self.cut(part.shard, *lsn),
+                    false => self.add_position(part.shard, *lsn),
                 }
-                Record::Import(import) => {
-                    for part in &import.parts {
-                        self.add_position(id(import.collection, part.shard), *lsn);
-                    }
-                }
-                Record::Truncate { collection, .. } => {
-                    self.add_position(id(*collection, ALL_SHARDS), *lsn);
-                }
+            }
+            if change.truncates {
+                self.add_position(id(change.collection, ALL_SHARDS), *lsn);
             }
         }
     }

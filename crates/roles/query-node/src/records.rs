@@ -3,13 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{FutureExt, StreamExt, stream::Fuse};
-use holdfast_types::{
-    Code, CollectionId, Failure, FieldId, Lsn, PkList, ShardId, Timestamp, columns,
-};
-use holdfast_wal::{
-    TailStream, WalEntry, WalError,
-    record::{Record, WriteRecord},
-};
+use holdfast_history::Change;
+use holdfast_types::{CollectionId, Failure, FieldId, Lsn, PkList, ShardId};
+use holdfast_wal::{Record, TailStream, WalEntry, WalError};
 
 use crate::shard::ServedShard;
 
@@ -60,37 +56,17 @@ pub(crate) fn named<S>(
         }
     };
     for (_, record) in records {
-        match record {
-            Record::Write(write) => {
-                for part in &write.parts {
-                    let id = ShardId {
-                        collection: write.collection,
-                        index: part.shard,
-                    };
-                    if let Some(shard) = shards.get(&id) {
-                        add(id, shard);
-                    }
-                }
+        let change = Change::of(record);
+        for part in &change.parts {
+            if let Some(shard) = shards.get(&part.shard) {
+                add(part.shard, shard);
             }
-            Record::Import(import) => {
-                for part in &import.parts {
-                    let id = ShardId {
-                        collection: import.collection,
-                        index: part.shard,
-                    };
-                    if let Some(shard) = shards.get(&id) {
-                        add(id, shard);
-                    }
-                }
-            }
-            Record::Truncate { collection, .. } => {
-                let shard = |index| ShardId {
-                    collection: *collection,
-                    index,
-                };
-                for (id, shard) in shards.range(shard(0)..=shard(u32::MAX)) {
-                    add(*id, shard);
-                }
+        }
+        if change.truncates {
+            let collection = change.collection;
+            let shard = |index| ShardId { collection, index };
+            for (id, shard) in shards.range(shard(0)..=shard(u32::MAX)) {
+                add(*id, shard);
             }
         }
     }
@@ -104,61 +80,26 @@ pub(crate) fn apply(
     shards: &BTreeMap<ShardId, Arc<ServedShard>>,
     primary: impl Fn(CollectionId) -> Option<FieldId>,
 ) -> Result<(), Failure> {
-    match record {
-        Record::Write(write) => apply_write(lsn, write, shards, primary),
-        Record::Import(import) => {
-            let of_import = shards.values();
-            for shard in of_import.filter(|s| s.id.collection == import.collection) {
-                let parts = import.parts.iter().filter(|p| p.shard == shard.id.index);
-                let keys: Vec<PkList> = parts.map(|part| part.keys.clone()).collect();
-                if !keys.is_empty() {
-                    shard.apply(lsn, import.ts, keys);
-                }
-            }
-            Ok(())
-        }
-        Record::Truncate { ts, collection } => {
-            for shard in shards.values().filter(|s| s.id.collection == *collection) {
-                shard.truncate(*ts);
-            }
-            Ok(())
+    let Change {
+        ts,
+        collection,
+        truncates,
+        parts,
+    } = Change::of(record);
+    if truncates {
+        for shard in shards.values().filter(|s| s.id.collection == collection) {
+            shard.truncate(ts);
         }
     }
-}
-
-fn apply_write(
-    lsn: Lsn,
-    write: &WriteRecord,
-    shards: &BTreeMap<ShardId, Arc<ServedShard>>,
-    primary: impl Fn(CollectionId) -> Option<FieldId>,
-) -> Result<(), Failure> {
-    let ts: Timestamp = write.ts;
+    // The collection was dropped otherwise.
+    let Some(primary) = primary(collection) else {
+        return Ok(());
+    };
     let mut keys: BTreeMap<ShardId, Vec<PkList>> = BTreeMap::new();
-    for part in &write.parts {
-        let id = ShardId {
-            collection: write.collection,
-            index: part.shard,
-        };
-        if !shards.contains_key(&id) {
-            continue;
-        }
-        let lists = keys.entry(id).or_default();
-        lists.extend(part.deletes.clone());
-        if let Some(batch) = &part.rows {
-            // New rows replace older rows with the same keys.
-            let Some(field) = primary(write.collection) else {
-                continue;
-            };
-            let list = columns::column(batch, field)
-                .and_then(|c| PkList::from_array(c))
-                .ok_or_else(|| {
-                    Failure::new(
-                        Code::Corrupt,
-                        format!("record {lsn} holds rows without their primary key"),
-                    )
-                })?;
-            lists.push(list);
-        }
+    for part in parts.iter().filter(|part| shards.contains_key(&part.shard)) {
+        keys.entry(part.shard)
+            .or_default()
+            .extend(part.keys(primary)?);
     }
     for (id, lists) in keys {
         shards[&id].apply(lsn, ts, lists);

@@ -16,6 +16,7 @@ use holdfast_node_api::{QueryNode, StreamNode, coordinator::CollectionName};
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
 use holdfast_storage::{Manifest, Manifests, Store, gc::Pins, imported::Replays};
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp, backup::BackupJob};
+use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
 use crate::{
@@ -89,6 +90,8 @@ pub struct Components {
     pub manifests: Arc<Manifests>,
     /// The object store.
     pub store: Arc<Store>,
+    /// The logs, which the recovery window reads.
+    pub wal: Arc<dyn Wal>,
     /// The stream-nodes, as one service.
     pub streams: Arc<dyn StreamNode>,
     /// The query-nodes, as one service.

@@ -15,6 +15,7 @@ mod segments;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::StreamExt;
+use holdfast_history::StoredSegments;
 use holdfast_node_api::stream_node::Flushed;
 use holdfast_runtime::{Backoff, Clock, Shutdown};
 use holdfast_segment::SealedRows;
@@ -26,7 +27,7 @@ use holdfast_types::{Code, Coded, Epoch, Failure, Lsn, ManifestVersion, ShardId,
 use tokio::sync::Notify;
 
 pub use self::early::FreshRows;
-use self::{early::LastInserts, recent::RecentFlushes, segments::StoredSegments};
+use self::{early::LastInserts, recent::RecentFlushes};
 use crate::{
     channel::{Channel, StopReason},
     metrics,

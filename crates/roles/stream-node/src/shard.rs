@@ -587,6 +587,11 @@ impl Shard {
         self.state.read().covers
     }
 
+    /// The last record that has changed or flushed it.
+    pub(crate) fn last_lsn(&self) -> Lsn {
+        self.state.read().last_lsn
+    }
+
     /// Whether a read needed flushed or truncated rows less than `linger` ago. Query-nodes may not
     /// have opened them yet.
     pub(crate) fn was_needed(&self, now: Duration, linger: Duration) -> bool {

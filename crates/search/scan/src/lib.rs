@@ -14,14 +14,12 @@
 //! | [`open`]       | opens the segment of a manifest entry, with its deletes                    |
 //! | [`ranges`]     | opens and reads segments of which the cache has only some blocks           |
 //! | [`deletes`]    | another Deletes file for a stored segment                                  |
-//! | [`imported`]   | the rows of the segments that a record of the log names                    |
 //! | [`index_kind`] | how a segment builds an index of the catalog, and what a manifest calls it |
 //! | [`segment_size`] | how large a segment may be within the memory budget                      |
 
 mod best_hits;
 mod deletes;
 mod fan_out;
-mod imported;
 mod index_kind;
 mod open;
 mod query;
@@ -35,7 +33,6 @@ pub use deletes::DeletesAt;
 pub use fan_out::{count, fetch, term_statistics};
 pub use holdfast_index::{Cancel, GraphBuilder};
 pub use holdfast_segment::CancelOnDrop;
-pub use imported::imported_rows;
 pub use index_kind::{index_build, index_kind_name};
 pub use open::{
     IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,

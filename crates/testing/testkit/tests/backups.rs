@@ -114,6 +114,7 @@ impl World {
         };
         let worker = WorkerService::new(holdfast_worker::Options::default(), components);
         let components = holdfast_coordinator::Components {
+            wal: Arc::clone(&nodes.wal) as _,
             catalog: Arc::clone(&nodes.catalog),
             manifests: Arc::clone(&nodes.manifests),
             store: Arc::clone(nodes.manifests.store()),

@@ -163,6 +163,7 @@ impl World {
         let worker = WorkerService::new(holdfast_worker::Options::default(), components);
         let access = holdfast_access::Access::open(Arc::clone(&nodes.meta) as _).await;
         let components = holdfast_coordinator::Components {
+            wal: Arc::clone(&nodes.wal) as _,
             catalog: Arc::clone(&nodes.catalog),
             manifests: Arc::clone(&nodes.manifests),
             store,
@@ -620,6 +621,8 @@ async fn a_gap_in_the_archive_is_refused_by_name() {
         std::fs::remove_file(file).unwrap();
     }
     world.drop_collection(THINGS).await;
+    let trimming = holdfast_wal::Wal::trim(&*world.rig.wal, ChannelId(0), holdfast_types::Lsn(1));
+    trimming.await.unwrap();
     let (_, why) = world.restore_dropped(None).await.unwrap_err();
     assert!(why.contains("the archive of channel 0 has a gap"), "{why}");
     assert!(world.find(THINGS).is_none());

@@ -84,18 +84,20 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("sites", "types node-rpc"),
     // Shared by the nodes that have segments: the rows that a read sees at a manifest version.
     ("scan", "types expr index segment runtime meta storage"),
+    // Shared by all that replay records, so that they reach the same rows.
+    ("history", "types segment runtime meta wal storage scan"),
     ("stream-node", "types expr index segment runtime proto meta members wal storage node-api \
-        scan"),
+        scan history"),
     ("query-node", "types expr index segment runtime proto meta members wal storage node-api \
-        scan"),
+        scan history"),
     ("worker", "types expr index segment runtime proto meta storage node-api scan"),
     // Runs beside the active coordinator, which it reaches only through a trait. `access` for the users
     // in backups.
     ("restore", "types expr index segment runtime proto meta storage backup access jobs wal scan \
-        node-api"),
+        history node-api"),
     // `index` for the memory that building one needs.
     ("coordinator", "types expr index segment runtime proto meta storage backup access jobs scan \
-        node-api restore"),
+        wal node-api restore"),
     // `segment` and `index` for the search that is sent out and the hits that are merged, `row-files` for
     // imports. Never storage or the log.
     ("proxy", "members types text expr index segment runtime proto meta access jobs node-api models \

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use holdfast_proto::persisted::record as pb;
 use holdfast_types::{CollectionId, PartitionId, PkList, Timestamp};
 
-use super::{RecordError, WritePart, WriteRecord, decode_keys};
+use super::{RecordError, decode_keys};
 
 /// Rows of a bulk import. It means the same as a write of these rows at its timestamp.
 #[derive(Clone, Debug, PartialEq)]
@@ -14,7 +14,7 @@ pub struct ImportRecord {
     pub ts: Timestamp,
     /// The collection.
     pub collection: CollectionId,
-    /// See [`WriteRecord::request`].
+    /// See [`super::WriteRecord::request`].
     pub request: Option<(u64, u64)>,
     /// One entry per shard and partition. No key is in two of them.
     pub parts: Vec<ImportPart>,
@@ -36,26 +36,6 @@ pub struct ImportPart {
 }
 
 impl ImportRecord {
-    /// The same change as a write, once the rows were fetched.
-    #[must_use]
-    pub fn into_write(self) -> WriteRecord {
-        let parts = self.parts.into_iter().flat_map(|part| {
-            let (shard, partition) = (part.shard, part.partition);
-            part.rows.into_iter().map(move |rows| WritePart {
-                shard,
-                partition,
-                rows: Some(rows),
-                deletes: None,
-            })
-        });
-        WriteRecord {
-            ts: self.ts,
-            collection: self.collection,
-            request: self.request,
-            parts: parts.collect(),
-        }
-    }
-
     pub(super) fn decode(import: pb::Import) -> Result<Self, RecordError> {
         let pb::Import {
             ts,

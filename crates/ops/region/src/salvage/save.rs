@@ -210,7 +210,7 @@ impl Saver<'_> {
         let (store, pool) = (&self.region.store, self.region.proxy.pool());
         for part in &import.parts {
             let batches =
-                match holdfast_scan::imported_rows(store, pool, &part.segments, meta).await {
+                match holdfast_history::imported_rows(store, pool, &part.segments, meta).await {
                     Err(failure) if failure.code == Code::Corrupt => return Ok(false),
                     batches => batches?,
                 };

@@ -1,11 +1,12 @@
 //! The lane of a channel's archive.
 //!
-//! It asks the owner of the channel for the last record, and reads the first store only while it
-//! lacks one. The answers also give the lag, which so counts from when a write was acknowledged.
+//! It asks the owner of the channel for the last record, so the lag counts from when a write was
+//! acknowledged. Records are read from the log, but only once the first store has them: a server that
+//! is bootstrapped from that store gives the later positions to other records.
 
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{Versioned, keys};
 use holdfast_runtime::MemoryKind;
 use holdfast_types::{ChannelId, Code, Failure, Lsn};
@@ -22,6 +23,8 @@ use crate::{
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// An owner that takes longer counts as absent.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// If the owner and the log take longer for a batch, the first store is listed instead.
+const READ_MAX: Duration = Duration::from_secs(3);
 /// Shortest and longest time between two reads that find nothing.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(2);
@@ -190,7 +193,14 @@ impl Records {
     /// Copies what the first store has. Returns whether there was anything.
     async fn copy(&self, session: &Session<'_>) -> Result<bool, Failure> {
         let before = self.positions.lock().copied;
-        let mut batches = self.first.read(before.next());
+        let server = &session.parts.server;
+        let reading = server.archived_records(self.channel, self.first.clone(), before.next());
+        let mut batches = match timeout(READ_MAX, reading).await {
+            Ok(Ok(records)) if records.is_empty() => return Ok(false),
+            Ok(Ok(records)) => stream::iter([Ok(records)]).boxed(),
+            // Only a listing tells what an absent owner has archived, and where a gap ends.
+            Ok(Err(_)) | Err(_) => self.first.read(before.next()),
+        };
         loop {
             let (last, problem) = match batches.try_next().await {
                 Ok(None) => return Ok(self.positions.lock().copied > before),

@@ -16,7 +16,6 @@ use tokio::{
 use super::*;
 use crate::{
     CommitError, FileEntry, NextManifest, ObjectPath, SegmentEntry,
-    archive::{Archive, ArchivedRecord},
     manifest::sample,
     mirror::bootstrap::Completeness,
     paths,
@@ -60,6 +59,16 @@ impl Server for FakeServer {
 
     async fn last_record(&self, _: ChannelId) -> Result<Lsn, Failure> {
         Ok(Lsn(self.last.load(Ordering::SeqCst)))
+    }
+
+    /// As with a log that is always trimmed.
+    async fn archived_records(
+        &self,
+        _: ChannelId,
+        archive: Archive,
+        from: Lsn,
+    ) -> Result<Vec<ArchivedRecord>, Failure> {
+        Ok(archive.read(from).try_next().await?.unwrap_or_default())
     }
 }
 

@@ -11,6 +11,7 @@ use holdfast_node_api::{
 use holdfast_runtime::{Clock, ManualClock, MemoryBudget};
 use holdfast_storage::{CommitError, Manifests, NextManifest, SegmentEntry, Store};
 use holdfast_types::{Code, CollectionSchema, Failure, PartitionId, ShardId, Timestamp};
+use holdfast_wal::LocalWal;
 
 use super::{
     fixtures,
@@ -67,6 +68,7 @@ impl World {
             catalog: Arc::clone(&catalog),
             manifests: Arc::clone(&manifests),
             store: Arc::clone(&store),
+            wal: Arc::new(LocalWal::open(folder.path().join("log"), Default::default()).unwrap()),
             streams: fake::stream_node(streams.clone()),
             queries: fake::query_node(queries.clone()),
             worker: worker.clone(),

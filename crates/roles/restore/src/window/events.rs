@@ -8,18 +8,18 @@ use std::{
     time::Duration,
 };
 
+use holdfast_history::{Change, decode};
 use holdfast_meta::CollectionMeta;
 use holdfast_storage::history::Subject;
 use holdfast_types::{
     ChannelId, Code, Failure, PkList, Timestamp,
     backup::{BackupReport, History, HistoryEvent},
 };
-use holdfast_wal::record::Record;
 
 use super::{
     dropped::not_dropped,
     moments::{Past, earlier},
-    records::decode,
+    records::gap_as_damage,
 };
 use crate::RestoreService;
 
@@ -192,12 +192,12 @@ impl RestoreService {
             let mut records = self
                 .records(channel, base.checkpoint(channel), until)
                 .await?;
-            'channel: while let Some(batch) = records.next().await? {
-                for archived in &batch {
-                    match decode(archived)? {
+            'channel: while let Some(batch) = records.next_batch().await.map_err(gap_as_damage)? {
+                for entry in &batch {
+                    match decode(channel, entry)? {
                         record if record.ts() > until => break 'channel,
                         record if record.ts() < since => {}
-                        record => found.note(meta, &record),
+                        record => found.note(meta, &Change::of(&record)),
                     }
                 }
                 tokio::task::yield_now().await;
@@ -208,28 +208,23 @@ impl RestoreService {
 }
 
 impl Removals {
-    fn note(&mut self, meta: &CollectionMeta, record: &Record) {
-        let ts = record.ts();
-        match record {
-            Record::Truncate { collection, .. } if *collection == meta.id => {
-                self.first_truncate = Some(self.first_truncate.map_or(ts, |first| first.min(ts)));
-            }
-            // An upsert has rows.
-            Record::Write(write)
-                if write.collection == meta.id && write.parts.iter().all(|p| p.rows.is_none()) =>
-            {
-                let keys = write.parts.iter().filter_map(|part| part.deletes.as_ref());
-                let keys = keys.map(PkList::len).sum::<usize>() as u64;
-                let (first, last) = (ts, ts);
-                let run = Run { first, last, keys };
-                if keys > 0 {
-                    let second = self
-                        .deletes
-                        .entry((keys >= LARGE_KEYS, ts.unix_ms() / 1_000));
-                    second.and_modify(|known| known.add(run)).or_insert(run);
-                }
-            }
-            Record::Truncate { .. } | Record::Write(_) | Record::Import(_) => {}
+    fn note(&mut self, meta: &CollectionMeta, change: &Change<'_>) {
+        // An upsert has rows.
+        if change.collection != meta.id || change.parts.iter().any(|part| part.rows.is_some()) {
+            return;
+        }
+        let ts = change.ts;
+        if change.truncates {
+            self.first_truncate = Some(self.first_truncate.map_or(ts, |first| first.min(ts)));
+        }
+        let keys = change.parts.iter().filter_map(|part| part.deletes);
+        let keys = keys.map(PkList::len).sum::<usize>() as u64;
+        if keys > 0 {
+            let (first, last) = (ts, ts);
+            let run = Run { first, last, keys };
+            let second = (keys >= LARGE_KEYS, ts.unix_ms() / 1_000);
+            let second = self.deletes.entry(second);
+            second.and_modify(|known| known.add(run)).or_insert(run);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Replays the archive from a base, and exports the result as manifests.
+//! Replays the records from a base, and exports the result as manifests.
 //!
 //! Each channel is read once for all shards on it. When the rows in memory exceed their share of the
 //! budget, they are written as segments, so a replay may be of any length.
@@ -12,22 +12,21 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::ExportedCollection;
+use holdfast_history::{Change, Rows, decode, imported_rows};
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::{CpuPool, MemoryKind};
-use holdfast_scan::imported_rows;
 use holdfast_storage::{
     Manifest, StorageError,
-    archive::ArchivedRecord,
     gc::Pin,
     history::{Base, Entry, Listing},
     imported::is_import,
     manifests::LoadError,
 };
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, ShardId, Timestamp};
-use holdfast_wal::record::{Record, WriteRecord};
+use holdfast_wal::WalEntry;
 
 use self::shard::{Output, ShardReplay};
-use super::{READS, records::decode};
+use super::{READS, records::gap_as_damage};
 use crate::RestoreService;
 
 /// Rows in memory may take the memory budget divided by this, and twice as much again while they are
@@ -167,26 +166,20 @@ impl RestoreService {
         let mut memory = budget.charge(MemoryKind::Build, 0);
         let mut records = self.records(channel, after, until).await?;
         // The rows of an import are not in its record, so they are limited by taking one at a time.
-        let mut waiting: VecDeque<Vec<ArchivedRecord>> = VecDeque::new();
+        let mut waiting: VecDeque<Vec<WalEntry>> = VecDeque::new();
         loop {
             let Some(batch) = waiting.pop_front() else {
-                let Some(all) = records.next().await? else {
+                let Some(all) = records.next_batch().await.map_err(gap_as_damage)? else {
                     break;
                 };
                 let runs = all.chunk_by(|a, b| !is_import(&a.payload) && !is_import(&b.payload));
                 waiting.extend(runs.map(<[_]>::to_vec));
                 continue;
             };
-            let imported = self.fetch_import(&batch[0], &shards, output.pool).await?;
+            self.fetch_import(channel, &batch[0], &mut shards, output.pool)
+                .await?;
             let applied = output.pool.run(move || {
-                if let Some(write) = imported {
-                    let (collection, record) = (write.collection, Record::Write(write));
-                    for shard in shards.get_mut(&collection).into_iter().flatten() {
-                        shard.apply(batch[0].lsn, &record)?;
-                    }
-                    return Ok((shards, false));
-                }
-                let is_done = apply(&mut shards, &batch, until)?;
+                let is_done = apply(&mut shards, channel, batch, until)?;
                 Ok::<_, Failure>((shards, is_done))
             });
             let is_done;
@@ -208,59 +201,52 @@ impl RestoreService {
         Ok(shards)
     }
 
-    /// The record as a write with its rows, if it is an import that one of the shards needs.
+    /// If the record is an import, hands its rows to the shards that need them.
     async fn fetch_import(
         &self,
-        archived: &ArchivedRecord,
-        shards: &Shards,
+        channel: ChannelId,
+        entry: &WalEntry,
+        shards: &mut Shards,
         pool: &CpuPool,
-    ) -> Result<Option<WriteRecord>, Failure> {
-        if !is_import(&archived.payload) {
-            return Ok(None);
+    ) -> Result<(), Failure> {
+        if !is_import(&entry.payload) {
+            return Ok(());
         }
-        let Record::Import(mut import) = decode(archived)? else {
-            return Ok(None);
-        };
-        let mut is_needed = false;
-        for shard in shards.get(&import.collection).into_iter().flatten() {
-            if archived.lsn <= shard.after() || import.ts > shard.at() {
-                continue;
-            }
-            for part in &mut import.parts {
-                if part.shard == shard.id.index {
-                    let rows = imported_rows(&self.parts.store, pool, &part.segments, &shard.meta);
-                    part.rows = rows.await?;
-                    is_needed = true;
+        let record = decode(channel, entry)?;
+        let change = Change::of(&record);
+        for shard in shards.get_mut(&change.collection).into_iter().flatten() {
+            for part in &change.parts {
+                if let Some(Rows::Imported(import)) = part.rows
+                    && shard.needs(entry.lsn, &change)
+                    && shard.keeps_rows(part)
+                {
+                    let rows =
+                        imported_rows(&self.parts.store, pool, &import.segments, &shard.meta);
+                    shard.imported.insert(part.partition, rows.await?);
                 }
             }
         }
-        Ok(is_needed.then(|| import.into_write()))
+        Ok(())
     }
 }
 
 /// Applies records up to `until`. Returns whether there was a later one.
-fn apply(shards: &mut Shards, batch: &[ArchivedRecord], until: Timestamp) -> Result<bool, Failure> {
-    for archived in batch {
-        let record = decode(archived)?;
-        if record.ts() > until {
+fn apply(
+    shards: &mut Shards,
+    channel: ChannelId,
+    batch: Vec<WalEntry>,
+    until: Timestamp,
+) -> Result<bool, Failure> {
+    for mut entry in batch {
+        // A copy, so that a few rows do not keep a whole file in memory.
+        entry.payload = entry.payload.to_vec().into();
+        let record = decode(channel, &entry)?;
+        let change = Change::of(&record);
+        if change.ts > until {
             return Ok(true);
         }
-        let collection = match &record {
-            Record::Write(write) => write.collection,
-            Record::Truncate { collection, .. } => *collection,
-            // No shard needs it, or it would have been fetched.
-            Record::Import(_) => continue,
-        };
-        let Some(shards) = shards.get_mut(&collection) else {
-            continue;
-        };
-        // From a copy, so that a few rows do not keep a whole file in memory.
-        let record = decode(&ArchivedRecord {
-            payload: archived.payload.to_vec().into(),
-            ..*archived
-        })?;
-        for shard in shards {
-            shard.apply(archived.lsn, &record)?;
+        for shard in shards.get_mut(&change.collection).into_iter().flatten() {
+            shard.apply(entry.lsn, &change)?;
         }
     }
     Ok(false)

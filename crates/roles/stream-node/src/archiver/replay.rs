@@ -10,15 +10,16 @@ use futures::{
     StreamExt, TryStreamExt, future,
     stream::{self, BoxStream},
 };
-use holdfast_meta::{CatalogSnapshot, CollectionMeta};
+use holdfast_history::Change;
+use holdfast_meta::CatalogSnapshot;
 use holdfast_storage::{
     archive::{Archive, ArchiveError, ArchivedRecord, FlushMark},
     mirror::bootstrap::{LogRemains, Recovered},
 };
 use holdfast_types::{
-    ChannelId, Code, Coded, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp, columns,
+    ChannelId, Code, Coded, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp,
 };
-use holdfast_wal::{EncodedRecord, Record, WriteRecord};
+use holdfast_wal::{EncodedRecord, Record};
 
 /// Maximum number of empty records that fill a log up to the position that manifests cover.
 const PADDING_MAX: u64 = 10_000_000;
@@ -247,43 +248,17 @@ impl LogContents {
         catalog: &CatalogSnapshot,
         recovered: &Recovered,
     ) {
-        self.last_ts = self.last_ts.max(record.ts());
-        let is_unflushed = |shard| lsn > recovered.flushed(shard);
-        match record {
-            Record::Write(write) => {
-                let Some(collection) = catalog.collection(write.collection) else {
-                    return;
-                };
-                let mut shards = write.parts.iter().map(|part| ShardId {
-                    collection: collection.id,
-                    index: part.shard,
-                });
-                if shards.any(is_unflushed) {
-                    self.need(lsn);
-                    if !is_defined(write, collection) {
-                        self.undefined.entry(collection.id).or_insert(write.ts);
-                    }
-                }
-            }
-            Record::Import(import) => {
-                let Some(meta) = catalog.collection(import.collection) else {
-                    return;
-                };
-                for part in &import.parts {
-                    let (collection, index) = (meta.id, part.shard);
-                    if is_unflushed(ShardId { collection, index }) {
-                        self.need(lsn);
-                        if meta.partition_by_id(part.partition).is_none() {
-                            self.undefined.entry(collection).or_insert(import.ts);
-                        }
-                    }
-                }
-            }
-            Record::Truncate { collection, .. } => {
-                let collection = catalog.collection(*collection);
-                if collection.is_some_and(|collection| collection.shard_ids().any(is_unflushed)) {
-                    self.need(lsn);
-                }
+        let change = Change::of(record);
+        self.last_ts = self.last_ts.max(change.ts);
+        let Some(meta) = catalog.collection(change.collection) else {
+            return;
+        };
+        let truncated = meta.shard_ids().filter(|_| change.truncates);
+        let mut shards = truncated.chain(change.parts.iter().map(|part| part.shard));
+        if shards.any(|shard| lsn > recovered.flushed(shard)) {
+            self.need(lsn);
+            if !change.is_known_to(meta) {
+                self.undefined.entry(meta.id).or_insert(change.ts);
             }
         }
     }
@@ -291,17 +266,6 @@ impl LogContents {
     fn need(&mut self, lsn: Lsn) {
         self.first_needed.get_or_insert(lsn);
     }
-}
-
-/// Whether the collection has the partitions and the fields of these rows.
-fn is_defined(write: &WriteRecord, collection: &CollectionMeta) -> bool {
-    write.parts.iter().all(|part| {
-        let Some(rows) = &part.rows else { return true };
-        let fields = rows.schema_ref().fields().iter();
-        let mut ids = fields.filter_map(|field| columns::field_id(field));
-        collection.partition_by_id(part.partition).is_some()
-            && ids.all(|id| id < collection.next_field_id)
-    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! What the owner of a channel archives, keeps and deletes.
 
+use holdfast_history::Reader;
 use holdfast_storage::history::History;
 use holdfast_types::{Lsn, Timestamp};
 
@@ -122,6 +123,42 @@ async fn flushed_records_stay_from_the_oldest_base_on_and_all_go_with_the_last_o
         let runs = owner.archive().list().await.unwrap().runs();
         assert_eq!(runs, Vec::from_iter(kept), "{horizon:?}");
     }
+}
+
+#[tokio::test]
+async fn a_reader_joins_archive_and_log_and_skips_nothing() {
+    let owner = Owner::start(true).await;
+    let (books, wal) = (
+        collection(&owner.node, "books").await,
+        &owner.node.components.wal,
+    );
+    for _ in 0..4 {
+        owner.write(books, MANY).await;
+        owner.archiver().catch_up().await.unwrap();
+    }
+    owner.flush(books).await;
+    owner.write(books, 1).await;
+    let read = async |last| {
+        let (archive, mut found) = (owner.archive(), Vec::new());
+        let mut reader = Reader::new(wal, CHANNEL, Lsn(1), async { Ok(archive) }).until(Lsn(last));
+        loop {
+            match reader.next_batch().await {
+                Ok(Some(batch)) => found.extend(batch.iter().map(|entry| entry.lsn.0)),
+                end => return (found, end.err().map(|failure| failure.code)),
+            }
+        }
+    };
+    let file = owner.folder().join(format!("{:020}-{:020}", 2, 2));
+    let bytes = std::fs::read(&file).unwrap();
+    std::fs::remove_file(&file).unwrap();
+    assert_eq!(read(6).await, (vec![1, 2, 3, 4, 5, 6], None));
+    assert!(owner.trim().await > Lsn(2));
+    assert_eq!(read(6).await, (vec![1], Some(Code::SnapshotTooOld)));
+    assert_eq!(read(1).await, (vec![1], None));
+    std::fs::write(&file, &bytes[1..]).unwrap();
+    assert_eq!(read(6).await, (vec![1], Some(Code::Corrupt)));
+    std::fs::write(&file, bytes).unwrap();
+    assert_eq!(read(6).await, (vec![1, 2, 3, 4, 5, 6], None));
 }
 
 /// As after a rollback to a release without an archive.

@@ -6,11 +6,10 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
+use holdfast_history::{decode, primary_keys};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta};
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_types::{
-    Coded, CollectionId, Failure, FieldId, Lsn, PkList, SegmentId, ShardId, Timestamp, columns,
-};
+use holdfast_types::{CollectionId, Failure, FieldId, Lsn, PkList, SegmentId, ShardId, Timestamp};
 use holdfast_wal::{
     WalEntry,
     record::{Record, WritePart, WriteRecord},
@@ -94,19 +93,16 @@ impl ChannelState {
         // A record that is lost for good was given up by an operator. The shards continue without
         // it.
         let left = entries.into_iter().filter(|entry| !entry.is_lost());
-        for WalEntry { lsn, payload, .. } in left {
-            self.logged(lsn, payload.len() as u64);
-            let record = Record::decode(payload).map_err(|e| {
-                e.to_failure()
-                    .within(format_args!("channel {}, record {lsn}", self.id))
-            })?;
-            self.observe(record.ts());
-            if let Record::Write(write) = &record
-                && is_newer(&catalog, write)
-            {
-                changed.insert(write.collection);
+        for entry in left {
+            self.logged(entry.lsn, entry.payload.len() as u64);
+            let record = decode(self.id, &entry)?;
+            let change = holdfast_history::Change::of(&record);
+            self.observe(change.ts);
+            let meta = catalog.collection(change.collection);
+            if !meta.map_or(change.parts.is_empty(), |meta| change.is_known_to(meta)) {
+                changed.insert(change.collection);
             }
-            records.push((lsn, record));
+            records.push((entry.lsn, record));
         }
         Ok((records, changed))
     }
@@ -259,22 +255,6 @@ fn part_bytes(part: &WritePart<RecordBatch>) -> u64 {
     write_bytes(part.rows.as_ref(), part.deletes.as_ref())
 }
 
-/// Whether a write was made to a collection that the catalog snapshot does not have, or has in
-/// another form.
-fn is_newer(catalog: &CatalogSnapshot, write: &WriteRecord) -> bool {
-    let mut with_rows = write
-        .parts
-        .iter()
-        .filter_map(|p| Some((p, p.rows.as_ref()?)));
-    match catalog.collection(write.collection) {
-        None => !write.parts.is_empty(),
-        Some(meta) => with_rows.any(|(part, rows)| {
-            meta.partition_by_id(part.partition).is_none()
-                || rows.num_columns() > meta.schema.fields.len()
-        }),
-    }
-}
-
 fn apply_parts(
     shard: &Shard,
     lsn: Lsn,
@@ -318,14 +298,4 @@ pub(crate) fn row_keys(record: &Record, primary: Option<FieldId>) -> Result<RowK
                 .transpose()
         })
         .collect()
-}
-
-fn primary_keys(batch: &RecordBatch, primary: FieldId) -> Result<PkList, Failure> {
-    columns::column(batch, primary)
-        .and_then(|column| PkList::from_array(column))
-        .ok_or_else(|| {
-            Failure::internal(format!(
-                "a logged batch has no primary key column {primary}"
-            ))
-        })
 }

@@ -45,7 +45,7 @@ impl ChannelState {
                     return Ok(Vec::new());
                 }
                 let (store, pool) = (&components.store, &components.pool);
-                holdfast_scan::imported_rows(store, pool, &part.segments, &meta).await
+                holdfast_history::imported_rows(store, pool, &part.segments, &meta).await
             };
             let fetched: Result<_, Failure> = fetching.await;
             match fetched {

@@ -2,10 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use async_trait::async_trait;
+use holdfast_history::{SEGMENT_COPIES, SegmentSink, SegmentWriter, StoredSegments};
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_scan::{Cancel, GraphBuilder, segment_size_max};
-use holdfast_segment::{SealPlan, SealedRows, SegmentFile, SegmentFiles};
-use holdfast_storage::{FileEntry, SegmentEntry, paths};
+use holdfast_scan::{GraphBuilder, segment_size_max};
+use holdfast_segment::{SealedRows, SegmentFile};
+use holdfast_storage::{FileEntry, paths};
 use holdfast_types::{Epoch, Failure, Lsn, SegmentId, ShardId, Timestamp};
 
 use super::Flusher;
@@ -14,18 +16,8 @@ use crate::shard::{Cut, MemorySegment};
 /// How long a flush waits for memory. After that it proceeds without it, because flushing is what
 /// frees memory.
 const MEMORY_WAIT: Duration = Duration::from_secs(5);
-/// Copies of the rows while a segment is written: sorted columns, and the files built from them.
-const COPIES: u64 = 2;
-/// These copies may take the memory budget divided by this.
+/// The copies of the rows that are being written may take the memory budget divided by this.
 const BUDGET_DIVISOR: u64 = 8;
-
-/// Segments that were written, and are in no manifest yet.
-#[derive(Debug, Default)]
-pub(crate) struct StoredSegments {
-    pub(crate) entries: Vec<SegmentEntry>,
-    /// Reads before this timestamp would miss rows that were left out.
-    pub(crate) complete_from: Timestamp,
-}
 
 impl Flusher {
     /// The oldest timestamp at which the rows of this flush can still be read. Zero if that is not
@@ -49,8 +41,7 @@ impl Flusher {
         }
     }
 
-    /// Writes these `rows` of segments in memory. One that is too large for the memory budget
-    /// becomes several, and those of a partition key may become one mixed segment. See [`SegmentEntry::deletes_lsn`].
+    /// Writes these `rows` of segments in memory. See [`SegmentWriter`].
     pub(crate) async fn store_segments(
         &self,
         shard: ShardId,
@@ -77,76 +68,23 @@ impl Flusher {
         let meta = catalog.require_collection(shard.collection)?;
         let mut size = segment_size_max(meta, budget, GraphBuilder::Holdfast);
         // Rows in memory and the requests that wait for them leave little more than this.
-        size.bytes = size.bytes.min(budget / BUDGET_DIVISOR / COPIES);
-        let mut stored = StoredSegments::default();
-        let mixes = meta.mixes_partitions(catalog.format_level());
-        let mut segments = segments.to_vec();
-        if mixes {
-            segments.sort_by_key(|segment| segment.schema_version);
-        }
-        let groups = segments.chunk_by(|a, b| mixes && a.schema_version == b.schema_version);
-        let groups: Vec<_> = groups.map(<[_]>::to_vec).collect();
-        for group in groups {
-            let (first, partition) = (group[0].id, group[0].partition);
-            let plan = pool.run(move || {
-                let growing: Vec<_> = group.iter().map(|segment| &segment.rows).collect();
-                SealPlan::new(&growing, rows, size, &Cancel::new())
-            });
-            let plan = Arc::new(plan.await??);
-            stored.complete_from = stored.complete_from.max(plan.complete_from());
-            let sizes = plan.sizes();
-            let more_ids = node.segment_ids.take(sizes.len().saturating_sub(1)).await?;
-            let ids = std::iter::once(first).chain(more_ids);
-            for (part, (id, bytes)) in ids.zip(sizes).enumerate() {
-                let _memory = self.reserve(shard, rows, COPIES * bytes).await?;
-                let plan = Arc::clone(&plan);
-                let written =
-                    pool.run(move || (plan.write(part, &Cancel::new()), plan.partitions(part)));
-                let (written, partitions) = written.await?;
-                let SegmentFiles { files, stats } = written?;
-                let Some(stats) = stats else { continue };
-                let entry = SegmentEntry {
-                    id,
-                    partition,
-                    mixed: Vec::new(),
-                    rows: stats.rows,
-                    bytes: stats.bytes,
-                    min_ts: stats.min_ts,
-                    max_ts: stats.max_ts,
-                    pk_min: stats.pk_min,
-                    pk_max: stats.pk_max,
-                    deletes_lsn,
-                    deleted_rows: stats.deleted_rows,
-                    files: self.store_files((shard, epoch), id, files).await?,
-                    indexes: Vec::new(),
-                    level: 0,
-                    clustering_run: None,
-                    times: stats.times,
-                    created: Timestamp::from_unix_ms(self.clock().unix_ms()),
-                };
-                stored.entries.push(entry.in_partitions(partitions));
-            }
-        }
-        Ok(stored)
-    }
-
-    async fn reserve(
-        &self,
-        shard: ShardId,
-        rows: SealedRows,
-        bytes: u64,
-    ) -> Result<Reservation, Failure> {
-        let budget = &self.channel.node.components.budget;
-        match budget.reserve(MemoryKind::Build, bytes, MEMORY_WAIT).await {
-            Err(error) if matches!(rows, SealedRows::Readable { .. }) => {
-                tracing::warn!(
-                    %shard, %error,
-                    "flushing beyond the memory budget, because only flushing frees memory"
-                );
-                Ok(budget.charge(MemoryKind::Build, bytes))
-            }
-            reserved => Ok(reserved?),
-        }
+        size.bytes = size.bytes.min(budget / BUDGET_DIVISOR / SEGMENT_COPIES);
+        let writer = SegmentWriter {
+            meta,
+            level: catalog.format_level(),
+            size,
+            rows,
+            deletes_lsn,
+            pool,
+            clock: &*node.components.clock,
+        };
+        let mut sink = Sink {
+            flusher: self,
+            shard,
+            epoch,
+            frees_memory: matches!(rows, SealedRows::Readable { .. }),
+        };
+        writer.write(segments.to_vec(), &mut sink).await
     }
 
     pub(super) async fn store_files(
@@ -162,5 +100,45 @@ impl Flusher {
             stored.push(FileEntry { role, object });
         }
         Ok(stored)
+    }
+}
+
+struct Sink<'f> {
+    flusher: &'f Flusher,
+    shard: ShardId,
+    epoch: Epoch,
+    frees_memory: bool,
+}
+
+#[async_trait]
+impl SegmentSink for Sink<'_> {
+    async fn segment_id(&mut self, source: Option<SegmentId>) -> Result<SegmentId, Failure> {
+        match source {
+            Some(id) => Ok(id),
+            None => Ok(self.flusher.channel.node.segment_ids.take(1).await?[0]),
+        }
+    }
+
+    async fn reserve(&mut self, bytes: u64) -> Result<Reservation, Failure> {
+        let budget = &self.flusher.channel.node.components.budget;
+        match budget.reserve(MemoryKind::Build, bytes, MEMORY_WAIT).await {
+            Err(error) if self.frees_memory => {
+                tracing::warn!(
+                    shard = %self.shard, %error,
+                    "flushing beyond the memory budget, because only flushing frees memory"
+                );
+                Ok(budget.charge(MemoryKind::Build, bytes))
+            }
+            reserved => Ok(reserved?),
+        }
+    }
+
+    async fn put(
+        &mut self,
+        segment: SegmentId,
+        files: Vec<SegmentFile>,
+    ) -> Result<Vec<FileEntry>, Failure> {
+        let writer = (self.shard, self.epoch);
+        self.flusher.store_files(writer, segment, files).await
     }
 }

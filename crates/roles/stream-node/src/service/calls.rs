@@ -7,6 +7,7 @@ use std::{
 
 use arrow_array::RecordBatch;
 use async_trait::async_trait;
+use holdfast_history::knows_rows;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
     Reader, StreamNode, Topology,
@@ -16,7 +17,7 @@ use holdfast_node_api::{
     },
     stream_node::{
         ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, Flushed, FollowedEnd,
-        FollowedRecords, FreshSegment, LaterTerm, Shards,
+        FollowedRecords, FreshSegment, LaterTerm, PositionsReply, PositionsRequest, Shards,
     },
     write::{WriteAck, WriteRequest},
 };
@@ -33,12 +34,10 @@ use crate::shard::{Lifecycle, MemorySegment};
 /// Whether a definition has the partitions and the fields of a write. A proxy may have a newer one
 /// than this node, and values of an unknown field would be dropped.
 fn can_hold(meta: &CollectionMeta, request: &WriteRequest) -> bool {
-    request.parts.iter().all(|part| {
-        part.rows.as_ref().is_none_or(|rows| {
-            meta.partition_by_id(part.partition).is_some()
-                && rows.num_columns() <= meta.schema.fields.len()
-        })
-    })
+    request
+        .parts
+        .iter()
+        .all(|part| (part.rows.as_ref()).is_none_or(|rows| knows_rows(meta, part.partition, rows)))
 }
 
 impl Topology for StreamNodeService {}
@@ -315,6 +314,28 @@ impl StreamNode for StreamNodeService {
             guard.fence(later);
         }
         Ok(())
+    }
+
+    async fn channel_positions(
+        &self,
+        request: &PositionsRequest,
+    ) -> Result<PositionsReply, Failure> {
+        let channel = &self.owned_channel(ChannelId(request.channel))?.channel;
+        let (id, catalog) = (
+            CollectionId(request.collection),
+            self.node.components.catalog.snapshot(),
+        );
+        let changed = match catalog.collection(id) {
+            Some(meta) if channel.state.damage.of(id).is_none() => {
+                let shards = meta.shard_ids().filter_map(|id| channel.state.shard(id));
+                shards.map(|it| it.last_lsn()).max().unwrap_or_default()
+            }
+            _ => channel.applied().lsn,
+        };
+        Ok(PositionsReply {
+            archived: channel.backlog.as_ref().map_or(0, |it| it.archived().0),
+            changed: changed.0,
+        })
     }
 
     async fn append_followed(&self, records: &FollowedRecords) -> Result<FollowedEnd, Failure> {

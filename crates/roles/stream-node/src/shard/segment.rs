@@ -1,8 +1,11 @@
 //! What a shard keeps in memory: segments and deleted keys, with the memory reserved for them.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    borrow::Borrow,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use arrow_array::RecordBatch;
@@ -95,6 +98,12 @@ impl MemorySegment {
     /// About how much of it belongs to rows that were replaced or deleted.
     pub(super) fn dead_bytes(&self) -> u64 {
         self.bytes() / self.rows.len().max(1) as u64 * self.rows.deleted() as u64
+    }
+}
+
+impl Borrow<GrowingSegment> for MemorySegment {
+    fn borrow(&self) -> &GrowingSegment {
+        &self.rows
     }
 }
 

@@ -1,4 +1,4 @@
-//! An owner whose catalog is behind that of the proxy.
+//! An owner or a standby whose catalog is behind that of the proxy.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use holdfast_node_api::{
 use holdfast_runtime::Shutdown;
 use holdfast_segment::QuerySpec;
 use holdfast_stream_node::{Components, StreamNodeService};
-use holdfast_testkit::{Rig, Settings, rows};
+use holdfast_testkit::{Rig, Settings, rows, until};
 use holdfast_types::{ChannelId, ManifestVersion, Timestamp, columns};
 use tokio::sync::watch;
 
@@ -57,6 +57,16 @@ impl MetaStore for Lagging {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_of_a_field_that_the_owner_has_not_heard_of_are_kept() {
+    write_to_a_new_field(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn values_of_a_field_that_a_standby_has_not_heard_of_are_kept() {
+    write_to_a_new_field(true).await;
+}
+
+/// The field replaces another one, so the number of fields stays the same.
+async fn write_to_a_new_field(is_standby: bool) {
     let rig = Rig::new(Settings::default()).await;
     let meta: Arc<dyn MetaStore> = Arc::clone(&rig.meta) as _;
     let lagging = Arc::new(Lagging {
@@ -79,16 +89,29 @@ async fn values_of_a_field_that_the_owner_has_not_heard_of_are_kept() {
     };
     let owner = StreamNodeService::new("lagging", &rig.settings.stream, &components, &shutdown);
     owner.stand_by(ChannelId(0)).await;
-    owner.take_over(ChannelId(0)).await.unwrap();
+    if !is_standby {
+        owner.take_over(ChannelId(0)).await.unwrap();
+    }
+    let has_applied = async |ts| {
+        until("it has applied the write", async || {
+            let point = owner.applied_point(rig.collection.into()).await;
+            point.is_ok_and(|point| point.ts >= ts)
+        })
+        .await;
+    };
+    let writer = if is_standby { &*rig.streams } else { &owner };
+    has_applied(writer.truncate(rig.collection.into()).await.unwrap()).await;
 
     lagging.is_behind.send_replace(true);
     let changed = rig.catalog.update_collection(rig.collection, None, |meta| {
         let mut meta = meta.clone();
-        meta.schema = Arc::new(rows::later(&meta.schema));
+        let mut schema = rows::later(&meta.schema);
+        schema.fields.retain(|field| field.id != rows::TEXT);
+        meta.schema = Arc::new(schema);
         Ok(meta)
     });
     let changed = changed.await.unwrap();
-    let written = owner.write(WriteRequest {
+    let written = writer.write(WriteRequest {
         collection: rig.collection,
         unchanged_since: None,
         request: None,
@@ -99,9 +122,12 @@ async fn values_of_a_field_that_the_owner_has_not_heard_of_are_kept() {
             rows: Some(rows::batch(&changed.schema, &[(1, 7)])),
         }],
     });
-    written.await.unwrap();
+    has_applied(written.await.unwrap().ts).await;
 
     components.catalog.latest(rig.collection).await.unwrap();
+    if is_standby {
+        owner.take_over(ChannelId(0)).await.unwrap();
+    }
     let point = owner.read_point(rig.collection.into(), Guarantee::Strong);
     let point = point.await.unwrap();
     let shard = ShardView {

@@ -2,19 +2,21 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use arrow_array::RecordBatch;
+use async_trait::async_trait;
+use holdfast_history::{Change, Rows, SegmentSink, SegmentWriter, ShardChange};
 use holdfast_meta::CollectionMeta;
-use holdfast_runtime::{CpuPool, MemoryKind};
-use holdfast_scan::{Cancel, DeletesAt, segment_size_max};
-use holdfast_segment::{GrowingSegment, PastDeletes, SealedRows, SegmentFile, SegmentFiles};
+use holdfast_runtime::{CpuPool, MemoryKind, Reservation};
+use holdfast_scan::{DeletesAt, segment_size_max};
+use holdfast_segment::{GrowingSegment, PastDeletes, SealedRows, SegmentFile};
 use holdfast_storage::{
     DeleteLogEntry, FileEntry, Manifest, SegmentEntry, delete_log,
     gc::{Pin, Pins},
     paths,
 };
 use holdfast_types::{
-    Epoch, Failure, FileRole, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp, columns,
+    Epoch, Failure, FileRole, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp,
 };
-use holdfast_wal::record::Record;
 
 use super::Target;
 use crate::Components;
@@ -49,6 +51,8 @@ pub(super) struct ShardReplay {
     /// Rows of `segments` with this or an earlier timestamp are gone.
     truncated: Timestamp,
     growing: BTreeMap<PartitionId, GrowingSegment>,
+    /// The rows of the next record, if that is an import.
+    pub(super) imported: BTreeMap<PartitionId, Vec<RecordBatch>>,
 }
 
 impl ShardReplay {
@@ -73,6 +77,7 @@ impl ShardReplay {
             deletes_bytes: 0,
             truncated: manifest.and_then(|m| m.truncated).unwrap_or_default(),
             growing: BTreeMap::new(),
+            imported: BTreeMap::new(),
         }
     }
 
@@ -92,38 +97,46 @@ impl ShardReplay {
         rows.sum::<u64>() + self.deletes_bytes
     }
 
+    /// Whether it still has to apply this record of its collection.
+    pub(super) fn needs(&self, lsn: Lsn, change: &Change<'_>) -> bool {
+        lsn > self.applied && change.ts <= self.at
+    }
+
+    /// Whether the rows of a part are its own, and in a partition that is replayed.
+    pub(super) fn keeps_rows(&self, part: &ShardChange<'_>) -> bool {
+        part.shard == self.id && self.meta.partition_by_id(part.partition).is_some()
+    }
+
     /// Applies a record of its collection, as the owner of the channel did.
-    pub(super) fn apply(&mut self, lsn: Lsn, record: &Record) -> Result<(), Failure> {
-        let ts = record.ts();
-        if lsn <= self.applied || ts > self.at {
+    pub(super) fn apply(&mut self, lsn: Lsn, change: &Change<'_>) -> Result<(), Failure> {
+        if !self.needs(lsn, change) {
             return Ok(());
         }
         self.applied = lsn;
-        if let Record::Truncate { .. } = record {
+        if change.truncates {
             self.segments.clear();
             self.delete_logs.clear();
             self.growing.clear();
             (self.deletes, self.deletes_bytes) = (Deletes::new(), 0);
         }
-        let index = self.id.index;
-        for part in record.parts().iter().filter(|part| part.shard == index) {
-            if let Some(keys) = &part.deletes {
-                self.delete(keys.clone(), ts);
+        let id = self.id;
+        for part in change.parts.iter().filter(|part| part.shard == id) {
+            for keys in part.keys(self.meta.schema.primary().id)? {
+                self.delete(keys, change.ts);
             }
-            let Some(rows) = &part.rows else {
-                continue;
+            let (partition, schema) = (part.partition, &self.meta.schema);
+            let unread = || Failure::internal(format!("the files of record {lsn} were not read"));
+            let batches = match part.rows.filter(|_| self.keeps_rows(part)) {
+                None => continue,
+                Some(Rows::Logged(rows)) => vec![rows.clone()],
+                Some(Rows::Imported(_)) => self.imported.remove(&partition).ok_or_else(unread)?,
             };
-            let keys = columns::column(rows, self.meta.schema.primary().id);
-            let keys = keys.and_then(|column| PkList::from_array(column));
-            let no_keys = || Failure::internal(format!("record {lsn} has no primary keys"));
-            self.delete(keys.ok_or_else(no_keys)?, ts);
-            if self.meta.partition_by_id(part.partition).is_some() {
-                let (partition, schema) = (part.partition, &self.meta.schema);
-                // It gets its id when it is written.
-                let begin =
-                    || GrowingSegment::new(SegmentId(0), index, partition, Arc::clone(schema));
-                let segment = self.growing.entry(partition).or_insert_with(begin);
-                segment.append(rows, ts, lsn)?;
+            // It gets its id when it is written.
+            let begin =
+                || GrowingSegment::new(SegmentId(0), id.index, partition, Arc::clone(schema));
+            let segment = self.growing.entry(partition).or_insert_with(begin);
+            for rows in &batches {
+                segment.append(rows, change.ts, lsn)?;
             }
         }
         Ok(())
@@ -145,7 +158,8 @@ impl ShardReplay {
         output: &mut Output<'_>,
     ) -> Result<Option<Manifest>, Failure> {
         self.write(output).await?;
-        Manifest::exported(self.id, self.segments, self.applied, self.at, output.now())
+        let now = Timestamp::from_unix_ms(output.parts.clock.unix_ms());
+        Manifest::exported(self.id, self.segments, self.applied, self.at, now)
             .map_err(Failure::internal)
     }
 
@@ -168,9 +182,20 @@ impl ShardReplay {
             let left = self.with_deletes(entry, &deletes, output).await?;
             self.segments.extend(left);
         }
-        for segment in std::mem::take(&mut self.growing).into_values() {
-            self.write_rows(segment, output).await?;
-        }
+        let parts = output.parts;
+        let writer = SegmentWriter {
+            meta: &self.meta,
+            level: parts.catalog.snapshot().format_level(),
+            size: segment_size_max(&self.meta, parts.budget.total(), parts.graph_builder),
+            rows: SealedRows::VisibleAt(self.at),
+            deletes_lsn: self.applied,
+            pool: output.pool,
+            clock: &*parts.clock,
+        };
+        let growing = std::mem::take(&mut self.growing).into_values();
+        let growing: Vec<_> = growing.map(Arc::new).collect();
+        let stored = writer.write(growing, &mut Sink(self.id, output)).await?;
+        self.segments.extend(stored.entries);
         Ok(())
     }
 
@@ -196,72 +221,38 @@ impl ShardReplay {
             name: String::new(),
             bytes: file,
         };
-        for written in output.put(self.id, entry.id, vec![file]).await? {
+        for written in Sink(self.id, output).put(entry.id, vec![file]).await? {
             entry.set_deletes(written.object, rows);
         }
         Ok(Some(entry))
     }
-
-    async fn write_rows(
-        &mut self,
-        segment: GrowingSegment,
-        output: &mut Output<'_>,
-    ) -> Result<(), Failure> {
-        let parts = output.parts;
-        let size = segment_size_max(&self.meta, parts.budget.total(), parts.graph_builder);
-        let (partition, rows) = (segment.partition(), SealedRows::VisibleAt(self.at));
-        let plan = move || segment.plan_seal(rows, size, &Cancel::new());
-        let plan = Arc::new(output.pool.run(plan).await??);
-        for (part, bytes) in plan.sizes().into_iter().enumerate() {
-            // Sorted columns, and the files made of them.
-            let _memory = parts.budget.charge(MemoryKind::Build, 2 * bytes);
-            let plan = Arc::clone(&plan);
-            let written = output.pool.run(move || plan.write(part, &Cancel::new()));
-            let SegmentFiles { files, stats } = written.await??;
-            let Some(stats) = stats else { continue };
-            let id = SegmentId(parts.catalog.allocate_ids(1).await?);
-            self.segments.push(SegmentEntry {
-                id,
-                partition,
-                rows: stats.rows,
-                bytes: stats.bytes,
-                min_ts: stats.min_ts,
-                max_ts: stats.max_ts,
-                pk_min: stats.pk_min,
-                pk_max: stats.pk_max,
-                deletes_lsn: self.applied,
-                deleted_rows: stats.deleted_rows,
-                files: output.put(self.id, id, files).await?,
-                indexes: Vec::new(),
-                level: 0,
-                clustering_run: None,
-                mixed: Vec::new(),
-                times: stats.times,
-                created: output.now(),
-            });
-        }
-        Ok(())
-    }
 }
 
-impl Output<'_> {
-    fn now(&self) -> Timestamp {
-        Timestamp::from_unix_ms(self.parts.clock.unix_ms())
+/// Stores the files of a shard, and pins them.
+struct Sink<'o, 's>(ShardId, &'o mut Output<'s>);
+
+#[async_trait]
+impl SegmentSink for Sink<'_, '_> {
+    async fn segment_id(&mut self, _: Option<SegmentId>) -> Result<SegmentId, Failure> {
+        Ok(SegmentId(self.1.parts.catalog.allocate_ids(1).await?))
     }
 
-    /// Stores files of a segment under names that were never used, and pins them.
+    async fn reserve(&mut self, bytes: u64) -> Result<Reservation, Failure> {
+        Ok(self.1.parts.budget.charge(MemoryKind::Build, bytes))
+    }
+
     async fn put(
         &mut self,
-        shard: ShardId,
         segment: SegmentId,
         files: Vec<SegmentFile>,
     ) -> Result<Vec<FileEntry>, Failure> {
-        let unique = self.parts.catalog.allocate_ids(1).await?.unsigned_abs();
+        let Self(shard, output) = self;
+        let unique = output.parts.catalog.allocate_ids(1).await?.unsigned_abs();
         let mut stored = Vec::with_capacity(files.len());
         for SegmentFile { role, bytes, .. } in files {
-            let path = paths::segment_file(shard, segment, Epoch(REPLAY_EPOCHS + unique), 0, role);
-            self.kept.push(self.pins.objects(vec![path.clone()]));
-            let object = self.parts.store.put(&path, bytes).await?;
+            let path = paths::segment_file(*shard, segment, Epoch(REPLAY_EPOCHS + unique), 0, role);
+            output.kept.push(output.pins.objects(vec![path.clone()]));
+            let object = output.parts.store.put(&path, bytes).await?;
             stored.push(FileEntry { role, object });
         }
         Ok(stored)

@@ -1,0 +1,169 @@
+//! What a record changes, whatever its kind, and whether a schema is new enough to apply it.
+
+use arrow_array::RecordBatch;
+use holdfast_meta::CollectionMeta;
+use holdfast_storage::imported;
+use holdfast_types::{
+    ChannelId, Code, Coded, CollectionId, Failure, FieldId, FileRole, PartitionId, PkList, ShardId,
+    Timestamp, columns,
+};
+use holdfast_wal::{Record, WalEntry, record::ImportPart};
+
+/// What one record does to its collection.
+#[derive(Debug)]
+pub struct Change<'r> {
+    /// The timestamp of all of it.
+    pub ts: Timestamp,
+    /// The collection.
+    pub collection: CollectionId,
+    /// Whether it removes all earlier rows of the shards on its channel. It has no parts then.
+    pub truncates: bool,
+    /// One for each shard and partition.
+    pub parts: Vec<ShardChange<'r>>,
+}
+
+/// What a record does to one shard and partition.
+#[derive(Clone, Copy, Debug)]
+pub struct ShardChange<'r> {
+    /// The shard.
+    pub shard: ShardId,
+    /// The partition of `rows`.
+    pub partition: PartitionId,
+    /// Keys whose older rows are deleted, in all partitions.
+    pub deletes: Option<&'r PkList>,
+    /// New rows. They replace older rows in all partitions, even if their own was dropped since.
+    pub rows: Option<Rows<'r>>,
+}
+
+/// Where new rows are.
+#[derive(Clone, Copy, Debug)]
+pub enum Rows<'r> {
+    /// In the record.
+    Logged(&'r RecordBatch),
+    /// In files, which [`crate::imported_rows`] reads. The record has their keys.
+    Imported(&'r ImportPart),
+}
+
+/// Decodes a record. Its rows share memory with the entry.
+///
+/// # Errors
+/// `Corrupt`; `Unsupported` for a record of a later release.
+pub fn decode(channel: ChannelId, entry: &WalEntry) -> Result<Record, Failure> {
+    Record::decode(entry.payload.clone()).map_err(|error| {
+        (error.to_failure()).within(format_args!("channel {channel}, record {}", entry.lsn))
+    })
+}
+
+impl<'r> Change<'r> {
+    /// What a record changes.
+    #[must_use]
+    pub fn of(record: &'r Record) -> Self {
+        let shard = |collection, index| ShardId { collection, index };
+        let (collection, parts) = match record {
+            Record::Write(write) => {
+                let parts = write.parts.iter().map(|part| ShardChange {
+                    shard: shard(write.collection, part.shard),
+                    partition: part.partition,
+                    deletes: part.deletes.as_ref(),
+                    rows: part.rows.as_ref().map(Rows::Logged),
+                });
+                (write.collection, parts.collect())
+            }
+            Record::Import(import) => {
+                let parts = import.parts.iter().map(|part| ShardChange {
+                    shard: shard(import.collection, part.shard),
+                    partition: part.partition,
+                    deletes: None,
+                    rows: Some(Rows::Imported(part)),
+                });
+                (import.collection, parts.collect())
+            }
+            Record::Truncate { collection, .. } => (*collection, Vec::new()),
+        };
+        Self {
+            ts: record.ts(),
+            collection,
+            truncates: matches!(record, Record::Truncate { .. }),
+            parts,
+        }
+    }
+
+    /// Whether it changes no row, like the record with which a flush begins.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        !self.truncates && self.parts.iter().all(ShardChange::is_empty)
+    }
+
+    /// [`knows_rows`] for all its rows. The record of an import names only its vector fields.
+    #[must_use]
+    pub fn is_known_to(&self, meta: &CollectionMeta) -> bool {
+        self.parts.iter().all(|part| match part.rows {
+            None => true,
+            Some(Rows::Logged(rows)) => knows_rows(meta, part.partition, rows),
+            Some(Rows::Imported(import)) => {
+                // Damage is reported when the rows are read.
+                let segments = import.segments.iter().flat_map(imported::decode);
+                let files = segments.flat_map(|segment| segment.files);
+                let fields = files.filter_map(|file| {
+                    let FileRole::Vector(id) = file.role else {
+                        return None;
+                    };
+                    Some(id)
+                });
+                knows(meta, part.partition, fields)
+            }
+        })
+    }
+}
+
+impl ShardChange<'_> {
+    /// Whether it has neither rows nor deletes.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_none() && self.deletes.is_none()
+    }
+
+    /// The keys whose older rows it deletes or replaces.
+    ///
+    /// # Errors
+    /// As [`primary_keys`].
+    pub fn keys(&self, primary: FieldId) -> Result<Vec<PkList>, Failure> {
+        let replaced = match self.rows {
+            None => None,
+            Some(Rows::Logged(rows)) => Some(primary_keys(rows, primary)?),
+            Some(Rows::Imported(import)) => Some(import.keys.clone()),
+        };
+        Ok(self.deletes.cloned().into_iter().chain(replaced).collect())
+    }
+}
+
+/// Whether a collection has this partition, and has or once had every field of these rows. If not,
+/// `meta` may be older than the rows, and applying them with it would lose values.
+#[must_use]
+pub fn knows_rows(meta: &CollectionMeta, partition: PartitionId, rows: &RecordBatch) -> bool {
+    let fields = rows.schema_ref().fields().iter();
+    knows(
+        meta,
+        partition,
+        fields.filter_map(|it| columns::field_id(it)),
+    )
+}
+
+fn knows(
+    meta: &CollectionMeta,
+    partition: PartitionId,
+    mut fields: impl Iterator<Item = FieldId>,
+) -> bool {
+    // Ids are never reused, so a lower one that the schema lacks is that of a dropped field.
+    meta.partition_by_id(partition).is_some()
+        && fields.all(|id| id < meta.next_field_id || meta.schema.field_by_id(id).is_some())
+}
+
+/// The primary keys of rows.
+///
+/// # Errors
+/// `Corrupt` if they have no such column.
+pub fn primary_keys(rows: &RecordBatch, primary: FieldId) -> Result<PkList, Failure> {
+    let keys = columns::column(rows, primary).and_then(|column| PkList::from_array(column));
+    keys.ok_or_else(|| Failure::new(Code::Corrupt, "a record has rows without their primary key"))
+}

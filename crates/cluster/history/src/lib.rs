@@ -1,0 +1,23 @@
+//! The history of a channel: where its records are, and what they mean.
+//!
+//! Stream-nodes, query-nodes, the recovery window, the change stream, the second bucket, standby
+//! sites and salvage all replay records. They must reach the same rows, so the rules are here.
+//!
+//! | module     | responsibility                                                 |
+//! |------------|----------------------------------------------------------------|
+//! | `reader`   | the records from a position on, from the log or the archive    |
+//! | `change`   | what a record changes, and whether a schema is new enough      |
+//! | `imported` | the rows of an import, which are in files and not in the record |
+//! | `segments` | writes rows in memory as segments                              |
+//!
+//! **Invariant:** a record or a file that is missing is an error, and never reads as "no change".
+
+mod change;
+mod imported;
+mod reader;
+mod segments;
+
+pub use change::{Change, Rows, ShardChange, decode, knows_rows, primary_keys};
+pub use imported::{ImportedSegment, imported_rows};
+pub use reader::Reader;
+pub use segments::{SEGMENT_COPIES, SegmentSink, SegmentWriter, StoredSegments};

@@ -1,0 +1,122 @@
+//! Writes rows in memory as segments: for a flush, an import, an export or a replay.
+
+use std::{borrow::Borrow, sync::Arc};
+
+use async_trait::async_trait;
+use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_runtime::{Clock, CpuPool, Reservation};
+use holdfast_scan::Cancel;
+use holdfast_segment::{
+    GrowingSegment, SealPlan, SealedRows, SegmentFile, SegmentFiles, SegmentSize,
+};
+use holdfast_storage::{FileEntry, SegmentEntry};
+use holdfast_types::{Failure, Lsn, SegmentId, Timestamp};
+
+/// Copies of the rows while a segment is written: sorted columns, and the files built from them.
+pub const SEGMENT_COPIES: u64 = 2;
+
+/// Gives new segments of a shard their ids, their memory and the names of their files.
+#[async_trait]
+pub trait SegmentSink: Send {
+    /// The id of a new segment. The first that is made of a growing one may keep its `source` id.
+    async fn segment_id(&mut self, source: Option<SegmentId>) -> Result<SegmentId, Failure>;
+
+    /// The memory for writing one.
+    async fn reserve(&mut self, bytes: u64) -> Result<Reservation, Failure>;
+
+    /// Stores its files under names that were never used.
+    async fn put(
+        &mut self,
+        segment: SegmentId,
+        files: Vec<SegmentFile>,
+    ) -> Result<Vec<FileEntry>, Failure>;
+}
+
+/// Segments that were written, and are in no manifest yet.
+#[derive(Debug, Default)]
+pub struct StoredSegments {
+    /// Their entries.
+    pub entries: Vec<SegmentEntry>,
+    /// Reads before this timestamp would miss rows that were left out.
+    pub complete_from: Timestamp,
+}
+
+/// How the rows of a shard are written.
+pub struct SegmentWriter<'w> {
+    /// Its collection.
+    pub meta: &'w CollectionMeta,
+    /// The format level of the store.
+    pub level: FormatLevel,
+    /// The maximum size of a segment.
+    pub size: SegmentSize,
+    /// Which rows are written.
+    pub rows: SealedRows,
+    /// See [`SegmentEntry::deletes_lsn`].
+    pub deletes_lsn: Lsn,
+    /// Sorts and encodes the rows.
+    pub pool: &'w CpuPool,
+    /// Dates the segments.
+    pub clock: &'w dyn Clock,
+}
+
+impl SegmentWriter<'_> {
+    /// Writes growing segments. One that is too large becomes several, and those of a partition key
+    /// may become one mixed segment.
+    ///
+    /// # Errors
+    /// Those of `sink`; or the process is exiting.
+    pub async fn write<S: Borrow<GrowingSegment> + Send + Sync + 'static>(
+        &self,
+        mut segments: Vec<Arc<S>>,
+        sink: &mut dyn SegmentSink,
+    ) -> Result<StoredSegments, Failure> {
+        let mixes = self.meta.mixes_partitions(self.level);
+        let version = |segment: &Arc<S>| S::borrow(segment).schema().version;
+        if mixes {
+            segments.sort_by_key(version);
+        }
+        let groups = segments.chunk_by(|a, b| mixes && version(a) == version(b));
+        let groups: Vec<_> = groups.map(<[_]>::to_vec).collect();
+        let (mut stored, rows, size) = (StoredSegments::default(), self.rows, self.size);
+        for group in groups {
+            let first = S::borrow(&group[0]);
+            let (mut source, partition) = (Some(first.id()), first.partition());
+            let plan = self.pool.run(move || {
+                let growing: Vec<_> = group.iter().map(|it| S::borrow(it)).collect();
+                SealPlan::new(&growing, rows, size, &Cancel::new())
+            });
+            let plan = Arc::new(plan.await??);
+            stored.complete_from = stored.complete_from.max(plan.complete_from());
+            for (part, bytes) in plan.sizes().into_iter().enumerate() {
+                let id = sink.segment_id(source.take()).await?;
+                let _memory = sink.reserve(SEGMENT_COPIES * bytes).await?;
+                let plan = Arc::clone(&plan);
+                let write = move || (plan.write(part, &Cancel::new()), plan.partitions(part));
+                let (written, partitions) = self.pool.run(write).await?;
+                let SegmentFiles { files, stats } = written?;
+                let Some(stats) = stats else { continue };
+                let entry = SegmentEntry {
+                    id,
+                    partition,
+                    mixed: Vec::new(),
+                    rows: stats.rows,
+                    bytes: stats.bytes,
+                    min_ts: stats.min_ts,
+                    max_ts: stats.max_ts,
+                    pk_min: stats.pk_min,
+                    pk_max: stats.pk_max,
+                    deletes_lsn: self.deletes_lsn,
+                    deleted_rows: stats.deleted_rows,
+                    files: sink.put(id, files).await?,
+                    indexes: Vec::new(),
+                    level: 0,
+                    clustering_run: None,
+                    times: stats.times,
+                    created: Timestamp::from_unix_ms(self.clock.unix_ms()),
+                };
+                stored.entries.push(entry.in_partitions(partitions));
+            }
+        }
+        Ok(stored)
+    }
+}
