@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use holdfast_meta::{CollectionMeta, DatabaseMeta, FormatLevel};
 use holdfast_storage::{
-    Manifest, ObjectInfo, SegmentEntry, Store, encode_manifest, transfer::Content,
+    Manifest, ObjectInfo, SegmentEntry, Store, encode_manifest,
+    transfer::{Content, Destination, copy_lacking},
 };
 use holdfast_types::{Code, Failure, Timestamp, backup::Logins};
 
@@ -254,29 +255,46 @@ impl Location {
         let bytes = objects.keys().map(|content| content.size).sum();
         progress.expect(objects.len() as u64, bytes);
         progress.enter("copying");
-        let mut missing = Vec::new();
-        for (content, object) in objects {
-            if self.kept_in.is_some() || present.has(content) {
-                progress.done(content.size);
-            } else {
-                missing.push(self.copy_object(object, store, writer, progress));
-            }
+        let objects: Vec<ObjectInfo> = objects.into_values().cloned().collect();
+        let to = Upload {
+            location: self,
+            store,
+            present,
+            writer,
+            progress,
+        };
+        copy_lacking(&objects, &to, COPIES).await.map(drop)
+    }
+}
+
+/// Copies objects of a store to a location.
+struct Upload<'u> {
+    location: &'u Location,
+    store: &'u Store,
+    present: &'u Contents,
+    writer: &'u ObjectWriter<'u>,
+    progress: &'u Progress,
+}
+
+impl Destination for Upload<'_> {
+    fn has<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<bool, Failure>> {
+        let has = self.location.kept_in.is_some() || self.present.has(object.into());
+        if has {
+            self.progress.done(object.size);
         }
-        let copies = stream::iter(missing).buffer_unordered(COPIES);
-        copies.try_collect::<()>().await
+        Box::pin(std::future::ready(Ok(has)))
     }
 
-    async fn copy_object(
-        &self,
-        from: &ObjectInfo,
-        store: &Store,
-        writer: &ObjectWriter<'_>,
-        progress: &Progress,
-    ) -> Result<(), Failure> {
-        let put = |path| async move { store.copy_to(from, self.place(&path), progress).await };
-        writer.write(from.blake3, put).await?;
-        progress.done(0);
-        Ok(())
+    fn copy<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<(), Failure>> {
+        let put = move |path| async move {
+            let to = self.location.place(&path);
+            self.store.copy_to(object, to, self.progress).await
+        };
+        Box::pin(async move {
+            self.writer.write(object.blake3, put).await?;
+            self.progress.done(0);
+            Ok(())
+        })
     }
 }
 

@@ -1,22 +1,20 @@
 //! Objects between the stores of two sites. The primary reads them in parts, and a standby site
 //! writes them under the same names.
 
-use std::{collections::BTreeMap, ops::Range, pin::pin};
+use std::{collections::BTreeMap, ops::Range};
 
 use bytes::Bytes;
-use futures::{Stream, TryStreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_types::{CollectionId, Failure, ShardId};
-use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
+use object_store::ObjectStoreExt;
 
 use crate::{
-    Digest, Manifest, ObjectInfo, ObjectPath, StorageError, Store,
+    Manifest, ObjectInfo, ObjectPath, StorageError, Store,
     manifests::{self, LoadError},
     paths::{self, ObjectName},
-    store::{blocking, location},
+    store::location,
+    transfer,
 };
-
-/// A larger object is uploaded in parts of exactly this size, which some buckets require.
-const PART_BYTES: usize = 8 << 20;
 
 /// The shard of a pointer's key, and the manifest that its value names.
 ///
@@ -51,72 +49,9 @@ impl Store {
         object: &ObjectInfo,
         parts: impl Stream<Item = Result<Bytes, Failure>> + Send,
     ) -> Result<(), Failure> {
-        let mut upload = None;
-        let received = self.upload_checked(object, parts, &mut upload).await;
-        if received.is_err()
-            && let Some(mut upload) = upload
-            && let Err(error) = upload.abort().await
-        {
-            tracing::debug!(object = %object.path, %error, "a copy that failed could not be removed");
-        }
-        received?;
+        let parts = transfer::verified(parts.boxed(), &object.path, object.into());
+        transfer::upload(parts, self.place(&location(&object.path)), object.size).await?;
         Ok(self.sync_above(&object.path).await?)
-    }
-
-    async fn upload_checked(
-        &self,
-        object: &ObjectInfo,
-        parts: impl Stream<Item = Result<Bytes, Failure>> + Send,
-        upload: &mut Option<Box<dyn MultipartUpload>>,
-    ) -> Result<(), Failure> {
-        let (path, place) = (&object.path, location(&object.path));
-        let putting = |error| StorageError::of_store("put", path, error);
-        let (mut parts, mut hasher) = (pin!(parts), blake3::Hasher::new());
-        let (mut held, mut held_bytes, mut size) = (Vec::new(), 0, 0);
-        let mut is_whole = object.size <= PART_BYTES as u64;
-        while let Some(mut part) = parts.try_next().await? {
-            size += part.len() as u64;
-            if size > object.size {
-                break;
-            }
-            let hashed = part.clone();
-            let hashing = move || {
-                hasher.update(&hashed);
-                Ok(hasher)
-            };
-            hasher = blocking("hash", path, hashing).await?;
-            if !is_whole && upload.is_none() {
-                match self.objects().put_multipart(&place).await {
-                    Err(object_store::Error::NotImplemented { .. }) => is_whole = true,
-                    begun => *upload = Some(begun.map_err(putting)?),
-                }
-            }
-            while let Some(upload) = upload.as_mut()
-                && held_bytes + part.len() >= PART_BYTES
-            {
-                held.push(part.split_to(PART_BYTES - held_bytes));
-                held_bytes = 0;
-                let full = PutPayload::from_iter(std::mem::take(&mut held));
-                upload.put_part(full).await.map_err(putting)?;
-            }
-            held_bytes += part.len();
-            held.push(part);
-        }
-        if size != object.size || Digest(*hasher.finalize().as_bytes()) != object.blake3 {
-            let problem = "the primary has sent other bytes than its manifest names";
-            return Err(StorageError::damaged(path, problem).into());
-        }
-        let rest = PutPayload::from_iter(held);
-        match upload {
-            None => drop(self.objects().put(&place, rest).await.map_err(putting)?),
-            Some(upload) => {
-                if held_bytes > 0 {
-                    upload.put_part(rest).await.map_err(putting)?;
-                }
-                upload.complete().await.map_err(putting)?;
-            }
-        }
-        Ok(())
     }
 
     /// Writes a manifest of another site, after the notes of the ancestors that it names.
@@ -175,6 +110,7 @@ mod tests {
     use holdfast_types::{Code, Epoch, Lsn};
 
     use super::*;
+    use crate::Digest;
 
     #[tokio::test]
     async fn an_object_appears_only_if_its_bytes_are_right() {
@@ -184,7 +120,7 @@ mod tests {
             collection: CollectionId(7),
             index: 0,
         };
-        for (attempt, size) in [(0, 1_000), (1, PART_BYTES + 1_000)] {
+        for (attempt, size) in [(0, 1_000), (1, transfer::PART_BYTES as usize + 1_000)] {
             let mut bytes = vec![1; size];
             bytes[size - 1] = 2;
             let object = ObjectInfo {

@@ -4,18 +4,30 @@
 //! hashed on the way. If its bytes are not those that were once written, nothing appears at the
 //! destination.
 
+mod copier;
+
+use std::fmt::Display;
+
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, path::Path as Location};
+use futures::{
+    StreamExt, TryStreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
+use object_store::{
+    MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload, path::Path as Location,
+};
 
 use crate::{
     Digest, ObjectInfo, StorageError, Store,
     store::{blocking, hash, location},
 };
 
+pub use copier::{Destination, copy_lacking};
+
 /// Size of the parts in which objects are read and written. S3 allows at least 5 MiB, and at most
 /// 10 000 parts.
-const PART_BYTES: u64 = 8 << 20;
+pub(crate) const PART_BYTES: u64 = 8 << 20;
 
 /// Called before each part is read. It may wait, which limits the speed.
 pub trait Throttle: Send + Sync {
@@ -146,9 +158,10 @@ pub async fn verify(
     content: Content,
     throttle: &dyn Throttle,
 ) -> Result<(), StorageError> {
-    let mut reading = Reading::begin(object, content, throttle).await?;
-    while reading.next().await?.is_some() {}
-    reading.finish()
+    let parts = read(object, content, throttle).await?;
+    let mut parts = verified(parts, object.location, content);
+    while parts.try_next().await?.is_some() {}
+    Ok(())
 }
 
 async fn copy(
@@ -157,31 +170,86 @@ async fn copy(
     content: Content,
     throttle: &dyn Throttle,
 ) -> Result<(), StorageError> {
+    let parts = read(from, content, throttle).await?;
+    upload(verified(parts, from.location, content), to, content.size).await
+}
+
+/// The bytes of an object.
+type Parts<'p, E> = BoxStream<'p, Result<Bytes, E>>;
+
+async fn read<'p>(
+    Place { objects, location }: Place<'p>,
+    content: Content,
+    throttle: &'p dyn Throttle,
+) -> Result<Parts<'p, StorageError>, StorageError> {
+    let found = objects.head(location).await;
+    let found = found.map_err(|e| StorageError::of_store("head", location, e))?;
+    if found.size != content.size {
+        let problem = format!("it has {} bytes, not {}", found.size, content.size);
+        return Err(StorageError::damaged(location, problem));
+    }
+    let starts = stream::iter((0..content.size).step_by(PART_BYTES as usize));
+    let parts = starts.then(move |start| async move {
+        let end = content.size.min(start + PART_BYTES);
+        throttle.acquire(end - start).await;
+        let part = objects.get_range(location, start..end).await;
+        part.map_err(|e| StorageError::of_store("get", location, e))
+    });
+    Ok(parts.boxed())
+}
+
+/// The same parts, which end with an error unless they have this content.
+pub(crate) fn verified<'p, E: From<StorageError> + Send + 'p>(
+    parts: Parts<'p, E>,
+    name: &'p (impl Display + Sync),
+    content: Content,
+) -> Parts<'p, E> {
+    let start = (parts, blake3::Hasher::new());
+    let checked = stream::try_unfold(start, move |(mut parts, mut hasher)| async move {
+        if hasher.count() <= content.size
+            && let Some(part) = parts.try_next().await?
+        {
+            let hashed = part.clone();
+            let hashing = move || {
+                hasher.update(&hashed);
+                Ok(hasher)
+            };
+            return Ok(Some((
+                part,
+                (parts, blocking("hash", name, hashing).await?),
+            )));
+        }
+        let found = Digest(*hasher.finalize().as_bytes());
+        if found == content.blake3 {
+            return Ok(None);
+        }
+        let problem = format!("its BLAKE3 is {found}, not {}", content.blake3);
+        Err(E::from(StorageError::damaged(name, problem)))
+    });
+    checked.boxed()
+}
+
+/// Writes an object of `size` bytes. It appears only if the parts end without an error.
+pub(crate) async fn upload<E: From<StorageError> + Send>(
+    parts: Parts<'_, E>,
+    to: Place<'_>,
+    size: u64,
+) -> Result<(), E> {
     let putting = |e| StorageError::of_store("put", to.location, e);
-    let mut reading = Reading::begin(from, content, throttle).await?;
-    let upload = match content.size > PART_BYTES {
+    let upload = match size > PART_BYTES {
         true => Some(to.objects.put_multipart(to.location).await),
         false => None,
     };
     let mut upload = match upload {
         // It is small, or the destination does not support multipart uploads.
         None | Some(Err(object_store::Error::NotImplemented { .. })) => {
-            let mut parts = Vec::new();
-            while let Some(part) = reading.next().await? {
-                parts.push(part);
-            }
-            reading.finish()?;
-            let put = to.objects.put(to.location, parts.into_iter().collect());
-            return put.await.map(drop).map_err(putting);
+            let parts: Vec<Bytes> = parts.try_collect().await?;
+            let put = to.objects.put(to.location, PutPayload::from_iter(parts));
+            return Ok(put.await.map(drop).map_err(putting)?);
         }
         Some(upload) => upload.map_err(putting)?,
     };
-    let sent = send(reading, &mut *upload).await;
-    let done = match sent {
-        Ok(Ok(())) => upload.complete().await.map(drop).map_err(putting),
-        Ok(Err(refused)) => Err(putting(refused)),
-        Err(unreadable) => Err(unreadable),
-    };
+    let done = send(parts, &mut *upload, to.location).await;
     if done.is_err()
         && let Err(error) = upload.abort().await
     {
@@ -190,79 +258,29 @@ async fn copy(
     done
 }
 
-/// Sends all parts. The outer error is one of the source, the inner one of the destination.
-async fn send(
-    mut reading: Reading<'_>,
+/// Completes an upload with parts of exactly [`PART_BYTES`], which some buckets require.
+async fn send<E: From<StorageError> + Send>(
+    mut parts: Parts<'_, E>,
     upload: &mut dyn MultipartUpload,
-) -> Result<object_store::Result<()>, StorageError> {
-    while let Some(part) = reading.next().await? {
-        if let Err(refused) = upload.put_part(part.into()).await {
-            return Ok(Err(refused));
+    to: &Location,
+) -> Result<(), E> {
+    let putting = |e| StorageError::of_store("put", to, e);
+    let (mut held, mut room) = (Vec::new(), PART_BYTES as usize);
+    while let Some(mut part) = parts.try_next().await? {
+        while part.len() >= room {
+            held.push(part.split_to(room));
+            room = PART_BYTES as usize;
+            let full = PutPayload::from_iter(std::mem::take(&mut held));
+            upload.put_part(full).await.map_err(putting)?;
         }
+        room -= part.len();
+        held.extend((!part.is_empty()).then_some(part));
     }
-    reading.finish()?;
-    Ok(Ok(()))
-}
-
-/// An object that is being read in parts.
-struct Reading<'p> {
-    object: Place<'p>,
-    content: Content,
-    throttle: &'p dyn Throttle,
-    /// Where the next part begins.
-    at: u64,
-    hasher: blake3::Hasher,
-}
-
-impl<'p> Reading<'p> {
-    async fn begin(
-        object: Place<'p>,
-        content: Content,
-        throttle: &'p dyn Throttle,
-    ) -> Result<Self, StorageError> {
-        let found = object.objects.head(object.location).await;
-        let found = found.map_err(|e| StorageError::of_store("head", object.location, e))?;
-        if found.size != content.size {
-            let problem = format!("it has {} bytes, not {}", found.size, content.size);
-            return Err(StorageError::damaged(object.location, problem));
-        }
-        Ok(Self {
-            object,
-            content,
-            throttle,
-            at: 0,
-            hasher: blake3::Hasher::new(),
-        })
+    if !held.is_empty() {
+        let rest = PutPayload::from_iter(held);
+        upload.put_part(rest).await.map_err(putting)?;
     }
-
-    async fn next(&mut self) -> Result<Option<Bytes>, StorageError> {
-        let end = self.content.size.min(self.at + PART_BYTES);
-        if self.at == end {
-            return Ok(None);
-        }
-        self.throttle.acquire(end - self.at).await;
-        let Place { objects, location } = self.object;
-        let part = objects.get_range(location, self.at..end).await;
-        let part = part.map_err(|e| StorageError::of_store("get", location, e))?;
-        let (mut hasher, hashed) = (self.hasher.clone(), part.clone());
-        let work = move || {
-            hasher.update(&hashed);
-            Ok(hasher)
-        };
-        self.hasher = blocking("hash", location, work).await?;
-        self.at = end;
-        Ok(Some(part))
-    }
-
-    /// Checks the hash, once everything is read.
-    fn finish(&self) -> Result<(), StorageError> {
-        let found = Digest(*self.hasher.finalize().as_bytes());
-        if found == self.content.blake3 {
-            return Ok(());
-        }
-        let problem = format!("its BLAKE3 is {found}, not {}", self.content.blake3);
-        Err(StorageError::damaged(self.object.location, problem))
-    }
+    Ok(upload.complete().await.map(drop).map_err(putting)?)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! and a base. Versions that were replaced before their turn are left out.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     time::Duration,
 };
@@ -27,7 +27,7 @@ use crate::{
     manifests,
     paths::{self, ObjectName},
     store::location,
-    transfer::Throttle,
+    transfer::{Destination, Throttle, copy_lacking},
 };
 
 /// Time between two looks at the state.
@@ -320,33 +320,20 @@ impl Session<'_> {
             Some(path) => self.read_manifest(path).await?,
             None => None,
         };
-        let present: HashSet<&ObjectPath> = previous.iter().flat_map(Manifest::paths).collect();
-        let mut copies = Vec::new();
-        for object in manifest.objects() {
-            if !present.contains(&object.path) {
-                copies.push(self.copy_object(object));
-            }
-        }
-        let copies = stream::iter(copies).buffer_unordered(OBJECTS);
-        copies.try_collect::<()>().await?;
+        self.copy_objects(&manifest.objects_since(previous.as_ref()))
+            .await?;
         let noted = previous.map(|previous| previous.ancestors());
         for ancestor in &manifest.ancestors() - &noted.unwrap_or_default() {
             let note = paths::ancestor(manifest.shard, ancestor);
             self.second.put_named(note.as_str(), Bytes::new()).await?;
         }
-        self.copy_object(object).await?;
+        self.copy_objects(std::slice::from_ref(object)).await?;
         Ok(manifest.covers_lsn)
     }
 
-    /// Copies an object, which is verified on the way, unless it is there: a branch shares it, or a
-    /// copy was interrupted.
-    pub(super) async fn copy_object(&self, object: &ObjectInfo) -> Result<(), StorageError> {
-        if self.second.size(&object.path).await? == Some(object.size) {
-            return Ok(());
-        }
-        let (first, place) = (self.parts.manifests.store(), location(&object.path));
-        let to = self.second.place(&place);
-        first.copy_to(object, to, &FullSpeed).await
+    /// Copies those of the objects that are not there.
+    pub(super) async fn copy_objects(&self, objects: &[ObjectInfo]) -> Result<(), Failure> {
+        copy_lacking(objects, self, OBJECTS).await.map(drop)
     }
 
     /// A manifest of the second bucket; `None` if it is missing or damaged.
@@ -363,6 +350,20 @@ impl Session<'_> {
     pub(super) async fn prove_drop(&self, id: CollectionId) -> Result<(), StorageError> {
         let (proof, bytes) = (paths::dropped(id), codec::encode_dropped());
         self.second.put_named(proof.as_str(), bytes).await
+    }
+}
+
+impl Destination for Session<'_> {
+    fn has<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<bool, Failure>> {
+        Box::pin(async move { Ok(self.second.size(&object.path).await? == Some(object.size)) })
+    }
+
+    fn copy<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let (first, place) = (self.parts.manifests.store(), location(&object.path));
+            let to = self.second.place(&place);
+            Ok(first.copy_to(object, to, &FullSpeed).await?)
+        })
     }
 }
 

@@ -260,9 +260,8 @@ impl Records {
 /// Copies the files that these records name.
 async fn copy_imported(session: &Session<'_>, records: &[ArchivedRecord]) -> Result<(), Failure> {
     for record in records {
-        for object in imported::objects(&record.payload)? {
-            session.copy_object(&object).await?;
-        }
+        let objects = imported::objects(&record.payload)?;
+        session.copy_objects(&objects).await?;
     }
     Ok(())
 }
