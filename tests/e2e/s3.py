@@ -136,6 +136,8 @@ class S3Proxy:
         self.read_delay = self.write_delay = 0.0
         #: The path and the size of each put.
         self.puts: list[tuple[str, int]] = []
+        #: The method and the path of each request.
+        self.requests: list[tuple[str, str]] = []
         self._server = server
         self._http = ThreadingHTTPServer(("127.0.0.1", free_port()), self._handler())
         # Holdfast opens many connections at once, and one that finds no room waits a second.
@@ -164,6 +166,7 @@ class S3Proxy:
 
             def forward(self):
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                proxy.requests.append((self.command, self.path))
                 if self.command == "PUT":
                     proxy.puts.append((self.path, len(body)))
                 time.sleep(proxy.read_delay if self.command in ("GET", "HEAD") else proxy.write_delay)

@@ -86,6 +86,15 @@ def test_a_flush_writes_one_segment_and_every_path_finds_the_rows_of_a_tenant(se
     check(client, name, after | before)
 
 
+def test_a_replay_mixes_partitions_as_a_flush_does(server, client, name):
+    create(client, name, 8)
+    tenants = write(client, name, range(100))
+    client.drop_collection(name)
+    Operator(server, None).run("restore", "dropped", name)
+    assert flushed(client, name) == [100]
+    check(client, name, tenants)
+
+
 def test_with_isolation_each_partition_keeps_its_segments(client, name):
     create(client, name, 4, **{"partitionkey.isolation": True})
     write(client, name, range(100))

@@ -12,6 +12,7 @@ from backups import Operator, moment
 from cluster import ALL_ROLES, run_cluster, share_folder
 from pymilvus import MilvusClient
 from recovery import Ledger, keys, wait_for_archive
+from s3 import S3, S3Proxy
 from server import Server, run_holdfast, wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
@@ -129,6 +130,33 @@ def test_the_window_survives_a_bootstrap_and_a_gap_fails_it(start_server, tmp_pa
     server.kill9()
     with closing(MilvusClient(start_server(data_dir=tmp_path / "new").uri)) as client:
         books.check(client, done.stdout, 10)
+
+
+def test_it_reads_nothing_from_the_first_bucket_and_is_never_ahead_of_it(start_server, tmp_path, request):
+    second, s3 = tmp_path / "second", S3(tmp_path).start()
+    request.addfinalizer(s3.stop)
+    proxy = S3Proxy(s3)
+    request.addfinalizer(proxy.stop)
+    server = start_server(env=s3.env() | s3.behind(proxy) | {LOCATION: str(second)})
+    with closing(MilvusClient(server.uri)) as client:
+        books = Ledger(client, "books")
+        wait_for_second([server], second)
+        proxy.requests.clear()
+        for count in range(1, 9):
+            books.write(client)
+            wait_until("the write is copied", lambda count=count: last_record(second, 0) >= count)
+        methods = [method for method, path in proxy.requests if "archive" in path]
+        copies = len(list(second.glob("archive/0/*/*-*")))
+        assert methods.count("PUT") == copies == 8
+        assert copies + methods.count("GET") <= 1.5 * methods.count("PUT")
+
+        # After a bootstrap from the first bucket, another record would get this position.
+        proxy.unavailable_path, proxy.unavailable_for = "archive", ("PUT",)
+        books.write(client)
+        wait_until("it is behind", lambda: report(server)["second_bucket"]["lag_ms"] > 1_000)
+        assert last_record(second, 0) == 8
+        proxy.unavailable_for = ()
+        wait_for_second([server], second)
 
 
 @pytest.fixture
