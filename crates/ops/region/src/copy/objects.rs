@@ -1,16 +1,18 @@
 //! Copies objects of the primary, and verifies them on the way. Those that are here are not sent.
 
 use std::{
-    collections::HashSet,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use holdfast_proto::admin as pb;
 use holdfast_sites::failure_of;
-use holdfast_storage::{Manifest, ObjectInfo, StorageError, decode_manifest, imported};
+use holdfast_storage::{
+    Manifest, ObjectInfo, StorageError, decode_manifest, imported,
+    transfer::{self, Destination},
+};
 use holdfast_types::{Code, Failure};
 use tonic::Streaming;
 
@@ -19,8 +21,6 @@ use super::{Copier, OBJECTS, client, received};
 /// A transfer that breaks continues where it was, this many times in a row and after this pause.
 const ATTEMPTS_MAX: u32 = 30;
 const PAUSE: Duration = Duration::from_secs(1);
-/// Objects of which the store is asked concurrently whether it has them.
-const CHECKS: usize = 32;
 
 /// A manifest of the primary that is not stored here yet.
 pub(crate) struct Fetched {
@@ -67,6 +67,29 @@ impl Drop for Missing<'_> {
     }
 }
 
+/// Copies to this site, and counts the bytes that are still missing in `all`.
+struct Download<'c> {
+    copier: &'c Copier,
+    all: &'c AtomicU64,
+}
+
+impl Destination for Download<'_> {
+    fn has<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<bool, Failure>> {
+        let store = self.copier.store();
+        Box::pin(async move { Ok(store.size(&object.path).await? == Some(object.size)) })
+    }
+
+    fn copy<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<(), Failure>> {
+        let mut missing = Missing::new(self.all, object.size);
+        Box::pin(async move {
+            let _turn = self.copier.transfers.acquire().await;
+            let parts = self.copier.download(object);
+            let parts = parts.inspect_ok(|part| missing.arrived(part.len() as u64));
+            self.copier.store().receive(object, parts.boxed()).await
+        })
+    }
+}
+
 impl Copier {
     /// Reads a manifest of the primary.
     pub(crate) async fn fetch_manifest(&self, object: &ObjectInfo) -> Result<Fetched, Failure> {
@@ -83,13 +106,7 @@ impl Copier {
     ) -> Result<(), Failure> {
         // A damaged one is replaced.
         let installed = self.manifests.current(manifest.shard).await.ok().flatten();
-        let present: HashSet<_> = installed
-            .iter()
-            .flat_map(|it| it.paths())
-            .cloned()
-            .collect();
-        let mut wanted: Vec<ObjectInfo> = manifest.objects().cloned().collect();
-        wanted.retain(|object| !present.contains(&object.path));
+        let wanted = manifest.objects_since(installed.as_deref());
         // Again after a copy: during a long one, garbage collection may take the first objects.
         while self.copy_lacking(&wanted, missing).await? {}
         Ok(())
@@ -114,30 +131,7 @@ impl Copier {
         objects: &[ObjectInfo],
         all: &AtomicU64,
     ) -> Result<bool, Failure> {
-        let mut checks = Vec::new();
-        for object in objects {
-            checks.push(async move {
-                let size = self.store().size(&object.path).await?;
-                Ok::<_, Failure>((size != Some(object.size)).then_some(object))
-            });
-        }
-        let checked: Vec<_> = stream::iter(checks).buffered(CHECKS).try_collect().await?;
-        let mut copies = Vec::new();
-        for object in checked.into_iter().flatten() {
-            let mut missing = Missing::new(all, object.size);
-            copies.push(async move {
-                let _turn = self.transfers.acquire().await;
-                let parts = self.download(object);
-                let parts = parts.inspect_ok(|part| missing.arrived(part.len() as u64));
-                self.store().receive(object, parts.boxed()).await
-            });
-        }
-        let was_lacking = !copies.is_empty();
-        stream::iter(copies)
-            .buffer_unordered(OBJECTS)
-            .try_collect::<()>()
-            .await?;
-        Ok(was_lacking)
+        transfer::copy_lacking(objects, &Download { copier: self, all }, OBJECTS).await
     }
 
     /// The bytes of an object of the primary.
