@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_meta::topology::{Failover, Fork, Group, Pairing, Phase};
-use holdfast_types::{Code, Failure, Timestamp};
+use holdfast_types::{Failure, Timestamp};
 
 use crate::{
     Region, RoleChange,
@@ -26,10 +26,7 @@ impl Region {
         let (topology, _) = self.fence.stored().await?;
         let before = require_group(&topology, group)?;
         if topology.is_home(before) {
-            if let Some(why) = self.fence.why_stopped(before) {
-                return Err(Failure::new(Code::Unavailable, why));
-            }
-            return Ok(RoleChange::new(&topology, before, before.term));
+            return self.already_primary(&topology, before);
         }
         if !assume_dead {
             return Err(Failure::invalid(

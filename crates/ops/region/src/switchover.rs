@@ -67,7 +67,7 @@ impl Region {
         let (topology, _) = self.fence.stored().await?;
         let before = require_group(&topology, group)?;
         if topology.is_home(before) {
-            return Ok(RoleChange::new(&topology, before, before.term));
+            return self.already_primary(&topology, before);
         }
         if before.phase != Phase::Active || before.failover.is_reseeding {
             return Err(not_following(before));
@@ -90,6 +90,18 @@ impl Region {
         match after.is_home(&now) {
             true => Ok(RoleChange::new(&after, before, now.term)),
             false => Err(not_following(&now)),
+        }
+    }
+
+    /// The answer of a site that is asked to become the primary, and has stored that it is.
+    pub(crate) fn already_primary(
+        &self,
+        topology: &Topology,
+        group: &Group,
+    ) -> Result<RoleChange, Failure> {
+        match self.fence.why_stopped(group) {
+            Some(why) => Err(Failure::new(Code::Unavailable, why)),
+            None => Ok(RoleChange::new(topology, group, group.term)),
         }
     }
 
