@@ -10,7 +10,7 @@ mod keys;
 mod limit;
 mod objects;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU64};
 
 use futures::{StreamExt, stream::BoxStream};
 use holdfast_meta::{Catalog, MetaStore, topology::Topology};
@@ -37,7 +37,7 @@ pub(crate) struct Copier {
     pub(crate) group: String,
     /// The URL of the primary.
     pub(crate) address: String,
-    link: Arc<Link>,
+    pub(crate) link: Arc<Link>,
     pub(crate) meta: Arc<dyn MetaStore>,
     pub(crate) catalog: Arc<Catalog>,
     /// Over `meta`, which takes the keys of other primaries.
@@ -46,6 +46,8 @@ pub(crate) struct Copier {
     /// The connection for objects, which records never wait for.
     for_objects: parking_lot::Mutex<Option<Connection>>,
     transfers: Semaphore,
+    /// The timestamp up to which the changes of definitions were copied from the history of the primary.
+    pub(crate) history_copied: AtomicU64,
 }
 
 impl Copier {
@@ -79,6 +81,7 @@ impl Copier {
             limit: Arc::new(Limit::new(options.bandwidth_max)),
             for_objects: parking_lot::Mutex::default(),
             transfers: Semaphore::new(OBJECTS),
+            history_copied: AtomicU64::new(0),
         })
     }
 

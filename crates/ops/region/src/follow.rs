@@ -9,9 +9,11 @@
 //! | `manifests` | installs a pointer once its objects and records are here   |
 //! | `restored`  | keeps restored collections closed until their rows are here |
 //! | `prefetch`  | copies the files of an import ahead of its record          |
+//! | `backfill`  | copies the files and records that only the past needs      |
 //! | `memory`    | asks the primary to flush when memory is short here        |
 //! | `progress`  | how far it is, and whether reads are stale                 |
 
+mod backfill;
 mod manifests;
 mod memory;
 mod prefetch;
@@ -19,7 +21,12 @@ mod progress;
 mod receive;
 mod restored;
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use holdfast_meta::{
@@ -34,7 +41,7 @@ use holdfast_stream_node::PrimarySite;
 use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
-use self::{manifests::Pending, progress::Progress};
+use self::{backfill::Backfill, manifests::Pending, progress::Progress};
 use crate::{
     Region,
     copy::{Copier, client, topology},
@@ -58,6 +65,9 @@ struct Follower {
     term: u64,
     progress: watch::Sender<Progress>,
     pending: Pending,
+    backfill: Backfill,
+    /// Whether the keys of the last connection's base are all stored.
+    has_all_keys: AtomicBool,
 }
 
 fn sources(topology: Option<&Topology>) -> Sources {
@@ -93,6 +103,8 @@ impl Region {
                         term: *term,
                         progress: watch::Sender::new(Progress::new()),
                         pending: Pending::default(),
+                        backfill: Backfill::default(),
+                        has_all_keys: AtomicBool::new(false),
                     });
                     followers.spawn(follower.run());
                 }
@@ -116,6 +128,8 @@ impl Follower {
             never = Box::pin(self.keep_receiving()) => never,
             never = Box::pin(self.install_manifests()) => never,
             never = Box::pin(self.prefetch_imports()) => never,
+            never = Box::pin(self.backfill_window()) => never,
+            never = Box::pin(self.backfill_snapshots()) => never,
             never = Box::pin(self.report_progress()) => never,
             never = Box::pin(self.protect_reads()) => never,
             never = Box::pin(self.free_memory()) => never,

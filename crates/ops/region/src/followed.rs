@@ -26,6 +26,10 @@ pub struct Followed {
     pub has_caught_up: bool,
     /// Why it does not follow at present; empty if it does.
     pub problem: String,
+    /// Whether files or records of the recovery window are still being copied.
+    pub lacks_window: bool,
+    /// Whether files of snapshots are still being copied.
+    pub lacks_snapshots: bool,
 }
 
 impl Followed {
@@ -46,6 +50,8 @@ impl Followed {
             closed: self.closed.0,
             has_caught_up: self.has_caught_up,
             problem: self.problem.clone(),
+            lacks_window: self.lacks_window,
+            lacks_snapshots: self.lacks_snapshots,
         };
         envelope::seal(key, &wire.encode_to_vec())
     }
@@ -68,6 +74,8 @@ impl Followed {
             closed: Timestamp(wire.closed),
             has_caught_up: wire.has_caught_up,
             problem: wire.problem,
+            lacks_window: wire.lacks_window,
+            lacks_snapshots: wire.lacks_snapshots,
         })
     }
 }

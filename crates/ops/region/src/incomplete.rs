@@ -43,14 +43,25 @@ impl Region {
         request: &ConfirmRequest,
         followed: &Followed,
     ) -> Result<Option<String>, Failure> {
-        for key in &request.pointers {
+        let wants_all = request.with_manifests && request.pointers.is_empty();
+        let (snapshots, pointers): (Vec<_>, Vec<_>) = request
+            .pointers
+            .iter()
+            .partition(|key| key.starts_with(holdfast_meta::keys::SNAPSHOTS));
+        if followed.lacks_snapshots && (wants_all || !snapshots.is_empty()) {
+            return Ok(Some("the files of snapshots".to_owned()));
+        }
+        for key in pointers {
             if self.meta.get(key).await?.is_none() {
                 return Ok(Some("the files of a restore".to_owned()));
             }
         }
         let manifests = followed.pending_manifests;
-        if request.with_manifests && request.pointers.is_empty() && manifests > 0 {
+        if wants_all && manifests > 0 {
             return Ok(Some(format!("the files of {manifests} manifests")));
+        }
+        if wants_all && followed.lacks_window {
+            return Ok(Some("files or records of the recovery window".to_owned()));
         }
         if request.with_manifests || request.with_restored {
             // The follower may run in another process, so the catalog here may be behind.

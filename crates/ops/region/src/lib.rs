@@ -11,6 +11,7 @@
 //! | `copy`     | keys and objects of the primary into the stores here    |
 //! | `seed`     | makes this site a copy of its primary                   |
 //! | `follow`   | keeps it one                                            |
+//! | `past`     | the recovery window and snapshots at a standby site     |
 //! | `followed` | how far a standby site is                               |
 //! | `incomplete` | restored collections that lack rows at this site      |
 //! | `forwarding` | what the proxy needs to forward calls                 |
@@ -40,6 +41,7 @@ mod gauges;
 mod holding;
 mod homes;
 mod incomplete;
+mod past;
 mod protection;
 mod records;
 mod region;

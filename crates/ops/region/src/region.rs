@@ -41,6 +41,8 @@ pub struct Region {
     pub manifests: Arc<Manifests>,
     /// The logs.
     pub wal: Arc<dyn Wal>,
+    /// Whether the logs are archived.
+    pub has_archive: bool,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The stream-nodes, as one service.

@@ -47,7 +47,7 @@ impl Region {
 
     /// Decodes the topology of a caller, checks that it is a site of this server, and takes into
     /// account what it knows.
-    async fn greet(&self, theirs: &Bytes) -> Result<Topology, Failure> {
+    pub(crate) async fn greet(&self, theirs: &Bytes) -> Result<Topology, Failure> {
         let theirs = Topology::from_bytes(theirs);
         let theirs = theirs.map_err(|error| Failure::invalid(format!("topology: {error}")))?;
         let ours = self.topology()?;
@@ -83,7 +83,11 @@ impl Region {
 
     /// The topology, if this site is the primary of a group in this term or a later one. In a
     /// switchover, the last primary turns to the next one a moment before that has taken over.
-    async fn as_primary(&self, group: &str, term: u64) -> Result<Arc<Topology>, Failure> {
+    pub(crate) async fn as_primary(
+        &self,
+        group: &str,
+        term: u64,
+    ) -> Result<Arc<Topology>, Failure> {
         let is_primary = |topology: &Topology| {
             let group = topology.group(group);
             group.is_some_and(|group| topology.is_home(group) && group.term >= term)
@@ -202,6 +206,42 @@ impl Replication for Region {
     ) -> Result<Response<pb::PrefetchReply>, Status> {
         let request = self.proxy.admit_site("Prefetch", request).await?;
         let reply = self.answer_prefetch(&request).await;
+        reply.map(Response::new).map_err(|it| status_of(&it))
+    }
+
+    async fn list_history(
+        &self,
+        request: Request<pb::ListHistoryRequest>,
+    ) -> Result<Response<pb::ListHistoryReply>, Status> {
+        let request = self.proxy.admit_site("ListHistory", request).await?;
+        let reply = self.answer_list_history(request).await;
+        reply.map(Response::new).map_err(|it| status_of(&it))
+    }
+
+    async fn read_history(
+        &self,
+        request: Request<pb::ReadHistoryRequest>,
+    ) -> Result<Response<pb::ReadHistoryReply>, Status> {
+        let request = self.proxy.admit_site("ReadHistory", request).await?;
+        let reply = self.answer_read_history(request).await;
+        reply.map(Response::new).map_err(|it| status_of(&it))
+    }
+
+    async fn read_archive(
+        &self,
+        request: Request<pb::ReadArchiveRequest>,
+    ) -> Result<Response<pb::ReplicatedRecords>, Status> {
+        let request = self.proxy.admit_site("ReadArchive", request).await?;
+        let reply = self.answer_read_archive(request).await;
+        reply.map(Response::new).map_err(|it| status_of(&it))
+    }
+
+    async fn read_snapshot(
+        &self,
+        request: Request<pb::ReadSnapshotRequest>,
+    ) -> Result<Response<pb::ReadSnapshotReply>, Status> {
+        let request = self.proxy.admit_site("ReadSnapshot", request).await?;
+        let reply = self.answer_read_snapshot(request).await;
         reply.map(Response::new).map_err(|it| status_of(&it))
     }
 

@@ -204,7 +204,7 @@ impl Location {
         Ok(made)
     }
 
-    async fn publish(&self, backup: &Begun, made: &Backup) -> Result<(), Failure> {
+    pub(crate) async fn publish(&self, backup: &Begun, made: &Backup) -> Result<(), Failure> {
         let (name, path) = (&backup.name, document(&backup.folder));
         self.check_begun(backup).await?;
         match self.create(&path, made.encode()).await {

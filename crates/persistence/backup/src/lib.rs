@@ -20,6 +20,7 @@
 //! | `transition`   | moves what only old backups need to a cheaper storage class         |
 //! | [`restore`]    | a new collection from a backup or a state: a copy, or a branch      |
 //! | [`own`]        | backups in the server's own store, and what they keep from deletion |
+//! | [`snapshots`]  | the backups of snapshots, and copying them between sites            |
 //! | `testing`      | folders as places of backups (feature `testing`)                    |
 //!
 //! A separate crate, because both the coordinator and `holdfast bootstrap` use it, and the second
@@ -40,6 +41,7 @@ mod renewal;
 mod reports;
 mod requests;
 pub mod restore;
+pub mod snapshots;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod transition;

@@ -30,9 +30,10 @@ const TERM_EPOCHS: u64 = 1 << 20;
 pub const WORKER_EPOCHS: u64 = 1 << 48;
 
 /// Prefixes of the keys that a standby site copies from its primary.
-const FOLLOWED: [&str; 14] = [
+const FOLLOWED: [&str; 15] = [
     keys::DATABASES,
     keys::COLLECTIONS,
+    keys::SNAPSHOTS,
     keys::MANIFESTS,
     keys::RESTORING,
     keys::RENAMING,
@@ -48,8 +49,9 @@ const FOLLOWED: [&str; 14] = [
 ];
 
 /// Those among them that an id follows.
-const BY_ID: [&str; 6] = [
+const BY_ID: [&str; 7] = [
     keys::COLLECTIONS,
+    keys::SNAPSHOTS,
     keys::MANIFESTS,
     keys::RESTORING,
     keys::IMPORTS,
@@ -511,6 +513,7 @@ mod tests {
             check(keys::collection(collection), Some(group));
             check(keys::manifest(ShardId { collection, index }), Some(group));
             check(keys::restoring(collection), Some(group));
+            check(keys::snapshot(collection, "7"), Some(group));
             check(keys::replaced(collection), Some(group));
             check(keys::job(keys::IMPORTS, id), Some(group));
             check(keys::name(DatabaseId(id), "books"), Some(group));

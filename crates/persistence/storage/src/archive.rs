@@ -15,8 +15,10 @@
 //! | `folders` | which folders have to be listed                            |
 //! | `listing` | which files make up the history of an era                  |
 //! | `read`    | records from a position on                                 |
+//! | `backfill` | older records at a site that was seeded                   |
 //! | `cleanup` | combines small files, and deletes what is no longer needed |
 
+mod backfill;
 mod cleanup;
 pub mod codec;
 mod folders;

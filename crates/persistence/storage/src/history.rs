@@ -11,6 +11,7 @@
 //! |-----------|---------------------------------------------------|
 //! | `listing` | the names of the objects, and which may be deleted |
 //! | `inventory` | which objects must exist, and which do not      |
+//! | `sites`   | keeps the history of a standby site complete       |
 //! | `eras`    | carries the history over into a later era          |
 //!
 //! **Invariant:** every change after the oldest base of all collections is there.
@@ -18,6 +19,7 @@
 mod eras;
 mod inventory;
 mod listing;
+mod sites;
 #[cfg(test)]
 mod tests;
 
@@ -282,13 +284,21 @@ impl History {
         self.manifests.store().delete_folder(FOLDER).await
     }
 
-    pub(crate) async fn write(&self, entry: Entry, keys: &[StoredKey]) -> Result<(), LoadError> {
+    /// Stores an object.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn write(&self, entry: Entry, keys: &[StoredKey]) -> Result<(), LoadError> {
         let era = self.era().await?;
         let (name, store) = (entry.name(era), self.manifests.store());
         Ok(store.put_named(&name, encode(era, keys)).await?)
     }
 
-    async fn read(&self, entry: Entry) -> Result<Vec<StoredKey>, LoadError> {
+    /// The keys in an object.
+    ///
+    /// # Errors
+    /// It is missing or damaged, or a store is unreachable.
+    pub async fn read(&self, entry: Entry) -> Result<Vec<StoredKey>, LoadError> {
         let name = entry.name(self.era().await?);
         let bytes = self.manifests.store().get_named(&name).await?;
         Ok(decode(&bytes).map_err(|problem| StorageError::damaged(&name, problem))?)

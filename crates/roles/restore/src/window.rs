@@ -12,29 +12,46 @@
 //! | `states`    | the rows of one collection, or of many, at a moment             |
 //! | `replay`    | from a base through the archive to exported manifests           |
 //! | `records`   | reads the archive of a channel up to a timestamp                |
-//! | `dropped`   | dropped collections, partitions and databases                   |
+//! | `dropped`   | dropped collections and databases                               |
+//! | `partitions` | dropped partitions                                             |
+//! | `lineage`   | the collections that had a name before a restore                |
+//! | `followed`  | the history that a standby site has written                     |
+//! | `restorable` | the first moment whose files and records are all there         |
 //! | `events`    | what happened to a collection, and when                         |
 //! | `definitions` | the definitions that a collection had, for the change stream  |
 
 mod definitions;
 mod dropped;
 mod events;
+mod followed;
+mod lineage;
 mod moments;
 mod names;
+mod partitions;
 mod recording;
 mod records;
 mod replay;
+mod restorable;
 mod retention;
 mod states;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_meta::CollectionMeta;
-use holdfast_storage::{Manifests, gc::Pin, history::History};
+use holdfast_storage::{
+    Manifests,
+    gc::Pin,
+    history::{Entry, History},
+};
 use holdfast_types::{CollectionId, Failure, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::lineage::are_related;
 pub(crate) use self::states::concerns_one;
 use self::{moments::Past, recording::Written};
 use crate::RestoreService;
@@ -74,6 +91,8 @@ pub(crate) struct Window {
     dropped: Mutex<HashMap<CollectionId, Duration>>,
     /// The last listing for a change stream, whose readers ask often.
     listed: Mutex<Option<Arc<Past>>>,
+    /// The first bases of the collections that no later base lacks.
+    completed: tokio::sync::Mutex<BTreeSet<Entry>>,
 }
 
 impl Window {
@@ -84,6 +103,7 @@ impl Window {
             roots: Mutex::default(),
             dropped: Mutex::default(),
             listed: Mutex::default(),
+            completed: tokio::sync::Mutex::default(),
         }
     }
 }

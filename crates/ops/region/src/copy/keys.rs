@@ -1,19 +1,19 @@
 //! Stores the keys of the primary in the metadata store of this site.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering,
+};
 
 use bytes::Bytes;
 use holdfast_meta::{
     Definition, Txn, TxnOutcome,
     catalog::{inventory::RecordedChange, recording::decode_timestamp},
     channels, keys,
-    topology::{Group, Topology, for_this_site, group_of_key},
+    topology::{Group, Phase, Topology, for_this_site, group_of_key},
 };
 use holdfast_proto::admin as pb;
-use holdfast_storage::{
-    history::{History, Subject},
-    replica,
-};
+use holdfast_storage::{history::Subject, replica};
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use super::{Copier, topology};
@@ -68,7 +68,10 @@ impl Copier {
             .get(keys::LAST_CHANGE)
             .map(|ts| decode_timestamp(ts.as_ref()));
         let changed_at = changed_at.transpose()?;
-        let history = History::new(self.manifests.clone());
+        let history = self.history();
+        let copied = Timestamp(self.history_copied.load(Ordering::Relaxed));
+        let is_seeding = (topology(&self.catalog)?.group(&self.group))
+            .is_some_and(|it| it.phase == Phase::Seeding);
         let (mut txn, mut dropped) = (Txn::new(), BTreeSet::new());
         for (key, theirs) in changes {
             let is_read = key.starts_with(keys::CATALOG) || key == keys::CHANNEL_COUNT;
@@ -81,13 +84,17 @@ impl Copier {
             if new == ours || !may_replace(&key, ours.as_ref(), new.as_ref())? {
                 continue;
             }
-            if let Some(ts) = changed_at
-                && let Some(change) = change_at(ts, &key, ours.as_ref(), new.as_ref())?
-            {
-                history
-                    .write_change(ts, Subject::from(&change), &(key.clone(), ours.clone()))
-                    .await?;
-                txn = change.add_to(txn);
+            let ts = changed_at.unwrap_or_default();
+            match change_at(ts, &key, ours.as_ref(), new.as_ref())? {
+                Some(change) if ts > copied => {
+                    history
+                        .write_change(ts, Subject::from(&change), &(key.clone(), ours.clone()))
+                        .await?;
+                    txn = change.add_to(txn);
+                }
+                // A primary without a recovery window does not date its changes.
+                Some(_) if changed_at.is_none() && !is_seeding => history.note_missed(None).await?,
+                Some(_) | None => {}
             }
             txn = match new {
                 Some(value) => txn.put(key, value),

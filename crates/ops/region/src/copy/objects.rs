@@ -153,15 +153,14 @@ impl Copier {
                         tracing::debug!(object = %object.path, offset, error = %failure, "a transfer is resumed");
                         open = None;
                         // The login may have changed.
-                        *self.for_objects.lock() = None;
+                        self.reconnect_for_objects();
                         tokio::time::sleep(PAUSE).await;
                     }
                     part => break part?,
                 }
             };
             let bytes = part.len() as u64;
-            received("objects", bytes);
-            self.limit.take_rest(bytes).await;
+            self.account_for("objects", bytes).await;
             Ok::<_, Failure>(Some((part, (open, offset + bytes))))
         })
     }
@@ -193,7 +192,17 @@ impl Copier {
         part.ok_or_else(|| Failure::new(Code::Unavailable, "the primary has ended a transfer"))
     }
 
-    fn connection_for_objects(&self) -> Result<holdfast_sites::Connection, Failure> {
+    /// Counts bytes that have arrived, and waits until the bandwidth that records leave allows more.
+    pub(crate) async fn account_for(&self, kind: &'static str, bytes: u64) {
+        received(kind, bytes);
+        self.limit.take_rest(bytes).await;
+    }
+
+    pub(crate) fn reconnect_for_objects(&self) {
+        *self.for_objects.lock() = None;
+    }
+
+    pub(crate) fn connection_for_objects(&self) -> Result<holdfast_sites::Connection, Failure> {
         let mut shared = self.for_objects.lock();
         Ok(match &*shared {
             Some(connection) => connection.clone(),

@@ -70,6 +70,14 @@ impl Pending {
         !self.shards_of(collection).is_empty()
     }
 
+    /// The keys and values of the pointers of a collection.
+    pub(super) fn pointers_of(&self, collection: CollectionId) -> Vec<(String, Bytes)> {
+        let (pointers, _) = &*self.pointers.lock();
+        let own = pointers.iter().filter(|it| it.0.collection == collection);
+        own.map(|(shard, it)| (keys::manifest(*shard), it.value.clone()))
+            .collect()
+    }
+
     pub(super) fn count(&self) -> u64 {
         self.pointers.lock().0.len() as u64
     }

@@ -223,7 +223,10 @@ impl Follower {
                 ..before.clone()
             };
             if let Some(revision) = progress.revision {
-                let objects = self.pending.missing.load(Ordering::Relaxed);
+                now.lacks_window = self.backfill.window.is_pending();
+                now.lacks_snapshots = self.backfill.snapshots.is_pending();
+                let objects =
+                    self.pending.missing.load(Ordering::Relaxed) + self.backfill.missing_bytes();
                 (now.term, now.revision, now.pending_manifests) =
                     (self.term, revision, pending_manifests);
                 now.pending_bytes = progress.missing_bytes().saturating_add(objects);

@@ -1,6 +1,6 @@
 //! Hands the primary's keys to the metadata store, and its records to the owners of the channels.
 
-use std::{collections::BTreeMap, convert::Infallible};
+use std::{collections::BTreeMap, convert::Infallible, sync::atomic::Ordering};
 
 use futures::{FutureExt, TryStreamExt, future::try_join_all};
 use holdfast_meta::{catalog::recording::decode_timestamp, keys, topology::Topology};
@@ -13,7 +13,7 @@ use holdfast_storage::replica;
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn};
 
 use super::Follower;
-use crate::copy::Keys;
+use crate::{copy::Keys, past::OwnSnapshots};
 
 /// Records that have arrived are appended together, up to about this many bytes.
 const BATCH_BYTES: usize = 4 << 20;
@@ -52,7 +52,8 @@ impl Follower {
                 }
                 Body::Base(part) => self.copier.select(part.keys, &mut base)?,
                 Body::BaseEnd(end) => {
-                    self.store_base(std::mem::take(&mut base)).await?;
+                    self.store_base(std::mem::take(&mut base), end.has_snapshots)
+                        .await?;
                     self.progress
                         .send_modify(|progress| progress.stored(end.revision));
                 }
@@ -158,12 +159,33 @@ impl Follower {
         try_join_all(appends).await.map(drop)
     }
 
-    async fn store_base(&self, base: Keys) -> Result<(), Failure> {
+    async fn store_base(&self, mut base: Keys, has_snapshots: bool) -> Result<(), Failure> {
+        let (region, group) = (&self.region, &self.copier.group);
         let _in_turn = self.pending.storing.lock().await;
-        let changes = self.copier.difference(base).await?;
+        self.has_all_keys.store(false, Ordering::Relaxed);
+        let closed = region.followed(group).await?.unwrap_or_default().closed;
+        Box::pin(self.copier.copy_missed_history(&base, closed)).await?;
+        let snapshots = OwnSnapshots {
+            meta: &*region.meta,
+            topology: &*region.topology()?,
+            group,
+            are_sent: has_snapshots,
+        };
+        Box::pin(snapshots.keep(&mut base, &region.store, false)).await?;
+        // The same last change can come with new definitions, if it is one of another group.
+        let dated = base
+            .get(keys::LAST_CHANGE)
+            .cloned()
+            .filter(|_| snapshots.topology.groups.len() > 1);
+        let mut changes = self.copier.difference(base).await?;
+        changes.extend(dated.map(|value| (keys::LAST_CHANGE.to_owned(), value)));
         self.pending
             .retain(|key| changes.get(key).is_some_and(Option::is_some));
-        self.store_changes(changes).await
+        self.store_changes(changes).await?;
+        self.has_all_keys.store(true, Ordering::Relaxed);
+        self.backfill.window.request();
+        self.backfill.snapshots.request();
+        Ok(())
     }
 
     /// Stores all keys but new pointers, which wait for their objects.
@@ -186,25 +208,33 @@ impl Follower {
         let restored = self.newly_restored(&now)?;
         self.note_restored(&restored, &now).await?;
         self.mark_incomplete(&restored).await?;
+        let has_snapshots = now.keys().any(|key| key.starts_with(keys::SNAPSHOTS));
         self.copier
             .store_keys(now, &|topology, group| self.is_allowed(topology, group))
             .await?;
+        if has_snapshots {
+            self.backfill.snapshots.request();
+        }
         // Collections may have become complete, or got their definitions.
         self.pending.changed.notify_one();
         Ok(())
     }
 
-    /// Gives new collections that come with manifests a base of their own, as their primary does. A
-    /// change stream then knows that the log lacks their first rows.
+    /// Gives restored collections a base of their own, as their primary does: no log has their first
+    /// rows.
     async fn note_restored(&self, new: &[CollectionId], changes: &Keys) -> Result<(), Failure> {
-        let Some(changed) = changes.get(keys::LAST_CHANGE) else {
+        let ts = decode_timestamp(changes.get(keys::LAST_CHANGE).and_then(Option::as_ref))?;
+        if ts.0 <= self.copier.history_copied.load(Ordering::Relaxed) {
             return Ok(());
-        };
-        let (ts, history) = (decode_timestamp(changed.as_ref())?, self.region.history());
+        }
+        let history = self.region.history();
         for id in new {
             let base = history.present_base(Some(*id)).await?;
-            if self.pending.has(*id) || !base.manifests().is_empty() {
+            let base = base.with_pointers(self.pending.pointers_of(*id))?;
+            if !base.manifests().is_empty() {
                 history.write_base(ts, Some(*id), &base).await?;
+                // Its manifests may be replaced or dropped before their turn.
+                self.backfill.window.request();
             }
         }
         Ok(())

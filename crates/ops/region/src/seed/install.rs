@@ -14,7 +14,7 @@ use holdfast_proto::admin as pb;
 use holdfast_storage::{
     ObjectPath,
     archive::{Archive, ArchivedRecord},
-    history::History,
+    mirror::Position,
     staging::Staging,
 };
 use holdfast_stream_node::{LostChannel, append_records};
@@ -29,6 +29,7 @@ use super::{
 use crate::{
     Followed,
     copy::{Copier, topology},
+    past::{OwnSnapshots, install_history},
 };
 
 impl Seeder<'_> {
@@ -42,13 +43,25 @@ impl Seeder<'_> {
         files.retain(|file| seed.damaged.iter().all(|path| path != file.path.as_str()));
         copier.copy_lacking(&files, &AtomicU64::new(0)).await?;
 
-        History::new(Arc::clone(&copier.manifests))
-            .delete_all()
-            .await?;
+        let (topology, group) = (topology(self.catalog)?, &copier.group);
+        Box::pin(install_history(
+            &copier.manifests,
+            &topology,
+            group,
+            &seed.past,
+        ))
+        .await?;
         self.install_logs(&copier.group, &seed).await?;
         self.install_manifests(&seed).await?;
         let mut base = seed.base.keys;
-        // The history begins after these definitions.
+        let snapshots = OwnSnapshots {
+            meta: &**self.meta,
+            topology: &topology,
+            group,
+            are_sent: seed.base.has_snapshots,
+        };
+        Box::pin(snapshots.keep(&mut base, self.store, true)).await?;
+        // The history has the changes that lead to these definitions.
         base.remove(keys::LAST_CHANGE);
         let changes = copier.difference(base).await?;
         copier
@@ -61,7 +74,8 @@ impl Seeder<'_> {
     async fn install_logs(&self, group: &str, seed: &Seed) -> Result<(), Failure> {
         let (staging, mut writers) = (Staging::new(self.store, group), BTreeMap::new());
         for log in &seed.base.logs {
-            writers.insert(log.channel, self.reset_log(log).await?);
+            let shared = seed.past.shared.get(&log.channel).copied().unwrap_or(0);
+            writers.insert(log.channel, self.reset_log(log, Lsn(shared)).await?);
         }
         for name in &seed.records {
             let staged = pb::StagedRecords::decode(staging.get(name).await?).map_err(damaged)?;
@@ -82,8 +96,12 @@ impl Seeder<'_> {
         Ok(())
     }
 
-    /// Discards the log and the archive of a channel. Its next record is the first of `log`.
-    async fn reset_log(&self, log: &pb::ReplicatedLog) -> Result<Box<dyn WalWriter>, Failure> {
+    /// Discards the log of a channel, and its archive after `shared`. Its next record is the first of `log`.
+    async fn reset_log(
+        &self,
+        log: &pb::ReplicatedLog,
+        shared: Lsn,
+    ) -> Result<Box<dyn WalWriter>, Failure> {
         let (id, before) = (ChannelId(log.channel), Lsn(log.before));
         let topology = topology(self.catalog)?;
         let lowest = topology.first_epoch(topology.group_of(id));
@@ -102,7 +120,10 @@ impl Seeder<'_> {
         .into_iter();
         let start = start.fold(Txn::new(), |txn, (key, value)| txn.put(key, value));
         self.meta.txn(start).await.map(drop)?;
-        Archive::delete_all(self.store, id).await?;
+        let era = Position::of(&**self.meta).await?.era;
+        Archive::new(Arc::clone(self.store), era, id)
+            .truncate(shared)
+            .await?;
         Ok(self.wal.reset(id, epoch, before).await?)
     }
 

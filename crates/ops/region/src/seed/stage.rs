@@ -26,6 +26,7 @@ pub(crate) struct Base {
     pub(crate) keys: Keys,
     /// The records that complete the manifests.
     pub(super) logs: Vec<pb::ReplicatedLog>,
+    pub(super) has_snapshots: bool,
 }
 
 /// A state of the primary whose records and files are all in the store of this site.
@@ -35,6 +36,7 @@ pub(super) struct Seed {
     pub(super) manifests: Vec<Fetched>,
     /// The names of the staged records, in order.
     pub(super) records: Vec<String>,
+    pub(super) past: pb::SeededPast,
     /// The files that were left out, because they are missing or damaged at the primary.
     pub(super) damaged: Vec<String>,
 }
@@ -57,6 +59,7 @@ impl Base {
                             topology,
                             keys,
                             logs,
+                            has_snapshots: end.has_snapshots,
                         },
                         messages,
                     ));
@@ -95,6 +98,7 @@ impl Seed {
             topology: Topology::from_bytes(&wire.topology)?,
             keys: wire.keys.into_iter().map(|it| (it.key, it.value)).collect(),
             logs: wire.logs,
+            has_snapshots: wire.has_snapshots,
         };
         let (mut manifests, mut stored) = (Vec::new(), wire.manifests.into_iter());
         for object in base.manifests()? {
@@ -105,6 +109,7 @@ impl Seed {
             base,
             manifests,
             records,
+            past: wire.past.unwrap_or_default(),
             damaged: wire.damaged,
         }))
     }
@@ -119,6 +124,8 @@ impl Seed {
             logs: self.base.logs.clone(),
             manifests: self.manifests.iter().map(|it| it.bytes.clone()).collect(),
             records: self.records.clone(),
+            past: Some(self.past.clone()),
+            has_snapshots: self.base.has_snapshots,
             damaged: self.damaged.clone(),
         };
         wire.encode_to_vec()
@@ -132,6 +139,7 @@ pub(super) async fn stage(copier: &Copier, missing: &AtomicU64) -> Result<Seed, 
     let staging = Staging::new(copier.store(), &copier.group);
     staging.clear().await?;
     let records = stage_records(copier, &staging, &base.logs, messages, missing).await?;
+    let past = Box::pin(copier.fetch_history(&base.keys, &base.logs)).await?;
     let mut copies = Vec::new();
     for (at, object) in base.manifests()?.into_iter().enumerate() {
         copies.push(async move {
@@ -156,6 +164,7 @@ pub(super) async fn stage(copier: &Copier, missing: &AtomicU64) -> Result<Seed, 
         base,
         manifests,
         records,
+        past,
         damaged: damaged.concat(),
     };
     staging.put_summary(&seed.encode()).await?;

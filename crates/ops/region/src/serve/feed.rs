@@ -114,8 +114,12 @@ impl Feed {
         }
         try_join_all(checks).await?;
         let logs = Vec::new();
-        self.send(Body::BaseEnd(pb::ReplicatedBaseEnd { revision, logs }))
-            .await
+        self.send(Body::BaseEnd(pb::ReplicatedBaseEnd {
+            has_snapshots: true,
+            revision,
+            logs,
+        }))
+        .await
     }
 
     /// Sends a base, and all that comes after these records.
@@ -126,6 +130,7 @@ impl Feed {
         self.open_logs(group, after, &mut logs).await?;
         let revision = self.send_base().await?;
         let end = pb::ReplicatedBaseEnd {
+            has_snapshots: true,
             revision,
             logs: Vec::new(),
         };
@@ -200,6 +205,7 @@ impl Feed {
             (log.last, log.closed) = (log.last.max(point.lsn.0), point.ts.0);
         }
         let end = pb::ReplicatedBaseEnd {
+            has_snapshots: true,
             revision,
             logs: logs.clone(),
         };

@@ -3,10 +3,11 @@
 //! The rows of a snapshot are a backup in the server's own store. The coordinator creates it before
 //! the snapshot is stored here, and deletes it after the snapshot is gone.
 
-use holdfast_types::{CollectionId, Failure, Timestamp};
+use bytes::Bytes;
+use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
-use crate::{Txn, TxnOutcome, codec, keys};
+use crate::{MetaError, Txn, TxnOutcome, codec, keys};
 
 /// Maximum number of pins of one snapshot.
 const PINS_MAX: usize = 100;
@@ -40,6 +41,14 @@ pub struct SnapshotPin {
 }
 
 impl CollectionSnapshot {
+    /// Decodes the value of a key below [`keys::SNAPSHOTS`].
+    ///
+    /// # Errors
+    /// [`MetaError::Damaged`].
+    pub fn decode(key: &str, value: &Bytes) -> Result<Self, MetaError> {
+        codec::decode(key, value)
+    }
+
     /// The pins that have not expired.
     pub fn pins_at(&self, now_ms: u64) -> impl Iterator<Item = SnapshotPin> {
         let pins = self.pins.iter().copied();
@@ -89,7 +98,8 @@ impl Catalog {
         found.collect()
     }
 
-    /// Stores a snapshot, in place of an earlier attempt with the same id.
+    /// Stores a snapshot, in place of an earlier attempt with the same id. Waits until a synchronous
+    /// standby site has its files.
     ///
     /// # Errors
     /// `InvalidArgument` if its name is taken; any error of the store.
@@ -98,7 +108,12 @@ impl Catalog {
             Some(other) if other.id != new.id => Err(snapshot_exists(&new.name)),
             _ => Ok(Some(new.clone())),
         });
-        added.await
+        added.await?;
+        let key = keys::snapshot(new.collection, &new.name);
+        self.store.wait_for_standby(&key).await.map_err(|_| {
+ let problem = format!("snapshot {} exists, but the standby site has not confirmed its files: see holdfast region status", new.name);
+ Failure::new(Code::OutcomeUnknown, problem)
+})
     }
 
     /// Drops a snapshot, if it exists.
@@ -122,6 +137,38 @@ impl Catalog {
             }
         });
         dropped.await
+    }
+
+    /// Gives a snapshot to another collection. If that has one of the same name, the id is appended to
+    /// the name. Returns the name; `None` if the snapshot is gone.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn move_snapshot(
+        &self,
+        from: CollectionId,
+        name: &str,
+        to: CollectionId,
+    ) -> Result<Option<String>, Failure> {
+        let key = keys::snapshot(from, name);
+        for _ in 0..ATTEMPTS_MAX {
+            let Some((mut moved, version)) = self.read::<CollectionSnapshot>(&key).await? else {
+                return Ok(None);
+            };
+            moved.collection = to;
+            if self.collection_snapshot(to, name).await?.is_some() {
+                moved.name = format!("{name:.200}_{}", moved.id);
+            }
+            let new_key = keys::snapshot(to, &moved.name);
+            let txn = Txn::new()
+                .expect_unchanged(&key, Some(&version))
+                .expect_unchanged(&new_key, None)
+                .delete(&key);
+            if let TxnOutcome::Done { .. } = self.store.txn(put(txn, &new_key, &moved)?).await? {
+                return Ok(Some(moved.name));
+            }
+        }
+        Err(changed_too_often(&format!("snapshot {name}")))
     }
 
     /// Adds a pin to a snapshot.

@@ -25,7 +25,7 @@ const COMBINED_BYTES_MAX: u64 = 4 << 20;
 /// Number of flush marks to keep. A copy of the store may lack the manifests for the newest one.
 const MARKS_KEPT: usize = 2;
 /// Objects that are deleted concurrently.
-const DELETES: usize = 16;
+pub(super) const DELETES: usize = 16;
 
 impl Archive {
     /// Deletes the files whose records are all at or before `unneeded`, if a flush mark covers

@@ -52,7 +52,9 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub(super) fn name(self, era: u64) -> String {
+    /// The name of its object in an era.
+    #[must_use]
+    pub fn name(self, era: u64) -> String {
         let kind = match self.kind {
             Kind::Base(None) => "base".to_owned(),
             Kind::Base(Some(id)) => format!("base.{}", id.0),
@@ -64,7 +66,8 @@ impl Entry {
     }
 
     /// The era and the entry of a name.
-    fn parse(name: &str) -> Option<(u64, Self)> {
+    #[must_use]
+    pub fn parse(name: &str) -> Option<(u64, Self)> {
         let rest = name.strip_prefix(FOLDER)?.strip_prefix('/')?;
         let (era, file) = rest.split_once('/')?;
         let parts: Vec<&str> = file.splitn(3, '.').collect();
@@ -174,7 +177,7 @@ impl Listing {
     }
 
     /// All entries, by their kind.
-    pub(super) fn entries(&self) -> impl Iterator<Item = Entry> {
+    pub fn entries(&self) -> impl Iterator<Item = Entry> {
         self.entries.keys().flat_map(|kind| self.of_kind(*kind))
     }
 

@@ -209,14 +209,15 @@ impl RestoreService {
             }
             report.notes.extend(settle_ttl(&mut meta, to.drops_ttl));
             noted.extend(note_branch(collection.meta.id, meta.id, collection.rows()));
-            ready.push((name, meta, collection.rows()));
+            ready.push((name, meta, collection));
         }
         claim.add_to_checkpoint(&noted).await?;
         for database in &state.databases {
             let name = to.database.unwrap_or(&database.name);
             self.restore_database(database, name, false).await?;
         }
-        for (name, meta, rows) in ready {
+        for (name, meta, source) in ready {
+            let (id, rows) = (meta.id, source.rows());
             let published = self.publish_as(&name, Naming::Replace, meta, rows, &mut report);
             published
                 .await
@@ -224,6 +225,8 @@ impl RestoreService {
                     0 => failure,
                     done => failure.within(format_args!("after {done} collections were restored")),
                 })?;
+            self.inherit_snapshots(source.meta.id, id, claim, &mut report)
+                .await?;
         }
         Ok(report)
     }

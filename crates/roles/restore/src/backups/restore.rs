@@ -145,11 +145,14 @@ impl RestoreService {
             report.notes.extend(note);
         }
         for (selected, meta) in ready {
+            let (source, id) = (selected.collection.meta.id, meta.id);
             let published = self.publish(selected, meta, &mut report).await;
             published.map_err(|failure| match report.restored.len() {
                 0 => failure,
                 done => failure.within(format_args!("after {done} collections were restored")),
             })?;
+            self.inherit_snapshots(source, id, claim, &mut report)
+                .await?;
         }
         if restore.with_users {
             let notes = restore_users(access, users.as_ref()).await;

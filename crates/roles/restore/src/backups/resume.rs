@@ -56,6 +56,8 @@ impl RestoreService {
             let snapshot = catalog.snapshot();
             let database = snapshot.database_by_id(meta.database);
             published.parents.push(id(parent));
+            self.inherit_snapshots(id(parent), meta.id, claim, &mut published.report)
+                .await?;
             published.report.restored.push(RestoredCollection {
                 database: database.map(|found| found.name.clone()).unwrap_or_default(),
                 name: meta.name.clone(),
@@ -112,6 +114,8 @@ impl RestoreService {
                 .collect();
             for id in copies {
                 if catalog.latest(id).await?.is_some() {
+                    self.inherit_snapshots(selected.collection.meta.id, id, claim, report)
+                        .await?;
                     let previous = catalog.replaced_by(id).await?;
                     report.restored.push(RestoredCollection {
                         database: selected.to.database,
@@ -152,14 +156,24 @@ impl RestoreService {
         claim.add_to_checkpoint(&noted).await?;
         // Only one attempt can give a collection this name.
         let kept = name_of_state(collection, "undone", ts);
-        let failure = match self.undo_restore(database, collection, &kept).await {
-            Ok(report) => return Ok(report),
-            Err(failure) => failure,
+        let mut report = match self.undo_restore(database, collection, &kept).await {
+            Ok(report) => report,
+            Err(failure) => match self.parts.catalog.latest(restored).await? {
+                Some(meta) if meta.name == kept => {
+                    self.report_undone(name.clone(), kept, Vec::new()).await
+                }
+                _ => return Err(failure),
+            },
         };
-        match self.parts.catalog.latest(restored).await? {
-            Some(meta) if meta.name == kept => Ok(self.report_undone(name, kept, Vec::new()).await),
-            _ => Err(failure),
+        // Not a failure: an operator who tried again would undo the restore before this one.
+        if let Ok(previous) = self.resolve(&name)
+            && let Err(failure) = self
+                .move_snapshots(restored, previous.id, &mut report)
+                .await
+        {
+            report.damage.push(failure.message);
         }
+        Ok(report)
     }
 }
 

@@ -34,8 +34,8 @@ use holdfast_types::{
     columns,
 };
 
-use self::fields::{FieldMap, are_related};
-use crate::RestoreService;
+use self::fields::FieldMap;
+use crate::{RestoreService, window::are_related};
 
 /// Rows compared and written per batch, unless they are large.
 const PAGE_ROWS: usize = 10_000;

@@ -1,17 +1,26 @@
 //! Milvus-style snapshots: backups of one collection in the server's own store.
 //!
 //! The catalog has the name of a snapshot. Its backup is made before that is stored, and deleted
-//! after it is gone. A snapshot is dropped with its collection, once no pin keeps it.
+//! after it is gone. Snapshots stay with the name when a collection is restored. Those of a dropped
+//! collection are dropped once it has left the recovery window, and no pin keeps them.
 
-use holdfast_backup::Progress;
+use std::collections::BTreeSet;
+
+use holdfast_backup::{
+    Progress,
+    snapshots::{backup_of, snapshot_of},
+};
 use holdfast_jobs::Claim;
 use holdfast_meta::{
-    CollectionSnapshot, FormatLevel, NameOf, check_name, snapshot_exists, snapshot_not_found,
+    CollectionSnapshot, FormatLevel, NameOf, Work, check_name, snapshot_exists, snapshot_not_found,
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
-    Code, Failure,
-    backup::{BackupName, BackupReport, BackupScope, NewBackup, NewSnapshot, RestoreSnapshot},
+    Code, CollectionId, Failure,
+    backup::{
+        BackupName, BackupReport, BackupScope, BackupTask, NewBackup, NewSnapshot, Restore,
+        RestoreAt, RestoreSnapshot,
+    },
 };
 
 use super::{
@@ -20,19 +29,8 @@ use super::{
 };
 use crate::RestoreService;
 
-/// The backup of a snapshot has this name, followed by the snapshot's id.
-const PREFIX: &str = "_snapshot.";
 /// Maximum number of snapshots of one collection.
 const SNAPSHOTS_MAX: usize = 1_000;
-
-fn backup_of(id: i64) -> String {
-    format!("{PREFIX}{id}")
-}
-
-fn snapshot_of(backup: &str) -> Option<i64> {
-    let id = backup.strip_prefix(PREFIX)?.parse().ok()?;
-    (backup_of(id) == backup).then_some(id)
-}
 
 /// Refuses to create or delete a backup whose name is reserved for snapshots.
 pub(super) fn check_not_of_snapshot(
@@ -154,7 +152,20 @@ impl RestoreService {
             .await?;
         let snapshot = snapshot.ok_or_else(|| snapshot_not_found(&name))?;
         let location = self.own_backups.place().await?;
-        let backup = location.read(&backup_of(snapshot.id)).await?;
+        let backup = match location.read(&backup_of(snapshot.id)).await {
+            Err(none)
+                if none.code == Code::InvalidArgument
+                    && self.parts.catalog.snapshot().topology().is_some() =>
+            {
+                return Err(Failure::new(
+                    Code::Corrupt,
+                    format!(
+                        "the files of snapshot {name} had not reached this site when it took over: restore it after a switchover to the site that made it"
+                    ),
+                ));
+            }
+            backup => backup?,
+        };
         let [collection] = &*backup.collections else {
             return Err(Failure::new(
                 Code::Corrupt,
@@ -188,8 +199,83 @@ impl RestoreService {
         Ok(report)
     }
 
-    /// Drops the snapshots of dropped collections, and deletes the backups that belong to no
-    /// snapshot.
+    /// Gives a restored collection the snapshots of the one that it has replaced, and those of its
+    /// source if that was dropped. Says so in the report. It can be repeated.
+    pub(super) async fn inherit_snapshots(
+        &self,
+        source: CollectionId,
+        restored: CollectionId,
+        claim: &Claim,
+        report: &mut BackupReport,
+    ) -> Result<(), Failure> {
+        let catalog = &self.parts.catalog;
+        let replaced = catalog.replaced_by(restored).await?.map(|meta| meta.id);
+        // A copy under another name is only a look at the past.
+        let brings_back = matches!(
+            &claim.job().work,
+            Work::Backup(
+                BackupTask::RestoreDropped { .. }
+                    | BackupTask::RestoreAt(RestoreAt {
+                        to_database: None,
+                        to_collection: None,
+                        ..
+                    })
+                    | BackupTask::Restore(Restore {
+                        to_database: None,
+                        to_collection: None,
+                        ..
+                    }),
+                _
+            )
+        );
+        let dropped = (brings_back && catalog.latest(source).await?.is_none()).then_some(source);
+        for from in replaced.into_iter().chain(dropped) {
+            self.move_snapshots(from, restored, report).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves all snapshots of a collection to another, and says so in the report.
+    pub(super) async fn move_snapshots(
+        &self,
+        from: CollectionId,
+        to: CollectionId,
+        report: &mut BackupReport,
+    ) -> Result<(), Failure> {
+        let catalog = &self.parts.catalog;
+        let _not_removed = self.snapshot_lock.read().await;
+        let snapshots = catalog.collection_snapshots(Some(from)).await?;
+        let definitions = catalog.snapshot();
+        let Some(meta) = definitions.collection(to).filter(|_| !snapshots.is_empty()) else {
+            return Ok(());
+        };
+        let (name, count) = (&meta.name, snapshots.len());
+        let group = |id: CollectionId| definitions.topology().map(|it| &it.group_of_id(id.0).name);
+        if group(from) != group(to) {
+            report.notes.push(format!(
+                "{count} snapshots can't follow collection {name} into another group, and expire with the recovery window: to keep them, restore it in its own database too"
+            ));
+            return Ok(());
+        }
+        let mut names = Vec::new();
+        for snapshot in snapshots {
+            let moved = catalog.move_snapshot(from, &snapshot.name, to).await;
+            names.extend(moved.map_err(|failure| {
+                failure.within(format_args!(
+                    "collection {name} is restored, but its previous state still has snapshot {}",
+                    snapshot.name
+                ))
+            })?);
+        }
+        report.notes.push(format!(
+            "collection {name} keeps its snapshots: {}",
+            names.join(", ")
+        ));
+        Ok(())
+    }
+
+    /// Drops the snapshots of collections that can't be restored any more, and deletes the backups
+    /// that belong to no snapshot.
     pub(crate) async fn remove_dropped_snapshots(&self) -> Result<(), Failure> {
         let catalog = &self.parts.catalog;
         let Ok(_none_is_made) = self.snapshot_lock.try_write() else {
@@ -201,21 +287,27 @@ impl RestoreService {
         let (backups, _) = location.names().await?;
         let mut snapshots = catalog.collection_snapshots(None).await?;
         let (definitions, now_ms) = (catalog.snapshot(), self.wall_clock().unix_ms());
+        let mut dropped = BTreeSet::new();
+        for &CollectionSnapshot { collection, .. } in &snapshots {
+            // The definitions of this process may be behind.
+            if definitions.collection(collection).is_none()
+                && definitions.maintains_id(collection)
+                && catalog.latest(collection).await?.is_none()
+            {
+                dropped.insert(collection);
+            }
+        }
+        let expired = Box::pin(self.expired_drops(dropped)).await?;
         let is_orphan = |found: &mut CollectionSnapshot| {
-            definitions.collection(found.collection).is_none()
-                && found.pins_at(now_ms).next().is_none()
+            expired.contains(&found.collection) && found.pins_at(now_ms).next().is_none()
         };
         let orphans: Vec<_> = snapshots.extract_if(.., is_orphan).collect();
-        for orphan in orphans {
-            // The definitions of this process may be behind.
-            match catalog.latest(orphan.collection).await? {
-                Some(_) => snapshots.push(orphan),
-                None => {
-                    catalog
-                        .drop_snapshot(orphan.collection, &orphan.name, now_ms)
-                        .await?;
-                }
-            }
+        for CollectionSnapshot {
+            collection, name, ..
+        } in orphans
+        {
+            catalog.drop_snapshot(collection, &name, now_ms).await?;
+            tracing::warn!(%collection, snapshot = name, "a snapshot was dropped, because its collection was dropped and has left the recovery window");
         }
         for backup in backups {
             if snapshot_of(&backup).is_some_and(|id| snapshots.iter().all(|kept| kept.id != id)) {

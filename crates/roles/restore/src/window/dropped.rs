@@ -1,10 +1,16 @@
-//! Dropped collections, partitions and databases, as they were when they were dropped.
+//! Dropped collections and databases, as they were when they were dropped.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use holdfast_meta::{CollectionMeta, DatabaseMeta, Definition};
 use holdfast_storage::history::Subject;
-use holdfast_types::{Code, Coded, DatabaseId, Failure, Timestamp, backup::BackupScope};
+use holdfast_types::{
+    Code, Coded, CollectionId, DatabaseId, Failure, Timestamp, backup::BackupScope,
+};
 
 use super::{moments::Past, replay::Target};
 use crate::{RestoreService, backups::PinnedState};
@@ -33,7 +39,7 @@ impl RestoreService {
                 collection,
             } => (database, Some(collection.as_str())),
         };
-        let (database, mut dropped) = self.dropped_from(&past, name, only).await?;
+        let (database, mut dropped) = self.dropped_from(&past, name, only, past.now).await?;
         let in_window = |found: &Dropped| self.check_restorable(&past, found);
         match only {
             Some(collection) => {
@@ -54,74 +60,55 @@ impl RestoreService {
                 }
             }
         }
-        let targets = dropped.into_iter().map(|Dropped { mut meta, ts }| {
+        let (mut collections, mut pins) = (Vec::new(), Vec::new());
+        // One by one: the archive is not kept between two drops.
+        for Dropped { mut meta, ts } in dropped {
             meta.database = database.id;
-            Target {
+            let target = Target {
                 meta: Arc::new(meta),
-                at: Timestamp::from_unix_ms(ts.unix_ms() + LATE_WRITES_MS).min(past.now),
+                at: last_write(ts).min(past.now),
                 base_until: ts,
-            }
-        });
-        let targets: Vec<Target> = targets.collect();
-        let (collections, pins) = self.replay(&past.listing, &targets).await?;
+                first_rows: None,
+            };
+            let (replayed, kept) = self.replay(&past.listing, &[target]).await?;
+            collections.extend(replayed);
+            pins.extend(kept);
+        }
         self.pinned_state(past.now, vec![database], collections, pins)
             .await
     }
 
-    /// A collection as it would be now if a partition had not been dropped. So rows of it whose keys
-    /// were written or deleted since stay gone.
+    /// Those of these dropped collections that have left their windows.
     ///
     /// # Errors
-    /// `PartitionNotFound` if none of this name was dropped in the window. Otherwise as
-    /// [`Self::collection_at`].
-    pub(crate) async fn state_with_partition(
+    /// A store is unreachable.
+    pub(crate) async fn expired_drops(
         &self,
-        database: &str,
-        collection: &str,
-        partition: &str,
-    ) -> Result<PinnedState, Failure> {
-        let past = self.past().await?;
-        let present = past.snapshot.resolve(database, collection)?;
-        if present.partition(partition).is_some() {
-            return Err(Failure::invalid(format!(
-                "collection {collection} has a partition {partition}; for an earlier one of this name, restore the collection --at a time before its drop"
-            )));
+        ids: BTreeSet<CollectionId>,
+    ) -> Result<BTreeSet<CollectionId>, Failure> {
+        if ids.is_empty() {
+            return Ok(ids);
         }
-        let changes = self.changes_of(&past, present.id, Timestamp::ZERO).await?;
-        let dropped = changes.iter().rev().find_map(|(ts, before)| {
-            let found = before.as_ref()?.partition(partition)?;
-            Some((*ts, found.clone()))
-        });
-        let (ts, dropped) = dropped.ok_or_else(|| {
-            let problem = format!("no partition {partition} of collection {collection} was dropped within the recovery window");
-            Failure::new(Code::PartitionNotFound, problem)
-        })?;
-        self.check_in_window(&past, present, &changes, ts)?;
-        let alone = Target {
-            meta: Arc::new(CollectionMeta {
-                partitions: vec![dropped.clone()],
-                ..(**present).clone()
-            }),
-            at: past.now,
-            base_until: ts,
-        };
-        let (replayed, mut pins) = self.replay(&past.listing, &[alone]).await?;
-        let (mut whole, kept) = self.export(Arc::clone(present), past.now).await?;
-        pins.extend(kept);
-        let restored = replayed.into_iter().flat_map(|found| found.manifests);
-        for (manifest, more) in whole.manifests.iter_mut().zip(restored) {
-            match (manifest, more) {
-                (Some(manifest), Some(more)) => manifest.segments.extend(more.segments),
-                (empty @ None, more) => *empty = more,
-                (Some(_), None) => {}
-            }
-        }
-        let partitions = &mut Arc::make_mut(&mut whole.meta).partitions;
-        partitions.push(dropped);
-        partitions.sort_by_key(|partition| partition.id);
-        let databases = vec![Arc::clone(past.snapshot.database(database)?)];
-        self.pinned_state(past.now, databases, vec![whole], pins)
+        let past = match self
+            .past_of(self.parts.catalog.snapshot(), Timestamp::MAX)
             .await
+        {
+            Err(none) if none.code == Code::SnapshotTooOld => return Ok(ids),
+            past => past?,
+        };
+        let mut expired = BTreeSet::new();
+        for id in ids {
+            let found = match self.incarnation(&past, id).await {
+                // The damage may be repaired.
+                Err(failure) if failure.code == Code::Corrupt => continue,
+                found => found?,
+            };
+            let is_kept = found.is_some_and(|it| {
+                (self.begin_of(&past, &it.meta, &[])).is_ok_and(|begin| begin <= it.until)
+            });
+            expired.extend((!is_kept).then_some(id));
+        }
+        Ok(expired)
     }
 
     /// Refuses a collection whose drop has left its window.
@@ -130,12 +117,13 @@ impl RestoreService {
     }
 
     /// The last database of this name, and for each name, or `only` for one, the last collection that
-    /// was dropped from a database of this name.
+    /// was dropped from a database of this name up to `until`.
     pub(super) async fn dropped_from(
         &self,
         past: &Past,
         database: &str,
         only: Option<&str>,
+        until: Timestamp,
     ) -> Result<(Arc<DatabaseMeta>, Vec<Dropped>), Failure> {
         let mut changed: Vec<(Subject, Timestamp)> = past.listing.changed().collect();
         // Databases first; the last drop first.
@@ -148,7 +136,7 @@ impl RestoreService {
                 Subject::Database(id) => past.snapshot.database_by_id(id).is_some(),
                 Subject::Collection(id) => past.snapshot.collection(id).is_some(),
             };
-            if exists || ts > past.now {
+            if exists || ts > until {
                 continue;
             }
             let definition = match self.window.history.definition_before(subject, ts).await {
@@ -195,6 +183,11 @@ impl RestoreService {
         })?;
         Ok((last, dropped.into_values().collect()))
     }
+}
+
+/// No write to a collection that was dropped at this timestamp is later.
+pub(super) fn last_write(dropped: Timestamp) -> Timestamp {
+    Timestamp::from_unix_ms(dropped.unix_ms() + LATE_WRITES_MS)
 }
 
 pub(super) fn not_dropped(database: &str, collection: &str) -> Failure {

@@ -10,16 +10,18 @@ use std::{
 
 use holdfast_history::{Change, decode};
 use holdfast_meta::CollectionMeta;
-use holdfast_storage::history::Subject;
+use holdfast_storage::history::{Entry, Kind, Subject};
 use holdfast_types::{
-    ChannelId, Code, Failure, PkList, Timestamp,
+    ChannelId, Code, CollectionId, Failure, PkList, Timestamp,
     backup::{BackupReport, History, HistoryEvent},
 };
 
 use super::{
     dropped::not_dropped,
+    lineage::Incarnation,
     moments::{Past, earlier},
     records::gap_as_damage,
+    states::concerns_one,
 };
 use crate::RestoreService;
 
@@ -68,32 +70,99 @@ impl RestoreService {
         deletes_since: Timestamp,
     ) -> Result<BackupReport, Failure> {
         let past = self.past().await?;
-        let present = past.snapshot.resolve(database, collection).ok();
-        let meta = match present {
-            Some(meta) => (**meta).clone(),
-            None => {
-                let (_, mut found) = self.dropped_from(&past, database, Some(collection)).await?;
+        let id = match past.snapshot.resolve(database, collection) {
+            Ok(meta) => meta.id,
+            Err(_) => {
+                let found = self.dropped_from(&past, database, Some(collection), past.now);
+                let found = found.await?.1.pop();
                 found
-                    .pop()
                     .ok_or_else(|| not_dropped(database, collection))?
                     .meta
+                    .id
             }
         };
-        let is_needed =
-            |of: Option<Subject>| of.is_none_or(|of| of == Subject::Collection(meta.id));
+        let it = self.incarnation(&past, id).await?;
+        let mut it = it.ok_or_else(|| not_dropped(database, collection))?;
+        let (to, mut events, mut report) = (it.until, Vec::new(), BackupReport::default());
+        let is_needed = |of: Option<Subject>| of.is_none_or(|of| of == Subject::Collection(id));
         let holes = self.window.history.check_where(is_needed).await?;
-        let mut damage: Vec<String> = holes.into_iter().map(|hole| hole.problem).collect();
-        let mut changes = self
-            .readable_changes_of(&past, meta.id, Timestamp::ZERO)
-            .await?;
-        changes.retain(|(ts, _)| *ts <= past.now);
-        let from = self.begin_of(&past, &meta, &changes)?;
-        let dropped = changes.last().filter(|_| present.is_none());
-        let to = dropped.map_or(past.now, |(ts, _)| *ts);
+        report
+            .damage
+            .extend(holes.into_iter().map(|hole| hole.problem));
+        let mut from = self.first_restorable(&past, &it, &mut report).await?;
         if to < from {
             return Err(not_dropped(database, collection));
         }
-        let (mut events, mut notes) = (Vec::new(), Vec::new());
+        report.notes.extend(self.about_snapshots(&past, id).await?);
+        if past.snapshot.collection(id).is_some() {
+            report.notes.extend(
+                match self.about_namesake(&past, database, &it.meta.name).await {
+                    Err(hole) if hole.code == Code::Corrupt => Some(hole.message),
+                    note => note?,
+                },
+            );
+        }
+        // Before a restore in place, the name means the collection that was replaced.
+        loop {
+            events.extend(
+                self.events_of(&past, &it, deletes_since, &mut report.damage)
+                    .await?,
+            );
+            if it.published() != Some(from) {
+                break;
+            }
+            let Some(old) = self.replaced(&past, &it).await? else {
+                break;
+            };
+            events.retain(|event| event.ts != from);
+            events.push(HistoryEvent {
+                ts: from,
+                what: "restored in place".to_owned(),
+            });
+            match self.first_restorable(&past, &old, &mut report).await {
+                Ok(first) if first < from => (from, it) = (first, old),
+                Err(failure) if !concerns_one(&failure) => return Err(failure),
+                Ok(_) | Err(_) => break,
+            }
+        }
+        if deletes_since > from {
+            let since = deletes_since.to_utc();
+            report.notes.push(format!(
+                "deletes before {since} are not shown; --deletes-since looks further back"
+            ));
+        }
+        let gaps = past.listing.entries().filter(|entry| entry.ts > from);
+        for Entry { ts, kind } in gaps {
+            if let Kind::Gap(after) = kind
+                && after < to
+            {
+                let (after, until) = (after.to_utc(), ts.to_utc());
+                report.notes.push(format!("moments between {after} and {until} can't be restored: the second bucket missed when definitions changed"));
+            }
+        }
+        events.sort_by_key(|event| event.ts);
+        Ok(BackupReport {
+            history: Some(History { from, to, events }),
+            ..report
+        })
+    }
+
+    /// What happened to a collection under one id, within its window.
+    async fn events_of(
+        &self,
+        past: &Past,
+        it: &Incarnation,
+        deletes_since: Timestamp,
+        damage: &mut Vec<String>,
+    ) -> Result<Vec<HistoryEvent>, Failure> {
+        let Incarnation {
+            meta,
+            changes,
+            until,
+            ..
+        } = it;
+        let from = self.first_moment(past, meta, changes)?;
+        let (present, mut events) = (past.snapshot.collection(meta.id), Vec::new());
         for (i, (ts, before)) in changes.iter().enumerate().filter(|(_, c)| c.0 >= from) {
             let next = changes.get(i + 1);
             // What a change has led to is unknown if the next one is in a hole.
@@ -105,6 +174,10 @@ impl RestoreService {
                 continue;
             }
             let after = next.map_or(present.map(|meta| &**meta), |(_, next)| next.as_ref());
+            // From its replacement on, it has another name.
+            if ts > until || (ts == until && after.is_some()) {
+                break;
+            }
             let found = differences(before.as_ref(), after).into_iter();
             events.extend(found.map(|what| HistoryEvent { ts: *ts, what }));
             if let (Some(before), Some(after)) = (before, after)
@@ -112,65 +185,70 @@ impl RestoreService {
             {
                 // The catalog has the timestamp of the last channel, and a restore must be before all.
                 let since = earlier(after.truncated, TRUNCATE_SPREAD).max(before.truncated.next());
-                let found = self.removals(&past, &meta, since.max(from), after.truncated);
-                let first = or_damage(
-                    found.await,
-                    "a truncate may have begun earlier",
-                    &mut damage,
-                )?;
+                let found = self.removals(past, meta, since.max(from), after.truncated);
+                let first = or_damage(found.await, "a truncate may have begun earlier", damage)?;
                 events.push(HistoryEvent {
                     ts: first.first_truncate.unwrap_or(after.truncated),
                     what: "truncated".to_owned(),
                 });
             }
         }
-        if deletes_since > from {
-            let since = deletes_since.to_utc();
-            notes.push(format!(
-                "deletes before {since} are not shown; --deletes-since looks further back"
-            ));
-        }
         let found = self
-            .removals(&past, &meta, deletes_since.max(from), to)
+            .removals(past, meta, deletes_since.max(from), *until)
             .await;
-        events.extend(or_damage(found, "deletes are not shown", &mut damage)?.largest_runs());
-        if present.is_some() {
-            notes.extend(match self.about_predecessor(&past, database, &meta).await {
-                Err(hole) if hole.code == Code::Corrupt => Some(hole.message),
-                note => note?,
-            });
-        }
-        events.sort_by_key(|event| event.ts);
-        Ok(BackupReport {
-            history: Some(History { from, to, events }),
-            notes,
-            damage,
-            ..BackupReport::default()
-        })
+        events.extend(or_damage(found, "deletes are not shown", damage)?.largest_runs());
+        Ok(events)
     }
 
-    /// Says where the history continues for a name that another collection had before.
-    async fn about_predecessor(
+    /// Says that the snapshots of a dropped collection expire with it.
+    async fn about_snapshots(
+        &self,
+        past: &Past,
+        id: CollectionId,
+    ) -> Result<Option<String>, Failure> {
+        if past.snapshot.collection(id).is_some() {
+            return Ok(None);
+        }
+        let snapshots = self.parts.catalog.collection_snapshots(Some(id)).await?;
+        let names: Vec<String> = snapshots.into_iter().map(|it| it.name).collect();
+        Ok((!names.is_empty()).then(|| {
+            format!(
+                "its snapshots come back with it, and are dropped when it leaves the window: {}",
+                names.join(", ")
+            )
+        }))
+    }
+
+    /// Says what can be restored of a dropped collection that had the same name.
+    async fn about_namesake(
         &self,
         past: &Past,
         database: &str,
-        meta: &CollectionMeta,
+        name: &str,
     ) -> Result<Option<String>, Failure> {
-        let name = &meta.name;
-        if let Some(previous) = self.parts.catalog.replaced_by(meta.id).await? {
-            let kept = &previous.name;
-            return Ok(Some(format!(
-                "{name} was restored in place, and what happened before is the history of {kept}"
-            )));
-        }
-        let (_, mut dropped) = self.dropped_from(past, database, Some(name)).await?;
-        dropped.retain(|found| self.check_restorable(past, found).is_ok());
-        Ok(dropped.pop().map(|found| {
-            format!(
-                "an earlier collection {name} was dropped at {}: `holdfast restore dropped {database}.{name} --as NAME` brings it back",
-                found.ts.to_utc()
-            )
-        }))
+        let (_, mut dropped) = self
+            .dropped_from(past, database, Some(name), past.now)
+            .await?;
+        let Some(dropped) = dropped.pop() else {
+            return Ok(None);
+        };
+        let Some(old) = self.incarnation(past, dropped.meta.id).await? else {
+            return Ok(None);
+        };
+        Ok(
+            match self
+                .first_restorable(past, &old, &mut BackupReport::default())
+                .await
+            {
+                Ok(from) if from <= old.until => Some(format!(
+                    "an earlier collection {name} was dropped at {}, and its moments from {} on are kept: `holdfast restore dropped {database}.{name} --as NAME` brings it back",
+                    old.until.to_utc(),
+                    from.to_utc()
+                )),
+                Err(failure) if !concerns_one(&failure) => return Err(failure),
+                Ok(_) | Err(_) => None,
+            },
+        )
     }
 
     /// Reads the archive for what a collection has lost from `since` to `until`.

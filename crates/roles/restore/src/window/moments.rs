@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use holdfast_backup::{BackedUpState, ExportedCollection};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta, Definition, FormatLevel};
 use holdfast_storage::{
@@ -22,6 +22,8 @@ pub(super) struct Past {
     pub(super) inventory: Inventory,
     /// The history has nothing before this.
     pub(super) begin: Timestamp,
+    /// Before this, it may lack changes that other sites have made.
+    pub(super) complete_since: Timestamp,
     /// Every later change has a higher timestamp.
     pub(super) now: Timestamp,
 }
@@ -46,6 +48,7 @@ impl RestoreService {
         now: Timestamp,
     ) -> Result<Past, Failure> {
         snapshot.require_level(FormatLevel::V2, "the recovery window")?;
+        let complete_since = Box::pin(self.complete_followed(&snapshot)).await?;
         // After the snapshot, so that it has every change of that.
         let (listing, inventory) = self.window.history.list_expected().await?;
         let oldest = listing.oldest_base().ok_or_else(|| {
@@ -60,24 +63,13 @@ impl RestoreService {
             listing,
             inventory,
             begin: oldest.ts,
+            complete_since,
             now,
         })
     }
 
-    /// A collection before each of its changes after `after`, in order.
-    pub(super) async fn changes_of(
-        &self,
-        past: &Past,
-        id: CollectionId,
-        after: Timestamp,
-    ) -> Result<Vec<Before>, Failure> {
-        let changes = past.listing.changes(Subject::Collection(id), after);
-        let reads: Vec<_> = changes.map(|ts| self.before(id, ts)).collect();
-        stream::iter(reads).buffered(READS).try_collect().await
-    }
-
-    /// Like [`Self::changes_of`], without those in holes. Enough to tell where its window begins,
-    /// because a replay checks that the objects are still there.
+    /// A collection before each of its changes after `after`, in order, without those in holes. Enough
+    /// to tell where its window begins, because a replay checks that the objects are still there.
     pub(super) async fn readable_changes_of(
         &self,
         past: &Past,
@@ -131,7 +123,24 @@ impl RestoreService {
         Ok(limits.fold(past.begin.max(self.start_of_window(window)), Timestamp::max))
     }
 
-    /// Refuses a moment before [`Self::begin_of`].
+    /// [`Self::begin_of`], or later if this site has missed changes while it was a standby.
+    pub(super) fn first_moment(
+        &self,
+        past: &Past,
+        meta: &CollectionMeta,
+        changes: &[Before],
+    ) -> Result<Timestamp, Failure> {
+        let mut complete = past.complete_since;
+        if let Some(topology) = past.snapshot.topology() {
+            let group = topology.group_of_id(meta.id.0);
+            if topology.is_home(group) {
+                complete = complete.min(group.since);
+            }
+        }
+        Ok(self.begin_of(past, meta, changes)?.max(complete))
+    }
+
+    /// Refuses a moment before [`Self::first_moment`].
     pub(super) fn check_in_window(
         &self,
         past: &Past,
@@ -139,11 +148,7 @@ impl RestoreService {
         changes: &[Before],
         at: Timestamp,
     ) -> Result<(), Failure> {
-        let mut begin = self.begin_of(past, meta, changes)?;
-        // While it was a standby, this site may have missed definitions that lasted briefly.
-        if let Some((topology, channel)) = past.snapshot.topology().zip(meta.shards.first()) {
-            begin = begin.max(topology.group_of(*channel).since);
-        }
+        let begin = self.first_moment(past, meta, changes)?;
         if at >= begin {
             return Ok(());
         }

@@ -84,9 +84,12 @@ impl RestoreService {
             return Ok(());
         }
         let writing = Box::pin(async {
-            let written = &mut *self.window.written.lock().await;
+            let mut guard = self.window.written.lock().await;
+            let written = &mut *guard;
             self.has_base(written).await?;
-            self.write_full_base(written).await
+            self.write_full_base(written).await?;
+            drop(guard);
+            self.complete_followed(&snapshot).await.map(drop)
         });
         Ok(self.parts.store.unless_down(STORE_WAIT, writing).await?)
     }
@@ -206,6 +209,9 @@ impl RestoreService {
         if written.last.as_ref() == Some(&base) {
             return Ok(());
         }
+        // It must be later than a drop that another site has made, and that it reflects.
+        self.hlc
+            .observe(self.parts.catalog.snapshot().last_change());
         // Before the put, which may take effect although it fails.
         written.has_base = Some(true);
         history.write_base(self.hlc.next(), None, &base).await?;

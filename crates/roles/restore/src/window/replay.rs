@@ -41,6 +41,8 @@ pub(super) struct Target {
     pub(super) at: Timestamp,
     /// A later base may lack rows or fields that the definition has.
     pub(super) base_until: Timestamp,
+    /// For each shard, the result of an earlier replay, which replaces the rows of the base.
+    pub(super) first_rows: Option<Vec<Option<Manifest>>>,
 }
 
 /// The shards on one channel, by collection.

@@ -223,6 +223,7 @@ impl RestoreService {
                 meta,
                 at,
                 base_until: at,
+                first_rows: None,
             });
         }
         // A replay reads the archive once for all its collections. Halving finds those that fail it.

@@ -9,6 +9,8 @@ use holdfast_meta::CollectionMeta;
 use holdfast_segment::{default_column, function_output};
 use holdfast_types::{CollectionSchema, Failure, FieldId, FieldSchema, columns};
 
+use crate::window::are_related;
+
 /// The fields that two definitions have in common.
 #[derive(Clone, Debug)]
 pub(super) struct FieldMap {
@@ -124,13 +126,6 @@ impl FieldMap {
         let all = schema.fields.iter().filter_map(|it| values.remove(&it.id));
         RecordBatch::try_new(columns::row_schema(schema), all.collect()).map_err(failed)
     }
-}
-
-/// Whether two definitions go back to the same creation, through any restores and branches. Those keep
-/// the ids of fields, and the time of the first partition.
-pub(super) fn are_related(a: &CollectionMeta, b: &CollectionMeta) -> bool {
-    let created = |meta: &CollectionMeta| meta.partitions.first().map(|first| first.created);
-    created(a) == created(b)
 }
 
 /// The fields that don't follow from others.

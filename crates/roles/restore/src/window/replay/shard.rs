@@ -65,6 +65,10 @@ impl ShardReplay {
     ) -> Self {
         let meta = Arc::clone(&target.meta);
         let mut segments = manifest.map(|m| m.segments.clone()).unwrap_or_default();
+        if let Some(rows) = &target.first_rows {
+            let earlier = rows[id.index as usize].as_ref();
+            segments = earlier.map(|m| m.segments.clone()).unwrap_or_default();
+        }
         segments.retain(|s| s.live_rows() > 0 && meta.partition_by_id(s.partition).is_some());
         Self {
             id,

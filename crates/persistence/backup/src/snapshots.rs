@@ -1,0 +1,109 @@
+//! The backups of snapshots: their names, and how they get to another site.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_meta::CollectionSnapshot;
+use holdfast_storage::{Digest, Store};
+use holdfast_types::Failure;
+
+use crate::{Backup, Location};
+
+/// The backup of a snapshot has this name, followed by the snapshot's id.
+const PREFIX: &str = "_snapshot.";
+
+/// The name of the backup that has the rows of a snapshot.
+#[must_use]
+pub fn backup_of(id: i64) -> String {
+    format!("{PREFIX}{id}")
+}
+
+/// The snapshot that a backup belongs to, if any.
+#[must_use]
+pub fn snapshot_of(backup: &str) -> Option<i64> {
+    let id = backup.strip_prefix(PREFIX)?.parse().ok()?;
+    (backup_of(id) == backup).then_some(id)
+}
+
+/// The name of the backup that remains of a snapshot which a failover has lost.
+#[must_use]
+pub fn salvaged_name(snapshot: &CollectionSnapshot) -> String {
+    let name = (snapshot.name).replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+    format!("snapshot-{name:.90}-{}", snapshot.id)
+}
+
+/// The backups of the snapshots in a server's own store.
+#[derive(Debug)]
+pub struct SnapshotBackups(Location);
+
+impl SnapshotBackups {
+    /// Those in this store.
+    #[must_use]
+    pub fn new(store: Arc<Store>) -> Self {
+        Self(Location::of_store(store))
+    }
+
+    /// The snapshots whose backups are complete.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn ids(&self) -> Result<Vec<i64>, Failure> {
+        let names = self.names().await?;
+        Ok(names.iter().filter_map(|it| snapshot_of(it)).collect())
+    }
+
+    /// The document of a snapshot's backup, and its encoded manifests.
+    ///
+    /// # Errors
+    /// As [`Location::read`].
+    pub async fn read(&self, id: i64) -> Result<(Backup, Vec<Bytes>), Failure> {
+        let backup = self.0.read(&backup_of(id)).await?;
+        let contents: Vec<_> = backup.manifests().collect();
+        let mut manifests = Vec::new();
+        for (content, _) in contents {
+            manifests.push(self.0.read_object(content).await?);
+        }
+        Ok((backup, manifests))
+    }
+
+    /// Stores what [`Self::read`] returned. The objects that the manifests name must be here.
+    ///
+    /// # Errors
+    /// `Conflict` if garbage collection has withdrawn the attempt; or the store is unreachable.
+    pub async fn write(&self, backup: &Backup, manifests: Vec<Bytes>) -> Result<(), Failure> {
+        let location = self.0.clone().created().await?;
+        let begun = location.begin(&backup.name).await?;
+        for bytes in manifests {
+            location
+                .put(&location.object(Digest::of(&bytes)), bytes)
+                .await?;
+        }
+        location.publish(&begun, backup).await
+    }
+
+    /// Keeps the rows of a snapshot as an ordinary backup, and returns its name. `None` if they are
+    /// not in this store. It can be repeated.
+    ///
+    /// # Errors
+    /// As [`Self::read`] and [`Self::write`].
+    pub async fn salvage(&self, snapshot: &CollectionSnapshot) -> Result<Option<String>, Failure> {
+        let (names, name) = (self.names().await?, salvaged_name(snapshot));
+        if names.contains(&name) {
+            return Ok(Some(name));
+        }
+        if !names.contains(&backup_of(snapshot.id)) {
+            return Ok(None);
+        }
+        let (mut backup, manifests) = self.read(snapshot.id).await?;
+        backup.name = name;
+        self.write(&backup, manifests).await?;
+        Ok(Some(backup.name))
+    }
+
+    async fn names(&self) -> Result<Vec<String>, Failure> {
+        Ok(match self.0.is_for_backups().await? {
+            true => self.0.names().await?.0,
+            false => Vec::new(),
+        })
+    }
+}

@@ -1,0 +1,280 @@
+//! The history of a site that follows others: since when it is complete, and how it takes over that of
+//! a primary.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_meta::{
+    MetaError, Txn, TxnOutcome, envelope, keys,
+    topology::{Group, Phase, Topology, group_of_key},
+};
+use holdfast_types::{Code, Coded, CollectionId, Timestamp};
+
+use super::{Base, Entry, FOLDER, History, Kind, StoredKey, Subject};
+use crate::manifests::{self, LoadError};
+
+/// Key of the timestamp from which the history has every change that other sites have made.
+const COMPLETE: &str = "coordinator/history-complete";
+/// Objects that are written or deleted concurrently.
+const REQUESTS: usize = 16;
+
+/// Objects of a history, with their keys.
+type Objects = BTreeMap<Entry, Vec<StoredKey>>;
+
+impl Entry {
+    /// The group that a change, or a base of one collection, belongs to.
+    #[must_use]
+    pub fn group(self, topology: &Topology) -> Option<&Group> {
+        match self.kind {
+            Kind::Base(Some(id)) | Kind::Change(Subject::Collection(id)) => {
+                Some(topology.group_of_id(id.0))
+            }
+            Kind::Change(Subject::Database(id)) => Some(topology.group_of_id(id.0)),
+            Kind::Base(None) | Kind::Gap(_) => None,
+        }
+    }
+
+    /// The key that the inventory has if this is a committed change.
+    #[must_use]
+    pub fn inventory_key(self) -> String {
+        let name = self.name(0);
+        format!(
+            "{}{}",
+            keys::HISTORY,
+            name.rsplit('/').next().unwrap_or_default()
+        )
+    }
+}
+
+impl Base {
+    /// This base, with those of the pointers for whose shards it has none.
+    ///
+    /// # Errors
+    /// One of them is damaged.
+    pub fn with_pointers(
+        mut self,
+        pointers: impl IntoIterator<Item = (String, Bytes)>,
+    ) -> Result<Self, LoadError> {
+        for (key, value) in pointers {
+            let (shard, _) = manifests::parse(&key, &value)?;
+            if !self.manifests.contains_key(&shard) {
+                self.keys.push((key, Some(value)));
+            }
+        }
+        Self::from_keys(self.keys)
+    }
+
+    /// A base of one collection, if this base lacks manifests that an earlier one has for it.
+    ///
+    /// # Errors
+    /// A pointer is damaged.
+    pub fn completed(&self, id: CollectionId, earlier: &Self) -> Result<Option<Self>, LoadError> {
+        let mut shards = earlier.manifests.keys();
+        if shards.all(|shard| self.manifests.contains_key(shard)) {
+            return Ok(None);
+        }
+        let (prefix, mut own) = (keys::manifests(id), self.keys.clone());
+        own.retain(|(key, _)| key.starts_with(&prefix) || !key.starts_with(keys::MANIFESTS));
+        let pointers = (earlier.keys.iter()).filter(|(key, _)| key.starts_with(&prefix));
+        let pointers = pointers.filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+        Self::from_keys(own)?.with_pointers(pointers).map(Some)
+    }
+}
+
+impl History {
+    /// The timestamp from which the history has every change that other sites have made. If that is
+    /// unknown, as after an upgrade, only the time in which this site was the primary is trusted.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn complete_since(
+        &self,
+        topology: &Topology,
+        now: Timestamp,
+    ) -> Result<Timestamp, LoadError> {
+        let trusted = |group: &Group| match topology.is_home(group) {
+            true => group.since,
+            false => now,
+        };
+        let first = topology.groups.iter().map(trusted).max();
+        let known = self.change_complete(|known| known.or(first)).await?;
+        Ok(known.unwrap_or(now))
+    }
+
+    /// Notes that the history may lack changes before a timestamp, or up to the present.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn note_missed(&self, before: Option<Timestamp>) -> Result<(), LoadError> {
+        let raised = |known: Option<Timestamp>| Some(known?.max(before?));
+        self.change_complete(raised).await.map(drop)
+    }
+
+    async fn change_complete(
+        &self,
+        change: impl Fn(Option<Timestamp>) -> Option<Timestamp> + Send,
+    ) -> Result<Option<Timestamp>, LoadError> {
+        let meta = self.manifests.meta();
+        loop {
+            let stored = meta.get(COMPLETE).await?;
+            let known = stored.as_ref().map(|it| decode(&it.value)).transpose()?;
+            let (new, txn) = (change(known), Txn::new());
+            let txn = match new {
+                _ if new == known => return Ok(new),
+                Some(ts) => txn.put(COMPLETE, envelope::seal(COMPLETE, &ts.0.to_le_bytes())),
+                None => txn.delete(COMPLETE),
+            };
+            let txn = txn.expect_unchanged(COMPLETE, stored.as_ref());
+            if meta.txn(txn).await? != TxnOutcome::Failed {
+                return Ok(new);
+            }
+        }
+    }
+
+    /// Stores objects of another site's history, and the keys of the inventory that come with them.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn write_all(&self, objects: &Objects) -> Result<(), LoadError> {
+        let (mut bases, mut others, mut inventory) = (Vec::new(), Vec::new(), Txn::new());
+        for (entry, all) in objects {
+            let mut content = all.clone();
+            for (key, value) in content.extract_if(.., |(key, _)| key.starts_with(keys::HISTORY)) {
+                inventory = inventory.put(key, value.unwrap_or_default());
+            }
+            let put = async move { self.write(*entry, &content).await };
+            match matches!(entry.kind, Kind::Base(_)) {
+                true => bases.push(put),
+                false => others.push(put),
+            }
+        }
+        // The changes come last: after a break, only those that are missing are copied again.
+        self.commit(inventory).await?;
+        for puts in [bases, others] {
+            let puts = stream::iter(puts).buffer_unordered(REQUESTS);
+            puts.try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, txn: Txn) -> Result<(), LoadError> {
+        if !txn.puts.is_empty() || !txn.deletes.is_empty() {
+            for batch in txn.into_batches() {
+                self.manifests.meta().txn(batch).await.map(drop)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces what the history says about a group by the objects of its primary, which have every
+    /// change from `since` on. No role may be running. It can be repeated.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn replace_group(
+        &self,
+        topology: &Topology,
+        group: &str,
+        mut objects: Objects,
+        since: Timestamp,
+    ) -> Result<(), LoadError> {
+        let is_kept = |it: &Group| it.name != group && it.phase != Phase::Seeding;
+        let has_others = topology.groups.iter().any(is_kept);
+        let mut kept = Vec::new();
+        if has_others {
+            let mut ours = Objects::new();
+            let entries: Vec<Entry> = self.list_expected().await?.0.entries().collect();
+            for entry in entries {
+                if entry.kind == Kind::Base(None) {
+                    match self.read(entry).await {
+                        Err(error) if error.code() == Code::Corrupt => {}
+                        keys => drop(ours.insert(entry, keys?)),
+                    }
+                } else if entry.group(topology).is_none_or(is_kept) {
+                    kept.push(entry);
+                }
+            }
+            let theirs: Objects;
+            (theirs, objects) = (objects.into_iter()).partition(|it| it.0.kind == Kind::Base(None));
+            objects.extend(merged(&ours, &theirs, |key| {
+                let of_channel = keys::checkpoint_channel(key).map(|it| topology.group_of(it));
+                let owner = of_channel.or_else(|| group_of_key(topology, key));
+                owner.is_some_and(|it| it.name == group)
+            }));
+        }
+        self.write_all(&objects).await?;
+        kept.extend(objects.keys());
+        self.delete_except(&kept).await?;
+        match has_others {
+            true => self.note_missed(Some(since)).await,
+            false => self.change_complete(|_| Some(since)).await.map(drop),
+        }
+    }
+
+    async fn delete_except(&self, kept: &[Entry]) -> Result<(), LoadError> {
+        let listed: BTreeSet<String> = kept.iter().map(|entry| entry.inventory_key()).collect();
+        let mut inventory = self.manifests.meta().range(keys::HISTORY).await?.items;
+        inventory.retain(|item| !listed.contains(&item.key));
+        let forgetting = inventory
+            .into_iter()
+            .fold(Txn::new(), |txn, item| txn.delete(item.key));
+        self.commit(forgetting).await?;
+        let (era, store) = (self.era().await?, self.manifests.store());
+        let kept: BTreeSet<String> = kept.iter().map(|entry| entry.name(era)).collect();
+        let mut deletes = Vec::new();
+        for name in store.list_named(FOLDER).await? {
+            if !kept.contains(&name) {
+                deletes.push(async move { store.delete_named(&name).await });
+            }
+        }
+        let deletes = stream::iter(deletes).buffer_unordered(REQUESTS);
+        Ok(deletes.try_collect::<()>().await?)
+    }
+}
+
+fn decode(value: &Bytes) -> Result<Timestamp, MetaError> {
+    let payload = envelope::open(COMPLETE, value)?;
+    let bytes = payload[..].try_into().map_err(|_| MetaError::Damaged {
+        what: COMPLETE.to_owned(),
+        problem: "it is not a timestamp".to_owned(),
+    })?;
+    Ok(Timestamp(u64::from_le_bytes(bytes)))
+}
+
+/// Bases of all collections, made of the newest one of each site. A part that is older than its base
+/// only makes a replay longer.
+fn merged(ours: &Objects, theirs: &Objects, is_theirs: impl Fn(&str) -> bool) -> Objects {
+    let merge = |entry: &Entry| {
+        let (_, our) = ours.range(..=*entry).next_back()?;
+        let (_, their) = theirs.range(..=*entry).next_back()?;
+        let our = our.iter().filter(|(key, _)| !is_theirs(key));
+        let their = their.iter().filter(|(key, _)| is_theirs(key));
+        Some((*entry, our.chain(their).cloned().collect()))
+    };
+    ours.keys().chain(theirs.keys()).filter_map(merge).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bases(all: &[(u64, [&str; 2])]) -> Objects {
+        let base = |(ts, keys): &(u64, [&str; 2])| {
+            let (ts, kind) = (Timestamp(*ts), Kind::Base(None));
+            let keys = keys.map(|key| (key.to_owned(), None));
+            (Entry { ts, kind }, keys.to_vec())
+        };
+        all.iter().map(base).collect()
+    }
+
+    #[test]
+    fn merged_bases_have_nothing_of_ours_about_their_group() {
+        let ours = bases(&[(1, ["a1", "b-lost"]), (5, ["a5", "b-lost"])]);
+        let theirs = bases(&[(3, ["a-late", "b3"]), (7, ["a-late", "b7"])]);
+        let expected = bases(&[(3, ["a1", "b3"]), (5, ["a5", "b3"]), (7, ["a5", "b7"])]);
+        for ours in [&ours, &expected] {
+            assert_eq!(merged(ours, &theirs, |key| key.starts_with('b')), expected);
+        }
+    }
+}

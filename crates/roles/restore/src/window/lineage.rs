@@ -1,0 +1,131 @@
+//! The collections that had a name before a restore gave it to another. A restore changes the id, and
+//! must not cut a collection off from its past.
+
+use holdfast_meta::CollectionMeta;
+use holdfast_storage::history::{Entry, Kind, Subject};
+use holdfast_types::{CollectionId, Failure, Timestamp};
+
+use super::moments::{Before, Past};
+use crate::RestoreService;
+
+/// A collection under one id.
+pub(super) struct Incarnation {
+    /// Its last definition.
+    pub(super) meta: CollectionMeta,
+    /// Those that can be read.
+    pub(super) changes: Vec<Before>,
+    /// The last change that can't.
+    pub(super) last_hole: Option<Timestamp>,
+    /// When it was replaced or dropped, or else the present.
+    pub(super) until: Timestamp,
+}
+
+impl Incarnation {
+    /// When it was created or restored, if the history goes back that far.
+    pub(super) fn published(&self) -> Option<Timestamp> {
+        let absent = self
+            .changes
+            .iter()
+            .take_while(|(_, before)| before.is_none());
+        absent.last().map(|(ts, _)| *ts)
+    }
+}
+
+/// Whether two definitions go back to the same creation, through any restores and branches. Those keep
+/// the ids of fields, and the time of the first partition.
+pub(crate) fn are_related(a: &CollectionMeta, b: &CollectionMeta) -> bool {
+    let created = |meta: &CollectionMeta| meta.partitions.first().map(|first| first.created);
+    created(a) == created(b) && a.shards.len() == b.shards.len()
+}
+
+impl RestoreService {
+    /// The collection with this id; `None` if neither the catalog nor the history has it.
+    pub(super) async fn incarnation(
+        &self,
+        past: &Past,
+        id: CollectionId,
+    ) -> Result<Option<Incarnation>, Failure> {
+        let mut changes = self.readable_changes_of(past, id, Timestamp::ZERO).await?;
+        changes.retain(|(ts, _)| *ts <= past.now);
+        let listed = past
+            .listing
+            .changes(Subject::Collection(id), Timestamp::ZERO);
+        let is_hole = |ts: &Timestamp| {
+            *ts <= past.now && changes.binary_search_by_key(ts, |it| it.0).is_err()
+        };
+        let last_hole = listed.filter(is_hole).last();
+        let (until, meta) = match past.snapshot.collection(id) {
+            Some(meta) => (past.now, Some((**meta).clone())),
+            None => match last_hole.max(changes.last().map(|it| it.0)) {
+                Some(dropped) => self.before(id, dropped).await?,
+                None => return Ok(None),
+            },
+        };
+        Ok(meta.map(|meta| Incarnation {
+            meta,
+            changes,
+            last_hole,
+            until,
+        }))
+    }
+
+    /// The collection that a restore in place has replaced with this one.
+    pub(super) async fn replaced(
+        &self,
+        past: &Past,
+        new: &Incarnation,
+    ) -> Result<Option<Incarnation>, Failure> {
+        let old = past.inventory.lineage(new.meta.id).nth(1);
+        let Some((id, until)) = old.zip(new.published()) else {
+            return Ok(None);
+        };
+        let old = self.incarnation(past, id).await?;
+        Ok(old.map(|old| Incarnation { until, ..old }))
+    }
+
+    /// The collection of which this one is a restore: the one that it replaced, or the dropped one
+    /// whose name it got.
+    pub(super) async fn predecessor(
+        &self,
+        past: &Past,
+        new: &Incarnation,
+    ) -> Result<Option<Incarnation>, Failure> {
+        if let Some(old) = self.replaced(past, new).await? {
+            return Ok(Some(old).filter(|old| are_related(&old.meta, &new.meta)));
+        }
+        let first = new.changes.iter().find_map(|(_, before)| before.as_ref());
+        let first = first.unwrap_or(&new.meta);
+        let database = past.snapshot.database_by_id(first.database);
+        let Some((database, published)) = database.zip(new.published()) else {
+            return Ok(None);
+        };
+        let found = self.dropped_from(past, &database.name, Some(&first.name), published);
+        match found
+            .await?
+            .1
+            .pop()
+            .filter(|old| are_related(&old.meta, &new.meta))
+        {
+            Some(old) => self.incarnation(past, old.meta.id).await,
+            None => Ok(None),
+        }
+    }
+
+    /// The moment whose rows a restored collection began with. If it had none, when it was published.
+    pub(super) async fn restored_moment(
+        &self,
+        past: &Past,
+        new: &Incarnation,
+    ) -> Result<Timestamp, Failure> {
+        let (history, id) = (&self.window.history, new.meta.id);
+        let (ts, kind) = (new.published().unwrap_or_default(), Kind::Base(Some(id)));
+        if !past.listing.bases_of(id, ts).contains(&Entry { ts, kind }) {
+            return Ok(ts);
+        }
+        let base = history.base(Entry { ts, kind }).await?;
+        Ok(match base.manifests().values().next() {
+            Some(object) => history.manifest(object).await?.covers_ts,
+            None => ts,
+        })
+    }
+}
