@@ -82,6 +82,21 @@ groups:
           summary: "The archive of channel {{ $labels.channel }} is {{ $value | humanizeDuration }} behind. The log is not trimmed, and losing its disks would lose these writes."
           runbook: docs/runbook.md#the-archive-is-behind
 
+      - alert: HoldfastHistoryWasGivenUp
+        expr: sum by (reason) (increase(holdfast_history_trims_total[1h])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "The oldest history was given up ({{ $labels.reason }}), so the recovery window is shorter than configured."
+          runbook: docs/runbook.md#history-was-given-up
+
+      - alert: HoldfastDiskIsNearlyFull
+        expr: holdfast_disk_free_bytes < 0.1 * holdfast_disk_bytes
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B free. When it is full, history is given up or writes are refused."
+          runbook: docs/runbook.md#history-was-given-up
+
       - alert: HoldfastSecondBucketIsBehind
         expr: max(holdfast_second_bucket_lag_seconds) > 60
         for: 5m

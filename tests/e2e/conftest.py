@@ -12,6 +12,7 @@ import itertools
 import logging
 import os
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -97,6 +98,22 @@ def start_server(tmp_path, _servers):
         _servers.remove(own)
         if own.running():
             own.kill9()
+
+
+@pytest.fixture
+def small_disk(tmp_path):
+    """A file system with 256 MiB."""
+    if os.geteuid() != 0:
+        pytest.skip("mounting a small file system needs root: run the tests as root to test a full disk")
+    mount = tmp_path / "disk"
+    mount.mkdir()
+    done = subprocess.run(
+        ["mount", "-t", "tmpfs", "-o", "size=256m", "tmpfs", str(mount)], capture_output=True, text=True, check=False
+    )
+    if done.returncode != 0:
+        pytest.skip(f"this machine cannot mount a tmpfs: {done.stderr.strip()}")
+    yield mount
+    subprocess.run(["umount", "-l", str(mount)], check=True)
 
 
 class RoundRobin:

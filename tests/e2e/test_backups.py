@@ -243,6 +243,8 @@ def test_only_administrators_make_backups_of_a_closed_server(start_server, tmp_p
     token.write_text(bob)
     with pytest.raises(RuntimeError, match="bob does not have the role admin"):
         operator.create("b", *encrypted, "--token-file", str(token))
+    with pytest.raises(RuntimeError, match="bob does not have the role admin"):
+        operator.run("store", "trim", "--keep", "0s", *encrypted, "--token-file", str(token))
     assert not operator.folder.exists()
     token.write_text(root)
     assert operator.create("b", *encrypted, "--token-file", str(token))["backups"][0]["name"] == "b"

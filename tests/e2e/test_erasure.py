@@ -5,10 +5,10 @@ with one. That takes two minutes, because the logs keep a write for as long as i
 """
 
 import os
-from contextlib import closing, suppress
-from pathlib import Path
+from contextlib import closing
 
 import pytest
+from files import files_with
 from pymilvus import DataType, MilvusClient
 from server import wait_until
 
@@ -30,15 +30,6 @@ SETTINGS = {
     "HOLDFAST_WAL__FILE_AGE_MAX": "1s",
     "HOLDFAST_WAL__SEGMENT_BYTES": "65536",
 }
-
-
-def files_with(folder: Path, marker: bytes) -> list[Path]:
-    found = []
-    # Unlike `rglob`, this passes over a folder that the server removes meanwhile.
-    for path in (Path(parent, name) for parent, _, names in os.walk(folder) for name in names):
-        with suppress(FileNotFoundError):
-            found += [path] * (marker in path.read_bytes())
-    return found
 
 
 def rows(prefix: str, count: int) -> list[dict]:

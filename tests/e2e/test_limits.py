@@ -4,10 +4,8 @@ recover.
 
 import contextlib
 import itertools
-import os
 import re
 import socket
-import subprocess
 from pathlib import Path
 
 import bulk
@@ -16,6 +14,7 @@ import numpy as np
 import pytest
 from cluster import Cluster
 from control_group import memory_limited
+from files import fill
 from pymilvus import DataType, MilvusClient, MilvusException
 from pymilvus.client.utils import check_status
 from pymilvus.grpc_gen import common_pb2, milvus_pb2, schema_pb2
@@ -56,22 +55,6 @@ def insert(client, number):
 
 def count(client):
     return client.query("c", filter="", output_fields=["count(*)"])[0]["count(*)"]
-
-
-@pytest.fixture
-def small_disk(tmp_path):
-    """A file system with 256 MiB."""
-    if os.geteuid() != 0:
-        pytest.skip("mounting a small file system needs root: run the tests as root to test a full disk")
-    mount = tmp_path / "disk"
-    mount.mkdir()
-    done = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=256m", "tmpfs", str(mount)], capture_output=True, text=True, check=False
-    )
-    if done.returncode != 0:
-        pytest.skip(f"this machine cannot mount a tmpfs: {done.stderr.strip()}")
-    yield mount
-    subprocess.run(["umount", "-l", str(mount)], check=True)
 
 
 @pytest.mark.slow
@@ -117,13 +100,6 @@ def test_a_full_disk_refuses_writes_and_recovers(start_server, small_disk):
     probe = batch(number)[5]
     assert client.search("c", [probe["v"]], limit=1)[0][0]["id"] == probe["id"]
     client.close()
-
-
-def fill(file: Path, free: float = 0) -> None:
-    """Write a file until no more than this part of its disk is free. A server may write beside it."""
-    with file.open("wb", buffering=0) as f, contextlib.suppress(OSError):
-        while (disk := os.statvfs(file)).f_bavail > disk.f_blocks * free:
-            f.write(b"\0" * (256 << 10))
 
 
 @pytest.mark.process

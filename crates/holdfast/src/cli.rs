@@ -124,7 +124,7 @@ pub(crate) enum Command {
     },
     /// Rebuild a server from a backup, or from its surviving object store.
     Bootstrap(BootstrapFlags),
-    /// Inspect the object store.
+    /// Inspect and maintain the object store.
     Store {
         #[command(subcommand)]
         command: StoreCommand,
@@ -179,6 +179,10 @@ pub(crate) enum UpgradeCommand {
 pub(crate) enum StoreCommand {
     /// Test the configured bucket: what works, what is required, and what to change.
     Check(StoreFlags),
+    /// Give up the oldest history of all collections, and free its bytes.
+    Trim(crate::trim::TrimFlags),
+    /// Give up all history of a collection, dropped or not, and free its bytes.
+    Purge(crate::trim::PurgeFlags),
 }
 
 /// Selects the object store.

@@ -14,6 +14,7 @@
 //! | [`region`]          | shows the sites, and changes their roles                          |
 //! | [`bootstrap`]       | a server from a backup or from its object store                   |
 //! | [`store_check`]     | what a bucket supports                                            |
+//! | [`trim`]            | gives up history                                                  |
 //! | [`certs`]           | certificates for trying out TLS                                   |
 //! | [`standalone`]      | a process with all roles, over embedded stores                    |
 //! | [`server`]          | a process with one or more roles of a cluster, over etcd          |
@@ -41,6 +42,7 @@ mod site;
 mod standalone;
 mod store_check;
 mod supervision;
+mod trim;
 mod upgrade;
 
 use std::{
@@ -108,6 +110,12 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Store {
             command: cli::StoreCommand::Check(flags),
         } => answer(store_check::run(&flags)),
+        cli::Command::Store {
+            command: cli::StoreCommand::Trim(flags),
+        } => print(&runtime(None)?.block_on(trim::trim(&flags))?),
+        cli::Command::Store {
+            command: cli::StoreCommand::Purge(flags),
+        } => print(&runtime(None)?.block_on(trim::purge(&flags))?),
         cli::Command::Backup { server, command } => answer(backups::backup(&server, command)),
         cli::Command::Restore { server, command } => answer(backups::restore(&server, command)),
         cli::Command::Branch { server, branch } => answer(backups::branch(&server, branch)),

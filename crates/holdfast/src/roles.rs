@@ -147,6 +147,12 @@ impl Process<'_> {
             threads => threads,
         })?;
         let manifests = Arc::new(Manifests::new(Arc::clone(meta), Arc::clone(&store)));
+        if cluster.is_none() {
+            store.space().set_reserve(config.wal.reserve_bytes);
+        }
+        let gc_period = config.coordinator.gc_period;
+        let evicting = holdfast_storage::evict_obsolete_copies(Arc::clone(&manifests), gc_period);
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(evicting)));
         let coordinates = config.has(ConfiguredRole::Coordinator);
         let mut services = Services {
             clock: Some(Arc::clone(&self.clock)),
@@ -288,6 +294,7 @@ impl Process<'_> {
         };
         let reporter = Reporter {
             me: config.name().into(),
+            store: Arc::clone(&components.store),
             members: cluster.map_or_else(|| alone(config), |cluster| cluster.members.clone()),
             catalog: Arc::clone(&catalog),
             coordinator: Arc::clone(&coordinator),
@@ -337,6 +344,7 @@ impl Process<'_> {
         if let Some(service) = only_coordinator {
             second_bucket.start(shutdown);
             region.start(shutdown);
+            service.start_budget(shutdown);
             drop(shutdown.spawn(service.run_with(vec![Arc::new(proxy.clone())], shutdown.clone())));
         }
         match cluster {
@@ -354,6 +362,7 @@ impl Process<'_> {
                         let opening = CoordinatorService::open(options.clone(), components.clone());
                         Box::pin(async move {
                             let service = opening.await?;
+                            service.start_budget(&term);
                             // It answers calls while it finishes what its predecessor left undone.
                             let running =
                                 Arc::clone(&service).run_with(vec![importer], term.clone());

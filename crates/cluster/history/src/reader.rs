@@ -170,6 +170,7 @@ impl Reader {
             (Some(Err(ArchiveError::Storage(error))), WalError::Trimmed { .. }) => {
                 Err(error.into())
             }
+            (Some(Err(removed @ ArchiveError::Removed(_))), _) => Err(removed.to_failure()),
             (_, WalError::Trimmed { .. }) => Err(Failure::new(
                 Code::SnapshotTooOld,
                 format!(

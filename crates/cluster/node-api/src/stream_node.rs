@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 pub use holdfast_proto::internal::node::{
-    ChannelCheck, ChannelHealth, FollowedEnd, FollowedRecords, LaterTerm, PositionsReply,
-    PositionsRequest,
+    ChannelCheck, ChannelHealth, FlushChannelRequest, FlushedChannel, FollowedEnd, FollowedRecords,
+    LaterTerm, PositionsReply, PositionsRequest,
 };
 use holdfast_types::{CollectionId, Lsn, PartitionId, SegmentId, Timestamp};
 

@@ -28,8 +28,9 @@ use holdfast_node_api::{
         PartialGroups, ReadPoint, ReadView, RowSet, SortedRows, TermStatistics,
     },
     stream_node::{
-        ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, Flushed, FollowedEnd,
-        FollowedRecords, FreshSegment, LaterTerm, PositionsReply, PositionsRequest, Shards,
+        ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, FlushChannelRequest, Flushed,
+        FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment, LaterTerm, PositionsReply,
+        PositionsRequest, Shards,
     },
     write::{WriteAck, WriteRequest},
 };
@@ -523,6 +524,18 @@ impl StreamNode for StreamRouter {
             async move { node.channel_positions(request).await.map_err(given_up) }.boxed()
         });
         found.await
+    }
+
+    async fn flush_channel(
+        &self,
+        request: &FlushChannelRequest,
+    ) -> Result<FlushedChannel, Failure> {
+        let flushed = self.call_owner(
+            ChannelId(request.channel),
+            calls::FlushChannel::IDEMPOTENCY,
+            |node| async move { node.flush_channel(request).await }.boxed(),
+        );
+        flushed.await
     }
 
     async fn append_followed(&self, records: &FollowedRecords) -> Result<FollowedEnd, Failure> {

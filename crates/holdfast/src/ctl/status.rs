@@ -1,7 +1,9 @@
 //! The text of `holdfast ctl status`.
 
+use bytesize::ByteSize;
 use holdfast_admin::status::{
     ChannelStatus, CollectionStatus, LogStatus, NodeStatus, ServedPart, Standby, Status,
+    StorageStatus,
 };
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::escape::one_line;
@@ -21,6 +23,7 @@ pub(super) fn text(status: &Status) -> String {
     text.push('\n');
     print_channels(&status.channels, &mut text);
     print_archive(&status.channels, &mut text);
+    text.extend(status.storage.as_ref().map(storage));
     if let Some(second) = &status.second_bucket {
         text += &match second.lag_ms {
             0 => "the second bucket is up to date\n".to_owned(),
@@ -37,6 +40,40 @@ pub(super) fn text(status: &Status) -> String {
         print_logs(logs, &mut text);
         print_damaged(damaged, &mut text);
     }
+    text
+}
+
+fn storage(it: &StorageStatus) -> String {
+    let purposes = [
+        ("live", it.live_bytes),
+        ("dead rows", it.dead_rows_bytes),
+        ("window", it.window_bytes),
+        ("archive", it.archive_bytes),
+        ("backups", it.backups_bytes),
+        ("garbage", it.garbage_bytes),
+    ];
+    let purposes = purposes.map(|(name, bytes)| format!("{name} {}", ByteSize(bytes)));
+    let mut text = format!("stored at {}: {}\n", it.measured, purposes.join(", "));
+    if let Some(from) = &it.history_from {
+        let limit = it
+            .history_bytes_max
+            .map(|max| format!(" of at most {}", ByteSize(max)));
+        text += &format!(
+            "history since {from}: {}{}\n",
+            ByteSize(it.window_bytes + it.archive_bytes),
+            limit.unwrap_or_default()
+        );
+    }
+    text += &format!(
+        "local disk: {} free of {}\n",
+        ByteSize(it.disk_free_bytes),
+        ByteSize(it.disk_bytes)
+    );
+    text.extend(
+        it.warning
+            .iter()
+            .map(|it| format!("warning: {}\n", one_line(it))),
+    );
     text
 }
 

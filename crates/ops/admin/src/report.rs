@@ -8,13 +8,13 @@ use holdfast_members::{Member, MemberRole, Members, placement};
 use holdfast_meta::{Catalog, CatalogSnapshot, CollectionMeta};
 use holdfast_node_api::{Coordinator, QueryNode, coordinator::CollectionName};
 use holdfast_query_node::QueryNodeService;
-use holdfast_storage::second_bucket::Progress;
+use holdfast_storage::{Store, second_bucket::Progress};
 use holdfast_stream_node::{ChannelRole, ChannelStatus, StreamNodeService};
 use holdfast_types::{Code, CollectionId, Failure};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::status::SecondBucketStatus;
+use crate::status::{SecondBucketStatus, StorageStatus};
 
 /// Number of collections whose rows are counted at the same time.
 const COUNTS_MAX: usize = 16;
@@ -43,6 +43,9 @@ pub struct Report {
     pub(crate) members: Vec<MemberReport>,
     /// The address of its public API if it requires no authentication.
     pub open_to_all: Option<SocketAddr>,
+    /// The bytes in the store, if this process has the active coordinator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) storage: Option<StorageStatus>,
     /// The second bucket, if this process writes to one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) second_bucket: Option<SecondBucketStatus>,
@@ -205,6 +208,8 @@ pub struct Reporter {
     pub members: Members,
     /// The definitions.
     pub catalog: Arc<Catalog>,
+    /// The object store.
+    pub store: Arc<Store>,
     /// Reaches the active coordinator, which counts rows.
     pub coordinator: Arc<dyn Coordinator>,
     /// Its stream-node, if it has that role.
@@ -259,6 +264,7 @@ impl Reporter {
             me,
             members,
             catalog,
+            store,
             streams,
             queries,
             open_to_all,
@@ -292,6 +298,7 @@ impl Reporter {
             channels: channel_statuses.map(Into::into).collect(),
             collections,
             row_counts: None,
+            storage: store.space().usage().map(Into::into),
             problems: problems.into_iter().map(problem).collect(),
             members: members.iter().map(Into::into).collect(),
             open_to_all,

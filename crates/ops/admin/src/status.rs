@@ -6,6 +6,7 @@ pub(crate) mod read;
 
 use std::net::SocketAddr;
 
+use holdfast_storage::space::Usage;
 use serde::{Deserialize, Serialize};
 
 use crate::wal::DamagedLog;
@@ -23,6 +24,9 @@ pub struct Status {
     /// The second bucket, if the active coordinator has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub second_bucket: Option<SecondBucketStatus>,
+    /// The bytes in the store, once the active coordinator has measured them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageStatus>,
     /// The collections, by name.
     pub collections: Vec<CollectionStatus>,
     /// Why row counts are missing. Collections that are not loaded may be missing too then.
@@ -55,6 +59,55 @@ pub struct SecondBucketStatus {
     pub files_lag_ms: u64,
     /// What fails or is missing.
     pub problems: Vec<String>,
+}
+
+/// What the bytes in the store are used for. See [`Usage`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StorageStatus {
+    /// The present files of collections, without dead rows.
+    pub live_bytes: u64,
+    /// Deleted and replaced rows in those files; an estimate.
+    pub dead_rows_bytes: u64,
+    /// Files that only the recovery window needs.
+    pub window_bytes: u64,
+    /// The archive of the logs.
+    pub archive_bytes: u64,
+    /// Replaced files that snapshots and backups in this store need.
+    pub backups_bytes: u64,
+    /// Files that wait for garbage collection.
+    pub garbage_bytes: u64,
+    /// The limit for window and archive together.
+    pub history_bytes_max: Option<u64>,
+    /// Where the history begins, in RFC 3339.
+    pub history_from: Option<String>,
+    /// Free space on the disk with the objects, or with the coordinator's cache.
+    pub disk_free_bytes: u64,
+    /// The size of that disk.
+    pub disk_bytes: u64,
+    /// Says that history was given up, or can't be.
+    pub warning: Option<String>,
+    /// When this was measured, in RFC 3339.
+    pub measured: String,
+}
+
+impl From<Usage> for StorageStatus {
+    fn from(usage: Usage) -> Self {
+        Self {
+            live_bytes: usage.live,
+            dead_rows_bytes: usage.dead_rows,
+            window_bytes: usage.window,
+            archive_bytes: usage.archive,
+            backups_bytes: usage.backups,
+            garbage_bytes: usage.garbage,
+            history_bytes_max: usage.history_max,
+            history_from: usage.history_from.map(|ts| ts.to_utc()),
+            disk_free_bytes: usage.disk.free,
+            disk_bytes: usage.disk.total,
+            warning: usage.warning,
+            measured: usage.measured.to_utc(),
+        }
+    }
 }
 
 /// A process or a log-node.

@@ -85,6 +85,20 @@ interface ClusterStatus {
     archive_lag_ms: number | null;
     standbys: { node: string; hot: boolean; behind: number | null }[];
   }[];
+  storage?: {
+    live_bytes: number;
+    dead_rows_bytes: number;
+    window_bytes: number;
+    archive_bytes: number;
+    backups_bytes: number;
+    garbage_bytes: number;
+    history_bytes_max: number | null;
+    history_from: string | null;
+    disk_free_bytes: number;
+    disk_bytes: number;
+    warning: string | null;
+    measured: string;
+  };
   second_bucket?: { lag_ms: number; problems: string[] };
   collections: {
     name: string;

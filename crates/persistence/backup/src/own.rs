@@ -155,6 +155,17 @@ impl OwnBackups {
         }
     }
 
+    /// The objects that are kept for backups at present.
+    #[must_use]
+    pub fn kept_objects(&self) -> Vec<ObjectPath> {
+        self.kept
+            .lock()
+            .iter()
+            .flat_map(Pin::paths)
+            .cloned()
+            .collect()
+    }
+
     /// The objects that the backups need. Backups that another process is making, or that failed, are
     /// withdrawn first: they can't be completed any more.
     async fn reachable(&self) -> Result<Vec<ObjectPath>, Failure> {

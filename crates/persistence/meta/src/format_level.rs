@@ -75,6 +75,7 @@ impl FormatLevel {
             ],
             Self::V3 => &[
                 "the property auto_id.reserved",
+                "purging the history of a collection",
                 "repeated full backups to a write-once bucket",
             ],
         }

@@ -16,30 +16,36 @@
 //! | `listing` | which files make up the history of an era                  |
 //! | `read`    | records from a position on                                 |
 //! | `backfill` | older records at a site that was seeded                   |
+//! | `filter`  | removes records that only some collections would need      |
+//! | `sizes`   | how many bytes it has                                      |
 //! | `cleanup` | combines small files, and deletes what is no longer needed |
 
 mod backfill;
 mod cleanup;
 pub mod codec;
+mod filter;
 mod folders;
 mod listing;
 mod names;
 mod read;
+mod sizes;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_types::{ChannelId, Code, Coded, Epoch, Lsn, ShardId, Timestamp};
+use holdfast_types::{ChannelId, Code, Coded, CollectionId, Epoch, Lsn, ShardId, Timestamp};
 use parking_lot::Mutex;
 
 use crate::{StorageError, Store, store::blocking};
 use codec::RecordFile;
 use names::{Kind, Name};
 
+pub use filter::{Cursor, Verdict};
 pub use listing::Listing;
 pub use names::FOLDER;
+pub use sizes::FolderSizes;
 
 /// Larger buffers are not copied or verified on an async thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;
@@ -83,6 +89,9 @@ pub enum ArchiveError {
         /// The last one.
         last: Lsn,
     },
+    /// A record that the reader needs was removed on purpose.
+    #[error("the write at {} is gone: the collection's history was purged, or its recovery window was shorter; choose a later time", .0.to_utc())]
+    Removed(Timestamp),
     /// The object store is unreachable, or a file is damaged.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -92,6 +101,7 @@ impl Coded for ArchiveError {
     fn code(&self) -> Code {
         match self {
             Self::Gap { .. } => Code::Corrupt,
+            Self::Removed(_) => Code::SnapshotTooOld,
             Self::Storage(error) => error.code(),
         }
     }
@@ -104,6 +114,8 @@ pub struct Archive {
     era: u64,
     channel: ChannelId,
     folder_files: usize,
+    /// See [`Self::for_collections`].
+    wanted: Option<Arc<BTreeMap<CollectionId, Lsn>>>,
     /// `None` until [`Self::resume`] was called. Clones share it.
     writer: Arc<Mutex<Option<Writer>>>,
 }
@@ -130,6 +142,7 @@ impl Archive {
             era,
             channel,
             folder_files: FOLDER_FILES,
+            wanted: None,
             writer: Arc::default(),
         }
     }

@@ -11,9 +11,11 @@
 //! |----------|-------------------------------------------------------|
 //! | `ranges` | fetches and verifies the blocks that a read lacks     |
 //! | `blocks` | which blocks are cached, and which of them are evicted |
+//! | `obsolete` | evicts what no shard lists                          |
 //! | `slots`  | the file that holds the blocks                        |
 
 mod blocks;
+mod obsolete;
 mod ranges;
 mod slots;
 
@@ -31,6 +33,7 @@ use tokio::io::AsyncWriteExt;
 
 pub use self::{
     blocks::Block,
+    obsolete::evict_obsolete_copies,
     ranges::{PinnedBlocks, RangedObject},
 };
 use self::{blocks::Blocks, ranges::Fetcher};
@@ -337,11 +340,7 @@ impl State {
         let mut idle: Vec<(u64, Digest, u64, u64)> = self
             .copies
             .iter()
-            .filter(|(_, c)| match &c.condition {
-                CopyState::Partial => false,
-                CopyState::Unverified => true,
-                CopyState::Verified(mapped) => mapped.strong_count() == 0,
-            })
+            .filter(|(_, c)| c.condition.is_idle())
             .map(|(digest, c)| (c.last_use, *digest, c.serial, c.size))
             .collect();
         idle.sort_unstable();

@@ -22,7 +22,7 @@ use crate::{ObjectPath, paths::ObjectName};
 mod collector;
 mod pins;
 
-pub use collector::{Collector, Now, Policy, Report};
+pub use collector::{Collector, Now, Policy, Reclaimed, Report};
 pub use pins::{Pin, Pins};
 
 /// An object as one pass found it.

@@ -158,12 +158,25 @@ impl History {
     /// # Errors
     /// The metadata store is unreachable, or a value is damaged.
     pub async fn present_base(&self, only: Option<CollectionId>) -> Result<Base, LoadError> {
-        let meta = self.manifests.meta();
         // Checkpoints first: a flush between the two only makes a replay begin earlier than it must.
-        let mut found = meta.range(keys::CHANNELS).await?.items;
-        found.retain(|item| keys::checkpoint_channel(&item.key).is_some());
+        let mut found = self.checkpoints().await?.keys;
         let prefix = only.map_or_else(|| keys::MANIFESTS.to_owned(), keys::manifests);
-        found.extend(meta.range(&prefix).await?.items);
+        let pointers = self.manifests.meta().range(&prefix).await?.items;
+        found.extend(
+            pointers
+                .into_iter()
+                .map(|item| (item.key, Some(item.value))),
+        );
+        Base::from_keys(found)
+    }
+
+    /// The present checkpoints, as a base of no collection.
+    ///
+    /// # Errors
+    /// As [`Self::present_base`].
+    pub async fn checkpoints(&self) -> Result<Base, LoadError> {
+        let mut found = self.manifests.meta().range(keys::CHANNELS).await?.items;
+        found.retain(|item| keys::checkpoint_channel(&item.key).is_some());
         let stored = |item: Versioned| (item.key, Some(item.value));
         Base::from_keys(found.into_iter().map(stored).collect())
     }
@@ -194,6 +207,23 @@ impl History {
     ) -> Result<(), LoadError> {
         let (kind, keys) = (Kind::Change(subject), std::slice::from_ref(before));
         self.write(Entry { ts, kind }, keys).await
+    }
+
+    /// Records that the moments of a collection before `ts` are purged. It takes no block of a full disk.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn write_purge(&self, ts: Timestamp, id: CollectionId) -> Result<(), LoadError> {
+        let name = Entry {
+            ts,
+            kind: Kind::Purge(id),
+        }
+        .name(self.era().await?);
+        Ok(self
+            .manifests
+            .store()
+            .put_named(&name, Bytes::new())
+            .await?)
     }
 
     /// Reads a base.
@@ -256,7 +286,7 @@ impl History {
         Ok(Some(self.base(oldest).await?.checkpoint(channel)))
     }
 
-    /// Deletes what no moment from `horizon` on needs, or everything if there is no horizon. Thins
+    /// Deletes what no moment from one of the `horizons` on needs, or everything if there is none. Thins
     /// the other bases by their age at `now`. Returns what is left.
     ///
     /// # Errors
@@ -267,10 +297,10 @@ impl History {
     pub async fn prune(
         &self,
         mut listing: Listing,
-        horizon: Option<Timestamp>,
+        horizons: impl IntoIterator<Item = Timestamp>,
         now: Timestamp,
     ) -> Result<Listing, LoadError> {
-        for name in listing.take_obsolete(horizon, now) {
+        for name in listing.take_obsolete(horizons, now) {
             self.manifests.store().delete_named(&name).await?;
         }
         Ok(listing)

@@ -23,12 +23,14 @@
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
 //! | [`imported`]   | segments that a record of the log names, and how long they are kept         |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
+//! | `uncommitted`  | the objects of an attempt, which are deleted if it fails                    |
+//! | [`space`]      | bytes by purpose, and writes that wait for room on a full disk              |
 //! | [`error`]      | errors, each with the name of the object                                    |
 //! | `contract`     | tests that every object store must pass (feature `testing`)                 |
 //! | `testing`      | an object store that fails on demand (feature `testing`)                    |
 //!
 //! **Invariant:** an object is written once and never changed; only pointers move.
-//! **Invariant:** only [`gc`] deletes objects of shards, except in a second bucket, and
+//! **Invariant:** only [`gc`] deletes objects of shards, except those of a failed attempt, in a second bucket, and
 //! manifests that a standby site has and its primary lacks.
 
 pub mod archive;
@@ -51,13 +53,15 @@ pub mod paths;
 pub mod replica;
 pub mod salvage;
 pub mod second_bucket;
+pub mod space;
 pub mod staging;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod transfer;
+mod uncommitted;
 
-pub use cache::{Block, CacheOptions, PinnedBlocks, RangedObject};
+pub use cache::{Block, CacheOptions, PinnedBlocks, RangedObject, evict_obsolete_copies};
 pub use codec::{decode_manifest, encode_manifest};
 pub use error::StorageError;
 pub use manifest::{DeleteLogEntry, FileEntry, IndexEntry, Manifest, Previous, SegmentEntry};
@@ -66,3 +70,4 @@ pub use map::{Prefetcher, copied_file_bytes, is_damaged};
 pub use mirror::{Mirror, MirroredStore};
 pub use paths::ObjectPath;
 pub use store::{Digest, ObjectInfo, Readers, Store};
+pub use uncommitted::Uncommitted;

@@ -355,6 +355,11 @@ impl Manifests {
                 self.resolve_outcome(&pointer, shard, read.as_ref(), unknown)
                     .await?;
             }
+            Err(full @ MetaError::StorageFull { .. }) => {
+                // Each retry would leave one. If this fails too, garbage collection deletes it.
+                drop(self.store.delete(&path).await);
+                return Err(LoadError::from(full).into());
+            }
             Err(refused) => return Err(LoadError::from(refused).into()),
         }
         let manifest = Arc::new(manifest);

@@ -25,6 +25,7 @@ use crate::{
     map::MappedFile,
     metrics::Operation,
     paths::FOLDERS,
+    space::Space,
     store::directories::Directories,
 };
 
@@ -119,6 +120,7 @@ pub struct Store {
     is_plain: bool,
     /// Where [`Self::scratch`] has its files.
     scratch_folder: PathBuf,
+    space: Space,
 }
 
 enum Backing {
@@ -174,6 +176,7 @@ impl Store {
             backing: Backing::Local { files, directories },
             is_plain: false,
             scratch_folder: root.to_owned(),
+            space: Space::default(),
         })
     }
 
@@ -189,6 +192,7 @@ impl Store {
             objects,
             is_plain: false,
             scratch_folder,
+            space: Space::default(),
             backing: Backing::Remote {
                 cache: Some(opened),
                 conditional: AtomicBool::new(true),
@@ -203,6 +207,7 @@ impl Store {
             objects,
             is_plain: false,
             scratch_folder: std::env::temp_dir(),
+            space: Space::default(),
             backing: Backing::Remote {
                 cache: None,
                 conditional: AtomicBool::new(true),
@@ -359,6 +364,25 @@ impl Store {
         }
     }
 
+    /// Whether objects are files on a local disk.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        matches!(self.backing, Backing::Local { .. })
+    }
+
+    /// What the roles of this process know about the store's space.
+    #[must_use]
+    pub fn space(&self) -> &Space {
+        &self.space
+    }
+
+    pub(crate) fn cache(&self) -> Option<&Cache> {
+        match &self.backing {
+            Backing::Local { .. } => None,
+            Backing::Remote { cache, .. } => cache.as_ref(),
+        }
+    }
+
     /// Size of the local cache in bytes. `None` if objects are local files, which need none.
     #[must_use]
     pub fn cache_bytes_max(&self) -> Option<u64> {
@@ -499,7 +523,7 @@ impl Store {
         Arc::new(PrefixStore::new(Arc::clone(&self.objects), name))
     }
 
-    /// Deletes an object. Succeeds if there is none. Only garbage collection calls this.
+    /// Deletes an object. Succeeds if there is none.
     ///
     /// # Errors
     /// The store is unreachable. The object may or may not have been deleted.

@@ -4,11 +4,13 @@
 //! Changed and deleted rows are kept for [`Options::dead_rows_retention`], and for as long as an
 //! iterator that sees them is in use. An iterator counts as abandoned when the pause between two
 //! pages exceeds [`Options::iterator_pause_max`]. No iterator keeps rows for longer than
-//! [`Options::iterator_age_max`]. A backup that is being created counts as one.
+//! [`Options::iterator_age_max`]. A backup that is being created counts as one. A trim of the history
+//! shortens the retention, but not what iterators keep.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_meta::ProtectedTimestamp;
+use holdfast_restore::{DEAD_ROWS_MARGIN, Trimmed};
 use holdfast_runtime::Clock;
 use holdfast_types::{CollectionId, Failure, Timestamp};
 
@@ -23,6 +25,8 @@ const RENEWAL_MAX_MS: u64 = 60_000;
 pub(crate) struct DeadRows {
     /// No read is older than this, except those in `read_at`.
     retained_from: Timestamp,
+    /// The moments that were given up, and how far that may count.
+    trimmed: (Trimmed, Timestamp),
     /// For each collection that is being iterated, the earliest timestamp whose rows are kept.
     read_at: BTreeMap<CollectionId, Timestamp>,
 }
@@ -37,7 +41,10 @@ impl DeadRows {
     /// Rows of the collection that were deleted at or before this may be dropped.
     pub(crate) fn droppable(&self, collection: CollectionId) -> Timestamp {
         let read_at = self.read_at.get(&collection).copied();
-        read_at.unwrap_or(Timestamp::MAX).min(self.retained_from)
+        let trimmed = self.trimmed.0.before(collection).min(self.trimmed.1);
+        read_at
+            .unwrap_or(Timestamp::MAX)
+            .min(self.retained_from.max(trimmed))
     }
 }
 
@@ -62,6 +69,10 @@ fn evaluate(
     }
     let dead_rows = DeadRows {
         retained_from: Timestamp::from_unix_ms(ago(options.dead_rows_retention)),
+        trimmed: (
+            Trimmed::default(),
+            Timestamp::from_unix_ms(ago(DEAD_ROWS_MARGIN)),
+        ),
         read_at,
     };
     (dead_rows, abandoned)
@@ -72,7 +83,8 @@ impl CoordinatorService {
     pub(crate) async fn dead_rows(&self) -> Result<DeadRows, Failure> {
         let notes = self.parts.catalog.protected().await?;
         let now_ms = self.wall_clock().unix_ms();
-        let (dead_rows, abandoned) = evaluate(&self.options, &*self.parts.clock, notes);
+        let (mut dead_rows, abandoned) = evaluate(&self.options, &*self.parts.clock, notes);
+        dead_rows.trimmed.0 = self.restore.trimmed();
         let kept = Duration::from_millis(now_ms.saturating_sub(dead_rows.kept_from().unix_ms()));
         metrics::dead_rows_kept(kept.as_secs_f64());
         for note in &abandoned {

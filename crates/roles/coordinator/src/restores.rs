@@ -1,15 +1,19 @@
 //! The coordinator's part in backups and restores, which `holdfast-restore` runs.
 
-use std::sync::{Arc, Weak};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use holdfast_meta::{CollectionMeta, LoadSpec};
 use holdfast_node_api::coordinator::{
-    CollectionName, DefinitionsReply, DefinitionsRequest, OpenMomentRequest,
+    CollectionName, DefinitionsReply, DefinitionsRequest, OpenMomentRequest, PurgeHistoryRequest,
+    TrimHistoryRequest, TrimmedHistory,
 };
 use holdfast_restore::{Collections, RestoreService};
 use holdfast_runtime::Hlc;
-use holdfast_storage::{Manifest, gc::Pins};
+use holdfast_storage::Manifest;
 use holdfast_types::{
     ChannelId, CollectionId, Failure,
     backup::{BackupJob, BackupJobRequest, BackupTask},
@@ -22,7 +26,7 @@ pub(crate) fn service(
     options: &Options,
     parts: &Components,
     hlc: &Arc<Hlc>,
-    pins: Pins,
+
     coordinator: Weak<CoordinatorService>,
 ) -> Arc<RestoreService> {
     let options = holdfast_restore::Options {
@@ -47,7 +51,7 @@ pub(crate) fn service(
         release: parts.release.clone(),
         recovery: parts.recovery.clone(),
     };
-    RestoreService::new(options, parts, Arc::clone(hlc), pins, coordinator)
+    RestoreService::new(options, parts, Arc::clone(hlc), coordinator)
 }
 
 impl CoordinatorService {
@@ -60,6 +64,24 @@ impl CoordinatorService {
         request: BackupJobRequest,
     ) -> Result<BackupJob, Failure> {
         self.restore.backup_job_state(request).await
+    }
+
+    pub(crate) async fn trim_history(
+        &self,
+        request: &TrimHistoryRequest,
+    ) -> Result<TrimmedHistory, Failure> {
+        Box::pin(
+            self.restore
+                .trim_history(Duration::from_millis(request.keep_ms)),
+        )
+        .await
+    }
+
+    pub(crate) async fn purge_history(
+        &self,
+        request: &PurgeHistoryRequest,
+    ) -> Result<TrimmedHistory, Failure> {
+        Box::pin(self.restore.purge_history(request)).await
     }
 
     pub(crate) async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
@@ -91,6 +113,10 @@ impl Collections for CoordinatorService {
 
     fn announce_segments(&self, id: CollectionId) {
         self.announce_segments(id);
+    }
+
+    fn is_merging(&self) -> bool {
+        self.compactions.lock().counts() != (0, 0)
     }
 
     async fn begin_load(&self, id: CollectionId) -> Result<(), Failure> {

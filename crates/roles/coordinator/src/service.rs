@@ -10,17 +10,13 @@ use holdfast_meta::{Catalog, Channels, CollectionMeta};
 use holdfast_node_api::{QueryNode, StreamNode, Worker, coordinator::CollectionName};
 use holdfast_restore::{RecoveryOptions, RestoreService};
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
-use holdfast_storage::{
-    Manifest, Manifests, Store,
-    gc::{Collector, Pins},
-};
+use holdfast_storage::{Manifest, Manifests, Store};
 use holdfast_types::{CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp};
 use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
 use crate::{
-    compactions::Compactions, failures::Failures, gc, options::Options, restores,
-    worklist::Worklist,
+    compactions::Compactions, failures::Failures, options::Options, restores, worklist::Worklist,
 };
 
 /// How long the reading of a manifest waits for an object store that is down.
@@ -83,7 +79,6 @@ pub struct CoordinatorService {
     pub(crate) merge_failures: Mutex<Failures<(CollectionId, SegmentId)>>,
     pub(crate) fold_failures: Mutex<Failures<ShardId>>,
     pub(crate) compactions: Mutex<Compactions>,
-    pub(crate) collector: tokio::sync::Mutex<Collector>,
     /// Backups, restores and the recovery window.
     pub restore: Arc<RestoreService>,
 }
@@ -108,10 +103,8 @@ impl CoordinatorService {
         }
         hlc.observe(parts.catalog.snapshot().last_change());
         let (min, max) = (options.retry_min, options.retry_max);
-        let pins = Pins::default();
-        let collector = gc::collector(&options, Arc::clone(&parts.manifests), pins.clone());
         let service = Arc::new_cyclic(|this| Self {
-            restore: restores::service(&options, &parts, &hlc, pins, this.clone()),
+            restore: restores::service(&options, &parts, &hlc, this.clone()),
             hlc,
             load_lock: tokio::sync::Mutex::default(),
             cleanup_lock: tokio::sync::Mutex::default(),
@@ -122,7 +115,6 @@ impl CoordinatorService {
             merge_failures: Mutex::new(Failures::new(min, max)),
             fold_failures: Mutex::new(Failures::new(min, max)),
             compactions: Mutex::default(),
-            collector: tokio::sync::Mutex::new(collector),
             parts,
             options,
         });

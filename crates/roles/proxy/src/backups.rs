@@ -1,5 +1,6 @@
 //! Administrators' backup calls. The coordinator executes them.
 
+use holdfast_node_api::coordinator::{CollectionName, PurgeHistoryRequest, TrimHistoryRequest};
 use holdfast_proto::{
     admin::{
         self as pb,
@@ -149,6 +150,29 @@ fn destination(
     }
 }
 
+fn names_of_trim(trim: &pb::Trim) -> Names {
+    match trim.what.clone() {
+        Some(pb::trim::What::Purge(pb::CollectionName {
+            database,
+            collection,
+        })) => Names {
+            database,
+            collection,
+            subject: if trim.only_dropped {
+                "purge dropped"
+            } else {
+                "purge"
+            }
+            .to_owned(),
+        },
+        Some(pb::trim::What::KeepMs(ms)) => Names {
+            subject: format!("trim to {} s", ms / 1_000),
+            ..Names::default()
+        },
+        None => Names::default(),
+    }
+}
+
 pub(crate) fn names_of_job(job: &pb::JobId) -> Names {
     Names {
         subject: format!("job {}", job.id),
@@ -183,6 +207,52 @@ impl Backups for Proxy {
             self.coordinator.backup_job_state(request).await,
             event,
         )
+    }
+
+    async fn trim_history(
+        &self,
+        request: Request<pb::Trim>,
+    ) -> Result<Response<pb::Trimmed>, Status> {
+        let admitted = admit_admin(
+            self,
+            "TrimHistory",
+            Class::Definition,
+            request,
+            names_of_trim,
+        );
+        let (pb::Trim { what, only_dropped }, event) = admitted.await?;
+        let trimmed = match what {
+            Some(pb::trim::What::KeepMs(keep_ms)) => {
+                self.coordinator
+                    .trim_history(&TrimHistoryRequest { keep_ms })
+                    .await
+            }
+            Some(pb::trim::What::Purge(pb::CollectionName {
+                database,
+                collection,
+            })) => {
+                let name = CollectionName {
+                    database,
+                    collection,
+                };
+                self.coordinator
+                    .purge_history(&PurgeHistoryRequest { name, only_dropped })
+                    .await
+            }
+            None => Err(Failure::invalid("what: absent, or not known here")),
+        };
+        if let Some(event) = event {
+            event.done(
+                trimmed
+                    .as_ref()
+                    .map_or_else(|failure| failure.code.name(), |_| "ok"),
+            );
+        }
+        let trimmed = trimmed.map_err(|failure| status::tonic_status(&failure))?;
+        Ok(Response::new(pb::Trimmed {
+            freed_bytes: trimmed.freed_bytes,
+            begin: trimmed.begin,
+        }))
     }
 
     async fn cancel(&self, request: Request<pb::JobId>) -> Answer {

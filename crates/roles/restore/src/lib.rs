@@ -9,14 +9,17 @@
 //! | `jobs`    | tasks about backups, as durable jobs                              |
 //! | `backups` | making backups, and restoring from them                           |
 //! | `window`  | the recovery window: the state of collections at any moment of it |
-//! | `metrics` | metrics of schedules                                              |
+//! | `space`   | garbage collection, and the budget of the history                 |
+//! | `metrics` | metrics of schedules and of space                                              |
 
 mod backups;
 mod jobs;
 mod metrics;
 mod service;
+mod space;
 mod window;
 
 pub use backups::{restore_users, users_of};
 pub use service::{Collections, Components, Options, RestoreService, STORE_WAIT};
+pub use space::{DEAD_ROWS_MARGIN, Trimmed};
 pub use window::{RecoveryOptions, WINDOW, parse_window};

@@ -1,9 +1,10 @@
-//! Metrics of schedules.
+//! Metrics of schedules, and of the space in the store.
 
 use std::time::Duration;
 
 use holdfast_meta::{Schedule, ScheduleStatus};
-use metrics::gauge;
+use holdfast_storage::space::Usage;
+use metrics::{counter, gauge};
 
 /// Sets how old the newest good backup and trial of a schedule are, and how late the next ones.
 pub(crate) fn schedule(schedule: &Schedule, status: &ScheduleStatus, now_ms: u64) {
@@ -31,4 +32,22 @@ fn set_schedule(name: &str, kind: &'static str, age: f64, overdue: f64) {
     gauge!("holdfast_schedule_age_seconds", "schedule" => name.to_owned(), "kind" => kind).set(age);
     gauge!("holdfast_schedule_overdue_seconds", "schedule" => name.to_owned(), "kind" => kind)
         .set(overdue);
+}
+
+/// Sets what the store's bytes are used for.
+pub(crate) fn usage(usage: &Usage) {
+    for (purpose, bytes) in usage.by_purpose() {
+        gauge!("holdfast_store_bytes", "purpose" => purpose).set(bytes as f64);
+    }
+    gauge!("holdfast_disk_free_bytes").set(usage.disk.free as f64);
+    gauge!("holdfast_disk_bytes").set(usage.disk.total as f64);
+    let ms = usage.history_from.map_or(0, |from| {
+        usage.measured.unix_ms().saturating_sub(from.unix_ms())
+    });
+    gauge!("holdfast_history_seconds").set(Duration::from_millis(ms).as_secs_f64());
+}
+
+/// Counts the times that history was given up without a command.
+pub(crate) fn trims(reason: &'static str, count: u64) {
+    counter!("holdfast_history_trims_total", "reason" => reason).increment(count);
 }

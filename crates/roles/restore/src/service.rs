@@ -14,13 +14,14 @@ use holdfast_index::GraphBuilder;
 use holdfast_meta::{Catalog, Channels, CollectionMeta, LoadSpec};
 use holdfast_node_api::{QueryNode, StreamNode, coordinator::CollectionName};
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
-use holdfast_storage::{Manifest, Manifests, Store, gc::Pins, imported::Replays};
+use holdfast_storage::{Manifest, Manifests, Store, gc::Pins};
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp, backup::BackupJob};
 use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
 use crate::{
     backups::Moments,
+    space::Space,
     window::{RecoveryOptions, Window},
 };
 
@@ -49,6 +50,9 @@ pub trait Collections: Send + Sync {
 
     /// Announces that a collection may have indexes to build or segments to merge.
     fn announce_segments(&self, id: CollectionId);
+
+    /// Whether merges wait or run.
+    fn is_merging(&self) -> bool;
 
     /// Tells the query-nodes to load a collection.
     async fn begin_load(&self, id: CollectionId) -> Result<(), Failure>;
@@ -124,6 +128,7 @@ pub struct RestoreService {
     /// Objects that are needed although no manifest lists them.
     pub(crate) pins: Pins,
     pub(crate) window: Window,
+    pub(crate) space: Space,
     /// The moments that clients read.
     pub(crate) moments: Moments,
     /// The last answers to reads about backups, the newest first.
@@ -146,14 +151,15 @@ impl RestoreService {
         options: Options,
         parts: Components,
         hlc: Arc<Hlc>,
-        pins: Pins,
         coordinator: Weak<dyn Collections>,
     ) -> Arc<Self> {
+        let pins = Pins::default();
         let service = Arc::new(Self {
             hlc,
             coordinator,
             backup_reads: Mutex::default(),
             start_lock: tokio::sync::Mutex::default(),
+            space: Space::new(Arc::clone(&parts.manifests), pins.clone(), options.gc_grace),
             own_backups: OwnBackups::new(Arc::clone(&parts.store), pins.clone()),
             pins,
             window: Window::new(Arc::clone(&parts.manifests)),
@@ -178,21 +184,6 @@ impl RestoreService {
                 stop.run_until_cancelled(self.serve_moments()),
             );
         })
-    }
-
-    /// Pins what backups, snapshots and the window need. Call it before each search for garbage.
-    /// Returns from where the window replays the archive.
-    ///
-    /// # Errors
-    /// It is unknown what is needed, so nothing may be deleted.
-    pub async fn pin_needed_objects(&self) -> Result<Replays, Failure> {
-        if let Err(failure) = self.remove_dropped_snapshots().await {
-            tracing::warn!(error = %failure, "dropped snapshots could not be removed; it is tried again");
-        }
-        self.own_backups.keep().await.inspect_err(|failure| {
-            tracing::error!(error = %failure, "it is unknown what the backups in the server's own store need, so no unreachable objects are deleted; delete the backup if it is damaged");
-        })?;
-        self.keep_window().await
     }
 
     pub(crate) fn coordinator(&self) -> Result<Arc<dyn Collections>, Failure> {

@@ -53,6 +53,10 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::lineage::are_related;
 pub(crate) use self::states::concerns_one;
+pub(crate) use self::{
+    dropped::LATE_WRITES_MS,
+    retention::{Retained, Retention},
+};
 use self::{moments::Past, recording::Written};
 use crate::RestoreService;
 
@@ -70,25 +74,34 @@ pub struct RecoveryOptions {
     /// `recovery.window` of a collection takes precedence.
     #[serde(with = "humantime_serde")]
     pub window: Duration,
+    /// Limit for the bytes of history: the archive, and the files that only the window needs. Above
+    /// it, the oldest history is given up. With 0, there is no limit.
+    pub history_bytes_max: u64,
+    /// History younger than this is not given up for `history_bytes_max`, nor for a local disk that
+    /// fills up: writes are refused instead.
+    #[serde(with = "humantime_serde")]
+    pub window_min: Duration,
 }
 
 impl Default for RecoveryOptions {
     fn default() -> Self {
         Self {
             window: Duration::from_secs(24 * 3_600),
+            history_bytes_max: 0,
+            window_min: Duration::ZERO,
         }
     }
 }
 
 /// The history, and what this coordinator knows about it.
 pub(crate) struct Window {
-    history: History,
+    pub(crate) history: History,
     /// Held while a base is read and gets its timestamp, and while a change is recorded.
     written: tokio::sync::Mutex<Written>,
     /// Keeps what the bases need.
     roots: Mutex<Option<Pin>>,
-    /// The windows that dropped collections had.
-    dropped: Mutex<HashMap<CollectionId, Duration>>,
+    /// The dropped collections in the history.
+    dropped: Mutex<HashMap<CollectionId, Retained>>,
     /// The last listing for a change stream, whose readers ask often.
     listed: Mutex<Option<Arc<Past>>>,
     /// The first bases of the collections that no later base lacks.

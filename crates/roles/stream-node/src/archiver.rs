@@ -138,7 +138,7 @@ impl Archiver {
     ///
     /// # Cancel safety
     /// Cancel safe: the next call puts the records again.
-    async fn catch_up(&self) -> Result<(), Failure> {
+    pub(crate) async fn catch_up(&self) -> Result<(), Failure> {
         let _one_at_a_time = self.putting.lock().await;
         let archive = self.archive.get_or_try_init(|| self.open()).await?;
         let components = &self.channel.node.components;

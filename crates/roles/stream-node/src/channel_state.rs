@@ -110,6 +110,11 @@ impl ChannelState {
         }
     }
 
+    /// See [`RecentRequests::release`].
+    pub(crate) fn release_retries(&self, upto: Lsn) {
+        self.requests().release(upto);
+    }
+
     fn requests(&self) -> std::sync::MutexGuard<'_, RecentRequests> {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::DeletesAt;
 use holdfast_segment::{PastDeletes, SealedRows};
-use holdfast_storage::{Manifest, SegmentEntry, delete_log, paths};
+use holdfast_storage::{Manifest, SegmentEntry, Uncommitted, delete_log, paths};
 use holdfast_types::{Code, Failure, FileRole, ManifestVersion, Pk, PkList, ShardId, Timestamp};
 
 use crate::{
@@ -67,6 +67,7 @@ impl Flusher {
             ManifestVersion(0) => None,
             version => Some(self.manifests().load(shard.id, version).await?),
         };
+        let attempt = Uncommitted::new(self.store());
         let mut segments = Vec::new();
         let mut truncated = unflushed.truncated.unwrap_or_default();
         if let Some(base) = &base {
@@ -79,12 +80,17 @@ impl Flusher {
             truncated = truncated.max(base.truncated.unwrap_or_default());
             let deletes = self.deletes_since(base, &unflushed, truncated, at).await?;
             for entry in &base.segments {
-                segments.extend(self.past_segment(shard.id, entry, &deletes).await?);
+                segments.extend(
+                    self.past_segment(&attempt, shard.id, entry, &deletes)
+                        .await?,
+                );
             }
         }
         let rows = SealedRows::VisibleAt(at);
-        let stored = self.store_segments(shard.id, &unflushed.segments, rows, unflushed.lsn);
+        let stored =
+            self.store_segments(&attempt, shard.id, &unflushed.segments, rows, unflushed.lsn);
         segments.extend(stored.await?.entries);
+        attempt.keep();
         let now = Timestamp::from_unix_ms(self.clock().unix_ms());
         Manifest::exported(shard.id, segments, unflushed.lsn, at, now).map_err(Failure::internal)
     }
@@ -139,6 +145,7 @@ impl Flusher {
     /// A flushed segment as it was then; `None` if it had no visible rows.
     async fn past_segment(
         &self,
+        attempt: &Uncommitted,
         shard: ShardId,
         entry: &SegmentEntry,
         deletes: &Deletes,
@@ -156,7 +163,7 @@ impl Flusher {
             let name = |attempt| {
                 paths::segment_file(shard, entry.id, epoch, FIRST_ATTEMPT | attempt, role)
             };
-            past.set_deletes(self.put(name, file).await?, rows);
+            past.set_deletes(self.put(attempt, name, file).await?, rows);
         }
         Ok((past.live_rows() > 0).then_some(past))
     }

@@ -2,7 +2,8 @@
 //!
 //! A flush makes everything up to one position of the log durable in the object store. It writes
 //! segment files and the deletes that concern earlier segments, then a manifest version that lists
-//! both and says which position it covers. A crash before the commit leaves objects that no
+//! both and says which position it covers. A failed flush deletes its objects.
+//! A crash before the commit leaves objects that no
 //! manifest lists; garbage collection deletes them, and the log still has the rows.
 
 mod deletes;
@@ -21,7 +22,7 @@ use holdfast_runtime::{Backoff, Clock, Shutdown};
 use holdfast_segment::SealedRows;
 use holdfast_storage::{
     DeleteLogEntry, Manifest, ManifestEvent, Manifests, NextManifest, ObjectInfo, Store,
-    manifests::LoadError,
+    Uncommitted, manifests::LoadError,
 };
 use holdfast_types::{Code, Coded, Epoch, Failure, Lsn, ManifestVersion, ShardId, Timestamp};
 use tokio::sync::Notify;
@@ -84,6 +85,15 @@ impl Flusher {
 
     /// Flushes one shard, and returns the segments that became durable.
     pub(crate) async fn flush(&self, shard: &Shard) -> Result<Flushed, Failure> {
+        self.flush_without(shard, Timestamp::ZERO).await
+    }
+
+    /// The same, without the rows that died up to `dead_before` and that no iterator reads.
+    pub(crate) async fn flush_without(
+        &self,
+        shard: &Shard,
+        dead_before: Timestamp,
+    ) -> Result<Flushed, Failure> {
         let _one_at_a_time = shard.flushing.lock().await;
         self.channel.check_writable()?;
         let before = self.manifests().current(shard.id).await?;
@@ -116,21 +126,27 @@ impl Flusher {
             return Ok(nothing);
         };
         let started = self.clock().monotonic();
-        let oldest_read = self.oldest_read(shard.id, &cut).await;
+        let oldest_read = self.oldest_read(shard.id, &cut, dead_before).await;
         let rows = SealedRows::Readable { oldest_read };
-        let (imported, unwritten) = self.adopt_imported(shard.id, &cut).await?;
-        let stored = self.store_segments(shard.id, &unwritten, rows, cut.lsn);
-        let mut stored = stored.await?;
-        stored.entries.extend(imported);
-        let entries = &stored.entries;
+        // First, because a damaged file of an earlier segment fails it.
         let mut key_files = self.recent.take_key_files(shard.id);
         let log = self
             .store_deletes(shard.id, before.as_deref(), &cut, &mut key_files)
             .await?;
+        let attempt = Uncommitted::new(self.store());
+        if let Some(log) = &log {
+            attempt.add(&log.object);
+        }
+        let (imported, unwritten) = self.adopt_imported(&attempt, shard.id, &cut).await?;
+        let stored = self.store_segments(&attempt, shard.id, &unwritten, rows, cut.lsn);
+        let mut stored = stored.await?;
+        stored.entries.extend(imported);
+        let entries = &stored.entries;
         let created = Timestamp::from_unix_ms(self.clock().unix_ms());
-        let manifest = self
+        let is_owner = self.channel.claim.unchanged();
+        let commit = self
             .manifests()
-            .update_while(&self.channel.claim.unchanged(), shard.id, |current| {
+            .update_while(&is_owner, shard.id, |current| {
                 Ok::<_, Failure>(Some(next_manifest(
                     current,
                     self.channel.epoch,
@@ -139,7 +155,9 @@ impl Flusher {
                     &stored,
                     log.as_ref(),
                 )))
-            })
+            });
+        let manifest = attempt
+            .commit(self.manifests(), shard.id, Box::pin(commit))
             .await?;
         if let Some(manifest) = &manifest {
             self.recent
@@ -168,16 +186,15 @@ impl Flusher {
     /// its name.
     pub(crate) async fn put(
         &self,
+        attempt: &Uncommitted,
         name: impl Fn(u32) -> holdfast_storage::ObjectPath,
         bytes: bytes::Bytes,
     ) -> Result<ObjectInfo, Failure> {
         // Take a new number each time instead of counting the attempts: an earlier process may have
         // used up the first ones.
-        let attempt = self.channel.next_attempt();
-        self.store()
-            .put(&name(attempt), bytes)
-            .await
-            .map_err(Failure::from)
+        Ok(attempt
+            .put(&name(self.channel.next_attempt()), bytes)
+            .await?)
     }
 
     /// Flushes the shards that need it, when woken and at regular intervals, until shutdown.
@@ -226,8 +243,6 @@ impl Flusher {
                     continue;
                 }
                 let done = tokio::select! {
-                    // Objects that were written by then and are in no manifest are deleted as
-                    // garbage.
                     () = shutdown.triggered() => return,
                     done = self.flush(&shard) => done,
                 };

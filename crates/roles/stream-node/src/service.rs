@@ -2,6 +2,7 @@
 
 mod calls;
 mod points;
+mod space;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -57,6 +58,8 @@ pub struct StreamNodeService {
     node: Arc<Node>,
     supervisors: RwLock<BTreeMap<ChannelId, Arc<ChannelSupervisor>>>,
     replayed: u64,
+    /// Whether it is part of a standalone server.
+    is_alone: bool,
     shutdown: Shutdown,
 }
 
@@ -74,6 +77,7 @@ impl StreamNodeService {
             node: Node::new(owner, options, components),
             supervisors: RwLock::default(),
             replayed: 0,
+            is_alone: false,
             shutdown: shutdown.clone(),
         }
     }
@@ -91,6 +95,7 @@ impl StreamNodeService {
         shutdown: &Shutdown,
     ) -> Result<Self, Failure> {
         let mut service = Self::new(owner, options, components, shutdown);
+        service.is_alone = true;
         for &id in channels {
             if options.archive {
                 restore_log(id, &service.node).await?;

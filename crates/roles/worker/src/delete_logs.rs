@@ -9,7 +9,8 @@ use holdfast_node_api::worker::JobOutcome;
 use holdfast_scan::DeletesAt;
 use holdfast_segment::PastDeletes;
 use holdfast_storage::{
-    DeleteLogEntry, Manifest, NextManifest, ObjectInfo, SegmentEntry, delete_log, paths,
+    DeleteLogEntry, Manifest, NextManifest, ObjectInfo, SegmentEntry, Uncommitted, delete_log,
+    paths,
 };
 use holdfast_types::{Failure, FileRole, Lsn, Pk, PkList, SegmentId, ShardId, Timestamp};
 use metrics::counter;
@@ -54,13 +55,14 @@ impl WorkerService {
         let _memory = self.reserve(bytes.saturating_mul(MEMORY_PER_BYTE)).await?;
         let all = self.read_deletes(logs).await?;
         let attempt = FIRST_ATTEMPT | self.next_id().await? as u32;
+        let files = Uncommitted::new(&self.parts.store);
         let mut folded = HashMap::new();
         for entry in manifest.segments.iter().filter(|s| s.deletes_lsn < upto) {
             let mut deletes = None;
             if let Some(PastDeletes { file, rows }) = self.new_deletes(entry, &all).await? {
                 let role = FileRole::Deletes;
                 let path = paths::segment_file(shard, entry.id, self.parts.epoch, attempt, role);
-                let object = self.parts.store.put(&path, file).await?;
+                let object = files.put(&path, file).await?;
                 deletes = Some((object, rows));
             }
             let from = entry.deletes_lsn;
@@ -68,7 +70,8 @@ impl WorkerService {
         }
         let created = self.now();
         let next = |current: Option<&Manifest>| with_folded(current, &folded, upto, created);
-        if let Err(failure) = self.parts.manifests.update(shard, next).await {
+        let commit = Box::pin(self.parts.manifests.update(shard, next));
+        if let Err(failure) = files.commit(&self.parts.manifests, shard, commit).await {
             return obsolete_or(failure).map(|()| JobOutcome::Obsolete);
         }
         counter!("holdfast_worker_delete_logs_folded_total").increment(logs.len() as u64);

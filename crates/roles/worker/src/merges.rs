@@ -13,7 +13,9 @@ use holdfast_node_api::worker::{Compacted, CompactionJob, JobOutcome};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
 use holdfast_segment::{Merge, SealedSegment, SegmentFiles};
-use holdfast_storage::{FileEntry, Manifest, NextManifest, SegmentEntry, Store, paths};
+use holdfast_storage::{
+    FileEntry, Manifest, NextManifest, SegmentEntry, Store, Uncommitted, paths,
+};
 use holdfast_types::{Failure, Lsn, PartitionId, Pk, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
@@ -147,10 +149,18 @@ impl WorkerService {
             (_, [only]) => only.clustering_run,
             _ => None,
         };
+        let attempt = Uncommitted::new(store);
         let mut targets = Vec::with_capacity(parts.len());
         let mut partitions = partitions.into_iter();
         for part in parts {
-            let storing = self.store_part(&meta, job.shard, &sources, manifest.covers_lsn, part);
+            let storing = self.store_part(
+                &attempt,
+                &meta,
+                job.shard,
+                &sources,
+                manifest.covers_lsn,
+                part,
+            );
             let target = SegmentEntry {
                 clustering_run,
                 ..storing.await?
@@ -158,12 +168,10 @@ impl WorkerService {
             targets.push(target.in_partitions(partitions.next().unwrap_or_default()));
         }
         let created = self.now();
-        let committed = manifests
-            .update(job.shard, |current| {
-                with_merged_segments(current, &sources, &targets, dropped, created)
-            })
-            .await;
-        match committed {
+        let commit = manifests.update(job.shard, |current| {
+            with_merged_segments(current, &sources, &targets, dropped, created)
+        });
+        match attempt.commit(manifests, job.shard, Box::pin(commit)).await {
             Ok(manifest) => {
                 let took = self.parts.clock.monotonic().saturating_sub(started);
                 counter!("holdfast_worker_compactions_total").increment(1);
@@ -245,6 +253,7 @@ impl WorkerService {
     /// Stores a new segment with its indexes, and returns its entry for the manifest.
     async fn store_part(
         &self,
+        attempt: &Uncommitted,
         meta: &CollectionMeta,
         shard: ShardId,
         sources: &[SegmentEntry],
@@ -256,7 +265,7 @@ impl WorkerService {
         let mut stored = Vec::with_capacity(files.len());
         for file in files {
             let path = paths::segment_file(shard, id, self.parts.epoch, 0, file.role);
-            let object = self.parts.store.put(&path, file.bytes).await?;
+            let object = attempt.put(&path, file.bytes).await?;
             stored.push(FileEntry {
                 role: file.role,
                 object,
@@ -265,7 +274,10 @@ impl WorkerService {
         let mut indexes = Vec::with_capacity(part.indexes.len());
         for (index, bytes) in part.indexes {
             if let Some(definition) = meta.segment_index(index) {
-                indexes.push(self.store_index(shard, id, definition, bytes).await?);
+                indexes.push(
+                    self.store_index(attempt, shard, id, definition, bytes)
+                        .await?,
+                );
             }
         }
         Ok(SegmentEntry {

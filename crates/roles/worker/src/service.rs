@@ -12,7 +12,7 @@ use holdfast_node_api::{
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
 use holdfast_segment::{GraphOptions, IndexBuild};
-use holdfast_storage::{IndexEntry, Manifest, Manifests, NextManifest, Store, paths};
+use holdfast_storage::{IndexEntry, Manifest, Manifests, NextManifest, Store, Uncommitted, paths};
 use holdfast_types::{Code, CollectionId, Epoch, Failure, IndexId, SegmentId, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
@@ -108,6 +108,7 @@ impl WorkerService {
     /// Stores an index file, and returns its entry for the manifest.
     pub(crate) async fn store_index(
         &self,
+        attempt: &Uncommitted,
         shard: ShardId,
         segment: SegmentId,
         definition: SegmentIndex<'_>,
@@ -120,7 +121,7 @@ impl WorkerService {
             field: definition.field(),
             kind: holdfast_scan::index_kind_name(definition).to_owned(),
             build: number,
-            object: self.parts.store.put(&path, bytes).await?,
+            object: attempt.put(&path, bytes).await?,
         })
     }
 
@@ -173,15 +174,15 @@ impl WorkerService {
         });
         let (bytes, _memory) = progress::logging(building, &done, job.segment, rows).await??;
         let size = bytes.len();
+        let attempt = Uncommitted::new(store);
         let index = self
-            .store_index(job.shard, job.segment, definition, bytes)
+            .store_index(&attempt, job.shard, job.segment, definition, bytes)
             .await?;
         let created = self.now();
-        let outcome = manifests
-            .update(job.shard, |current| {
-                with_index(current, job.segment, &index, created)
-            })
-            .await;
+        let commit = manifests.update(job.shard, |current| {
+            with_index(current, job.segment, &index, created)
+        });
+        let outcome = attempt.commit(manifests, job.shard, Box::pin(commit)).await;
         let took = self.parts.clock.monotonic().saturating_sub(started);
         match outcome {
             Ok(_) => {

@@ -133,6 +133,7 @@ impl World {
             release: "test".to_owned(),
             recovery: holdfast_coordinator::RecoveryOptions {
                 window: std::time::Duration::ZERO,
+                ..Default::default()
             },
         };
         let options = holdfast_coordinator::Options::default();

@@ -181,6 +181,7 @@ impl World {
             release: "test".to_owned(),
             recovery: RecoveryOptions {
                 window: Duration::from_millis(WINDOW_MS.unsigned_abs()),
+                ..Default::default()
             },
         };
         // It merges and folds nothing by itself, so that garbage is collected while nothing is being

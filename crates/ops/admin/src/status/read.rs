@@ -269,6 +269,7 @@ impl Cluster {
             coordinator: etcd.coordinator.clone(),
             channels: self.channels(&etcd.overrides),
             second_bucket: (self.answers()).find_map(|(_, s)| s.report.second_bucket.clone()),
+            storage: (self.answers()).find_map(|(_, s)| s.report.storage.clone()),
             collections: self.collections(),
             rows_problem: match &self.row_counts {
                 Err(problem) => Some(problem.clone()),

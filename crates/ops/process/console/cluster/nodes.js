@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import { bytes, count, duration, number } from "../lib/format.js";
 import { load } from "../lib/loading.js";
 import { hrefOf } from "../lib/route.js";
-import { badge, card, empty, heading, muted, notice, pagedTable, stats } from "../lib/widgets.js";
+import { badge, card, empty, heading, muted, notice, pagedTable, stats, time } from "../lib/widgets.js";
 import { memoryCard } from "./metrics.js";
 
 const PROBLEMS_MAX = 10;
@@ -25,6 +25,7 @@ function problems(status) {
     status.damaged_logs?.length &&
       `${count(status.damaged_logs.length, "log")} with damaged metadata: see holdfast ctl status.`,
     ...status.problems.map(({ name, problem }) => `${name}: ${problem}`),
+    status.storage?.warning && `Storage: ${status.storage.warning}.`,
     status.rows_problem && `Row counts are missing: ${status.rows_problem}`,
   ].filter((problem) => typeof problem === "string");
 }
@@ -117,6 +118,26 @@ function replicaTable(status, place) {
   );
 }
 
+/** @param {NonNullable<ClusterStatus["storage"]>} it */
+function storageCard(it) {
+  return card("Storage", [
+    stats([
+      ["Live", bytes(it.live_bytes)],
+      ["Dead rows", bytes(it.dead_rows_bytes)],
+      ["Window", bytes(it.window_bytes)],
+      ["Archive", bytes(it.archive_bytes)],
+      ["Backups", bytes(it.backups_bytes)],
+      ["Garbage", bytes(it.garbage_bytes)],
+    ]),
+    muted(
+      `The local disk has ${bytes(it.disk_free_bytes)} free of ${bytes(it.disk_bytes)}. `,
+      it.history_bytes_max !== null && `Window and archive may take ${bytes(it.history_bytes_max)}. `,
+      it.history_from !== null && ["History since ", time(Date.parse(it.history_from)), ". "],
+      ["Measured ", time(Date.parse(it.measured)), "."],
+    ),
+  ]);
+}
+
 /** @type {Page} */
 export function nodesPage() {
   const [channels, replicas] = [{ page: 0 }, { page: 0 }];
@@ -133,6 +154,7 @@ export function nodesPage() {
       found.slice(0, PROBLEMS_MAX).map((problem) => notice(problem, "warn")),
       found.length > PROBLEMS_MAX && notice("holdfast ctl status lists the other problems.", "warn"),
       h("div", { class: "columns" }, zoneCards(status)),
+      status.storage && storageCard(status.storage),
       card("Channels", channelTable(status, channels)),
       card("Replicas", replicaTable(status, replicas)),
     ];

@@ -100,7 +100,11 @@ impl Archive {
 
     fn garbage(&self, listing: &Listing, unneeded: Lsn) -> Vec<Name> {
         let mut garbage = listing.superseded.clone();
-        let old = listing.files.iter().filter(|file| file.last <= unneeded);
+        let old = listing
+            .files
+            .iter()
+            .chain(&listing.filtered)
+            .filter(|file| file.last <= unneeded);
         garbage.extend(old.map(|file| file.name));
         let old = listing.marks.iter().rev().skip(MARKS_KEPT);
         garbage.extend(old.map(|(_, name)| *name));

@@ -9,7 +9,7 @@ use holdfast_types::Lsn;
 use super::{
     Archive, Listing,
     listing::ends,
-    names::{self, Folder, Kind, Name},
+    names::{self, Folder, Name},
 };
 use crate::StorageError;
 
@@ -71,7 +71,8 @@ impl Archive {
         let mut begin = first_for(&folders, from);
         let end = folders.len().min((begin + 2).saturating_add(ahead));
         let mut names = self.files_in(&folders[begin..end]).await?;
-        let reaches_back = |(name, _): &(Name, u64)| matches!(name.kind, Kind::Records { first, .. } if first <= from);
+        let reaches_back =
+            |(name, _): &(Name, u64)| name.span().is_some_and(|(first, _)| first <= from);
         // A crash may leave an empty directory.
         while begin > 0 && !names.iter().any(reaches_back) {
             begin -= 1;

@@ -23,6 +23,8 @@ pub struct Listing {
     pub(super) files: Vec<File>,
     /// Files whose records are all in one of [`Self::files`].
     pub(super) superseded: Vec<Name>,
+    /// Files from which records were removed. For most readers they are a gap.
+    pub(super) filtered: Vec<File>,
     /// Flush marks, in order.
     pub(super) marks: Vec<(Lsn, Name)>,
     /// The last position that is shared with earlier eras.
@@ -49,20 +51,35 @@ impl Listing {
                         last: last.min(end),
                     });
                 }
+                (Kind::Filtered { first, last, .. }, Some(end)) if first <= end => {
+                    let last = last.min(end);
+                    listing.filtered.push(File {
+                        name,
+                        size,
+                        first,
+                        last,
+                    });
+                }
                 (Kind::Mark(lsn), Some(end)) if lsn <= end => listing.marks.push((lsn, name)),
                 (Kind::Fork { last, .. }, _) if name.era == era => listing.fork = last,
                 _ => listing.earlier.push(name),
             }
         }
         listing.marks.sort_by_key(|(lsn, name)| (*lsn, name.era));
+        listing.add(files);
+        listing
+    }
+
+    /// Adds to [`Self::files`].
+    pub(super) fn add(&mut self, mut files: Vec<File>) {
+        files.append(&mut self.files);
         files.sort_by_key(|file| (file.first, Reverse((file.last, file.name.era))));
         for file in files {
-            match listing.files.last() {
-                Some(before) if before.last >= file.last => listing.superseded.push(file.name),
-                _ => listing.files.push(file),
+            match self.files.last() {
+                Some(before) if before.last >= file.last => self.superseded.push(file.name),
+                _ => self.files.push(file),
             }
         }
-        listing
     }
 
     /// The last position that was archived, even if its file was deleted; 0 if there is none.
@@ -115,7 +132,7 @@ impl Listing {
 pub(super) fn ends(mut era: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Lsn> {
     let forks = names.iter().filter_map(|(name, _)| match name.kind {
         Kind::Fork { parent, last } => Some((name.era, (parent, last))),
-        Kind::Records { .. } | Kind::Mark(_) => None,
+        Kind::Records { .. } | Kind::Filtered { .. } | Kind::Mark(_) => None,
     });
     let forks: BTreeMap<u64, (u64, Lsn)> = forks.collect();
     let mut end = Lsn(u64::MAX);

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! archive/<channel>/<era>.<start>/<first>-<last>  records, in a folder that begins at `start`
+//! archive/<channel>/<era>.<start>/<first>-<last>.filtered  the same, with placeholders for some
 //! archive/<channel>/<era>.flushed.<position>      a flush mark
 //! archive/<channel>/<era>.fork.<era>.<last>       that era's objects up to `last` belong to this one
 //! ```
@@ -19,6 +20,7 @@ pub const FOLDER: &str = "archive";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Records { start: Lsn, first: Lsn, last: Lsn },
+    Filtered { start: Lsn, first: Lsn, last: Lsn },
     Mark(Lsn),
     Fork { parent: u64, last: Lsn },
 }
@@ -67,10 +69,13 @@ impl Name {
                 parent: parent.parse().ok().filter(|parent| *parent < era)?,
                 last: position(last)?,
             },
-            [start, first, last] => {
+            [start, first, last] | [start, first, last, "filtered"] => {
                 let (start, first, last) = (position(start)?, position(first)?, position(last)?);
                 let is_valid = [Lsn(1), start, first, last].is_sorted();
-                is_valid.then_some(Kind::Records { start, first, last })?
+                is_valid.then_some(match rest.len() {
+                    3 => Kind::Records { start, first, last },
+                    _ => Kind::Filtered { start, first, last },
+                })?
             }
             _ => return None,
         };
@@ -79,11 +84,21 @@ impl Name {
         (name.to_string() == text).then_some(name)
     }
 
+    /// The first and the last position in a file of records.
+    pub(super) fn span(self) -> Option<(Lsn, Lsn)> {
+        match self.kind {
+            Kind::Records { first, last, .. } | Kind::Filtered { first, last, .. } => {
+                Some((first, last))
+            }
+            Kind::Mark(_) | Kind::Fork { .. } => None,
+        }
+    }
+
     /// The folder of a file of records.
     pub(super) fn folder(self) -> Option<Folder> {
         let Self { channel, era, kind } = self;
         match kind {
-            Kind::Records { start, .. } => Some(Folder {
+            Kind::Records { start, .. } | Kind::Filtered { start, .. } => Some(Folder {
                 channel,
                 era,
                 start,
@@ -113,6 +128,9 @@ impl fmt::Display for Name {
         match self.kind {
             Kind::Records { start, first, last } => {
                 write!(f, "{:020}/{:020}-{:020}", start.0, first.0, last.0)
+            }
+            Kind::Filtered { start, first, last } => {
+                write!(f, "{:020}/{:020}-{:020}.filtered", start.0, first.0, last.0)
             }
             Kind::Mark(lsn) => write!(f, "flushed.{:020}", lsn.0),
             Kind::Fork { parent, last } => write!(f, "fork.{parent:010}.{:020}", last.0),

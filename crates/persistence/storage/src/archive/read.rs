@@ -7,7 +7,7 @@ use futures::{
 use holdfast_types::Lsn;
 
 use super::{Archive, ArchiveError, ArchivedRecord, Listing, codec, compute, listing::File};
-use crate::{StorageError, archive::names::Kind};
+use crate::StorageError;
 
 /// Maximum files that are read concurrently.
 const READS: usize = 32;
@@ -44,7 +44,7 @@ impl Archive {
         let mut listings = 0;
         loop {
             listings += 1;
-            let known = match listing.take() {
+            let mut known = match listing.take() {
                 Some(known) => known,
                 // Before records are called missing, they are looked for in all folders.
                 None if listings == LISTINGS_MAX => self.list().await?,
@@ -53,6 +53,7 @@ impl Archive {
                     self.list_some(&overview, next, FOLDERS_AHEAD).await?
                 }
             };
+            self.admit_filtered(&mut known);
             match self.read_listed(&known, next).await {
                 // A gap is rechecked too: a listing is not a snapshot of the store.
                 Err(
@@ -95,7 +96,7 @@ impl Archive {
         match self.read_files(&files[..count], next, &mut records).await {
             Err(error) if records.is_empty() => Err(error.into()),
             // The next batch begins with the file that failed.
-            _ => Ok(records),
+            _ => self.before_removed(records),
         }
     }
 
@@ -116,7 +117,7 @@ impl Archive {
         Ok(())
     }
 
-    async fn read_file(&self, file: File) -> Result<Vec<ArchivedRecord>, StorageError> {
+    pub(super) async fn read_file(&self, file: File) -> Result<Vec<ArchivedRecord>, StorageError> {
         let name = file.name.to_string();
         let bytes = self.store.get_named(&name).await?;
         let decoded = compute(&name, bytes.len(), move || codec::decode_records(&bytes)).await?;
@@ -125,8 +126,7 @@ impl Archive {
             found.records[0].lsn,
             found.records[found.records.len() - 1].lsn,
         );
-        let is_named =
-            matches!(file.name.kind, Kind::Records { first, last, .. } if (first, last) == span);
+        let is_named = file.name.span() == Some(span);
         if !is_named || (found.channel, found.era) != (self.channel, file.name.era) {
             let problem = "it has other records than its name says";
             return Err(StorageError::damaged(&name, problem));

@@ -5,7 +5,7 @@
 //! have pinned are never evicted.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{HashMap, HashSet, VecDeque},
     fmt, fs, io,
     path::{Path, PathBuf},
     sync::{
@@ -190,6 +190,39 @@ impl Blocks {
         let bytes = (released * SLOT_BYTES) as u64;
         self.copies.lock().release_for_blocks(bytes);
         Ok(released > 0)
+    }
+
+    /// The objects that have blocks on the disk.
+    pub(super) fn objects(&self) -> HashSet<Digest> {
+        let index = self.index.lock();
+        let blocks = index.probation.iter().chain(&index.protected);
+        blocks.map(|block| block.key.0).collect()
+    }
+
+    /// Evicts the unpinned blocks of these objects, and clears all free slots. Waits for the disk.
+    pub(super) fn erase(&self, objects: &HashSet<Digest>) -> io::Result<()> {
+        let mut free = self.free.lock();
+        let mut index = self.index.lock();
+        let mut evicted = Vec::new();
+        let mut stays = |block: &Arc<CachedBlock>| {
+            let stays = !objects.contains(&block.key.0) || is_pinned(block);
+            evicted.extend((!stays).then(|| Arc::clone(block)));
+            stays
+        };
+        index.probation.retain(&mut stays);
+        index.protected.retain(&mut stays);
+        for block in evicted {
+            index.forget(&block);
+            if let Place::Disk(extent) = &block.place {
+                free.allocated.extend(&extent.slots);
+            }
+        }
+        drop(index);
+        let released = self.file.release(&mut free, usize::MAX)?;
+        self.copies
+            .lock()
+            .release_for_blocks((released * SLOT_BYTES) as u64);
+        Ok(())
     }
 
     /// Takes free slots. More come from the unused part of the limit, from whole files that are not

@@ -64,6 +64,10 @@ impl SlotFile {
         for (offset, part) in runs(slots, 0..bytes.len()) {
             file.write_all_at(&bytes[part], offset)?;
         }
+        // The rest of the last slot may have rows of an earlier block, which are to be erased some day.
+        for (offset, rest) in runs(slots, bytes.len()..bytes.len().next_multiple_of(SLOT_BYTES)) {
+            file.write_all_at(&[0; SLOT_BYTES][..rest.len()], offset)?;
+        }
         Ok(Extent {
             slots: slots.into(),
             checksums: bytes.chunks(PAGE_BYTES).map(crc32c::crc32c).collect(),

@@ -1,5 +1,8 @@
 //! Lists the objects, calls [`plan`] and deletes.
 
+mod prompt;
+mod usage;
+
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,
@@ -9,6 +12,7 @@ use std::{
 use futures::TryStreamExt;
 use holdfast_types::{Code, Coded, CollectionId, Lsn};
 
+pub use self::prompt::Reclaimed;
 use super::{AgedObject, Condemned, Evidence, Pins, Plan, plan};
 use crate::{
     Manifests, ObjectInfo, ObjectPath, StorageError,
@@ -71,7 +75,7 @@ pub struct Report {
     pub staged: usize,
 }
 
-/// Garbage collection of objects. Nothing else deletes them. Only one may run per cluster.
+/// Garbage collection of objects. Nothing else deletes committed ones. Only one may run per cluster.
 #[derive(Debug)]
 pub struct Collector {
     pub(super) manifests: Arc<Manifests>,
@@ -79,6 +83,8 @@ pub struct Collector {
     policy: Policy,
     condemned: Condemned,
     window: Replays,
+    /// What the last pass has left, so that measuring a bucket needs no listing.
+    sizes: Option<HashMap<ObjectPath, u64>>,
 }
 
 impl Collector {
@@ -91,6 +97,7 @@ impl Collector {
             policy,
             condemned: Condemned::new(),
             window: Replays::default(),
+            sizes: None,
         }
     }
 
@@ -113,7 +120,9 @@ impl Collector {
         // In this order: a commit between the two is either in the evidence, or its objects are
         // young.
         let objects = self.list(now).await?;
-        let (evidence, damaged) = self.evidence(&objects, now).await?;
+        let (evidence, damaged) = self
+            .evidence(&objects, now, self.policy.version_age_max)
+            .await?;
         let Plan {
             mut delete,
             condemned,
@@ -124,17 +133,7 @@ impl Collector {
             tracing::error!(%shard, "the shard's manifests are newer than its pointer, so the metadata store has lost commits; none of the shard's objects are deleted");
         }
         self.condemned = condemned;
-        if !delete.is_empty() && self.manifests.are_superseded().await? {
-            tracing::error!(
-                "`holdfast bootstrap` has replaced the metadata of this object store, so these are out of date: nothing is deleted by them"
-            );
-            delete.clear();
-        }
-        for path in &delete {
-            self.manifests.evict(path);
-            self.manifests.store().delete(path).await?;
-            tracing::debug!(%path, "unreachable object deleted");
-        }
+        self.delete(&objects, &mut delete).await?;
         let staged = self
             .manifests
             .store()
@@ -154,6 +153,31 @@ impl Collector {
             tracing::info!(?report, "unreachable objects deleted");
         }
         Ok(report)
+    }
+
+    /// Deletes some of the listed objects, and returns their bytes. Clears `delete` if it may not.
+    async fn delete(
+        &mut self,
+        listed: &[AgedObject],
+        delete: &mut Vec<ObjectPath>,
+    ) -> Result<u64, LoadError> {
+        if !delete.is_empty() && self.manifests.are_superseded().await? {
+            tracing::error!(
+                "`holdfast bootstrap` has replaced the metadata of this object store, so these are out of date: nothing is deleted by them"
+            );
+            delete.clear();
+        }
+        let sizes = self
+            .sizes
+            .insert(listed.iter().map(|it| (it.path.clone(), it.size)).collect());
+        let mut bytes = 0;
+        for path in &*delete {
+            self.manifests.evict(path);
+            self.manifests.store().delete(path).await?;
+            bytes += sizes.remove(path).unwrap_or(0);
+            tracing::debug!(%path, "unreachable object deleted");
+        }
+        Ok(bytes)
     }
 
     async fn list(&self, now: Now) -> Result<Vec<AgedObject>, LoadError> {
@@ -177,6 +201,7 @@ impl Collector {
         &self,
         objects: &[AgedObject],
         now: Now,
+        version_age_max: Duration,
     ) -> Result<(Evidence, usize), LoadError> {
         let mut damaged = 0;
         let mut evidence = Evidence::default();
@@ -192,7 +217,10 @@ impl Collector {
                 revived.insert(shard.collection);
                 continue;
             }
-            match self.mark_reachable(newest, now, &mut evidence).await {
+            match self
+                .mark_reachable(newest, now, version_age_max, &mut evidence)
+                .await
+            {
                 // Without evidence, nothing of this shard is deleted. The other shards need not
                 // wait.
                 Err(error) if error.code() == Code::Corrupt => {
@@ -225,6 +253,7 @@ impl Collector {
         &self,
         newest: ObjectInfo,
         now: Now,
+        version_age_max: Duration,
         evidence: &mut Evidence,
     ) -> Result<Lsn, LoadError> {
         let manifest = self.manifests.manifest(&newest).await?;
@@ -240,7 +269,7 @@ impl Collector {
             };
             let replaced =
                 Duration::from_millis(now.unix_ms.saturating_sub(manifest.created.unix_ms()));
-            if kept >= self.policy.versions_max || replaced > self.policy.version_age_max {
+            if kept >= self.policy.versions_max || replaced > version_age_max {
                 break;
             }
             let object = previous.object.clone();

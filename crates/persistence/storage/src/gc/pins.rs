@@ -66,6 +66,14 @@ impl Pins {
     }
 }
 
+impl Pin {
+    /// The objects that it keeps.
+    #[must_use]
+    pub fn paths(&self) -> &[ObjectPath] {
+        &self.paths
+    }
+}
+
 impl Drop for Pin {
     fn drop(&mut self) {
         let mut pinned = self.pins.0.lock();

@@ -5,6 +5,7 @@
 //! history/<era>/<timestamp>.base.<id>        a base of one collection
 //! history/<era>/<timestamp>.collection.<id>  a collection before a change
 //! history/<era>/<timestamp>.database.<id>    a database before a change
+//! history/<era>/<timestamp>.purge.<id>       earlier moments of a collection were purged
 //! history/<era>/<timestamp>.gap.<timestamp>  changes since the second timestamp are not dated
 //! ```
 //!
@@ -40,6 +41,8 @@ pub enum Kind {
     /// Definitions changed after this timestamp, and it is unknown when. Those changes have the
     /// timestamp of the entry.
     Gap(Timestamp),
+    /// The earlier moments of this collection were purged. The object is empty.
+    Purge(CollectionId),
 }
 
 /// An object of the history.
@@ -60,6 +63,7 @@ impl Entry {
             Kind::Base(Some(id)) => format!("base.{}", id.0),
             Kind::Change(Subject::Collection(id)) => format!("collection.{}", id.0),
             Kind::Change(Subject::Database(id)) => format!("database.{}", id.0),
+            Kind::Purge(id) => format!("purge.{}", id.0),
             Kind::Gap(after) => format!("gap.{:020}", after.0),
         };
         format!("{FOLDER}/{era:010}/{:020}.{kind}", self.ts.0)
@@ -76,6 +80,7 @@ impl Entry {
             ["base", id] => Kind::Base(Some(CollectionId(id.parse().ok()?))),
             ["collection", id] => Kind::Change(Subject::Collection(CollectionId(id.parse().ok()?))),
             ["database", id] => Kind::Change(Subject::Database(DatabaseId(id.parse().ok()?))),
+            ["purge", id] => Kind::Purge(CollectionId(id.parse().ok()?)),
             ["gap", after] => Kind::Gap(Timestamp(after.parse().ok()?)),
             _ => return None,
         };
@@ -148,11 +153,19 @@ impl Listing {
         bases
     }
 
+    /// The moments of a collection before this were purged; zero if none were.
+    #[must_use]
+    pub fn purged(&self, id: CollectionId) -> Timestamp {
+        self.of_kind(Kind::Purge(id))
+            .last()
+            .map_or(Timestamp::ZERO, |purge| purge.ts)
+    }
+
     /// Everything that has changed, with the timestamp of its last change.
     pub fn changed(&self) -> impl Iterator<Item = (Subject, Timestamp)> {
         self.entries.iter().filter_map(|(kind, all)| match kind {
             Kind::Change(subject) => Some((*subject, *all.last()?)),
-            Kind::Base(_) | Kind::Gap(_) => None,
+            Kind::Base(_) | Kind::Gap(_) | Kind::Purge(_) => None,
         })
     }
 
@@ -167,7 +180,7 @@ impl Listing {
     pub fn gap_at(&self, at: Timestamp) -> Option<(Timestamp, Timestamp)> {
         self.entries.iter().find_map(|(kind, ends)| match *kind {
             Kind::Gap(after) if after < at => Some((after, *ends.range(at.next()..).next()?)),
-            Kind::Gap(_) | Kind::Base(_) | Kind::Change(_) => None,
+            Kind::Gap(_) | Kind::Base(_) | Kind::Change(_) | Kind::Purge(_) => None,
         })
     }
 
@@ -185,12 +198,21 @@ impl Listing {
     /// collections come first, in order, so the deletion may stop anywhere.
     pub(super) fn take_obsolete(
         &mut self,
-        horizon: Option<Timestamp>,
+        horizons: impl IntoIterator<Item = Timestamp>,
         now: Timestamp,
     ) -> Vec<String> {
         let kind = Kind::Base(None);
         let all = self.entries.remove(&kind).unwrap_or_default();
-        let kept = horizon.map_or_else(BTreeSet::new, |horizon| thinned(&all, horizon, now));
+        let horizons: BTreeSet<Timestamp> = horizons.into_iter().collect();
+        let mut kept = horizons
+            .first()
+            .map_or_else(BTreeSet::new, |first| thinned(&all, *first, now));
+        // A shorter window has kept nothing of the bases before its own first one.
+        kept.extend(
+            horizons
+                .iter()
+                .filter_map(|ts| all.range(..=ts).next_back()),
+        );
         let gone = all.difference(&kept).map(|&ts| Entry { ts, kind });
         let mut names: Vec<String> = gone.map(|base| base.name(self.era)).collect();
         self.entries.insert(kind, kept);

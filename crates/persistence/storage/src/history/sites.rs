@@ -27,7 +27,7 @@ impl Entry {
     #[must_use]
     pub fn group(self, topology: &Topology) -> Option<&Group> {
         match self.kind {
-            Kind::Base(Some(id)) | Kind::Change(Subject::Collection(id)) => {
+            Kind::Base(Some(id)) | Kind::Purge(id) | Kind::Change(Subject::Collection(id)) => {
                 Some(topology.group_of_id(id.0))
             }
             Kind::Change(Subject::Database(id)) => Some(topology.group_of_id(id.0)),

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{StorageError, Store, map::MappedFile, store::blocking};
+use crate::{StorageError, Store, map::MappedFile, space::DiskSpace, store::blocking};
 
 /// Bytes are collected in memory up to this number. Fewer never reach the disk.
 const BUFFER_BYTES: usize = 4 << 20;
@@ -40,15 +40,18 @@ impl Store {
         Ok(Bytes::from_owner(mapped))
     }
 
-    /// Free bytes on the disk of [`Self::scratch`].
+    /// The space on the disk of [`Self::scratch`].
     ///
     /// # Errors
     /// The disk fails.
-    pub async fn scratch_bytes_free(&self) -> Result<u64, StorageError> {
+    pub async fn disk_space(&self) -> Result<DiskSpace, StorageError> {
         let folder = self.scratch_folder.clone();
         let measure = move || {
             let disk = rustix::fs::statvfs(&folder)?;
-            Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+            Ok(DiskSpace {
+                free: disk.f_bavail.saturating_mul(disk.f_frsize),
+                total: disk.f_blocks.saturating_mul(disk.f_frsize),
+            })
         };
         blocking("measure", &"the local disk", measure).await
     }

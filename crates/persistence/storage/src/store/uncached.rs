@@ -16,6 +16,7 @@ use crate::{
     ObjectInfo, StorageError,
     map::{HUGE_PAGE, MappedFile},
     metrics::{self, FoundIn, Operation},
+    space::Space,
 };
 
 impl Store {
@@ -32,6 +33,7 @@ impl Store {
         };
         Some(Self {
             is_plain: false,
+            space: Space::default(),
             objects: Arc::clone(&self.objects),
             scratch_folder: self.scratch_folder.clone(),
             backing: Backing::Remote {
@@ -47,7 +49,7 @@ impl Store {
         info: &ObjectInfo,
     ) -> Result<MappedFile, StorageError> {
         // The log and the cache may need the same disk.
-        let (needed, free) = (2 * info.size, self.scratch_bytes_free().await?);
+        let (needed, free) = (2 * info.size, self.disk_space().await?.free);
         if needed > free {
             let path = info.path.to_string();
             return Err(StorageError::NoLocalSpace { path, needed, free });

@@ -84,6 +84,7 @@ impl World {
             release: "test".to_owned(),
             recovery: RecoveryOptions {
                 window: Duration::ZERO,
+                ..Default::default()
             },
         };
         let service = CoordinatorService::open(options.clone(), parts)

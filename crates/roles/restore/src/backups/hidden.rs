@@ -45,7 +45,8 @@ type Outcome = Option<Result<CollectionId, Failure>>;
 #[derive(Default)]
 pub(crate) struct Moments {
     state: Mutex<State>,
-    wanted: Notify,
+    /// Wakes the loop.
+    pub(crate) wanted: Notify,
 }
 
 #[derive(Default)]
@@ -95,6 +96,7 @@ impl RestoreService {
     fn answers_itself(&self, meta: &CollectionMeta, at: Timestamp) -> bool {
         let is_whole = |load: &LoadSpec| load.fields.is_empty() && load.partitions.is_empty();
         at >= self.start_of_window(self.options.dead_rows_retention / 2)
+            && at >= self.trimmed().before(meta.id)
             && meta.check_moment(at).is_ok()
             && meta.load.as_ref().is_some_and(is_whole)
             && meta.indexes.iter().all(|index| index.created <= at)
@@ -111,6 +113,7 @@ impl RestoreService {
         let kept = self.window_of(shown).max(self.options.dead_rows_retention);
         Timestamp(open.request.at) >= self.start_of_window(kept)
             && open.holder == self.holder_of(&open.request.name)
+            && Timestamp(open.request.at) >= self.trimmed().before(branch.public_id())
             && !open.is_abandoned(self.parts.clock.monotonic())
     }
 

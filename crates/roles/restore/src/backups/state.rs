@@ -185,6 +185,7 @@ impl RestoreService {
         meta: Arc<CollectionMeta>,
         ts: Timestamp,
     ) -> Result<(ExportedCollection, Vec<Pin>), Failure> {
+        let _until_pinned = self.space.pinning.read().await;
         let exported = self.parts.streams.export(meta.id.into(), ts).await;
         let exported = exported.map_err(|f| f.within(format_args!("collection {}", meta.name)))?;
         let mut manifests: Vec<Option<Manifest>> = vec![None; meta.shards.len()];

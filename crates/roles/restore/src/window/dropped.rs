@@ -16,7 +16,7 @@ use super::{moments::Past, replay::Target};
 use crate::{RestoreService, backups::PinnedState};
 
 /// Writes that were under way during a drop may have later timestamps, by less than this.
-const LATE_WRITES_MS: u64 = 60_000;
+pub(crate) const LATE_WRITES_MS: u64 = 60_000;
 
 /// A collection when it was dropped.
 pub(super) struct Dropped {

@@ -268,7 +268,7 @@ impl RestoreService {
         let channels: BTreeSet<ChannelId> = meta.shards.iter().copied().collect();
         for channel in channels {
             let mut records = self
-                .records(channel, base.checkpoint(channel), until)
+                .records(channel, vec![(meta.id, base.checkpoint(channel))], until)
                 .await?;
             'channel: while let Some(batch) = records.next_batch().await.map_err(gap_as_damage)? {
                 for entry in &batch {

@@ -120,6 +120,7 @@ impl RestoreService {
             Some(before) => earlier(*ts, self.window_of(before)),
             None => *ts,
         });
+        let limits = limits.chain([past.listing.purged(meta.id)]);
         Ok(limits.fold(past.begin.max(self.start_of_window(window)), Timestamp::max))
     }
 

@@ -4,22 +4,28 @@ use std::sync::Arc;
 
 use holdfast_history::Reader;
 use holdfast_storage::archive::Archive;
-use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, Timestamp};
 
 use crate::RestoreService;
 
 impl RestoreService {
-    /// The records after `after`, at least up to `until`. From now on, all records of the channel are
-    /// later than that.
+    /// The records of some collections, each after a position, at least up to `until`. From now on,
+    /// all records of the channel are later than that.
     pub(super) async fn records(
         &self,
         channel: ChannelId,
-        after: Lsn,
+        wanted: Vec<(CollectionId, Lsn)>,
         until: Timestamp,
     ) -> Result<Reader, Failure> {
         let end = self.parts.streams.point_of_channel(channel, until).await?;
         let era = self.window.history.era().await?;
         let archive = Archive::new(Arc::clone(&self.parts.store), era, channel);
+        let after = wanted
+            .iter()
+            .map(|(_, after)| *after)
+            .min()
+            .unwrap_or_default();
+        let archive = archive.for_collections(wanted);
         let reader = Reader::new(&self.parts.wal, channel, after.next(), async {
             Ok(archive)
         });

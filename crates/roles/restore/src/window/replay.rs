@@ -59,6 +59,7 @@ impl RestoreService {
         listing: &Listing,
         targets: &[Target],
     ) -> Result<(Vec<ExportedCollection>, Vec<Pin>), Failure> {
+        let _until_pinned = self.space.pinning.read().await;
         let mut pins = Vec::new();
         let mut bases = BTreeMap::new();
         let mut channels: BTreeMap<ChannelId, Shards> = BTreeMap::new();
@@ -161,12 +162,15 @@ impl RestoreService {
         mut shards: Shards,
         output: &mut Output<'_>,
     ) -> Result<Shards, Failure> {
-        let after = shards.values().flatten().map(ShardReplay::after).min();
+        let wanted = shards
+            .iter()
+            .filter_map(|(id, its)| Some((*id, its.iter().map(ShardReplay::after).min()?)))
+            .collect();
         let until = shards.values().flatten().map(ShardReplay::at).max();
-        let (after, until) = (after.unwrap_or_default(), until.unwrap_or_default());
+        let until = until.unwrap_or_default();
         let budget = &self.parts.budget;
         let mut memory = budget.charge(MemoryKind::Build, 0);
-        let mut records = self.records(channel, after, until).await?;
+        let mut records = self.records(channel, wanted, until).await?;
         // The rows of an import are not in its record, so they are limited by taking one at a time.
         let mut waiting: VecDeque<Vec<WalEntry>> = VecDeque::new();
         loop {

@@ -126,7 +126,7 @@ impl RestoreService {
             // The log may have what the archive lacks.
             for missing in listing.missing(after, last) {
                 let before = Lsn(missing.start().0 - 1);
-                self.records(channel, before, it.until)
+                self.records(channel, vec![(it.meta.id, before)], it.until)
                     .await?
                     .next_batch()
                     .await

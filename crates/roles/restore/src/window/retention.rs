@@ -1,140 +1,301 @@
-//! Deletes the history that no window needs, and keeps what the rest reaches from being collected.
+//! Decides what the windows of all collections need, and deletes the history that none does.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap},
     time::Duration,
 };
 
-use holdfast_meta::{CatalogSnapshot, Definition, FormatLevel};
+use holdfast_meta::{CollectionMeta, Definition};
 use holdfast_storage::{
     ObjectPath, StorageError,
-    history::{Listing, Subject},
+    history::{Entry, Kind, Listing, Subject},
     imported::Replays,
     manifests::LoadError,
     paths::ObjectName,
 };
-use holdfast_types::{Code, Coded, CollectionId, Failure, Lsn, Timestamp};
+use holdfast_types::{ChannelId, Code, Coded, CollectionId, DatabaseId, Failure, Lsn, Timestamp};
 
 use super::recording::Written;
 use crate::RestoreService;
 
-/// Where the window begins, for each collection that can be restored.
-type Horizons = HashMap<CollectionId, Timestamp>;
+/// A collection that exists, or whose drop is in the history.
+#[derive(Clone, Debug)]
+pub(crate) struct Retained {
+    /// Its database and its last name; `None` if its definition is damaged.
+    pub(crate) name: Option<(DatabaseId, String)>,
+    pub(crate) channels: Vec<ChannelId>,
+    pub(crate) window: Duration,
+    pub(crate) created: Timestamp,
+    pub(crate) dropped: Option<Timestamp>,
+    /// Its first moment that must be kept; `None` if none must.
+    pub(crate) horizon: Option<Timestamp>,
+}
+
+/// The history, and what it needs.
+pub(crate) struct Retention {
+    pub(crate) listing: Listing,
+    pub(crate) collections: HashMap<CollectionId, Retained>,
+    /// The horizon of the server's window.
+    pub(crate) default: Option<Timestamp>,
+    /// The objects that bases need, with their bytes and the last such base.
+    pub(crate) objects: HashMap<ObjectPath, (u64, Timestamp)>,
+    pub(crate) replays: Replays,
+    checkpoints: BTreeMap<(Entry, ChannelId), Lsn>,
+    damage: Vec<Failure>,
+}
+
+impl Retention {
+    /// The timestamps of the bases of all collections, in order.
+    pub(crate) fn full_bases(&self) -> impl Iterator<Item = Timestamp> {
+        let full = self
+            .listing
+            .bases()
+            .filter(|base| base.kind == Kind::Base(None));
+        full.map(|base| base.ts)
+    }
+
+    /// The position after which the moments from `at` on, of one collection or of all, need the
+    /// archive. Zero if that base is damaged.
+    pub(crate) fn replayed_after(
+        &self,
+        of: Option<CollectionId>,
+        at: Timestamp,
+        channel: ChannelId,
+    ) -> Lsn {
+        let base = match of {
+            Some(id) => self.listing.bases_of(id, at).first().copied(),
+            None => self
+                .full_bases()
+                .filter(|ts| *ts <= at)
+                .last()
+                .map(|ts| Entry {
+                    ts,
+                    kind: Kind::Base(None),
+                }),
+        };
+        let base = base.or(self.listing.oldest_base());
+        base.and_then(|base| self.checkpoints.get(&(base, channel)).copied())
+            .unwrap_or_default()
+    }
+}
 
 impl RestoreService {
-    /// Prunes the history, and keeps what its bases need until this is called again. Call it before
-    /// each search for garbage. Returns from where the window replays the archive.
+    /// Prunes the history, also of what precedes `cut`, and keeps what its bases need until this is
+    /// called again. With [`Timestamp::MAX`] no history is left.
     ///
     /// # Errors
     /// A store is unreachable. Then it is unknown what is needed, and nothing may be deleted.
-    pub(crate) async fn keep_window(&self) -> Result<Replays, Failure> {
-        let (catalog, history) = (&self.parts.catalog, &self.window.history);
-        if catalog.snapshot().format_level() < FormatLevel::V2 {
-            return Ok(Replays::default());
-        }
-        let listing = history.list().await?;
-        // After the listing and at rest, so that it has the outcome of every change in there.
-        let (snapshot, ()) = catalog.at_rest(|| ()).await;
-        let horizons = self.horizons(&listing, &snapshot).await?;
-        let default = self.horizon(self.parts.recovery.window);
-        let horizon = horizons.values().copied().chain(default).min();
-        let had_base = listing.oldest_base().is_some();
-        let pruned = history.prune(listing, horizon, self.wall_clock()).await;
-        // On a full disk this may fail, and garbage has to be collected all the more.
-        if let Err(error) = history.prune_inventory().await {
-            tracing::warn!(%error, "the inventory of the history could not be pruned yet; it is tried again");
-        }
-        if horizon.is_none() && had_base {
+    pub(crate) async fn keep_window(&self, cut: Timestamp) -> Result<Retention, Failure> {
+        let mut kept = self.horizons(cut).await?;
+        let horizons = kept.collections.values().filter_map(|it| it.horizon);
+        let horizons: Vec<Timestamp> = horizons.chain(kept.default).collect();
+        let loses_all = horizons.is_empty() && kept.listing.oldest_base().is_some();
+        let pruned = self
+            .window
+            .history
+            .prune(kept.listing, horizons, self.wall_clock())
+            .await;
+        if loses_all {
             *self.window.written.lock().await = Written::default();
         }
-        let (mut needed, replays) = self.reached_by_bases(&pruned?, &horizons).await?;
+        if cut > Timestamp::ZERO {
+            *self.window.listed.lock() = None;
+        }
+        // On a full disk this may fail, and garbage has to be collected all the more.
+        if let Err(error) = self.window.history.prune_inventory().await {
+            tracing::warn!(%error, "the inventory of the history could not be pruned yet; it is tried again");
+        }
+        kept.listing = pruned?;
+        self.read_bases(&mut kept).await?;
+        for error in &kept.damage {
+            tracing::error!(%error, "a base of the recovery window is damaged; moments that need it can't be restored");
+        }
         // A replay writes objects under the id of its collection. Without the proof, those of a
         // dropped one would stay for ever.
-        let dropped = horizons.into_keys();
-        let dropped = dropped.filter(|id| snapshot.collection(*id).is_none());
-        needed
-            .extend(dropped.map(|collection| ObjectPath::from(ObjectName::Dropped { collection })));
-        *self.window.roots.lock() = Some(self.pins.objects(needed.into_iter().collect()));
-        Ok(replays)
+        let dropped = kept
+            .collections
+            .iter()
+            .filter(|(_, it)| it.dropped.and(it.horizon).is_some());
+        let proofs =
+            dropped.map(|(&collection, _)| ObjectPath::from(ObjectName::Dropped { collection }));
+        let needed = kept.objects.keys().cloned().chain(proofs).collect();
+        *self.window.roots.lock() = Some(self.pins.objects(needed));
+        Ok(kept)
+    }
+
+    /// What the history needs at present. Changes nothing.
+    pub(crate) async fn retention(&self) -> Result<Retention, Failure> {
+        let mut kept = self.horizons(Timestamp::ZERO).await?;
+        self.read_bases(&mut kept).await?;
+        Ok(kept)
+    }
+
+    /// Ends the history of a collection here. One that exists gets a base at which it begins again.
+    pub(crate) async fn record_purge(&self, id: CollectionId) -> Result<Timestamp, Failure> {
+        let history = &self.window.history;
+        let _in_order = self.window.written.lock().await;
+        let base = match self.parts.catalog.snapshot().collection(id).is_some() {
+            true => Some(history.present_base(Some(id)).await?),
+            false => None,
+        };
+        let ts = self.hlc.next();
+        if let Some(base) = base {
+            history.write_base(ts, Some(id), &base).await?;
+        }
+        history.write_purge(ts, id).await?;
+        *self.window.listed.lock() = None;
+        Ok(ts)
     }
 
     /// The earliest time for which a window needs history; `None` if it keeps nothing.
-    fn horizon(&self, window: Duration) -> Option<Timestamp> {
+    pub(crate) fn horizon(&self, window: Duration) -> Option<Timestamp> {
         (!window.is_zero()).then(|| match self.parts.clock.is_proven(window) {
             true => self.start_of_window(window),
             false => Timestamp::ZERO,
         })
     }
 
-    async fn horizons(
-        &self,
-        listing: &Listing,
-        snapshot: &CatalogSnapshot,
-    ) -> Result<Horizons, Failure> {
-        let mut horizons = Horizons::new();
-        for meta in snapshot.collections() {
-            horizons.extend(self.horizon(self.window_of(meta)).map(|ts| (meta.id, ts)));
-        }
-        let mut dropped = HashMap::new();
+    /// The history and the horizons, none of them before `cut`.
+    async fn horizons(&self, cut: Timestamp) -> Result<Retention, Failure> {
+        let listing = self.window.history.list().await?;
+        // After the listing and at rest, so that it has the outcome of every change in there.
+        let (snapshot, ()) = self.parts.catalog.at_rest(|| ()).await;
+        let mut collections = HashMap::new();
         for (subject, at) in listing.changed() {
-            let Subject::Collection(id) = subject else {
-                continue;
-            };
-            if snapshot.collection(id).is_some() {
-                continue;
+            if let Subject::Collection(id) = subject
+                && snapshot.collection(id).is_none()
+            {
+                collections.extend(self.retained_after_drop(id, at).await?.map(|it| (id, it)));
             }
-            let known = self.window.dropped.lock().get(&id).copied();
-            let window = match known {
-                Some(window) => window,
-                None => match self.window.history.definition_before(subject, at).await {
-                    Ok(Some(Definition::Collection(meta))) => self.window_of(&meta),
-                    // It was never created.
-                    Ok(_) => continue,
-                    Err(error) if error.code() == Code::Corrupt => self.parts.recovery.window,
-                    Err(error) => return Err(error.into()),
-                },
-            };
-            dropped.insert(id, window);
-            let horizon = self.horizon(window).filter(|horizon| at >= *horizon);
-            horizons.extend(horizon.map(|ts| (id, ts)));
         }
-        *self.window.dropped.lock() = dropped;
-        Ok(horizons)
+        self.window.dropped.lock().clone_from(&collections);
+        collections.extend(
+            snapshot
+                .collections()
+                .map(|meta| (meta.id, self.retained(meta))),
+        );
+        let mut known = HashMap::new();
+        let mut horizon = |window| {
+            let own = *known.entry(window).or_insert_with(|| self.horizon(window));
+            own.filter(|_| cut < Timestamp::MAX).map(|ts| ts.max(cut))
+        };
+        let default = self.parts.recovery.window;
+        for (id, it) in &mut collections {
+            // A long window does not keep what others wrote before its collection existed.
+            let created = if it.window > default {
+                it.created
+            } else {
+                Timestamp::ZERO
+            };
+            let own = horizon(it.window).map(|ts| ts.max(created).max(listing.purged(*id)));
+            it.horizon = own.filter(|ts| it.dropped.is_none_or(|dropped| dropped >= *ts));
+        }
+        Ok(Retention {
+            listing,
+            collections,
+            default: horizon(default),
+            objects: HashMap::new(),
+            replays: Replays::default(),
+            checkpoints: BTreeMap::new(),
+            damage: Vec::new(),
+        })
     }
 
-    /// The manifests of the bases that each collection needs, and all that they name; and where
-    /// the earliest replay of each begins.
-    async fn reached_by_bases(
+    fn retained(&self, meta: &CollectionMeta) -> Retained {
+        Retained {
+            name: Some((meta.database, meta.name.clone())),
+            channels: meta.shards.clone(),
+            window: self.window_of(meta),
+            created: meta.created,
+            dropped: None,
+            horizon: None,
+        }
+    }
+
+    /// A collection that is gone, and whose last change was `at`. `None` if it was never created.
+    async fn retained_after_drop(
         &self,
-        listing: &Listing,
-        horizons: &Horizons,
-    ) -> Result<(HashSet<ObjectPath>, Replays), Failure> {
+        id: CollectionId,
+        at: Timestamp,
+    ) -> Result<Option<Retained>, Failure> {
+        let dropped = Some(at);
+        let known = self.window.dropped.lock().get(&id).cloned();
+        if let Some(known) = known.filter(|it| it.dropped == dropped && it.name.is_some()) {
+            return Ok(Some(known));
+        }
+        match self
+            .window
+            .history
+            .definition_before(Subject::Collection(id), at)
+            .await
+        {
+            Ok(Some(Definition::Collection(meta))) => {
+                // The clocks of two sites may differ.
+                let created = meta.created.min(at);
+                Ok(Some(Retained {
+                    created,
+                    dropped,
+                    ..self.retained(&meta)
+                }))
+            }
+            Ok(_) => Ok(None),
+            Err(error) if error.code() == Code::Corrupt => Ok(Some(Retained {
+                name: None,
+                channels: self.parts.channels.now(),
+                window: self.parts.recovery.window,
+                created: Timestamp::ZERO,
+                dropped,
+                horizon: None,
+            })),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Finds the manifests of the bases that each collection needs, and all that they name; and where
+    /// the earliest replay of each begins.
+    async fn read_bases(&self, kept: &mut Retention) -> Result<(), Failure> {
         let history = &self.window.history;
         // For each collection, the base from which the start of its window is replayed.
-        let firsts = horizons.iter().map(|(id, horizon)| {
-            let first = listing.bases_of(*id, *horizon).first().map(|base| base.ts);
-            (*id, first.unwrap_or_default())
+        let firsts = kept.collections.iter().filter_map(|(id, it)| {
+            let first = kept
+                .listing
+                .bases_of(*id, it.horizon?)
+                .first()
+                .map(|base| base.ts);
+            Some((*id, first.unwrap_or_default()))
         });
         let firsts: HashMap<CollectionId, Timestamp> = firsts.collect();
-        let mut needed = HashSet::new();
         // What each manifest covers, and what those of the first bases do.
         let mut covers: HashMap<ObjectPath, Lsn> = HashMap::new();
         let mut starts: HashMap<CollectionId, HashMap<u32, Lsn>> = HashMap::new();
-        let bases: Vec<_> = listing.bases().collect();
-        for entry in bases {
-            let Some(base) = readable(history.base(entry).await)? else {
+        let mut bases: Vec<_> = kept.listing.bases().collect();
+        bases.sort_unstable();
+        for entry in bases.into_iter().rev() {
+            let Some(base) = readable(history.base(entry).await, &mut kept.damage)? else {
                 continue;
             };
+            for channel in self.parts.channels.now() {
+                kept.checkpoints
+                    .insert((entry, channel), base.checkpoint(channel));
+            }
             for (shard, object) in base.manifests() {
                 let first = firsts.get(&shard.collection).copied();
                 if first.is_none_or(|first| entry.ts < first) {
                     continue;
                 }
-                if needed.insert(object.path.clone())
-                    && let Some(manifest) = readable(history.manifest(object).await)?
-                {
-                    needed.extend(manifest.paths().cloned());
-                    covers.insert(object.path.clone(), manifest.covers_lsn);
+                if !kept.objects.contains_key(&object.path) {
+                    kept.objects
+                        .insert(object.path.clone(), (object.size, entry.ts));
+                    if let Some(manifest) =
+                        readable(history.manifest(object).await, &mut kept.damage)?
+                    {
+                        for file in manifest.objects() {
+                            kept.objects
+                                .entry(file.path.clone())
+                                .or_insert((file.size, entry.ts));
+                        }
+                        covers.insert(object.path.clone(), manifest.covers_lsn);
+                    }
                 }
                 if let Some(covers) = covers.get(&object.path).filter(|_| first == Some(entry.ts)) {
                     let start = starts.entry(shard.collection).or_default();
@@ -142,22 +303,24 @@ impl RestoreService {
                 }
             }
         }
-        let mut replays = Replays::default();
         for id in firsts.into_keys() {
-            replays.add(id, starts.remove(&id).unwrap_or_default());
+            kept.replays.add(id, starts.remove(&id).unwrap_or_default());
         }
-        Ok((needed, replays))
+        Ok(())
     }
 }
 
 /// `None` for an object that no restore can use, so that nothing has to be kept for it.
-fn readable<T>(read: Result<T, LoadError>) -> Result<Option<T>, Failure> {
+fn readable<T>(
+    read: Result<T, LoadError>,
+    damage: &mut Vec<Failure>,
+) -> Result<Option<T>, Failure> {
     match read {
         Ok(found) => Ok(Some(found)),
         // Deleted while the window was shorter.
         Err(LoadError::Storage(StorageError::NotFound { .. })) => Ok(None),
         Err(error) if error.code() == Code::Corrupt => {
-            tracing::error!(error = %error.to_failure(), "a base of the recovery window is damaged; moments that need it can't be restored");
+            damage.push(error.to_failure());
             Ok(None)
         }
         Err(error) => Err(error.into()),

@@ -176,7 +176,9 @@ impl RestoreService {
             },
         };
         for (meta, outside) in std::mem::take(&mut rows.refused) {
-            let may_be_live = may_be_live && outside.code == Code::SnapshotTooOld;
+            let may_be_live = may_be_live
+                && outside.code == Code::SnapshotTooOld
+                && moment.at >= self.trimmed().before(meta.id);
             let Some(today) = moment.today.collection(meta.id).filter(|_| may_be_live) else {
                 rows.refused.push((meta, outside));
                 continue;

@@ -73,7 +73,7 @@ impl Archiver {
     }
 
     /// Writes a flush mark, if more is flushed than the last one says.
-    pub(super) async fn mark(&self) -> Result<(), Failure> {
+    pub(crate) async fn mark(&self) -> Result<(), Failure> {
         let Some(archive) = self.archive.get() else {
             return Ok(());
         };

@@ -119,7 +119,9 @@ impl Channel {
     ) -> Result<WriteAck, Failure> {
         let node = &self.node;
         let budget = &node.components.budget;
-        let memory = self.reserve(bytes).await?;
+        let memory = self
+            .reserve(bytes, request.parts.iter().all(|part| part.rows.is_none()))
+            .await?;
         let permit = self.permit(bytes).await?;
         let primary = self.check_partitions(&request)?;
         let WriteRequest {
@@ -144,11 +146,21 @@ impl Channel {
         .await
     }
 
-    /// Reserves memory for new rows, if the log has room.
-    pub(crate) async fn reserve(&self, bytes: u64) -> Result<Reservation, Failure> {
+    /// Reserves memory for new rows, if the log has room. Deletes may use half of the disk's
+    /// reserve, because they are a way to free space.
+    pub(crate) async fn reserve(
+        &self,
+        bytes: u64,
+        only_deletes: bool,
+    ) -> Result<Reservation, Failure> {
         let node = &self.node;
-        let has_room = node.components.wal.check_reserve();
-        has_room.map_err(|full| self.refused(&full))?;
+        if let Err(full) = node.components.wal.check_reserve() {
+            let store = &node.components.store;
+            let floor = store.space().reserve() / 2;
+            if !only_deletes || floor == 0 || store.disk_space().await?.free < floor + bytes {
+                return Err(self.refused(&full));
+            }
+        }
         let budget = &node.components.budget;
         let reserved = budget.reserve(MemoryKind::Growing, bytes, node.options.memory_wait_max);
         reserved.await.map_err(|e| {

@@ -41,6 +41,8 @@ pub(crate) struct RecentRequests {
     answers: HashMap<RequestId, Timestamp>,
     /// The same in log order, with the monotonic time at which each was recorded, in milliseconds.
     order: VecDeque<(Lsn, u64, RequestId)>,
+    /// The log is not kept for requests up to here.
+    released: Lsn,
     memory: Reservation,
 }
 
@@ -49,6 +51,7 @@ impl RecentRequests {
         Self {
             answers: HashMap::new(),
             order: VecDeque::new(),
+            released: Lsn(0),
             memory: budget.charge(MemoryKind::Wal, 0),
         }
     }
@@ -90,10 +93,17 @@ impl RecentRequests {
         self.answers.get(&request).copied()
     }
 
+    /// Stops keeping the log for the requests up to `upto`. Their answers stay in memory.
+    pub(crate) fn release(&mut self, upto: Lsn) {
+        self.released = self.released.max(upto);
+    }
+
     /// The first record with a request that may still be sent again at `now`.
     pub(crate) fn first_retryable(&self, now: Duration) -> Option<Lsn> {
         let oldest = before(now, RETRY_MAX);
-        let first = self.order.partition_point(|(_, at, _)| *at < oldest);
+        let first = self
+            .order
+            .partition_point(|(lsn, at, _)| *at < oldest || *lsn <= self.released);
         self.order.get(first).map(|(lsn, ..)| *lsn)
     }
 }

@@ -11,7 +11,7 @@ use holdfast_node_api::write::{WriteAck, WriteRequest};
 use holdfast_runtime::MemoryKind;
 use holdfast_scan::Cancel;
 use holdfast_segment::SealedRows;
-use holdfast_storage::{SegmentEntry, imported};
+use holdfast_storage::{SegmentEntry, Uncommitted, imported};
 use holdfast_types::{Code, Failure, FileRole, Lsn, PartitionId, PkList, ShardId, Timestamp};
 use holdfast_wal::record::{ImportPart, ImportRecord};
 
@@ -56,14 +56,15 @@ impl Flusher {
             let batches = partitions.entry(part.partition).or_default();
             batches.push(rows.into_batch());
         }
-        let memory = channel.reserve(bytes).await?;
+        let memory = channel.reserve(bytes, false).await?;
 
         // Garbage collection relies on this: see `holdfast_storage::imported`.
         let no_flush_meanwhile = shard.flushing.lock().await;
         let after = channel.applied().lsn;
+        let attempt = Uncommitted::new(self.store());
         let mut parts = Vec::with_capacity(partitions.len());
         for (partition, rows) in partitions {
-            let storing = self.store_part(meta, (shard.id, partition), rows, after);
+            let storing = self.store_part(&attempt, meta, (shard.id, partition), rows, after);
             parts.push(storing.await?);
         }
         self.send_ahead(&parts, abandoned).await;
@@ -78,7 +79,8 @@ impl Flusher {
             request: request.request,
             parts,
         };
-        let ack = channel.append_import(import, memory).await?;
+        let appending = Box::pin(channel.append_import(import, memory));
+        let ack = attempt.log(appending).await?;
         drop(no_flush_meanwhile);
         let took = self.clock().monotonic().saturating_sub(started);
         metrics::write_done(count, 0, took.as_secs_f64());
@@ -117,6 +119,7 @@ impl Flusher {
     /// Stores the rows of one partition, for a record after this position.
     async fn store_part(
         &self,
+        attempt: &Uncommitted,
         meta: &CollectionMeta,
         (shard, partition): (ShardId, PartitionId),
         rows: Vec<RecordBatch>,
@@ -149,7 +152,7 @@ impl Flusher {
         let (writer, segments) = ((shard, imported::epoch(after)), [segment]);
         let all = SealedRows::VisibleAt(NO_TIMESTAMP);
         let stored = self
-            .store_segments_as(writer, &segments, all, after)
+            .store_segments_as(attempt, writer, &segments, all, after)
             .await?;
         Ok(ImportPart {
             shard: shard.index,
@@ -164,6 +167,7 @@ impl Flusher {
     /// have to be written: all others, and those that have lost rows since.
     pub(super) async fn adopt_imported(
         &self,
+        attempt: &Uncommitted,
         shard: ShardId,
         cut: &Cut,
     ) -> Result<(Vec<SegmentEntry>, Vec<Arc<MemorySegment>>), Failure> {
@@ -174,7 +178,10 @@ impl Flusher {
                 unwritten.push(Arc::clone(segment));
                 continue;
             };
-            match self.adopt(shard, &segment.imported, (cut.lsn, ts)).await {
+            match self
+                .adopt(attempt, shard, &segment.imported, (cut.lsn, ts))
+                .await
+            {
                 Ok(adopted) => entries.extend(adopted),
                 Err(failure) if failure.code == Code::Corrupt => {
                     tracing::error!(%shard, error = %failure, "an imported file is damaged; its rows are flushed from memory");
@@ -189,6 +196,7 @@ impl Flusher {
     /// These segments with rows that were written at `ts`, and not deleted up to `deletes_lsn`.
     async fn adopt(
         &self,
+        attempt: &Uncommitted,
         shard: ShardId,
         stored: &[SegmentEntry],
         (deletes_lsn, ts): (Lsn, Timestamp),
@@ -209,7 +217,7 @@ impl Flusher {
                 let columns = components.pool.run(rewrite).await??;
                 let writer = (shard, self.channel.epoch);
                 *file = self
-                    .store_files(writer, entry.id, vec![columns])
+                    .store_files(attempt, writer, entry.id, vec![columns])
                     .await?
                     .remove(0);
             }

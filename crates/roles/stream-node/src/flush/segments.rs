@@ -7,7 +7,7 @@ use holdfast_history::{SEGMENT_COPIES, SegmentSink, SegmentWriter, StoredSegment
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::{GraphBuilder, segment_size_max};
 use holdfast_segment::{SealedRows, SegmentFile};
-use holdfast_storage::{FileEntry, paths};
+use holdfast_storage::{FileEntry, Uncommitted, paths};
 use holdfast_types::{Epoch, Failure, Lsn, SegmentId, ShardId, Timestamp};
 
 use super::Flusher;
@@ -22,13 +22,21 @@ const BUDGET_DIVISOR: u64 = 8;
 impl Flusher {
     /// The oldest timestamp at which the rows of this flush can still be read. Zero if that is not
     /// known: then all dead rows are written, and a merge drops them later.
-    pub(super) async fn oldest_read(&self, shard: ShardId, cut: &Cut) -> Timestamp {
+    pub(super) async fn oldest_read(
+        &self,
+        shard: ShardId,
+        cut: &Cut,
+        dead_before: Timestamp,
+    ) -> Timestamp {
         let components = &self.channel.node.components;
         let has_dead_rows = cut.segments.iter().any(|s| s.rows.deleted() > 0);
-        let Some(retention) = components.dead_rows_retention.filter(|_| has_dead_rows) else {
+        let retained_ms = components
+            .dead_rows_retention
+            .map_or(0, |age| self.clock().unix_ms_ago(age));
+        let retained = Timestamp::from_unix_ms(retained_ms).max(dead_before);
+        if !has_dead_rows || retained == Timestamp::ZERO {
             return Timestamp::ZERO;
-        };
-        let retained = Timestamp::from_unix_ms(self.clock().unix_ms_ago(retention));
+        }
         match components.catalog.protected().await {
             Ok(notes) => notes
                 .iter()
@@ -44,19 +52,21 @@ impl Flusher {
     /// Writes these `rows` of segments in memory. See [`SegmentWriter`].
     pub(crate) async fn store_segments(
         &self,
+        attempt: &Uncommitted,
         shard: ShardId,
         segments: &[Arc<MemorySegment>],
         rows: SealedRows,
         deletes_lsn: Lsn,
     ) -> Result<StoredSegments, Failure> {
         let writer = (shard, self.channel.epoch);
-        self.store_segments_as(writer, segments, rows, deletes_lsn)
+        self.store_segments_as(attempt, writer, segments, rows, deletes_lsn)
             .await
     }
 
     /// The same with this epoch in the names of the files.
     pub(super) async fn store_segments_as(
         &self,
+        attempt: &Uncommitted,
         (shard, epoch): (ShardId, Epoch),
         segments: &[Arc<MemorySegment>],
         rows: SealedRows,
@@ -80,6 +90,7 @@ impl Flusher {
         };
         let mut sink = Sink {
             flusher: self,
+            attempt,
             shard,
             epoch,
             frees_memory: matches!(rows, SealedRows::Readable { .. }),
@@ -89,6 +100,7 @@ impl Flusher {
 
     pub(super) async fn store_files(
         &self,
+        attempt: &Uncommitted,
         (shard, epoch): (ShardId, Epoch),
         segment: SegmentId,
         files: Vec<SegmentFile>,
@@ -96,7 +108,7 @@ impl Flusher {
         let mut stored = Vec::with_capacity(files.len());
         for SegmentFile { role, bytes, .. } in files {
             let name = |attempt| paths::segment_file(shard, segment, epoch, attempt, role);
-            let object = self.put(name, bytes).await?;
+            let object = self.put(attempt, name, bytes).await?;
             stored.push(FileEntry { role, object });
         }
         Ok(stored)
@@ -105,6 +117,7 @@ impl Flusher {
 
 struct Sink<'f> {
     flusher: &'f Flusher,
+    attempt: &'f Uncommitted,
     shard: ShardId,
     epoch: Epoch,
     frees_memory: bool,
@@ -139,6 +152,8 @@ impl SegmentSink for Sink<'_> {
         files: Vec<SegmentFile>,
     ) -> Result<Vec<FileEntry>, Failure> {
         let writer = (self.shard, self.epoch);
-        self.flusher.store_files(writer, segment, files).await
+        self.flusher
+            .store_files(self.attempt, writer, segment, files)
+            .await
     }
 }

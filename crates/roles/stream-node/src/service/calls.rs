@@ -16,8 +16,9 @@ use holdfast_node_api::{
         PartialGroups, ReadPoint, RowSet, ShardPoint, SortedRows, TermStatistics,
     },
     stream_node::{
-        ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, Flushed, FollowedEnd,
-        FollowedRecords, FreshSegment, LaterTerm, PositionsReply, PositionsRequest, Shards,
+        ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, FlushChannelRequest, Flushed,
+        FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment, LaterTerm, PositionsReply,
+        PositionsRequest, Shards,
     },
     write::{WriteAck, WriteRequest},
 };
@@ -25,7 +26,7 @@ use holdfast_scan::{CancelOnDrop, Summarizer};
 use holdfast_segment::{Groups, Summary, TopRows};
 use holdfast_storage::encode_manifest;
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, PartitionId, PkList, SegmentId, ShardId, Timestamp,
+    ChannelId, Code, CollectionId, Failure, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp,
 };
 
 use super::StreamNodeService;
@@ -63,7 +64,9 @@ impl StreamNode for StreamNodeService {
             ));
         }
         let term = owned.channel.admit().await?;
-        let ack = owned.channel.write(request).await?;
+        let ack = owned
+            .write_with_room(request, |request| owned.channel.write(request))
+            .await?;
         let is_full = |index: &u32| {
             let id = ShardId {
                 collection: meta.id,
@@ -94,10 +97,8 @@ impl StreamNode for StreamNodeService {
         // In a task of its own, so that a record that is being logged gets its outcome before a flush.
         let writing = async move {
             let term = owned.channel.admit().await?;
-            let ack = owned
-                .flusher
-                .write_segments(&shard, request, &abandoned)
-                .await?;
+            let write = |request| owned.flusher.write_segments(&shard, request, &abandoned);
+            let ack = owned.write_with_room(request, write).await?;
             owned.channel.acknowledge(term, ack).await
         };
         let stopping = self.shutdown.token();
@@ -336,6 +337,19 @@ impl StreamNode for StreamNodeService {
             archived: channel.backlog.as_ref().map_or(0, |it| it.archived().0),
             changed: changed.0,
         })
+    }
+
+    async fn flush_channel(
+        &self,
+        request: &FlushChannelRequest,
+    ) -> Result<FlushedChannel, Failure> {
+        self.site_roles_settled().await;
+        let owned = self.owned_channel(ChannelId(request.channel))?;
+        // The only proxy ends with this process, so it retries nothing after a restart.
+        if self.is_alone {
+            owned.channel.state.release_retries(Lsn(request.upto));
+        }
+        owned.flush_all(request).await
     }
 
     async fn append_followed(&self, records: &FollowedRecords) -> Result<FollowedEnd, Failure> {

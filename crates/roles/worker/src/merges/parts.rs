@@ -115,7 +115,7 @@ impl WorkerService {
         if bytes <= UNCHECKED_BYTES_MAX {
             return Ok(());
         }
-        let (needed, free) = (2 * bytes, self.parts.store.scratch_bytes_free().await?);
+        let (needed, free) = (2 * bytes, self.parts.store.disk_space().await?.free);
         if needed <= free {
             return Ok(());
         }

@@ -1,0 +1,82 @@
+//! `holdfast store trim` and `holdfast store purge`: give up history to free its bytes.
+
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use clap::Args;
+use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_proto::admin::{CollectionName, Trim, backups_client::BackupsClient, trim::What};
+use holdfast_types::Timestamp;
+use humantime_serde::re::humantime::parse_duration;
+use serde_json::json;
+
+use crate::{
+    backups::remote,
+    cli::{RemoteFlags, split_collection},
+};
+
+/// How much history stays.
+#[derive(Debug, Args)]
+pub(crate) struct TrimFlags {
+    /// Keep at least this much, such as 6h. With 0s, all history is given up.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    keep: Duration,
+    #[command(flatten)]
+    server: RemoteFlags,
+}
+
+/// Whose history goes.
+#[derive(Debug, Args)]
+pub(crate) struct PurgeFlags {
+    /// The name that the collection has, or had when it was dropped.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// Only dropped collections of this name.
+    #[arg(long)]
+    dropped: bool,
+    #[command(flatten)]
+    server: RemoteFlags,
+}
+
+/// Runs `holdfast store trim`. Returns its output.
+pub(crate) async fn trim(flags: &TrimFlags) -> anyhow::Result<String> {
+    let ms = u64::try_from(flags.keep.as_millis()).unwrap_or(u64::MAX);
+    run(&flags.server, What::KeepMs(ms), false).await
+}
+
+/// Runs `holdfast store purge`. Returns its output.
+pub(crate) async fn purge(flags: &PurgeFlags) -> anyhow::Result<String> {
+    let (database, collection) = split_collection(&flags.collection);
+    let name = CollectionName {
+        database: database.unwrap_or(DEFAULT_DATABASE).to_owned(),
+        collection: collection.to_owned(),
+    };
+    run(&flags.server, What::Purge(name), flags.dropped).await
+}
+
+async fn run(flags: &RemoteFlags, what: What, only_dropped: bool) -> anyhow::Result<String> {
+    let whose = match what {
+        What::KeepMs(_) => "the",
+        What::Purge(_) => "its",
+    };
+    let mut client = BackupsClient::new(remote::open(flags).await?);
+    let answer = client
+        .trim_history(Trim {
+            what: Some(what),
+            only_dropped,
+        })
+        .await;
+    let done = answer
+        .map_err(|refused| remote::explain(flags, &refused))?
+        .into_inner();
+    let begin = (done.begin > 0).then(|| Timestamp(done.begin).to_utc());
+    let freed = ByteSize(done.freed_bytes);
+    Ok(match begin {
+        _ if flags.json => format!(
+            "{:#}\n",
+            json!({ "freed_bytes": done.freed_bytes, "history_from": begin })
+        ),
+        Some(begin) => format!("freed {freed}; {whose} history begins after {begin}\n"),
+        None => format!("freed {freed}; nothing of {whose} history is left\n"),
+    })
+}

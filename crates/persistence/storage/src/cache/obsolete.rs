@@ -1,0 +1,117 @@
+//! Evicts the copies and blocks of objects that no shard lists, so that erased rows leave every node.
+//!
+//! Another process deletes the objects, perhaps while this one is down. So each cache compares itself
+//! with the newest manifests.
+
+use std::{
+    collections::{HashMap, HashSet},
+    fs, io,
+    sync::Arc,
+    time::Duration,
+};
+
+use super::{Cache, CopyState};
+use crate::{Digest, Manifests, StorageError, manifests::LoadError, metrics, store::blocking};
+
+/// The first pass comes this soon, in case the process is restarted more often than passes are due.
+const FIRST_PASS: Duration = Duration::from_secs(5);
+
+/// The hashes of the objects that each manifest names, by its own hash.
+type Listed = HashMap<Digest, Vec<Digest>>;
+
+/// Evicts what is obsolete once per `period`. Returns only if the store has no cache.
+pub async fn evict_obsolete_copies(manifests: Arc<Manifests>, period: Duration) {
+    let Some(cache) = manifests.store().cache() else {
+        return;
+    };
+    let mut listed = Listed::new();
+    let has_old_copies = !cache.unmapped().is_empty();
+    let mut pause = if has_old_copies {
+        period.min(FIRST_PASS)
+    } else {
+        period
+    };
+    loop {
+        tokio::time::sleep(std::mem::replace(&mut pause, period)).await;
+        if let Err(error) = cache.evict_obsolete(&manifests, &mut listed).await {
+            tracing::warn!(%error, "obsolete files stay in the cache; it is tried again");
+        }
+    }
+}
+
+impl Cache {
+    /// The objects that have blocks, or a copy that nobody uses.
+    fn unmapped(&self) -> HashSet<Digest> {
+        let mut objects = self.blocks.objects();
+        let state = self.state.lock();
+        let idle = state
+            .copies
+            .iter()
+            .filter(|(_, copy)| copy.condition.is_idle());
+        objects.extend(idle.map(|(digest, _)| *digest));
+        objects
+    }
+
+    async fn evict_obsolete(
+        &self,
+        manifests: &Manifests,
+        listed: &mut Listed,
+    ) -> Result<(), LoadError> {
+        // Before the pointers are read, so that files of later commits are not among them.
+        let mut obsolete = self.unmapped();
+        if !obsolete.is_empty() {
+            let mut known = std::mem::take(listed);
+            for (_, object) in manifests.pointers().await? {
+                let digests = match known.remove(&object.blake3) {
+                    Some(digests) => digests,
+                    None => manifests
+                        .manifest(&object)
+                        .await?
+                        .objects()
+                        .map(|it| it.blake3)
+                        .collect(),
+                };
+                for digest in &digests {
+                    obsolete.remove(digest);
+                }
+                listed.insert(object.blake3, digests);
+            }
+        }
+        Ok(self.erase(obsolete).await?)
+    }
+
+    /// Removes what is not in use of these objects from the disk.
+    pub(super) async fn erase(&self, objects: HashSet<Digest>) -> Result<(), StorageError> {
+        let mut files = Vec::new();
+        for digest in &objects {
+            let mut state = self.state.lock();
+            if let Some(copy) = state.copies.get(digest).filter(|it| it.condition.is_idle()) {
+                files.push(self.file(digest, copy.serial));
+                state.forget(digest);
+            }
+        }
+        metrics::count_evictions(files.len());
+        let blocks = Arc::clone(&self.blocks);
+        blocking("evict", &"obsolete files", move || {
+            for file in files {
+                match fs::remove_file(file) {
+                    Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
+                    _ => {}
+                }
+            }
+            blocks.erase(&objects)
+        })
+        .await
+    }
+}
+
+impl CopyState {
+    /// Whether the copy may be evicted.
+    pub(super) fn is_idle(&self) -> bool {
+        match self {
+            Self::Partial => false,
+            Self::Unverified => true,
+            Self::Verified(mapped) => mapped.strong_count() == 0,
+        }
+    }
+}

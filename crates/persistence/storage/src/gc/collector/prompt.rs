@@ -1,0 +1,99 @@
+//! A pass that frees space without waiting for the grace time.
+//!
+//! That time protects files whose commit is still to come, and readers of replaced files. This pass
+//! deletes only files that are known to be past their commit, and gives readers a few seconds.
+
+use std::{collections::HashSet, time::Duration};
+
+use holdfast_types::{Code, Coded};
+
+use super::{Collector, Now};
+use crate::{
+    ObjectPath, StorageError,
+    gc::{Condemned, plan},
+    manifests::LoadError,
+    paths::ObjectName,
+};
+
+/// What a prompt pass has done, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reclaimed {
+    /// What it has deleted.
+    pub freed: u64,
+    /// Files that were replaced too recently.
+    pub waiting: u64,
+}
+
+impl Collector {
+    /// Deletes the unreachable files that were replaced more than `read_grace` ago. Meanwhile nobody
+    /// may be between reading a manifest and pinning it.
+    ///
+    /// # Errors
+    /// As [`Self::run_once`].
+    pub async fn run_promptly(
+        &mut self,
+        now: Now,
+        read_grace: Duration,
+    ) -> Result<Reclaimed, LoadError> {
+        self.pins.begin_pass();
+        let mut objects = self.list(now).await?;
+        // Before the evidence, which then has every later commit.
+        let mut replaced = self.replaced_files().await?;
+        let (evidence, _) = self.evidence(&objects, now, read_grace).await?;
+        for path in self.pins.during_pass() {
+            replaced.remove(&path);
+        }
+        let mut waiting = 0;
+        for object in &mut objects {
+            let name = object.path.name();
+            let is_replaced = replaced.contains(&object.path);
+            if is_replaced
+                && evidence.reachable.contains(&object.path)
+                && !self.window.need(&object.path)
+            {
+                waiting += object.size;
+            }
+            let is_dropped = evidence.dropped.contains(&name.collection());
+            object.age = match name {
+                // These are small, and later passes rely on them.
+                ObjectName::Dropped { .. } | ObjectName::Ancestor { .. } => Duration::ZERO,
+                ObjectName::Manifest { .. } if !is_dropped => Duration::ZERO,
+                _ if is_dropped || is_replaced => Duration::MAX,
+                _ => object.age,
+            };
+        }
+        let found = plan(
+            &objects,
+            &evidence,
+            &Condemned::new(),
+            now.monotonic,
+            self.policy.grace,
+        );
+        let mut delete = found.condemned.into_keys().collect();
+        let freed = self.delete(&objects, &mut delete).await?;
+        Ok(Reclaimed { freed, waiting })
+    }
+
+    /// The files that an earlier version of a shard names, and no newest one.
+    async fn replaced_files(&self) -> Result<HashSet<ObjectPath>, LoadError> {
+        let (mut replaced, mut live) = (HashSet::new(), HashSet::new());
+        for (_, newest) in self.manifests.pointers().await? {
+            let mut next = Some(newest.clone());
+            while let Some(object) = next {
+                let manifest = match self.manifests.manifest(&object).await {
+                    Err(LoadError::Storage(StorageError::NotFound { .. })) => break,
+                    Err(error) if error.code() == Code::Corrupt => break,
+                    read => read?,
+                };
+                let files = if object == newest {
+                    &mut live
+                } else {
+                    &mut replaced
+                };
+                files.extend(manifest.paths().cloned());
+                next = manifest.previous.as_ref().map(|it| it.object.clone());
+            }
+        }
+        Ok(&replaced - &live)
+    }
+}

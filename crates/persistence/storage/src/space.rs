@@ -1,0 +1,135 @@
+//! What the store's bytes are used for, and how a write on a full disk waits for history to be trimmed.
+//!
+//! The roles of a process share this through their [`crate::Store`]. The active coordinator fills it in.
+
+use std::{
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use holdfast_types::Timestamp;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+/// The size of a file system, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// What this process may still use.
+    pub free: u64,
+    /// Its capacity.
+    pub total: u64,
+}
+
+/// The bytes in the store. An object counts for the first of these purposes that it serves.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The present files of collections, without `dead_rows`.
+    pub live: u64,
+    /// The estimated share of deleted and replaced rows in those files.
+    pub dead_rows: u64,
+    /// Files of snapshots, and of backups in this store.
+    pub backups: u64,
+    /// Files that the recovery window needs.
+    pub window: u64,
+    /// The archive of the logs.
+    pub archive: u64,
+    /// Files that wait for garbage collection, or for their commit.
+    pub garbage: u64,
+    /// The limit for [`Self::history`].
+    pub history_max: Option<u64>,
+    /// Where the history begins, if there is any.
+    pub history_from: Option<Timestamp>,
+    /// The disk with the objects, or with the cache of a bucket.
+    pub disk: DiskSpace,
+    /// What an operator should know.
+    pub warning: Option<String>,
+    /// When it was measured.
+    pub measured: Timestamp,
+}
+
+impl Usage {
+    /// The bytes that history takes.
+    #[must_use]
+    pub fn history(&self) -> u64 {
+        self.window + self.archive
+    }
+
+    /// The name and the bytes of each purpose.
+    #[must_use]
+    pub fn by_purpose(&self) -> [(&'static str, u64); 6] {
+        [
+            ("live", self.live),
+            ("dead_rows", self.dead_rows),
+            ("window", self.window),
+            ("archive", self.archive),
+            ("backups", self.backups),
+            ("garbage", self.garbage),
+        ]
+    }
+}
+
+/// Connects writes and status reports with the loop that trims history.
+#[derive(Debug, Default)]
+pub struct Space {
+    usage: Mutex<Option<Usage>>,
+    reserve: AtomicU64,
+    is_trimmed: AtomicBool,
+    wanted: Notify,
+    /// After each round that a write has asked for: whether more space may come free.
+    rounds: watch::Sender<bool>,
+}
+
+impl Space {
+    /// The last measurement, if this process has the active coordinator.
+    #[must_use]
+    pub fn usage(&self) -> Option<Usage> {
+        self.usage.lock().clone()
+    }
+
+    /// Publishes or withdraws a measurement.
+    pub fn set_usage(&self, usage: Option<Usage>) {
+        *self.usage.lock() = usage;
+    }
+
+    /// The free bytes below which a log on the same disk refuses writes; 0 if there is none.
+    #[must_use]
+    pub fn reserve(&self) -> u64 {
+        self.reserve.load(Relaxed)
+    }
+
+    /// Sets [`Self::reserve`].
+    pub fn set_reserve(&self, bytes: u64) {
+        self.reserve.store(bytes, Relaxed);
+    }
+
+    /// Whether a loop answers [`Self::ask_for_room`].
+    #[must_use]
+    pub fn is_trimmed(&self) -> bool {
+        self.is_trimmed.load(Relaxed)
+    }
+
+    /// Sets [`Self::is_trimmed`].
+    pub fn set_trimmed(&self, is_trimmed: bool) {
+        self.is_trimmed.store(is_trimmed, Relaxed);
+    }
+
+    /// Waits for a round of trimming. Returns whether it is worth waiting for another.
+    pub async fn ask_for_room(&self, wait_max: Duration) -> bool {
+        let mut rounds = self.rounds.subscribe();
+        self.wanted.notify_one();
+        let answered = tokio::time::timeout(wait_max, rounds.changed()).await;
+        answered.is_ok() && *rounds.borrow()
+    }
+
+    /// Resolves when a write waits for room.
+    pub async fn room_wanted(&self) {
+        while self.rounds.receiver_count() == 0 {
+            self.wanted.notified().await;
+        }
+    }
+
+    /// Lets the waiting writes try again.
+    pub fn end_round(&self, may_free_more: bool) {
+        self.rounds.send_replace(may_free_more);
+    }
+}

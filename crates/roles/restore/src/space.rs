@@ -1,0 +1,196 @@
+//! Frees space in the store: by garbage collection, and by giving up history.
+//!
+//! | module    | what it knows                                                  |
+//! |-----------|----------------------------------------------------------------|
+//! | `archive` | which records no collection needs                              |
+//! | `budget`  | the loop that measures the store and keeps it within its limits |
+//! | `limits`  | when history is given up, and how much                         |
+//! | `trim`    | trimming the oldest history, and purging that of a collection  |
+//!
+//! **Invariant:** moments are refused before their bytes are deleted.
+
+mod archive;
+mod budget;
+mod limits;
+mod trim;
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use holdfast_storage::{
+    Manifests,
+    gc::{Collector, Now, Pins, Policy, Reclaimed},
+};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
+use parking_lot::Mutex;
+
+use self::archive::{Pace, Swept};
+pub use self::trim::DEAD_ROWS_MARGIN;
+use crate::{RestoreService, window::Retention};
+
+/// How long reads may go on with replaced files when space is freed promptly.
+const READ_GRACE: Duration = Duration::from_secs(5);
+
+/// What this coordinator knows about freeing space.
+pub(crate) struct Space {
+    /// Held for a pass over the store.
+    passes: tokio::sync::Mutex<Passes>,
+    /// Shared by whoever has read a manifest and has not pinned its files yet.
+    pub(crate) pinning: tokio::sync::RwLock<()>,
+    trimmed: Mutex<Trimmed>,
+}
+
+/// What one pass leaves for the next.
+struct Passes {
+    collector: Collector,
+    archives: HashMap<ChannelId, Swept>,
+    /// The bytes that all prompt passes have deleted.
+    freed: u64,
+}
+
+/// The moments that this coordinator has given up. Merges need not keep dead rows for them.
+#[derive(Clone, Debug, Default)]
+pub struct Trimmed {
+    all: Timestamp,
+    purged: HashMap<CollectionId, Timestamp>,
+    /// When the last were given up, in monotonic time.
+    at: Option<Duration>,
+}
+
+impl Trimmed {
+    /// Adds the purges of earlier coordinators, and forgets collections that have left the history.
+    fn learn_purges(&mut self, kept: &Retention) {
+        let purges = kept.collections.keys().map(|id| {
+            let own = self.purged.get(id).copied().unwrap_or_default();
+            (*id, own.max(kept.listing.purged(*id)))
+        });
+        self.purged = purges.filter(|(_, ts)| *ts > Timestamp::ZERO).collect();
+    }
+
+    /// The collection's moments before this were given up.
+    #[must_use]
+    pub fn before(&self, id: CollectionId) -> Timestamp {
+        self.purged
+            .get(&id)
+            .map_or(self.all, |ts| self.all.max(*ts))
+    }
+}
+
+impl Space {
+    pub(crate) fn new(manifests: Arc<Manifests>, pins: Pins, grace: Duration) -> Self {
+        let policy = Policy {
+            grace,
+            version_age_max: grace,
+            ..Policy::default()
+        };
+        Self {
+            passes: tokio::sync::Mutex::new(Passes {
+                collector: Collector::new(manifests, pins, policy),
+                archives: HashMap::new(),
+                freed: 0,
+            }),
+            pinning: tokio::sync::RwLock::default(),
+            trimmed: Mutex::default(),
+        }
+    }
+}
+
+impl RestoreService {
+    /// Looks for unreachable objects once, and deletes those that have waited long enough.
+    ///
+    /// # Errors
+    /// A store is unreachable, or it is unknown what is needed. The next pass continues.
+    pub async fn collect_garbage(&self) -> Result<(), Failure> {
+        if self.is_reseeding() {
+            return Ok(());
+        }
+        let passes = &mut *self.space.passes.lock().await;
+        self.keep_backups().await?;
+        let checkpoints = self.window.history.checkpoints().await;
+        let kept = self.keep_window(Timestamp::ZERO).await?;
+        passes.collector.keep_for(kept.replays.clone());
+        let report = passes.collector.run_once(self.time_of_pass()).await?;
+        tracing::debug!(?report, "looked for unreachable objects");
+        self.sweep_archives(passes, &checkpoints?, &kept, Pace::Routine)
+            .await
+            .map(drop)
+    }
+
+    /// The moments that this coordinator has given up.
+    #[must_use]
+    pub fn trimmed(&self) -> Trimmed {
+        self.space.trimmed.lock().clone()
+    }
+
+    /// Gives up the history before `cut`, and deletes at once what nothing needs.
+    ///
+    /// # Errors
+    /// `RateLimited` while a backup or a restore is choosing its files; only the archive has shrunk
+    /// then. Otherwise as [`Self::collect_garbage`].
+    async fn reclaim(&self, cut: Timestamp) -> Result<Reclaimed, Failure> {
+        if self.is_reseeding() {
+            let problem = "this site is being seeded, and deletes nothing until that is done";
+            return Err(Failure::new(Code::Conflict, problem));
+        }
+        let passes = &mut *self.space.passes.lock().await;
+        // Before the definitions are read, which then have the collection of each record up to there.
+        let checkpoints = self.window.history.checkpoints().await?;
+        let kept = self.keep_window(cut).await?;
+        passes.collector.keep_for(kept.replays.clone());
+        let collecting = async {
+            self.keep_backups().await?;
+            let busy = |_| {
+                Failure::new(
+                    Code::RateLimited,
+                    "a backup or a restore is choosing its files: try again when it is done",
+                )
+            };
+            let _nobody_pins = self.space.pinning.try_write().map_err(busy)?;
+            let grace = READ_GRACE.min(self.options.gc_grace);
+            Ok::<_, Failure>(
+                passes
+                    .collector
+                    .run_promptly(self.time_of_pass(), grace)
+                    .await?,
+            )
+        };
+        let files = Box::pin(collecting).await;
+        let records = self
+            .sweep_archives(passes, &checkpoints, &kept, Pace::Prompt)
+            .await?;
+        passes.freed += records + files.as_ref().map_or(0, |files| files.freed);
+        files.map(|files| Reclaimed {
+            freed: files.freed + records,
+            ..files
+        })
+    }
+
+    /// While it is, no manifest here names the files that arrive.
+    fn is_reseeding(&self) -> bool {
+        self.parts
+            .catalog
+            .snapshot()
+            .topology()
+            .is_some_and(|it| it.is_reseeding())
+    }
+
+    /// Pins what backups and snapshots need. If that is unknown, nothing may be deleted.
+    async fn keep_backups(&self) -> Result<(), Failure> {
+        if let Err(failure) = self.remove_dropped_snapshots().await {
+            tracing::warn!(error = %failure, "dropped snapshots could not be removed; it is tried again");
+        }
+        self.own_backups.keep().await.inspect_err(|failure| {
+            tracing::error!(error = %failure, "it is unknown what the backups in the server's own store need, so no unreachable objects are deleted; delete the backup if it is damaged");
+        })
+    }
+
+    /// Neither a clock step nor a machine whose clock is behind makes an object older.
+    fn time_of_pass(&self) -> Now {
+        let (clock, grace) = (&self.parts.clock, self.options.gc_grace);
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        let unix_ms = clock.unix_ms_ago(grace).saturating_add(grace_ms);
+        Now {
+            unix_ms: unix_ms.min(clock.machine_ms()),
+            monotonic: clock.monotonic(),
+        }
+    }
+}

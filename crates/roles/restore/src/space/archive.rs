@@ -1,0 +1,247 @@
+//! Removes from the archive what no collection needs.
+//!
+//! The owner of a channel only deletes what precedes the oldest base. After that base there may be
+//! records that were purged, and others whose window has passed while a dropped collection holds the base.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
+
+use holdfast_meta::FormatLevel;
+use holdfast_storage::{
+    archive::{Archive, Cursor, FolderSizes, Verdict},
+    history::Base,
+};
+use holdfast_types::{ChannelId, CollectionId, Failure, Lsn, Timestamp};
+
+use super::Passes;
+use crate::{
+    RestoreService,
+    window::{LATE_WRITES_MS, Retention},
+};
+
+/// How soon unneeded records go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// They stay for one pass, for whoever copies the archive.
+    Routine,
+    Prompt,
+}
+
+/// How far the archive of a channel was swept. A new coordinator begins again.
+#[derive(Default)]
+pub(super) struct Swept {
+    pub(super) sizes: FolderSizes,
+    /// The checkpoint at the last pass.
+    checkpoint: Lsn,
+    deleted: Cursor,
+    /// For the part that only these dropped collections need.
+    dropped: (BTreeSet<CollectionId>, Cursor),
+    /// By collection, and the timestamp up to which its records go.
+    purges: HashMap<(CollectionId, Timestamp), Cursor>,
+}
+
+/// One pass over the archive of a channel.
+struct Sweep<'a> {
+    archive: Archive,
+    channel: ChannelId,
+    kept: &'a Retention,
+    /// A restart needs the records after this.
+    upto: Lsn,
+    /// Each collection with a window needs its records after this.
+    needed_after: HashMap<CollectionId, Lsn>,
+}
+
+impl RestoreService {
+    pub(super) async fn archive_of(&self, channel: ChannelId) -> Result<Archive, Failure> {
+        Ok(Archive::new(
+            Arc::clone(&self.parts.store),
+            self.window.history.era().await?,
+            channel,
+        ))
+    }
+
+    /// Sweeps all channels, even if one fails. Returns the bytes that are freed.
+    pub(super) async fn sweep_archives(
+        &self,
+        passes: &mut Passes,
+        checkpoints: &Base,
+        kept: &Retention,
+        pace: Pace,
+    ) -> Result<u64, Failure> {
+        let snapshot = self.parts.catalog.snapshot();
+        let may_filter =
+            snapshot.format_level() >= FormatLevel::V3 && kept.listing.oldest_base().is_some();
+        // A standby site that has to catch up would be seeded again because of a scratch collection.
+        let purges_drops = pace == Pace::Prompt || snapshot.topology().is_none();
+        let (mut freed, mut outcome) = (0, Ok(()));
+        for channel in self.parts.channels.now() {
+            let swept = passes.archives.entry(channel).or_default();
+            let before = std::mem::replace(&mut swept.checkpoint, checkpoints.checkpoint(channel));
+            let on_channel = kept
+                .collections
+                .iter()
+                .filter(|(_, it)| it.channels.contains(&channel));
+            let needed_after = on_channel
+                .filter_map(|(id, it)| {
+                    Some((*id, kept.replayed_after(Some(*id), it.horizon?, channel)))
+                })
+                .collect();
+            let upto = if pace == Pace::Prompt {
+                swept.checkpoint
+            } else {
+                before.min(swept.checkpoint)
+            };
+            let sweep = Sweep {
+                archive: self.archive_of(channel).await?,
+                channel,
+                kept,
+                upto,
+                needed_after,
+            };
+            let sweeping = async {
+                if pace == Pace::Prompt {
+                    freed += sweep.delete_oldest(swept).await?;
+                }
+                if may_filter {
+                    let filtered = sweep.keep_only_dropped(swept).await?
+                        + sweep.purge(swept, purges_drops).await?;
+                    if filtered > 0 {
+                        swept.sizes = FolderSizes::default();
+                    }
+                    freed += filtered;
+                }
+                Ok::<_, Failure>(())
+            };
+            outcome = outcome.and(Box::pin(sweeping).await);
+        }
+        outcome.map(|()| freed)
+    }
+}
+
+impl Sweep<'_> {
+    fn is_needed(&self, id: CollectionId, lsn: Lsn) -> bool {
+        self.needed_after.get(&id).is_some_and(|after| lsn > *after)
+    }
+
+    /// The position after which the moments of all collections from `at` on are replayed.
+    fn position(&self, at: Timestamp) -> Lsn {
+        self.kept.replayed_after(None, at, self.channel)
+    }
+
+    /// Deletes what precedes the oldest base, without waiting for the channel's owner.
+    async fn delete_oldest(&self, swept: &mut Swept) -> Result<u64, Failure> {
+        let oldest = self.kept.listing.oldest_base();
+        let upto = oldest.map_or(self.upto, |base| self.position(base.ts).min(self.upto));
+        Ok(self
+            .archive
+            .sweep(
+                &mut swept.deleted,
+                upto,
+                &|_, _| Verdict::Delete,
+                &|_, _| false,
+            )
+            .await?)
+    }
+
+    /// Before the windows of all existing collections, keeps only the lifetimes of dropped ones.
+    async fn keep_only_dropped(&self, swept: &mut Swept) -> Result<u64, Failure> {
+        let all = &self.kept.collections;
+        let existing = all.values().filter(|it| it.dropped.is_none());
+        let horizon = existing
+            .filter_map(|it| it.horizon)
+            .chain(self.kept.default)
+            .min();
+        let upto = horizon.map_or(self.upto, |ts| self.position(ts).min(self.upto));
+        let (mut ids, mut lifetimes) = (BTreeSet::new(), Vec::new());
+        for (id, after) in self.needed_after.iter().filter(|(_, after)| **after < upto) {
+            let end = all[id].dropped.map_or((upto, Timestamp::MAX), |ts| {
+                (
+                    self.kept.replayed_after(Some(*id), ts, self.channel),
+                    last_write(ts),
+                )
+            });
+            ids.insert(*id);
+            lifetimes.push((*after, end));
+        }
+        if swept.dropped.0 != ids {
+            swept.dropped = (ids, Cursor::default());
+        }
+        let cursor = &mut swept.dropped.1;
+        cursor.lsn = cursor.lsn.max(self.position(Timestamp::ZERO));
+        let judge = |last: Lsn, before: Timestamp| {
+            let verdicts = lifetimes.iter().map(|&(after, (flushed, until))| {
+                // A replay ends at the first record that is later than its moment.
+                if last <= after || before > until {
+                    Verdict::Delete
+                } else if last <= flushed {
+                    Verdict::Keep
+                } else {
+                    Verdict::Filter
+                }
+            });
+            verdicts.max().unwrap_or(Verdict::Delete)
+        };
+        Ok(self
+            .archive
+            .sweep(cursor, upto, &judge, &|id, lsn| self.is_needed(id, lsn))
+            .await?)
+    }
+
+    /// Removes the records of purged collections, and perhaps of those dropped without a window.
+    async fn purge(&self, swept: &mut Swept, with_drops: bool) -> Result<u64, Failure> {
+        let mut purges = HashMap::new();
+        for (id, it) in self
+            .kept
+            .collections
+            .iter()
+            .filter(|(_, it)| it.channels.contains(&self.channel))
+        {
+            let purged = self.kept.listing.purged(*id);
+            let until = match it.dropped {
+                Some(ts) if purged > ts || with_drops && it.window.is_zero() => last_write(ts),
+                _ if purged > Timestamp::ZERO => purged,
+                _ => continue,
+            };
+            let start = Cursor {
+                lsn: self.position(it.created),
+                ts: Timestamp::ZERO,
+            };
+            purges.insert(
+                (*id, until),
+                swept.purges.get(&(*id, until)).copied().unwrap_or(start),
+            );
+        }
+        swept.purges.clone_from(&purges);
+        purges.retain(|(_, until), cursor| cursor.ts <= *until);
+        let (Some(mut cursor), Some(until)) = (
+            purges.values().copied().min(),
+            purges.keys().map(|(_, until)| *until).max(),
+        ) else {
+            return Ok(0);
+        };
+        let ids: BTreeSet<CollectionId> = purges.keys().map(|(id, _)| *id).collect();
+        let judge = |_, before| {
+            if before > until {
+                Verdict::Keep
+            } else {
+                Verdict::Filter
+            }
+        };
+        let is_needed = |id, lsn| !ids.contains(&id) || self.is_needed(id, lsn);
+        let freed = self
+            .archive
+            .sweep(&mut cursor, self.upto, &judge, &is_needed)
+            .await?;
+        swept
+            .purges
+            .extend(purges.into_iter().map(|(key, own)| (key, own.max(cursor))));
+        Ok(freed)
+    }
+}
+
+/// No write to a collection that was dropped at `dropped` is later than this.
+fn last_write(dropped: Timestamp) -> Timestamp {
+    Timestamp::from_unix_ms(dropped.unix_ms() + LATE_WRITES_MS)
+}

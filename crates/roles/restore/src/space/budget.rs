@@ -1,0 +1,287 @@
+//! Measures the store, and gives up the oldest history when it exceeds its limit or a local disk fills up.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use holdfast_storage::{Store, space::Usage};
+use holdfast_types::{Code, Failure, Timestamp};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    READ_GRACE,
+    limits::{self, Reason},
+};
+use crate::{RestoreService, metrics};
+
+/// Interval between looks at the free space, and the least between two rounds.
+const TICK: Duration = Duration::from_millis(250);
+/// Interval between measurements of a local store.
+const LOCAL_PERIOD: Duration = Duration::from_secs(3);
+/// That of a bucket whose history has a limit, or was trimmed recently.
+const LIMITED_PERIOD: Duration = Duration::from_secs(30);
+/// Measuring a large store takes at most one part in this many of the time.
+const IDLE_SHARE: u32 = 100;
+/// For this long after a trim, the files that merges replace are deleted promptly.
+const AFTERMATH: Duration = Duration::from_secs(120);
+/// Deleted files keep their space while query-nodes map them, which is about this long.
+const RELEASE_TIME: Duration = Duration::from_secs(12);
+/// Freeing less than this is no reason for a write to wait.
+const PROGRESS_BYTES: u64 = 64 << 10;
+/// How long the status says that history was given up.
+const WARNING_TIME: Duration = Duration::from_secs(3_600);
+
+/// The bytes in the store, and what trimming would free.
+pub(super) struct Survey {
+    pub(super) usage: Usage,
+    /// The bases at which the history could begin instead, in order, and the bytes before each.
+    cuts: Vec<(Timestamp, u64)>,
+    /// The bytes of the archive that the newest base needs.
+    after_last_base: u64,
+}
+
+/// What the loop remembers. Times are monotonic.
+#[derive(Default)]
+struct Rounds {
+    /// When history was last given up, and why.
+    trimmed: Option<(Duration, Reason)>,
+    /// Until then, more space may come free.
+    hopeful_until: Duration,
+    is_failing: bool,
+}
+
+/// Withdraws what the loop has published when it ends.
+struct Running<'s>(&'s Store);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        let space = self.0.space();
+        space.set_trimmed(false);
+        space.end_round(false);
+        space.set_usage(None);
+        metrics::usage(&Usage::default());
+    }
+}
+
+impl RestoreService {
+    /// Keeps the history within its budget. Measures the store at least once per `period`, unless
+    /// that takes long. Never returns.
+    pub fn keep_budget(&self, period: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (store, clock) = (&*self.parts.store, &self.parts.clock);
+            let (space, _running) = (store.space(), Running(store));
+            space.set_trimmed(store.is_local() && space.reserve() > 0);
+            for reason in [Reason::Limit, Reason::Disk] {
+                metrics::trims(reason.name(), 0);
+            }
+            let (mut rounds, mut is_refusing) = (Rounds::default(), false);
+            loop {
+                let began = clock.monotonic();
+                match Box::pin(self.budget_round(&mut rounds, is_refusing)).await {
+                    Ok(()) => rounds.is_failing = false,
+                    Err(error) if !std::mem::replace(&mut rounds.is_failing, true) => {
+                        tracing::warn!(%error, "the history could not be measured or trimmed; it is tried again");
+                    }
+                    Err(_) => {}
+                }
+                let ended = clock.monotonic();
+                if is_refusing {
+                    space.end_round(ended < rounds.hopeful_until);
+                }
+                let took = ended.saturating_sub(began);
+                loop {
+                    sleep(TICK).await;
+                    is_refusing = timeout(TICK, space.room_wanted()).await.is_ok();
+                    let is_limited = self.parts.recovery.history_bytes_max > 0
+                        || self.was_just_trimmed()
+                        || rounds.is_failing;
+                    let pause = match (store.is_local(), is_limited) {
+                        // Each flush that fails fills the disk for a moment.
+                        (true, _) if rounds.is_failing => RELEASE_TIME,
+                        _ if self.disk_shortage(false).await.is_some() => took,
+                        (true, true) => LOCAL_PERIOD.max(took * 4),
+                        (true, false) => LOCAL_PERIOD.max(took * IDLE_SHARE),
+                        (false, true) => LIMITED_PERIOD,
+                        (false, false) => period,
+                    };
+                    if is_refusing || clock.monotonic() >= ended + pause.min(period) {
+                        break;
+                    }
+                }
+            }
+        })
+    }
+
+    fn was_just_trimmed(&self) -> bool {
+        self.space
+            .trimmed
+            .lock()
+            .at
+            .is_some_and(|at| self.parts.clock.monotonic() < at + AFTERMATH)
+    }
+
+    /// See [`limits::disk_shortage`]. A disk that can't be asked fails the next survey.
+    async fn disk_shortage(&self, is_refusing: bool) -> Option<u64> {
+        let store = Some(&self.parts.store).filter(|store| store.is_local())?;
+        limits::disk_shortage(
+            store.disk_space().await.ok()?,
+            store.space().reserve(),
+            is_refusing,
+        )
+    }
+
+    async fn budget_round(&self, rounds: &mut Rounds, is_refusing: bool) -> Result<(), Failure> {
+        let now = self.parts.clock.monotonic();
+        // Garbage goes first, and may be enough.
+        let mut outcome = Ok(());
+        if self.was_just_trimmed() || self.disk_shortage(is_refusing).await.is_some() {
+            outcome = self.reclaim_in_round(rounds, Timestamp::ZERO).await;
+        }
+        let mut survey = self.survey().await?;
+        let excess = limits::excess(&survey.usage, self.disk_shortage(is_refusing).await);
+        // The last trim has not had its full effect yet.
+        let is_settling =
+            !is_refusing && rounds.trimmed.is_some_and(|(at, _)| now < at + READ_GRACE);
+        if let Some(excess) = excess.filter(|_| !is_settling) {
+            outcome = Box::pin(self.give_up_oldest(rounds, &survey, excess.1)).await;
+            let began = survey.usage.history_from;
+            survey = self.survey().await?;
+            if survey.usage.history_from != began {
+                let (reason, begins) = (
+                    excess.0,
+                    survey
+                        .usage
+                        .history_from
+                        .unwrap_or(survey.usage.measured)
+                        .to_utc(),
+                );
+                tracing::warn!(%begins, "the oldest history was given up, because {}; recovery.window_min prevents that", reason.explanation());
+                metrics::trims(reason.name(), 1);
+                rounds.trimmed = Some((self.parts.clock.monotonic(), reason));
+            }
+        }
+        let store = &self.parts.store;
+        let reserve = store.is_local().then(|| store.space().reserve());
+        if outcome.is_ok() && limits::needs_base(&survey.usage, survey.after_last_base, reserve) {
+            outcome = self
+                .flush_channels(Timestamp::ZERO, Duration::ZERO)
+                .await
+                .and(self.write_base().await);
+        }
+        survey.usage.warning = match (
+            rounds.trimmed.filter(|(at, _)| now < *at + WARNING_TIME),
+            excess,
+        ) {
+            (Some((_, reason)), _) => Some(format!(
+                "the oldest history was given up, because {}",
+                reason.explanation()
+            )),
+            (None, Some((reason, _))) => Some(format!(
+                "{}, and no history can be given up",
+                reason.explanation()
+            )),
+            (None, None) => None,
+        };
+        self.publish_usage(survey.usage);
+        outcome
+    }
+
+    async fn give_up_oldest(
+        &self,
+        rounds: &mut Rounds,
+        survey: &Survey,
+        bytes: u64,
+    ) -> Result<(), Failure> {
+        let protected = self.horizon(self.parts.recovery.window_min);
+        let (cut, is_enough) =
+            limits::choose_cut(&survey.cuts, bytes, protected.unwrap_or(Timestamp::MAX));
+        let mut outcome = Ok(());
+        if let Some(cut) = cut {
+            self.note_trimmed(None, cut)?;
+            outcome = self.reclaim_in_round(rounds, cut).await;
+        }
+        if is_enough || protected.is_some() {
+            return outcome;
+        }
+        let (cut, flushed) = self.begin_history_anew(Duration::ZERO).await?;
+        if flushed.is_err() && !rounds.is_failing {
+            // In a moment, the flush may leave out the rows that have just died.
+            rounds.hopeful_until = rounds
+                .hopeful_until
+                .max(self.parts.clock.monotonic() + READ_GRACE);
+        }
+        self.reclaim_in_round(rounds, cut).await.and(flushed)
+    }
+
+    async fn reclaim_in_round(&self, rounds: &mut Rounds, cut: Timestamp) -> Result<(), Failure> {
+        let is_progress = match Box::pin(self.reclaim(cut)).await {
+            Err(busy) if busy.code == Code::RateLimited => true,
+            done => done.map(|it| it.freed + it.waiting >= PROGRESS_BYTES)?,
+        };
+        if is_progress {
+            rounds.hopeful_until = self.parts.clock.monotonic() + RELEASE_TIME;
+        }
+        Ok(())
+    }
+
+    pub(super) fn publish_usage(&self, usage: Usage) {
+        metrics::usage(&usage);
+        self.parts.store.space().set_usage(Some(usage));
+    }
+
+    /// Measures the store.
+    pub(super) async fn survey(&self) -> Result<Survey, Failure> {
+        let passes = &mut *self.space.passes.lock().await;
+        let mut kept = self.retention().await?;
+        self.space.trimmed.lock().learn_purges(&kept);
+        // Garbage collection reports it. The backups that were known before still count.
+        if let Err(error) = self.own_backups.keep().await {
+            tracing::debug!(%error, "the backups in the server's own store can't be measured");
+        }
+        passes.collector.keep_for(kept.replays.clone());
+        let backups = self.own_backups.kept_objects();
+        let mut usage = passes
+            .collector
+            .measure(self.time_of_pass(), &backups, &mut kept.objects)
+            .await?;
+        let files_before = |cut| {
+            kept.objects
+                .values()
+                .filter(|(_, last)| *last < cut)
+                .map(|(size, _)| size)
+                .sum()
+        };
+        let mut cuts: Vec<(Timestamp, u64)> = kept
+            .full_bases()
+            .skip(1)
+            .map(|ts| (ts, files_before(ts)))
+            .collect();
+        let mut after_last_base = 0;
+        for channel in self.parts.channels.now() {
+            let known = &mut passes.archives.entry(channel).or_default().sizes;
+            let parts = self.archive_of(channel).await?.sizes(known).await?;
+            let all: u64 = parts.iter().map(|(_, size)| size).sum();
+            let before = |ts| -> u64 {
+                let upto = kept.replayed_after(None, ts, channel);
+                parts
+                    .iter()
+                    .filter(|(last, _)| *last <= upto)
+                    .map(|(_, size)| size)
+                    .sum()
+            };
+            usage.archive += all;
+            after_last_base += kept.full_bases().last().map_or(0, |ts| all - before(ts));
+            for (ts, freed) in &mut cuts {
+                *freed += before(*ts);
+            }
+        }
+        usage.history_max = Some(self.parts.recovery.history_bytes_max).filter(|max| *max > 0);
+        usage.history_from = kept.full_bases().next();
+        usage.disk = self.parts.store.disk_space().await?;
+        usage.measured = self.wall_clock();
+        Ok(Survey {
+            usage,
+            cuts,
+            after_last_base,
+        })
+    }
+}

@@ -1,0 +1,306 @@
+//! Trims the oldest history, and purges that of a collection. Each step can be repeated.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use holdfast_meta::{Definition, FormatLevel};
+use holdfast_node_api::{
+    coordinator::{PurgeHistoryRequest, TrimmedHistory},
+    stream_node::FlushChannelRequest,
+};
+use holdfast_storage::history::Subject;
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
+use tokio::time::sleep;
+
+use super::READ_GRACE;
+use crate::RestoreService;
+
+/// How long a command waits for each of: the end of write retries, merges, and exports.
+const PATIENCE: Duration = Duration::from_secs(90);
+/// Interval between looks at those.
+const POLL: Duration = Duration::from_millis(500);
+/// Rows that died more recently stay for the reads that are running.
+pub const DEAD_ROWS_MARGIN: Duration = Duration::from_secs(1);
+/// With less free space, not even a base and a flush mark may fit.
+const WORKING_BYTES: u64 = 64 << 10;
+
+impl RestoreService {
+    /// Gives up the history that is older than `keep`, as far as a base allows, and frees its bytes.
+    ///
+    /// # Errors
+    /// A store or a node fails. What could be freed is free then.
+    pub async fn trim_history(&self, keep: Duration) -> Result<TrimmedHistory, Failure> {
+        let freed_before = self.freed().await;
+        let horizon = self.horizon(keep).unwrap_or(Timestamp::MAX);
+        let cut = self.last_base_upto(horizon).await?;
+        self.note_trimmed(None, cut)?;
+        // This writes nothing, and makes room for the steps that do.
+        self.reclaim_fully(cut).await?;
+        let (mut cut, mut flushed) = match keep.is_zero() {
+            true => self.begin_history_anew(PATIENCE).await?,
+            // The archive is deleted only up to a flush mark.
+            false => (
+                cut,
+                self.flush_channels(Timestamp::ZERO, Duration::ZERO).await,
+            ),
+        };
+        self.reclaim_fully(cut).await?;
+        if flushed.is_err() && keep.is_zero() {
+            (cut, flushed) = self.begin_history_anew(PATIENCE).await?;
+            self.reclaim_fully(cut).await?;
+        }
+        let begin = self.measure_again().await?;
+        let freed_bytes = self.freed().await - freed_before;
+        tracing::warn!(?keep, freed_bytes, "history was trimmed on request");
+        flushed.map_err(|failure| unflushed(failure, freed_bytes))?;
+        Ok(TrimmedHistory {
+            freed_bytes,
+            begin: begin.0,
+        })
+    }
+
+    /// Gives up the history of the collections that have or had a name, and frees its bytes.
+    ///
+    /// # Errors
+    /// `CollectionNotFound`; the format level is too low; or as [`Self::trim_history`].
+    pub async fn purge_history(
+        &self,
+        request: &PurgeHistoryRequest,
+    ) -> Result<TrimmedHistory, Failure> {
+        self.parts
+            .catalog
+            .snapshot()
+            .require_level(FormatLevel::V3, "purging a collection's history")?;
+        let name = &request.name;
+        let present = self.resolve(name).ok().filter(|_| !request.only_dropped);
+        let dropped = self.dropped_ids(&name.database, &name.collection).await?;
+        if present.is_none() && dropped.is_empty() {
+            let kind = if request.only_dropped {
+                "dropped collection"
+            } else {
+                "collection"
+            };
+            let problem = format!(
+                "the history has no {kind} {} of database {}",
+                name.collection, name.database
+            );
+            return Err(Failure::new(Code::CollectionNotFound, problem));
+        }
+        let freed_before = self.freed().await;
+        for id in dropped {
+            self.note_trimmed(Some(id), self.record_purge(id).await?)?;
+        }
+        // Makes room for the flush. What fails here for a lack of room is done again below.
+        drop(Box::pin(self.reclaim(Timestamp::ZERO)).await);
+        let flushed = self.flush_channels(Timestamp::ZERO, PATIENCE).await;
+        let mut begin = Timestamp::ZERO;
+        if let Some(meta) = present {
+            self.drop_dead_rows(Some(meta.id), PATIENCE).await?;
+            begin = self.record_purge(meta.id).await?;
+        }
+        self.reclaim_fully(Timestamp::ZERO).await?;
+        self.measure_again().await?;
+        let freed_bytes = self.freed().await - freed_before;
+        tracing::warn!(
+            database = name.database,
+            collection = name.collection,
+            freed_bytes,
+            "history was purged on request"
+        );
+        flushed.map_err(|failure| unflushed(failure, freed_bytes))?;
+        Ok(TrimmedHistory {
+            freed_bytes,
+            begin: begin.0,
+        })
+    }
+
+    /// The dropped collections that had this name last, in any database that has or had this name.
+    async fn dropped_ids(
+        &self,
+        database: &str,
+        collection: &str,
+    ) -> Result<Vec<CollectionId>, Failure> {
+        let (kept, snapshot) = (self.retention().await?, self.parts.catalog.snapshot());
+        let mut ids = Vec::new();
+        for (id, it) in &kept.collections {
+            let (Some(dropped), Some((parent, name))) = (it.dropped, &it.name) else {
+                continue;
+            };
+            if name != collection {
+                continue;
+            }
+            let subject = Subject::Database(*parent);
+            let last_change = kept.listing.changes(subject, dropped).last();
+            let is_there = match (snapshot.database_by_id(*parent), last_change) {
+                (Some(found), _) => found.name == database,
+                (None, Some(ts)) => {
+                    matches!(self.window.history.definition_before(subject, ts).await?, Some(Definition::Database(found)) if found.name == database)
+                }
+                (None, None) => false,
+            };
+            self.hlc.observe(dropped);
+            ids.extend(is_there.then_some(*id));
+        }
+        Ok(ids)
+    }
+
+    /// Writes a base that needs as little as possible. Returns where to cut the history, and whether
+    /// all rows were flushed for that.
+    pub(super) async fn begin_history_anew(
+        &self,
+        patience: Duration,
+    ) -> Result<(Timestamp, Result<(), Failure>), Failure> {
+        let store = &self.parts.store;
+        if store.is_local() && store.disk_space().await?.free < WORKING_BYTES {
+            Box::pin(self.reclaim(Timestamp::MAX)).await?;
+        }
+        let dead_before = self.start_of_window(DEAD_ROWS_MARGIN);
+        self.note_trimmed(None, dead_before)?;
+        let flushed = self.flush_channels(dead_before, patience).await;
+        self.drop_dead_rows(None, patience).await?;
+        let flushed = flushed.and(self.write_base().await);
+        Ok((self.last_base_upto(Timestamp::MAX).await?, flushed))
+    }
+
+    /// Lets merges drop the rows that are dead now, and waits for them: a base would keep the old files.
+    async fn drop_dead_rows(
+        &self,
+        only: Option<CollectionId>,
+        patience: Duration,
+    ) -> Result<(), Failure> {
+        let now = self.hlc.next();
+        self.note_trimmed(only, now)?;
+        if patience.is_zero() {
+            return Ok(());
+        }
+        let deadline = self.parts.clock.monotonic() + patience;
+        while self.start_of_window(DEAD_ROWS_MARGIN) <= now
+            && self.parts.clock.monotonic() < deadline
+        {
+            sleep(POLL).await;
+        }
+        self.note_trimmed(only, now)?;
+        // There is a short pause between two merges.
+        let mut idle_looks = 0;
+        while idle_looks < 2 && self.parts.clock.monotonic() < deadline {
+            sleep(POLL).await;
+            idle_looks = if self.coordinator()?.is_merging() {
+                0
+            } else {
+                idle_looks + 1
+            };
+        }
+        Ok(())
+    }
+
+    /// Records that the moments before `before` are given up, of one collection or of all.
+    pub(super) fn note_trimmed(
+        &self,
+        only: Option<CollectionId>,
+        before: Timestamp,
+    ) -> Result<(), Failure> {
+        let mut trimmed = self.space.trimmed.lock();
+        trimmed.at = Some(self.parts.clock.monotonic());
+        let known = match only {
+            Some(id) => trimmed.purged.entry(id).or_default(),
+            None => &mut trimmed.all,
+        };
+        *known = before.max(*known);
+        drop(trimmed);
+        // Their hidden branches have to go.
+        self.moments.wanted.notify_one();
+        let (coordinator, snapshot) = (self.coordinator()?, self.parts.catalog.snapshot());
+        for meta in snapshot
+            .collections()
+            .filter(|meta| only.is_none_or(|id| id == meta.id))
+        {
+            coordinator.announce_segments(meta.id);
+        }
+        Ok(())
+    }
+
+    /// Flushes all that was written. With `patience`, also waits until the checkpoints have passed it.
+    pub(super) async fn flush_channels(
+        &self,
+        dead_before: Timestamp,
+        patience: Duration,
+    ) -> Result<(), Failure> {
+        let channels = self.parts.channels.now().into_iter();
+        let flushes: Vec<_> = channels
+            .map(|id| self.flush_channel(id, dead_before, patience))
+            .collect();
+        join_all(flushes).await.into_iter().collect()
+    }
+
+    async fn flush_channel(
+        &self,
+        channel: ChannelId,
+        dead_before: Timestamp,
+        patience: Duration,
+    ) -> Result<(), Failure> {
+        let (streams, clock) = (&self.parts.streams, &self.parts.clock);
+        let end = streams.point_of_channel(channel, Timestamp::ZERO).await?;
+        self.hlc.observe(end.ts);
+        let request = FlushChannelRequest {
+            channel: channel.0,
+            upto: end.lsn.0,
+            dead_before: dead_before.0,
+        };
+        let deadline = clock.monotonic() + patience;
+        while streams.flush_channel(&request).await?.awaits_retries && !patience.is_zero() {
+            if clock.monotonic() >= deadline {
+                let problem = format!("the checkpoint of channel {channel} does not advance");
+                return Err(Failure::new(Code::DeadlineExceeded, problem));
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::reclaim`], and waits for exports and for readers of replaced files.
+    async fn reclaim_fully(&self, cut: Timestamp) -> Result<(), Failure> {
+        let deadline = self.parts.clock.monotonic() + PATIENCE;
+        let mut has_waited = false;
+        loop {
+            match Box::pin(self.reclaim(cut)).await {
+                Err(busy)
+                    if busy.code == Code::RateLimited
+                        && self.parts.clock.monotonic() < deadline =>
+                {
+                    sleep(POLL).await
+                }
+                Ok(done) if done.waiting > 0 && !has_waited => {
+                    has_waited = true;
+                    sleep(READ_GRACE.min(self.options.gc_grace)).await;
+                }
+                done => return done.map(drop),
+            }
+        }
+    }
+
+    /// The budget's loop does a part of a command's work, so both add to one count.
+    async fn freed(&self) -> u64 {
+        self.space.passes.lock().await.freed
+    }
+
+    async fn last_base_upto(&self, until: Timestamp) -> Result<Timestamp, Failure> {
+        let kept = self.retention().await?;
+        Ok(kept
+            .full_bases()
+            .filter(|ts| *ts <= until)
+            .last()
+            .unwrap_or_default())
+    }
+
+    /// Brings the status up to date, and returns where the history begins.
+    async fn measure_again(&self) -> Result<Timestamp, Failure> {
+        let usage = Box::pin(self.survey()).await?.usage;
+        let begin = usage.history_from.unwrap_or_default();
+        self.publish_usage(usage);
+        Ok(begin)
+    }
+}
+
+fn unflushed(failure: Failure, freed: u64) -> Failure {
+    failure.within(format_args!("{freed} bytes were freed, but the archive keeps the writes that can't be flushed; repeat the command when they can"))
+}

@@ -1,0 +1,85 @@
+//! The stream-node's part in freeing space: flushing a whole channel, and writes that wait for that.
+
+use std::time::Duration;
+
+use holdfast_node_api::{
+    stream_node::{FlushChannelRequest, FlushedChannel},
+    write::{WriteAck, WriteRequest},
+};
+use holdfast_types::{Code, Failure, Lsn, Timestamp};
+
+use crate::supervisor::OwnedChannel;
+
+/// How long a write waits for history to be trimmed.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(20);
+
+impl OwnedChannel {
+    /// Runs a write. On a full disk it is tried again for as long as trimming history frees space.
+    pub(super) async fn write_with_room<F>(
+        &self,
+        request: WriteRequest,
+        write: impl Fn(WriteRequest) -> F,
+    ) -> Result<WriteAck, Failure>
+    where
+        F: Future<Output = Result<WriteAck, Failure>>,
+    {
+        let components = &self.channel.node.components;
+        let (space, clock) = (components.store.space(), &components.clock);
+        let deadline = clock.monotonic() + ROOM_WAIT_MAX;
+        let mut may_wait = space.is_trimmed();
+        while may_wait {
+            match write(request.clone()).await {
+                Err(failure) if is_disk_full(&failure) => {}
+                decided => return decided,
+            }
+            may_wait = space
+                .ask_for_room(deadline.saturating_sub(clock.monotonic()))
+                .await;
+        }
+        write(request).await
+    }
+
+    /// See [`holdfast_node_api::StreamNode::flush_channel`].
+    pub(super) async fn flush_all(
+        &self,
+        request: &FlushChannelRequest,
+    ) -> Result<FlushedChannel, Failure> {
+        let (channel, upto) = (&self.channel, Lsn(request.upto));
+        let is_maintained = channel
+            .node
+            .components
+            .catalog
+            .snapshot()
+            .is_maintained(channel.id);
+        let may_flush = is_maintained && !channel.is_followed();
+        let mut flushed = Ok(());
+        for id in channel.state.unflushed_upto(upto) {
+            if may_flush && let Some(shard) = channel.state.shard(id) {
+                let done = self
+                    .flusher
+                    .flush_without(&shard, Timestamp(request.dead_before))
+                    .await;
+                flushed = flushed.and(done.map(drop));
+            }
+        }
+        let position = channel.checkpoint_position();
+        channel.checkpoint.advance(position).await?;
+        if let Some(archiver) = &self.archiver {
+            // On a full disk, a mark for what is archived already may be what makes room.
+            flushed = flushed.and(archiver.catch_up().await);
+            archiver.mark().await?;
+        }
+        if let Some((_, damage)) = channel.state.damage.list().into_iter().next() {
+            return Err(damage);
+        }
+        flushed.map(|()| FlushedChannel {
+            awaits_retries: may_flush && position.lsn < upto,
+        })
+    }
+}
+
+/// Whether a write was refused for a lack of disk space. A lack of memory has the same code.
+fn is_disk_full(failure: &Failure) -> bool {
+    let says = |words| failure.message.contains(words);
+    failure.code == Code::QuotaExceeded && (says("[reason=disk]") || says("no space left"))
+}
