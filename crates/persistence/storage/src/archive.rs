@@ -214,7 +214,11 @@ impl Archive {
     /// Writes at least one record as a file of the folder that begins at `start`.
     async fn put_into(&self, start: Lsn, records: Vec<ArchivedRecord>) -> Result<(), StorageError> {
         let (first, last) = (records[0].lsn, records[records.len() - 1].lsn);
-        let name = self.name(Kind::Records { start, first, last }).to_string();
+        let kind = match records.iter().any(|it| filter::is_placeholder(&it.payload)) {
+            true => Kind::Filtered { start, first, last },
+            false => Kind::Records { start, first, last },
+        };
+        let name = self.name(kind).to_string();
         let size = records.iter().map(|record| record.payload.len()).sum();
         let file = RecordFile {
             channel: self.channel,
@@ -269,14 +273,6 @@ impl Archive {
         let note = "Up to this record, the archive of the earlier era belongs to this one.\n";
         let note = Bytes::from_static(note.as_bytes());
         self.store.put_named(&name.to_string(), note).await
-    }
-
-    /// Deletes the archive of a channel, in all eras.
-    ///
-    /// # Errors
-    /// The object store is unreachable.
-    pub async fn delete_all(store: &Store, channel: ChannelId) -> Result<(), StorageError> {
-        store.delete_folder(&names::top(channel)).await
     }
 
     fn name(&self, kind: Kind) -> Name {

@@ -306,14 +306,6 @@ impl History {
         Ok(listing)
     }
 
-    /// Deletes the whole history.
-    ///
-    /// # Errors
-    /// The store is unreachable.
-    pub async fn delete_all(&self) -> Result<(), StorageError> {
-        self.manifests.store().delete_folder(FOLDER).await
-    }
-
     /// Stores an object.
     ///
     /// # Errors

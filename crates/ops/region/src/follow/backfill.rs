@@ -162,7 +162,10 @@ impl Follower {
             }
             let base = unless_lost(history.base(*entry).await.map_err(Failure::from))?;
             for (shard, object) in base.manifests() {
-                if self.has_past(&listing, shard.collection) && seen.insert(object.path.clone()) {
+                if self.has_past(&listing, shard.collection)
+                    && entry.ts >= listing.purged(shard.collection)
+                    && seen.insert(object.path.clone())
+                {
                     unless_lost(self.copy_manifest(*shard, object).await)?;
                 }
             }

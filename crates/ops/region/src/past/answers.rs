@@ -7,7 +7,7 @@ use holdfast_backup::snapshots::SnapshotBackups;
 use holdfast_proto::admin as pb;
 use holdfast_storage::{
     archive::{Archive, ArchiveError},
-    history::Entry,
+    history::{Entry, Kind},
 };
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, Timestamp};
 
@@ -60,6 +60,13 @@ impl Region {
             let (_, entry) = Entry::parse(&name)
                 .ok_or_else(|| Failure::invalid("names: not an object of the history"))?;
             reads.push(async move {
+                // It is empty: its name says all.
+                if matches!(entry.kind, Kind::Purge(_)) {
+                    return Ok(Some(pb::HistoryObject {
+                        name,
+                        keys: Vec::new(),
+                    }));
+                }
                 let keys = match history.read(entry).await {
                     Err(error) if error.code() == Code::Corrupt => return Ok(None),
                     keys => keys?.into_iter(),
@@ -88,7 +95,7 @@ impl Region {
         let group = theirs.group_of(channel);
         self.as_primary(&group.name, group.term).await?;
         let era = self.history().era().await?;
-        let archive = Archive::new(Arc::clone(&self.store), era, channel);
+        let archive = Archive::new(Arc::clone(&self.store), era, channel).for_collections([]);
         let mut reply = pb::ReplicatedRecords {
             channel: channel.0,
             first: request.first.max(1),

@@ -10,11 +10,13 @@ use super::{Archive, ArchivedRecord, Listing, cleanup::DELETES, names};
 use crate::StorageError;
 
 impl Listing {
-    /// The positions after `after` and up to `last` that can't be read, in order.
+    /// The positions after `after` and up to `last` that no file has, filtered or not, in order.
     #[must_use]
     pub fn missing(&self, after: Lsn, last: Lsn) -> Vec<RangeInclusive<Lsn>> {
         let (mut missing, mut next) = (Vec::new(), after.next());
-        for run in self.runs() {
+        let mut all = self.clone();
+        all.add(self.filtered.clone());
+        for run in all.runs() {
             missing.push(next..=Lsn(run.start().0 - 1).min(last));
             next = next.max(run.end().next());
         }
@@ -30,7 +32,12 @@ impl Archive {
     /// # Errors
     /// The object store is unreachable.
     pub async fn truncate(&self, last: Lsn) -> Result<(), StorageError> {
-        let mut files = self.list().await?.files;
+        let Listing {
+            mut files,
+            filtered,
+            ..
+        } = self.list().await?;
+        files.extend(filtered);
         files.retain(|file| file.name.era == self.era && file.last <= last);
         let kept: HashSet<String> = files.iter().map(|file| file.name.to_string()).collect();
         let mut deletes = Vec::new();
@@ -44,7 +51,7 @@ impl Archive {
     }
 
     /// Writes consecutive records from before the beginning of the log, while the channel's owner
-    /// archives new ones.
+    /// archives new ones. Placeholders among them make it a filtered file.
     ///
     /// # Errors
     /// The object store is unreachable or full.
@@ -57,5 +64,46 @@ impl Archive {
         let folder = (folders.iter()).rfind(|it| it.era == self.era && it.start <= first);
         let start = folder.map_or(Lsn(1), |it| it.start);
         self.put_into(start, records).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use holdfast_types::{ChannelId, Epoch};
+
+    use super::*;
+    use crate::Store;
+
+    fn records(range: RangeInclusive<u64>, payload: &'static [u8]) -> Vec<ArchivedRecord> {
+        let record = |lsn| ArchivedRecord {
+            lsn: Lsn(lsn),
+            epoch: Epoch(1),
+            payload: payload.into(),
+        };
+        range.map(record).collect()
+    }
+
+    #[tokio::test]
+    async fn lost_records_are_replaced_while_new_ones_are_archived() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::open_local(folder.path()).unwrap());
+        let open = || Archive::new(Arc::clone(&store), 1, ChannelId(0));
+        open().put(records(1..=2, b"kept")).await.unwrap();
+        open().put(records(3..=5, b"lost")).await.unwrap();
+        open().truncate(Lsn(3)).await.unwrap();
+        let owner = open();
+        owner.put(records(8..=8, b"kept")).await.unwrap();
+        let missing = open().list().await.unwrap().missing(Lsn(0), Lsn(7));
+        assert_eq!(missing, [Lsn(3)..=Lsn(7)]);
+        for lsn in 3..=7 {
+            open().backfill(records(lsn..=lsn, b"kept")).await.unwrap();
+        }
+        owner.put(records(9..=9, b"kept")).await.unwrap();
+        for first in [1, 9] {
+            let read = open().read(Lsn(first)).try_concat().await.unwrap();
+            assert_eq!(read, records(first..=9, b"kept"));
+        }
     }
 }

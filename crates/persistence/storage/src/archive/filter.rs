@@ -209,7 +209,7 @@ impl Archive {
     }
 }
 
-fn is_placeholder(payload: &[u8]) -> bool {
+pub(super) fn is_placeholder(payload: &[u8]) -> bool {
     payload.first() == Some(&PLACEHOLDER_TAG)
 }
 

@@ -207,15 +207,6 @@ impl History {
         self.remove(&inventory, is_gone).await
     }
 
-    /// Removes the changes after `after` from the inventory. Call it before their objects are deleted.
-    ///
-    /// # Errors
-    /// A store is unreachable.
-    pub async fn forget_after(&self, after: Timestamp) -> Result<(), LoadError> {
-        let inventory = self.inventory().await?;
-        self.remove(&inventory, |ts| ts > after).await
-    }
-
     async fn remove(
         &self,
         inventory: &Inventory,
