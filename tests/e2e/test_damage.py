@@ -28,6 +28,8 @@ SETTINGS = {
     "HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "64",
     # It would bring back what a log has lost.
     "HOLDFAST_STREAM_NODE__ARCHIVE": "false",
+    # These tests are about the time before a repair. Repairs are in test_scrub.py.
+    "HOLDFAST_SCRUB__REPAIR": "false",
 }
 CORRUPT = 1001
 

@@ -46,7 +46,13 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
             let done =
                 bootstrap::from_backup(&backup, &config, !flags.no_users, flags.isolated).await?;
             let reach = reach(&Ties::default(), &config, intent);
-            Ok((from_backup(&done, &config, &reach), Ok(())))
+            let verdict = match done.backup.left_out.len() {
+                0 => Ok(()),
+                count => Err(anyhow!(
+                    "{count} collections are missing, all others are served: restore them from another backup"
+                )),
+            };
+            Ok((from_backup(&done, &config, &reach), verdict))
         }
     }
 }
@@ -136,6 +142,7 @@ fn from_backup(done: &FromBackup, config: &Config, reach: &str) -> String {
         done.rows,
         backup.ts.to_utc(),
     );
+    text.extend(backup.left_out.iter().map(|it| format!("{it}\n")));
     text.extend(done.notes.iter().map(|note| format!("note: {note}\n")));
     if let Some(warning) = backup.logins.warning_if_open()
         && !config.auth.enabled

@@ -19,7 +19,7 @@ use crate::VERSION;
 
 pub(crate) use backups::{
     BackupCommand, BootstrapFlags, BranchFlags, CreateFlags, HistoryFlags, LocalFlags, RemoteFlags,
-    RestoreCommand, Source, parse_backup, parse_time, split_collection,
+    RestoreCommand, Source, parse_backup, parse_size, parse_time, split_collection,
 };
 
 /// A distributed vector database that is compatible with Milvus.
@@ -177,6 +177,9 @@ pub(crate) enum UpgradeCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
+    /// Verify every stored object of a running server and of its standby sites. Exits with 1 if damage
+    /// remains.
+    Scrub(crate::scrub::ScrubFlags),
     /// Test the configured bucket: what works, what is required, and what to change.
     Check(StoreFlags),
     /// Give up the oldest history of all collections, and free its bytes.

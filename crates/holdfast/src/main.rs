@@ -13,6 +13,7 @@
 //! | [`jobs`]            | lists, shows and cancels jobs                                     |
 //! | [`region`]          | shows the sites, and changes their roles                          |
 //! | [`bootstrap`]       | a server from a backup or from its object store                   |
+//! | [`scrub`]           | verifies and repairs stored objects                               |
 //! | [`store_check`]     | what a bucket supports                                            |
 //! | [`trim`]            | gives up history                                                  |
 //! | [`certs`]           | certificates for trying out TLS                                   |
@@ -37,6 +38,7 @@ mod jobs;
 mod login;
 mod region;
 mod roles;
+mod scrub;
 mod server;
 mod site;
 mod standalone;
@@ -107,6 +109,9 @@ fn run(cli: cli::Cli) -> anyhow::Result<()> {
             proxy,
             command,
         } => answer(ctl::run(&cluster, proxy, &command)),
+        cli::Command::Store {
+            command: cli::StoreCommand::Scrub(flags),
+        } => answer(scrub::run(&flags)),
         cli::Command::Store {
             command: cli::StoreCommand::Check(flags),
         } => answer(store_check::run(&flags)),

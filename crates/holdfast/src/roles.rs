@@ -19,6 +19,7 @@ use holdfast_proxy::{Proxy, audit::AuditLog};
 use holdfast_query_node::{Membership, QueryNodeService};
 use holdfast_recovery::second_bucket::Copier;
 use holdfast_region::{Fence, Primaries, Region};
+use holdfast_restore::scrub::{Findings, ScrubComponents};
 use holdfast_routing::LocalCoordinator;
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, MemoryKind, Shutdown, SteadyClock};
 use holdfast_settings::{Config, ConfiguredRole, machine};
@@ -300,6 +301,7 @@ impl Process<'_> {
             coordinator: Arc::clone(&coordinator),
             streams,
             queries,
+            findings: Findings::default(),
             open_to_all: self.open_to_all,
             second_bucket: second_bucket.progress(),
         };
@@ -340,11 +342,27 @@ impl Process<'_> {
             proxy: proxy.clone(),
             shutdown: shutdown.clone(),
         };
+        let scrub = ScrubComponents {
+            options: config.scrub.clone(),
+            replicas: Arc::new(region.clone()),
+            second_bucket: second_bucket.progress(),
+            locations: config.store.backup_places.keys().cloned().collect(),
+            has_archive: config.stream_node.archive,
+            findings: reporter.findings.clone(),
+        };
+        drop(
+            shutdown.spawn(
+                shutdown
+                    .token()
+                    .run_until_cancelled_owned(reporter.clone().request_repairs()),
+            ),
+        );
         // The process with the active coordinator runs imports.
         if let Some(service) = only_coordinator {
             second_bucket.start(shutdown);
             region.start(shutdown);
             service.start_budget(shutdown);
+            service.restore.start_scrub(scrub.clone(), shutdown);
             drop(shutdown.spawn(service.run_with(vec![Arc::new(proxy.clone())], shutdown.clone())));
         }
         match cluster {
@@ -359,10 +377,12 @@ impl Process<'_> {
                         metadata.maintain(&components.store, components.clock.clone(), &term);
                         second_bucket.start(&term);
                         region.start(&term);
+                        let scrub = scrub.clone();
                         let opening = CoordinatorService::open(options.clone(), components.clone());
                         Box::pin(async move {
                             let service = opening.await?;
                             service.start_budget(&term);
+                            service.restore.start_scrub(scrub, &term);
                             // It answers calls while it finishes what its predecessor left undone.
                             let running =
                                 Arc::clone(&service).run_with(vec![importer], term.clone());

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+pub use holdfast_proto::internal::node::DamagedObject;
 use holdfast_types::{PartitionId, SegmentId};
 
 use crate::QueryNode;

@@ -25,7 +25,7 @@ use holdfast_meta::Catalog;
 use holdfast_node_api::{
     NodeClients, QueryNode, Reader, Topology,
     placement::{Candidate, Placement, SegmentFilter},
-    query_node::{LoadProgress, LoadedSegment},
+    query_node::{DamagedObject, LoadProgress, LoadedSegment},
     read::{
         HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
         PartialGroups, RowSet, SortedRows, TermStatistics,
@@ -362,6 +362,30 @@ impl QueryNode for QueryRouter {
         });
         join_all(notified).await;
         Ok(())
+    }
+
+    async fn repair_from_cache(&self, object: &DamagedObject) -> Result<bool, Failure> {
+        for node in self.0.members.of(MemberRole::QueryNode) {
+            let service = self.0.clients.query_node(&node.address);
+            match service.repair_from_cache(object).await {
+                Ok(true) => return Ok(true),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::info!(node = %node.node, %error, "the cache of a query-node can't be used for a repair")
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    async fn reopen(&self, object: &DamagedObject) -> Result<(), Failure> {
+        let nodes = self.0.members.of(MemberRole::QueryNode);
+        let answers = nodes.iter().map(|node| async {
+            let service = self.0.clients.query_node(&node.address);
+            let answer = timeout(NODE_TIMEOUT, service.reopen(object)).await;
+            answer.unwrap_or_else(|_| Err(node_timed_out(node)))
+        });
+        join_all(answers).await.into_iter().collect()
     }
 
     /// Counts each replica: a segment that should be open on two nodes counts twice. Nodes that do

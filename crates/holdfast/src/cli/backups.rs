@@ -390,7 +390,7 @@ pub(crate) fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     )
 }
 
-fn parse_size(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     match text.parse::<bytesize::ByteSize>() {
         Ok(size) if size.as_u64() > 0 => Ok(size.as_u64()),
         _ => Err("it takes a size such as 50MB, more than 0".to_owned()),

@@ -185,6 +185,18 @@ fn print_problems(status: &Status, text: &mut String) {
         );
         *text += &format!("collection {name} can't be served by {who}: {why}\n");
     }
+    text.extend(
+        status
+            .damage
+            .iter()
+            .map(|it| format!("damaged: {}\n", one_line(it))),
+    );
+    if status.damaged_objects > 0 {
+        *text += &format!(
+            "{} objects are damaged or missing: run holdfast store scrub --repair\n",
+            status.damaged_objects
+        );
+    }
     if !status.without_object_store.is_empty() {
         *text += &format!(
             "the object store failed the last time that it was asked by {}: their logs say how, holdfast store check says more\n",

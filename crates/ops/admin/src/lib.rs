@@ -11,6 +11,7 @@
 //! | [`channels`]     | adds channels                                                  |
 //! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
 //! | [`export`]       | writes a collection to a file                                  |
+//! | [`scrub`]        | verifies and repairs the stores of all sites                   |
 //! | [`upgrade`]      | shows the format level, and raises it                          |
 //! | [`report`]       | what one process reports about its own work                    |
 //! | [`requirements`] | whether one process can do its work                            |
@@ -26,6 +27,7 @@ pub mod nodes;
 mod process_status;
 pub mod report;
 pub mod requirements;
+pub mod scrub;
 mod service;
 pub mod status;
 #[cfg(any(test, feature = "testing"))]

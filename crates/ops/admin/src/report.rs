@@ -8,9 +8,10 @@ use holdfast_members::{Member, MemberRole, Members, placement};
 use holdfast_meta::{Catalog, CatalogSnapshot, CollectionMeta};
 use holdfast_node_api::{Coordinator, QueryNode, coordinator::CollectionName};
 use holdfast_query_node::QueryNodeService;
+use holdfast_restore::scrub::Findings;
 use holdfast_storage::{Store, second_bucket::Progress};
 use holdfast_stream_node::{ChannelRole, ChannelStatus, StreamNodeService};
-use holdfast_types::{Code, CollectionId, Failure};
+use holdfast_types::{Code, CollectionId, Failure, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -18,6 +19,8 @@ use crate::status::{SecondBucketStatus, StorageStatus};
 
 /// Number of collections whose rows are counted at the same time.
 const COUNTS_MAX: usize = 16;
+/// Number of damaged objects that a report names.
+const DAMAGE_MAX: usize = 20;
 /// Counting stops when no count arrives for this long, as during an outage.
 const COUNT_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// Counting ends after this time in any case.
@@ -38,6 +41,10 @@ pub struct Report {
     pub(crate) row_counts: Option<Vec<RowCount>>,
     /// Collections that it can't serve, or only in part.
     pub(crate) problems: Vec<ProblemReport>,
+    /// Number of damaged objects that its scrub has not repaired.
+    pub(crate) damaged_objects: usize,
+    /// What is wrong with the first of them.
+    pub(crate) damage: Vec<String>,
     /// The members of the cluster that it knows. `holdfast ctl status` uses them while etcd is
     /// unavailable.
     pub(crate) members: Vec<MemberReport>,
@@ -64,6 +71,8 @@ impl Report {
         if let Some(counts) = &mut self.row_counts {
             counts.retain(|c| is_seen(&c.database, &c.name));
         }
+        // It may name any collection. Only who sees all of them sees one without a name.
+        self.damage.retain(|_| is_seen("", ""));
         self.problems.retain(|c| is_seen(&c.database, &c.name));
         self
     }
@@ -216,6 +225,8 @@ pub struct Reporter {
     pub streams: Option<Arc<StreamNodeService>>,
     /// Its query-node, if it has that role.
     pub queries: Option<Arc<QueryNodeService>>,
+    /// The damage that its scrub knows.
+    pub findings: Findings,
     /// See [`Report::open_to_all`].
     pub open_to_all: Option<SocketAddr>,
     /// How far the second bucket is behind.
@@ -225,12 +236,18 @@ pub struct Reporter {
 impl Reporter {
     /// One line for each shard that can't be served because a file is damaged or missing.
     pub fn damaged(&self) -> Vec<String> {
+        self.damaged_shards()
+            .into_values()
+            .map(|why| why.to_string())
+            .collect()
+    }
+
+    pub(crate) fn damaged_shards(&self) -> BTreeMap<ShardId, Failure> {
         let flushed = self.queries.iter().flat_map(|queries| queries.damaged());
         // The stream-node's message replaces the query-node's: it knows that a manifest is damaged,
         // and what to do.
         let owned = self.streams.iter().flat_map(|streams| streams.damaged());
-        let shards = BTreeMap::from_iter(flushed.chain(owned));
-        shards.into_values().map(|why| why.to_string()).collect()
+        flushed.chain(owned).collect()
     }
 
     /// Creates the report, with the number of rows of every collection in the cluster.
@@ -267,6 +284,7 @@ impl Reporter {
             store,
             streams,
             queries,
+            findings,
             open_to_all,
             second_bucket,
             coordinator: _,
@@ -293,8 +311,11 @@ impl Reporter {
                 problem: failure.message,
             }
         };
+        let (damaged_objects, damage) = findings.summary(DAMAGE_MAX);
         Report {
             node: me.to_string(),
+            damaged_objects,
+            damage,
             channels: channel_statuses.map(Into::into).collect(),
             collections,
             row_counts: None,

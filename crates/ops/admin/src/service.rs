@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_access::Gate;
 use holdfast_meta::{Channels, MetaStore};
 use holdfast_proto::admin::{
-    ChannelCount, ClusterStatus, GetStatusRequest,
+    ChannelCount, ClusterStatus, GetStatusRequest, ScrubStoreReply, ScrubStoreRequest,
     cluster_server::{Cluster, ClusterServer},
 };
 use holdfast_proxy::Proxy;
@@ -17,7 +17,7 @@ use tonic::{Request, Response};
 use crate::{report::Reporter, status::Status};
 
 /// Maximum size of a request. It is decoded before its sender is known.
-pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 10;
+pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// The parts of a running process that calls of administrators need.
 #[derive(Clone)]
@@ -64,6 +64,24 @@ impl Cluster for AdminService {
             }
         };
         let call = "GetClusterStatus";
+        self.proxy.answer_admin(call, request, answer).await
+    }
+
+    async fn scrub_store(
+        &self,
+        request: Request<ScrubStoreRequest>,
+    ) -> Result<Response<ScrubStoreReply>, tonic::Status> {
+        let call = if request.get_ref().repairs {
+            "RepairStore"
+        } else {
+            "ScrubStore"
+        };
+        let answer = |request| async move {
+            let json = serde_json::to_string(&Box::pin(self.scrub(request)).await?);
+            Ok(ScrubStoreReply {
+                json: json.map_err(|error| Failure::internal(error.to_string()))?,
+            })
+        };
         self.proxy.answer_admin(call, request, answer).await
     }
 

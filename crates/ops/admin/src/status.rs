@@ -33,6 +33,10 @@ pub struct Status {
     pub rows_problem: Option<String>,
     /// Collections that some or all nodes cannot serve.
     pub problems: Vec<CollectionProblem>,
+    /// Number of damaged or missing objects that the scrub has not repaired.
+    pub damaged_objects: usize,
+    /// What is wrong with the first of them.
+    pub damage: Vec<String>,
     /// Processes whose last request to the object store failed.
     pub without_object_store: Vec<String>,
     /// Proxies that other machines can reach and that require no login.

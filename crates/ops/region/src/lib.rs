@@ -27,6 +27,7 @@
 //! | `commands` | the commands of operators                               |
 //! | `status`   | the role, term and lag of each site                     |
 //! | `gauges`   | the same as metrics                                     |
+//! | `repair`   | other sites as a source of repairs                      |
 //! | `homes`    | databases that have a primary of their own              |
 //! | `verify`   | compares the sites                                      |
 
@@ -46,6 +47,7 @@ mod protection;
 mod records;
 mod region;
 mod rejoin;
+mod repair;
 mod salvage;
 mod seed;
 mod serve;

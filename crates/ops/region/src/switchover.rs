@@ -72,6 +72,7 @@ impl Region {
         if before.phase != Phase::Active || before.failover.is_reseeding {
             return Err(not_following(before));
         }
+        self.check_intact(before).await?;
         let peer = self.fence.peer(&topology, before.primary)?;
         self.wait_until_healthy(before).await?;
         let request = HandOverRequest {

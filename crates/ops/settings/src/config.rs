@@ -186,6 +186,8 @@ pub struct Config {
     pub recovery: holdfast_coordinator::RecoveryOptions,
     /// The second bucket.
     pub second_bucket: SecondBucketConfig,
+    /// The search for damaged objects.
+    pub scrub: holdfast_restore::scrub::ScrubOptions,
     /// Several regions.
     pub region: holdfast_sites::Options,
     /// The stream-node role.
@@ -239,6 +241,7 @@ impl Default for Config {
             coordinator: holdfast_coordinator::Options::default(),
             recovery: holdfast_coordinator::RecoveryOptions::default(),
             second_bucket: SecondBucketConfig::default(),
+            scrub: holdfast_restore::scrub::ScrubOptions::default(),
             region: holdfast_sites::Options::default(),
             stream_node: holdfast_stream_node::Options::default(),
             query_node: holdfast_query_node::Options::default(),

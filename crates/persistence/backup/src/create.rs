@@ -12,7 +12,7 @@ use holdfast_storage::{
 use holdfast_types::{Code, Failure, Timestamp, backup::Logins};
 
 use crate::{
-    BackedUpCollection, BackedUpUsers, Backup, Location, Progress,
+    BackedUpCollection, BackedUpUsers, Backup, LeftOut, Location, Progress,
     contents::Contents,
     layout::{begun, check_name, document, folder_of_attempt},
     location::REQUESTS,
@@ -69,6 +69,8 @@ pub struct Begun {
     /// Whether it reuses none of the objects already at the location.
     is_full: bool,
     level: FormatLevel,
+    /// The damaged collections that it will lack.
+    pub left_out: Vec<LeftOut>,
 }
 
 impl Begun {
@@ -115,6 +117,7 @@ impl Location {
             attempt,
             is_full: false,
             level: FormatLevel::V1,
+            left_out: Vec::new(),
         })
     }
 
@@ -198,6 +201,7 @@ impl Location {
             logins: state.logins,
             next_id: Some(state.next_id),
             users: state.users.clone(),
+            left_out: backup.left_out.clone(),
         };
         progress.enter("completing");
         self.publish(backup, &made).await?;

@@ -12,12 +12,14 @@ use holdfast_proto::persisted::backup as wire;
 use holdfast_storage::{Digest, envelope, transfer::Content};
 use holdfast_types::{
     DatabaseId, ShardId, Timestamp,
-    backup::{BackupSummary, CollectionSummary, Logins, UserCounts},
+    backup::{BackupScope, BackupSummary, CollectionSummary, Logins, UserCounts},
 };
 use prost::Message;
 
 const MAGIC: [u8; 4] = *b"HFBK";
 const FORMAT_VERSION: u32 = 1;
+/// That of a backup which lacks collections. Older releases would take it for a whole one.
+const PARTIAL_VERSION: u32 = 2;
 
 /// A backup: everything that existed at one timestamp.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,6 +40,29 @@ pub struct Backup {
     pub users: Option<BackedUpUsers>,
     /// All keys that its server has generated are below this. `None` if the backup does not say.
     pub next_id: Option<i64>,
+    /// The damaged collections that it lacks.
+    pub left_out: Vec<LeftOut>,
+}
+
+/// A collection that a backup or a restore lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeftOut {
+    /// The name of its database.
+    pub database: String,
+    /// Its name.
+    pub collection: String,
+    /// What is wrong with it.
+    pub reason: String,
+}
+
+impl fmt::Display for LeftOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "collection {}.{} is left out: {}",
+            self.database, self.collection, self.reason
+        )
+    }
 }
 
 /// The users, roles, privilege groups and API keys in a backup.
@@ -83,6 +108,28 @@ impl Backup {
     pub fn database_of(&self, collection: &BackedUpCollection) -> &str {
         let database = self.database(collection.meta.database);
         database.map_or("", |database| &database.name)
+    }
+
+    /// Says that one of its collections is not restored.
+    #[must_use]
+    pub fn leave_out(&self, collection: &BackedUpCollection, reason: String) -> LeftOut {
+        LeftOut {
+            database: self.database_of(collection).to_owned(),
+            collection: collection.meta.name.clone(),
+            reason,
+        }
+    }
+
+    /// A sentence for each collection that it lacks within a scope, or anywhere.
+    #[must_use]
+    pub fn lacks(&self, scope: Option<&BackupScope>) -> Vec<String> {
+        let lacking = self
+            .left_out
+            .iter()
+            .filter(|it| scope.is_none_or(|scope| scope.contains(&it.database, &it.collection)));
+        lacking
+            .map(|it| format!("backup {} is partial: {it}", self.name))
+            .collect()
     }
 
     /// The manifests of all collections, with their shards.
@@ -134,6 +181,7 @@ impl Backup {
             logins,
             users,
             next_id,
+            left_out,
         } = self;
         let message = wire::Backup {
             name: name.clone(),
@@ -148,8 +196,22 @@ impl Backup {
             },
             users: users.clone().map(users_to_wire),
             next_id: *next_id,
+            left_out: left_out
+                .iter()
+                .cloned()
+                .map(|it| wire::LeftOut {
+                    database: it.database,
+                    collection: it.collection,
+                    reason: it.reason,
+                })
+                .collect(),
         };
-        envelope::seal(MAGIC, FORMAT_VERSION, &message.encode_to_vec())
+        let version = if left_out.is_empty() {
+            FORMAT_VERSION
+        } else {
+            PARTIAL_VERSION
+        };
+        envelope::seal(MAGIC, version, &message.encode_to_vec())
     }
 
     /// Decodes and checks a document.
@@ -157,7 +219,8 @@ impl Backup {
     /// # Errors
     /// A message that says what is wrong.
     pub fn decode(bytes: &Bytes) -> Result<Self, String> {
-        let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes)?;
+        let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes)
+            .or_else(|_| envelope::open(MAGIC, PARTIAL_VERSION, bytes))?;
         let wire::Backup {
             name,
             timestamp,
@@ -167,6 +230,7 @@ impl Backup {
             had_logins,
             users,
             next_id,
+            left_out,
         } = wire::Backup::decode(payload).map_err(|e| e.to_string())?;
         let databases = databases.iter().map(|d| database_from_bytes(d));
         let collections = collections.into_iter().map(collection_from_wire);
@@ -183,6 +247,14 @@ impl Backup {
             },
             users: users.map(users_from_wire),
             next_id,
+            left_out: left_out
+                .into_iter()
+                .map(|it| LeftOut {
+                    database: it.database,
+                    collection: it.collection,
+                    reason: it.reason,
+                })
+                .collect(),
         };
         backup.check()?;
         Ok(backup)

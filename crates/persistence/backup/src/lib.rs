@@ -15,6 +15,7 @@
 //! | [`create`]     | copies what is missing, and completes a backup                      |
 //! | `renewal`      | further copies of objects, for a write-once bucket                  |
 //! | [`verify`]     | reads a whole backup and finds damage                               |
+//! | `repair`       | backups as a source of repairs, and what own backups need           |
 //! | `reports`      | what `list`, `show` and `verify` say, with or without a server      |
 //! | [`delete`]     | deletes a backup, and the objects that no other one needs           |
 //! | `transition`   | moves what only old backups need to a cheaper storage class         |
@@ -38,6 +39,7 @@ pub mod location;
 pub mod own;
 pub mod progress;
 mod renewal;
+mod repair;
 mod reports;
 mod requests;
 pub mod restore;
@@ -48,7 +50,7 @@ mod transition;
 pub mod verify;
 
 pub use create::{BackedUpState, Begun, ExportedCollection};
-pub use document::{BackedUpCollection, BackedUpUsers, Backup};
+pub use document::{BackedUpCollection, BackedUpUsers, Backup, LeftOut};
 pub use layout::{MARKER, OBJECTS};
 pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;

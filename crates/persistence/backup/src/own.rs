@@ -44,7 +44,8 @@ pub struct OwnBackups {
 #[derive(Debug)]
 pub struct Making {
     location: Location,
-    begun: Begun,
+    /// The attempt.
+    pub begun: Begun,
     _alive: Arc<()>,
 }
 

@@ -49,6 +49,19 @@ impl Progress {
         *self.phase.lock() = phase;
     }
 
+    /// Forgets the work that was expected, before the task is planned again.
+    pub fn start_over(&self, phase: &'static str) {
+        self.enter(phase);
+        for count in [
+            &self.objects,
+            &self.objects_done,
+            &self.bytes,
+            &self.bytes_done,
+        ] {
+            count.store(0, Relaxed);
+        }
+    }
+
     /// Adds work: this many objects and bytes.
     pub fn expect(&self, objects: u64, bytes: u64) {
         self.objects.fetch_add(objects, Relaxed);

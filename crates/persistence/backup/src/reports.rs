@@ -13,13 +13,18 @@ impl Location {
     pub async fn listing(&self, name: Option<&str>) -> Result<BackupReport, Failure> {
         let mut report = BackupReport::default();
         if let Some(name) = name {
-            report.backups.push(self.read(name).await?.summary());
+            let backup = self.read(name).await?;
+            report.notes = backup.lacks(None);
+            report.backups.push(backup.summary());
             return Ok(report);
         }
         let (names, unfinished) = self.names().await?;
         for name in names {
             match self.read(&name).await {
-                Ok(backup) => report.backups.push(backup.summary()),
+                Ok(backup) => {
+                    report.notes.extend(backup.lacks(None));
+                    report.backups.push(backup.summary());
+                }
                 Err(archived) if archived.code == Code::Unsupported => {
                     report.notes.push(format!("backup {name}: {archived}"));
                 }
@@ -42,7 +47,8 @@ impl Location {
         progress: &Progress,
     ) -> Result<BackupReport, Failure> {
         let backup = self.read(name).await?;
-        let Findings { damage, notes } = self.verify(&backup, progress).await?;
+        let Findings { mut damage, notes } = self.verify(&backup, progress).await?;
+        damage.extend(backup.lacks(None));
         Ok(BackupReport {
             damage,
             notes,

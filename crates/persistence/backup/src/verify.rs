@@ -119,7 +119,7 @@ impl Location {
             return None;
         }
         if self.kept_in.is_some() {
-            let advice = "these are the server's own objects: restore their collections from a copy in another place";
+            let advice = "these are the server's own objects: run `holdfast store scrub --repair`, or restore their collections from a copy in another place";
             return Some(advice.to_owned());
         }
         for digest in damaged {

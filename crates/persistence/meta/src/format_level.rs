@@ -77,6 +77,7 @@ impl FormatLevel {
                 "the property auto_id.reserved",
                 "purging the history of a collection",
                 "repeated full backups to a write-once bucket",
+                "backups that leave out a damaged collection",
             ],
         }
     }

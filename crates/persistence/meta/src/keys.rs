@@ -27,6 +27,8 @@
 //! | `coordinator/report/<id>/…`          | a part of the report of a completed job            |
 //! | `schedule/<name>`                    | a schedule of backups                              |
 //! | `coordinator/schedule/<name>`        | what it has done                                   |
+//! | `coordinator/scrubbed`               | when the last scrub began, if it left no damage    |
+//! | `coordinator/backup-locations`       | where the last backups went                        |
 //! | `file-resource/<name>`               | a file of words that analyzers can name            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
 //! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
@@ -103,6 +105,10 @@ pub const SNAPSHOTS: &str = "snapshot/";
 pub const SCHEDULES: &str = "schedule/";
 /// Prefix of all file resources. Their names follow.
 pub const FILE_RESOURCES: &str = "file-resource/";
+/// Key of the time at which the last scrub began; zero if damage was left.
+pub const SCRUBBED: &str = "coordinator/scrubbed";
+/// Key of the locations of the last backups, from which a scrub repairs.
+pub const BACKUP_LOCATIONS: &str = "coordinator/backup-locations";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
 

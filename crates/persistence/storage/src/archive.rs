@@ -14,6 +14,7 @@
 //! | [`codec`] | their bytes                                                |
 //! | `folders` | which folders have to be listed                            |
 //! | `listing` | which files make up the history of an era                  |
+//! | `repair`  | verifies single files, and writes them again               |
 //! | `read`    | records from a position on                                 |
 //! | `backfill` | older records at a site that was seeded                   |
 //! | `filter`  | removes records that only some collections would need      |
@@ -28,6 +29,7 @@ mod folders;
 mod listing;
 mod names;
 mod read;
+mod repair;
 mod sizes;
 #[cfg(test)]
 mod tests;
@@ -45,6 +47,7 @@ use names::{Kind, Name};
 pub use filter::{Cursor, Verdict};
 pub use listing::Listing;
 pub use names::FOLDER;
+pub use repair::ArchivedFile;
 pub use sizes::FolderSizes;
 
 /// Larger buffers are not copied or verified on an async thread.

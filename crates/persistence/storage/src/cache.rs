@@ -148,6 +148,15 @@ impl Cache {
         Operation::start("fetch").done(self.fetch(objects, info).await)
     }
 
+    /// The object's local copy, if there is one.
+    pub(crate) async fn without_fetching(&self, info: &ObjectInfo) -> Option<Arc<MappedFile>> {
+        let _fetching = self.fetch_lock(info.blake3).lock_owned().await;
+        match self.in_use(info) {
+            Some(mapped) => Some(mapped),
+            None => self.existing(info).await,
+        }
+    }
+
     fn fetch_lock(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.fetch_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);

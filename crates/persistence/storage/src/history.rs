@@ -234,6 +234,21 @@ impl History {
         Base::from_keys(self.read(entry).await?)
     }
 
+    /// Deletes a damaged base of all collections other than the oldest, so that replays begin at the one
+    /// before it. Returns whether the entry is such a base.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn discard_base(&self, entry: Entry) -> Result<bool, LoadError> {
+        let oldest = self.list().await?.oldest_base();
+        let is_spare = entry.kind == Kind::Base(None) && oldest.is_some_and(|it| it < entry);
+        if is_spare {
+            let name = entry.name(self.era().await?);
+            self.manifests.store().delete_named(&name).await?;
+        }
+        Ok(is_spare)
+    }
+
     /// Reads a manifest that a base names.
     ///
     /// # Errors

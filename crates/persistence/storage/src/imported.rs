@@ -46,7 +46,8 @@ impl Replays {
     }
 
     /// Whether this is an imported file whose record may be replayed.
-    pub(crate) fn need(&self, path: &ObjectPath) -> bool {
+    #[must_use]
+    pub fn need(&self, path: &ObjectPath) -> bool {
         written_after(path).is_some_and(|(shard, after)| {
             let covers = self.0.get(&shard.collection);
             covers.is_some_and(|covers| covers.get(&shard.index).is_none_or(|lsn| *lsn <= after))

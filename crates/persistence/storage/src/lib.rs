@@ -29,7 +29,8 @@
 //! | `contract`     | tests that every object store must pass (feature `testing`)                 |
 //! | `testing`      | an object store that fails on demand (feature `testing`)                    |
 //!
-//! **Invariant:** an object is written once and never changed; only pointers move.
+//! **Invariant:** an object is written once and never changed; only pointers move. A repair puts
+//! the same bytes back.
 //! **Invariant:** only [`gc`] deletes objects of shards, except those of a failed attempt, in a second bucket, and
 //! manifests that a standby site has and its primary lacks.
 

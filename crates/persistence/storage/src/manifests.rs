@@ -124,6 +124,12 @@ impl Manifests {
         }
     }
 
+    /// The same pointers, over a copy of the objects.
+    #[must_use]
+    pub fn in_store(&self, store: Arc<Store>) -> Self {
+        Self::new(Arc::clone(&self.meta), store)
+    }
+
     /// The store that has the objects.
     #[must_use]
     pub fn store(&self) -> &Arc<Store> {
@@ -131,7 +137,8 @@ impl Manifests {
     }
 
     /// The store that has the pointers.
-    pub(crate) fn meta(&self) -> &dyn MetaStore {
+    #[must_use]
+    pub fn meta(&self) -> &dyn MetaStore {
         &*self.meta
     }
 
@@ -505,6 +512,13 @@ impl Manifests {
         let era = Position::of(&*self.meta).await?.era;
         let successor = Mirror::new(Arc::clone(&self.store)).successor(era).await?;
         Ok(successor.is_some())
+    }
+
+    /// The bytes of a manifest's object, if this process has it in memory.
+    #[must_use]
+    pub fn cached_bytes(&self, object: &ObjectInfo) -> Option<Bytes> {
+        let manifest = self.recent.lock().get(&object.path)?;
+        Some(codec::encode_manifest(&manifest))
     }
 
     /// Removes a manifest from memory before its object is deleted.

@@ -26,7 +26,7 @@ use std::{
     sync::{
         OnceLock,
         atomic::{
-            AtomicBool, AtomicPtr, AtomicUsize,
+            AtomicBool, AtomicPtr, AtomicU32, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
             fence,
         },
@@ -217,6 +217,22 @@ pub fn is_damaged(bytes: &[u8]) -> bool {
     Entry::of(address).is_some_and(|entry| entry.damaged.load(SeqCst))
 }
 
+/// Makes [`is_damaged`] true for the files that are mapped under this name. Another name with the same
+/// checksum only has its file opened again.
+pub(crate) fn mark_damaged(name: &str) {
+    let checksum = crc32c::crc32c(name.as_bytes());
+    // No entry is released meanwhile.
+    let _free = FREE.lock();
+    for entry in &TABLE[..USED.load(SeqCst)] {
+        if entry.end.load(SeqCst) != 0
+            && entry.name_checksum.load(SeqCst) == checksum
+            && !entry.damaged.swap(true, SeqCst)
+        {
+            DAMAGED.fetch_add(1, SeqCst);
+        }
+    }
+}
+
 // --- the table of mapped files, which the signal handler reads ---
 
 /// Maximum number of files that are mapped at a time. Linux allows 65,530 mappings by default.
@@ -241,6 +257,7 @@ struct Entry {
     damaged: AtomicBool,
     name: AtomicPtr<u8>,
     name_len: AtomicUsize,
+    name_checksum: AtomicU32,
 }
 
 impl Entry {
@@ -252,6 +269,7 @@ impl Entry {
             damaged: AtomicBool::new(false),
             name: AtomicPtr::new(ptr::null_mut()),
             name_len: AtomicUsize::new(0),
+            name_checksum: AtomicU32::new(0),
         }
     }
 
@@ -298,6 +316,9 @@ impl Registration {
         entry.damaged.store(false, SeqCst);
         entry.name.store(name.as_ptr().cast_mut(), SeqCst);
         entry.name_len.store(name.len(), SeqCst);
+        entry
+            .name_checksum
+            .store(crc32c::crc32c(name.as_bytes()), SeqCst);
         let start = pages.as_ptr() as usize;
         entry.start.store(start, SeqCst);
         entry.end.store(start + pages.len(), SeqCst);
@@ -312,11 +333,12 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         let entry = self.entry();
+        let mut free = FREE.lock();
         entry.end.store(0, SeqCst);
         if entry.damaged.load(SeqCst) {
             DAMAGED.fetch_sub(1, SeqCst);
         }
-        FREE.lock().push(self.at);
+        free.push(self.at);
     }
 }
 

@@ -25,6 +25,7 @@ mod disks;
 pub mod history;
 mod names;
 mod read;
+mod repair;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -115,13 +116,23 @@ pub struct Mirrored {
 #[derive(Clone, Debug)]
 pub struct Mirror {
     store: Arc<Store>,
+    verifies: bool,
 }
 
 impl Mirror {
     /// The mirror in this store.
     #[must_use]
     pub fn new(store: Arc<Store>) -> Self {
-        Self { store }
+        Self {
+            store,
+            verifies: false,
+        }
+    }
+
+    /// Whether a bootstrap reads all files of the collections, or only compares their sizes.
+    #[must_use]
+    pub fn verifying(self, verifies: bool) -> Self {
+        Self { verifies, ..self }
     }
 
     /// How far the mirror goes; `None` if it is not complete in any era, as in a store that only

@@ -51,6 +51,7 @@ use crate::{
 pub use claim::location;
 pub(crate) use claim::promote;
 pub use progress::{Progress, Status};
+pub(crate) use state::FIRST_STORE;
 
 /// The pauses after failures.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
@@ -158,6 +159,7 @@ impl SecondBucket {
         claim::claim(&second, &cluster, *was_claimed).await?;
         *was_claimed = true;
         claim::note_location(&second, self.server.location()).await?;
+        self.progress.note_claim(&second, &cluster);
 
         // The second bucket first: if the metadata are read later, they can't be behind it.
         let mirror = Mirror::new(Arc::clone(&second));

@@ -34,6 +34,7 @@ mod files;
 mod named;
 mod outage;
 mod owner;
+mod repair;
 mod scratch;
 mod uncached;
 

@@ -91,10 +91,11 @@ impl Store {
             objects: self.objects(),
             location: &location(&object.path),
         };
-        copy(from, to, object.into(), throttle).await
+        let copied = copy(from, to, object.into(), throttle).await;
+        self.classify(object, copied).await
     }
 
-    /// Copies an object of another store to this one. Its name here must never have been used. It
+    /// Copies an object of another store to this one. Its name here must not stand for other bytes. It
     /// is durable when this returns.
     ///
     /// # Errors

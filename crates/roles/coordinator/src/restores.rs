@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use holdfast_meta::{CollectionMeta, LoadSpec};
 use holdfast_node_api::coordinator::{
     CollectionName, DefinitionsReply, DefinitionsRequest, OpenMomentRequest, PurgeHistoryRequest,
-    TrimHistoryRequest, TrimmedHistory,
+    ScrubReport, ScrubRequest, TrimHistoryRequest, TrimmedHistory,
 };
 use holdfast_restore::{Collections, RestoreService};
 use holdfast_runtime::Hlc;
@@ -82,6 +82,10 @@ impl CoordinatorService {
         request: &PurgeHistoryRequest,
     ) -> Result<TrimmedHistory, Failure> {
         Box::pin(self.restore.purge_history(request)).await
+    }
+
+    pub(crate) async fn scrub(&self, request: &ScrubRequest) -> Result<ScrubReport, Failure> {
+        Box::pin(self.restore.scrub(request)).await
     }
 
     pub(crate) async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {

@@ -13,7 +13,7 @@ use holdfast_meta::{Catalog, CollectionMeta};
 use holdfast_node_api::{
     QueryNode, Reader, Topology,
     placement::SegmentFilter,
-    query_node::{LoadProgress, LoadedSegment},
+    query_node::{DamagedObject, LoadProgress, LoadedSegment},
     read::{
         HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
         PartialGroups, ReadView, RowSet, ShardView, SortedRows, TermStatistics,
@@ -353,6 +353,19 @@ impl QueryNode for QueryNodeService {
         } else {
             self.0.stop_serving(collection);
         }
+        Ok(())
+    }
+
+    async fn repair_from_cache(&self, object: &DamagedObject) -> Result<bool, Failure> {
+        self.0
+            .components
+            .store
+            .repair_from_cache(&object.try_into()?)
+            .await
+    }
+
+    async fn reopen(&self, object: &DamagedObject) -> Result<(), Failure> {
+        self.0.components.store.invalidate_maps(&object.try_into()?);
         Ok(())
     }
 

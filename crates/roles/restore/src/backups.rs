@@ -5,6 +5,7 @@
 //! | `state`   | the state of all collections at one timestamp            |
 //! | `create`  | making, listing, verifying and deleting backups          |
 //! | `own`     | backups in the server's own store                        |
+//! | `partial` | backups that leave out damaged collections               |
 //! | `restore` | restoring collections, and undoing that                  |
 //! | `resume`  | how a task that was interrupted takes effect once        |
 //! | `branch`  | writable copies that share files                         |
@@ -23,6 +24,7 @@ mod compare;
 mod create;
 mod hidden;
 mod own;
+mod partial;
 mod past;
 mod restore;
 mod resume;

@@ -11,10 +11,12 @@
 //! | `window`  | the recovery window: the state of collections at any moment of it |
 //! | `space`   | garbage collection, and the budget of the history                 |
 //! | `metrics` | metrics of schedules and of space                                              |
+//! | [`scrub`] | finds damaged and missing objects, and repairs them               |
 
 mod backups;
 mod jobs;
 mod metrics;
+pub mod scrub;
 mod service;
 mod space;
 mod window;

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 
 use crate::{
     backups::Moments,
+    scrub::Scrubber,
     space::Space,
     window::{RecoveryOptions, Window},
 };
@@ -129,6 +130,7 @@ pub struct RestoreService {
     pub(crate) pins: Pins,
     pub(crate) window: Window,
     pub(crate) space: Space,
+    pub(crate) scrubber: Scrubber,
     /// The moments that clients read.
     pub(crate) moments: Moments,
     /// The last answers to reads about backups, the newest first.
@@ -164,6 +166,7 @@ impl RestoreService {
             pins,
             window: Window::new(Arc::clone(&parts.manifests)),
             moments: Moments::default(),
+            scrubber: Scrubber::default(),
             restore_lock: tokio::sync::Mutex::default(),
             branch_lock: tokio::sync::RwLock::default(),
             snapshot_lock: tokio::sync::RwLock::default(),

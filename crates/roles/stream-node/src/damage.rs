@@ -3,24 +3,39 @@
 //!
 //! Only the manifest says which segments such a shard has and from which position it needs the log.
 //! So its records are not applied, and the channel's log is not trimmed and its checkpoint does not
-//! advance past them. That lasts until the file is back at a start, or the collection is dropped.
+//! advance past them. That lasts until the file is back, or the collection is dropped.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use holdfast_types::{CollectionId, Failure, ShardId};
+use holdfast_runtime::Backoff;
+use holdfast_storage::{Manifests, ObjectInfo};
+use holdfast_types::{Code, CollectionId, Failure, ShardId};
 use parking_lot::RwLock;
+
+/// Shortest and longest pause between two looks at whether a file is back.
+const LOOK_MIN: Duration = Duration::from_secs(1);
+const LOOK_MAX: Duration = Duration::from_secs(10);
+
+/// The file that a damaged shard waits for.
+#[derive(Clone, Debug)]
+pub(crate) enum Lost {
+    Manifest,
+    Imported(ObjectInfo),
+    /// Its files have the right hashes, so no repair helps.
+    Unknown,
+}
 
 /// The damaged shards of one channel, as found at its start.
 #[derive(Debug, Default)]
-pub(crate) struct Damage(RwLock<BTreeMap<ShardId, Failure>>);
+pub(crate) struct Damage(RwLock<BTreeMap<ShardId, (Failure, Lost)>>);
 
 impl Damage {
     /// Records that a shard is damaged, and why.
-    pub(crate) fn note(&self, shard: ShardId, why: &Failure) {
+    pub(crate) fn note(&self, shard: ShardId, why: &Failure, lost: Lost) {
         let failure = Failure::new(
             why.code,
             format!(
-                "shard {shard} can't be served: {why}; put the file back from a backup and restart the server, or \
+                "shard {shard} can't be served: {why}; run `holdfast store scrub --repair`, put the file back, or \
                  drop the collection; until then nothing of it is deleted"
             ),
         );
@@ -28,7 +43,30 @@ impl Damage {
             %shard, error = %why,
             "a manifest or an imported file is damaged; its collection is refused, all else is served"
         );
-        self.0.write().insert(shard, failure);
+        self.0.write().insert(shard, (failure, lost));
+    }
+
+    /// Waits until the file of a damaged shard is back. Its records were skipped, so the state of the
+    /// channel has to be loaded again, as the returned failure says. Cancel safe.
+    pub(crate) async fn repaired(&self, manifests: &Manifests) -> Failure {
+        let mut backoff = Backoff::new(LOOK_MIN, LOOK_MAX);
+        loop {
+            backoff.wait().await;
+            let shards = self.0.read().clone();
+            for (shard, (_, lost)) in shards {
+                let is_back = match &lost {
+                    Lost::Manifest => matches!(manifests.current(shard).await, Ok(Some(_))),
+                    Lost::Imported(object) => manifests.store().verify(object).await.is_ok(),
+                    Lost::Unknown => false,
+                };
+                if is_back {
+                    return Failure::new(
+                        Code::Unavailable,
+                        format!("shard {shard} was repaired, and its log is replayed"),
+                    );
+                }
+            }
+        }
     }
 
     /// Whether any shard of this channel is damaged.
@@ -45,7 +83,7 @@ impl Damage {
     pub(crate) fn of(&self, collection: CollectionId) -> Option<Failure> {
         let shards = self.0.read();
         let found = shards.iter().find(|(id, _)| id.collection == collection);
-        found.map(|(_, failure)| failure.clone())
+        found.map(|(_, (failure, _))| failure.clone())
     }
 
     /// Forgets the shards of collections that no longer exist.
@@ -58,6 +96,6 @@ impl Damage {
     /// All damaged shards, and why.
     pub(crate) fn list(&self) -> Vec<(ShardId, Failure)> {
         let shards = self.0.read();
-        shards.iter().map(|(id, f)| (*id, f.clone())).collect()
+        shards.iter().map(|(id, (f, _))| (*id, f.clone())).collect()
     }
 }

@@ -64,6 +64,7 @@ pub(crate) async fn follow(
             return Err(error.into());
         }
     };
+    let mut repaired = Box::pin(state.damage.repaired(&node.components.manifests));
     let mut tick = tokio::time::interval(node.options.maintenance_period);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -106,6 +107,7 @@ pub(crate) async fn follow(
                 }
                 None => return Err(closed("metadata store")),
             },
+            why = &mut repaired => return Err(why),
             _ = tick.tick() => {
                 state.run_maintenance(position);
                 state.forget_dropped_partitions()?;
@@ -129,6 +131,7 @@ pub(crate) async fn follow(
             }
         }
     }
+    drop(repaired);
     let tail = Some(entries.into_inner());
     *held = Some(StateAt {
         state,

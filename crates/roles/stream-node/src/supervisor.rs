@@ -398,6 +398,11 @@ impl ChannelSupervisor {
             () = self.until(shutdown, |target| target != Target::Owner) => StopReason::Fenced,
             reason = owned.channel.stopped() => reason,
             () = owned.channel.outdated() => StopReason::Outdated,
+            why = Box::pin(owned.channel.state.damage.repaired(&self.node.components.manifests)) => {
+                // The channel is opened again, as after a failure of its log.
+                owned.channel.stop_writes(StopReason::LogFailed(why));
+                owned.channel.stopped().await
+            }
         };
         if shutdown.is_triggered() {
             return Ok(());
@@ -444,6 +449,8 @@ impl ChannelSupervisor {
     ) -> Result<(), Failure> {
         self.step_down_if_replaced(owned).await?;
         *held = owned.channel.retire(DECIDE_MAX).await;
+        // It lacks the records of damaged shards, which may have been repaired.
+        held.take_if(|held| held.state.damage.is_any());
         if self.target() != Target::Owner {
             return Ok(());
         }

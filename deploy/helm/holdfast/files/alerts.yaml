@@ -244,6 +244,22 @@ groups:
           summary: "{{ $labels.instance }} refuses {{ $value }} shards: a file is damaged or missing."
           runbook: docs/runbook.md#a-file-is-damaged
 
+      - alert: HoldfastDamagedObjects
+        expr: max by (instance) (holdfast_scrub_damaged_objects) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} stored objects are damaged or missing, and {{ $labels.instance }} has not repaired them."
+          runbook: docs/runbook.md#a-file-is-damaged
+
+      - alert: HoldfastScrubOverdue
+        expr: max by (instance) (holdfast_scrub_overdue_seconds) > 86400
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "The scrub of {{ $labels.instance }} is more than a day late, so damage may go unnoticed."
+          runbook: docs/runbook.md#the-scrub-is-overdue
+
       - alert: HoldfastDiskDamage
         expr: sum by (instance) (increase(holdfast_log_maintenance_damaged_reads_total[1h])) > 0
         labels: {severity: ticket}

@@ -122,11 +122,20 @@ fn mistakes(facts: &Facts) -> Vec<Gap> {
             "start the former primary, then: holdfast region salvage apply",
         ));
     }
+    if let Some(first) = facts.status.damage.first() {
+        gaps.push(gap(
+            format!(
+                "{} objects are damaged or missing, first: {first}",
+                facts.status.damaged_objects
+            ),
+            "holdfast store scrub --repair",
+        ));
+    }
     for it in facts.status.problems.iter().take(NAMES_MAX) {
         gaps.push(gap(
             format!("collection {} can't be served: {}", it.name, it.problem),
             format!(
-                "if it is damaged: holdfast restore collection {} --from LOCATION/BACKUP",
+                "if it is damaged: holdfast store scrub --repair, or else holdfast restore collection {} --from LOCATION/BACKUP",
                 it.name
             ),
         ));

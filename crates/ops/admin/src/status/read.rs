@@ -266,6 +266,11 @@ impl Cluster {
         let nodes = self.members.iter().map(|member| self.node(member, etcd));
         Status {
             nodes: nodes.chain(etcd.log_nodes.clone()).chain(absent).collect(),
+            damaged_objects: self.answers().map(|(_, s)| s.report.damaged_objects).sum(),
+            damage: self
+                .answers()
+                .flat_map(|(_, s)| s.report.damage.clone())
+                .collect(),
             coordinator: etcd.coordinator.clone(),
             channels: self.channels(&etcd.overrides),
             second_bucket: (self.answers()).find_map(|(_, s)| s.report.second_bucket.clone()),

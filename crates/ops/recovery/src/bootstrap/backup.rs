@@ -20,7 +20,7 @@ use holdfast_settings::Config;
 use holdfast_storage::{Manifests, Mirror, Store, mirror::bootstrap::write};
 use holdfast_stores::{Claimant, DataDir, Locations};
 use holdfast_types::{
-    ChannelId, Lsn, Timestamp,
+    ChannelId, Code, Lsn, Timestamp,
     backup::{BackupName, Logins},
 };
 
@@ -30,7 +30,7 @@ const UNKNOWN_LOGINS: &str = "LOGINS-UNKNOWN";
 /// The result of [`from_backup`].
 #[derive(Clone, Debug)]
 pub struct FromBackup {
-    /// The backup that was restored.
+    /// The backup that was restored. Its damaged collections count as left out.
     pub backup: Backup,
     /// Number of restored rows.
     pub rows: u64,
@@ -51,9 +51,13 @@ pub async fn from_backup(
     let (new, unfinished) = check_target(&config.data_dir)?;
     let locations = Locations::new(&config.store, &unfinished);
     let location = locations.open_here(&from.location).await?;
-    let backup = location.read(&from.name).await?;
+    let mut backup = location.read(&from.name).await?;
     let all: Vec<_> = backup.collections.iter().collect();
-    location.check_objects(&backup, &all).await?;
+    match location.check_objects(&backup, &all).await {
+        // The others may be intact.
+        Err(failure) if failure.code == Code::Corrupt && all.len() > 1 => {}
+        checked => drop(checked?),
+    }
     let users = match with_users {
         true => users_of(&backup)?,
         false => None,
@@ -89,7 +93,7 @@ pub async fn from_backup(
             Logins::Off => {}
             Logins::Unknown => note_unknown_logins(&unfinished)?,
         }
-        let rows = fill(config, meta, store, &location, &backup).await?;
+        let rows = fill(config, meta, store, &location, &mut backup).await?;
         let notes = match with_users {
             true => restore_users(&access, users.as_ref()).await?,
             false => Vec::new(),
@@ -175,7 +179,7 @@ async fn fill(
     meta: Arc<dyn MetaStore>,
     store: Arc<Store>,
     location: &Location,
-    backup: &Backup,
+    backup: &mut Backup,
 ) -> anyhow::Result<u64> {
     let now = Timestamp::from_unix_ms(SystemClock::new().unix_ms());
     // The clock that made the backup may be ahead of this one.
@@ -204,7 +208,7 @@ async fn fill(
     let progress = Progress::new(None);
     let mut channels = (0..config.channels).map(ChannelId).cycle();
     let mut rows = 0;
-    for collection in &backup.collections {
+    for collection in std::mem::take(&mut backup.collections) {
         let placement = Placement {
             name: collection.meta.name.clone(),
             // The logs of the new server begin after this.
@@ -215,8 +219,17 @@ async fn fill(
                 .collect(),
             now,
         };
-        let restored = location.restore(backup, collection, &target, &placement, &progress);
-        let mut meta = restored.await?;
+        let restored = location.restore(backup, &collection, &target, &placement, &progress);
+        let restored = restored.await;
+        let mut meta = match restored {
+            Err(failure) if failure.code == Code::Corrupt => {
+                backup
+                    .left_out
+                    .push(backup.leave_out(&collection, failure.message));
+                continue;
+            }
+            restored => restored?,
+        };
         // A standalone server has one node.
         meta.load = meta.load.map(|load| LoadSpec {
             replicas: 1,
@@ -224,12 +237,16 @@ async fn fill(
             ..load
         });
         let restored = RestoredCollection {
-            database: backup.database_of(collection).to_owned(),
+            database: backup.database_of(&collection).to_owned(),
             meta,
             previous_name: None,
         };
         catalog.publish_restored(&restored, now).await?;
         rows += collection.rows;
+        backup.collections.push(collection);
+    }
+    if let (None, Some(damaged)) = (backup.collections.first(), backup.left_out.last()) {
+        anyhow::bail!("no collection can be restored: {damaged}");
     }
     Ok(rows)
 }

@@ -96,7 +96,7 @@ pub async fn in_etcd(
         .context("cannot create a temporary folder")?;
     let store = place.connect(&config.store.path, cache.path().into()).await;
     let store: Arc<Store> = Arc::new(store.context("store")?);
-    let mirror = Mirror::new(Arc::clone(&store));
+    let mirror = Mirror::new(Arc::clone(&store)).verifying(config.scrub.at_bootstrap);
     let Some(mirrored) = mirror.read().await? else {
         bail!(
             "{from} has no copy of the definitions, which only later releases write: if it is a copy of a bucket, copy catalog/ too; otherwise restore a backup into a new cluster"

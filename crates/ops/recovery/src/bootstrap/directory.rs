@@ -74,7 +74,10 @@ async fn fill(
     }
     let store = config.store.connect(&data.objects(), data.cache()).await;
     let store: Arc<Store> = Arc::new(store.context("store")?);
-    let recovered = Mirror::new(store).bootstrap().await?;
+    let recovered = Mirror::new(store)
+        .verifying(config.scrub.at_bootstrap)
+        .bootstrap()
+        .await?;
     let mut recovered =
         recovered.context("the object store has no complete copy of the definitions")?;
     let ties = Ties::settle(&mut recovered, intent).await?;

@@ -9,6 +9,8 @@ use holdfast_storage::mirror::bootstrap::{Completeness, Outcome, Recovered};
 pub struct Summary {
     /// How complete each collection is, by `database.collection`.
     pub collections: BTreeMap<String, Completeness>,
+    /// Whether a collection went back to an earlier state because of damage.
+    pub has_damage: bool,
     /// One sentence for each collection or change of definitions that may be incomplete.
     pub losses: Vec<String>,
     /// Whether records that may be needed are missing or damaged in the archive.
@@ -20,6 +22,7 @@ pub struct Summary {
 impl Summary {
     pub(crate) fn new(recovered: &Recovered, outcome: Outcome) -> Self {
         Self {
+            has_damage: outcome.has_damage,
             losses: losses(recovered, &outcome),
             has_gap: !outcome.gaps.is_empty(),
             has_hole: !outcome.holes.is_empty(),
@@ -39,6 +42,10 @@ impl Summary {
             damaged.is_empty(),
             "these collections can't be opened, all others are served: {}",
             damaged.join(", ")
+        );
+        anyhow::ensure!(
+            !self.has_damage,
+            "an object is damaged, so a collection went back to an earlier state: the report says to which"
         );
         anyhow::ensure!(
             !self.has_gap,

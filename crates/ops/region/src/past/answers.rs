@@ -11,7 +11,7 @@ use holdfast_storage::{
 };
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, Timestamp};
 
-use crate::{Region, terms::require_group};
+use crate::{Region, repair::is_in_step, terms::require_group};
 
 /// Maximum number of history objects in one answer. A definition has up to a megabyte.
 pub(super) const OBJECTS_MAX: usize = 32;
@@ -93,7 +93,12 @@ impl Region {
         let channel = ChannelId(request.channel);
         let theirs = self.greet(&request.topology).await?;
         let group = theirs.group_of(channel);
-        self.as_primary(&group.name, group.term).await?;
+        let ours = self.topology()?;
+        let own = ours.group_of(channel);
+        // A primary repairs its archive from a site that follows it.
+        if !(own.primary == theirs.me && own.term == group.term && is_in_step(&ours, own)) {
+            self.as_primary(&group.name, group.term).await?;
+        }
         let era = self.history().era().await?;
         let archive = Archive::new(Arc::clone(&self.store), era, channel).for_collections([]);
         let mut reply = pb::ReplicatedRecords {

@@ -47,6 +47,7 @@ fn sample() -> Backup {
         truncated: Timestamp::ZERO,
     };
     Backup {
+        left_out: Vec::new(),
         name: "nightly".to_owned(),
         ts: Timestamp(77),
         release: "0.1".to_owned(),
@@ -138,4 +139,21 @@ fn damage_and_contradictions_are_refused() {
     assert!(homeless.contains("no database"), "{homeless}");
     let short = refused(|backup| backup.collections[0].manifests.truncate(1));
     assert!(short.contains("1 manifests for 2 shards"), "{short}");
+}
+
+#[test]
+fn a_partial_backup_has_a_version_that_older_releases_refuse() {
+    let left_out = vec![LeftOut {
+        database: "d".to_owned(),
+        collection: "c".to_owned(),
+        reason: "r".to_owned(),
+    }];
+    let partial = Backup {
+        left_out,
+        ..sample()
+    };
+    let bytes = partial.encode();
+    assert_eq!(&bytes[..8], b"HFBK\x02\0\0\0");
+    assert!(bytes.ends_with(b"\x4a\x09\x0a\x01d\x12\x01c\x1a\x01r"));
+    assert_eq!(Backup::decode(&bytes).unwrap(), partial);
 }

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{MetaStore, ids_above, keys, topology::WORKER_EPOCHS};
 use holdfast_types::{CollectionId, Epoch, Lsn, ManifestVersion, ShardId};
+use parking_lot::Mutex;
 
 use crate::{
     Digest, Manifest, ObjectInfo, ObjectPath, StorageError, Store,
@@ -26,11 +27,49 @@ use crate::{
 
 /// Shards whose manifests are read concurrently.
 const READS: usize = 32;
+/// Files of one shard that are read concurrently.
+const FILE_READS: usize = 4;
 /// The folder of manifests.
 const MANIFESTS: &str = "man";
 
-/// The size of each object.
-type Sizes = HashMap<ObjectPath, u64>;
+/// What is known about the objects of the store.
+#[derive(Default)]
+struct Objects {
+    sizes: HashMap<ObjectPath, u64>,
+    /// Whether hashes are compared too.
+    verifies: bool,
+    /// Those that were read, and what is wrong with each.
+    verified: Mutex<HashMap<ObjectPath, Option<String>>>,
+}
+
+impl Objects {
+    /// Reads the objects of a manifest that were not read yet.
+    async fn verify(&self, store: &Store, manifest: &Manifest) -> Result<(), StorageError> {
+        let mut reads = Vec::new();
+        for object in manifest.objects() {
+            if self.verifies
+                && check_object(object, self).is_ok()
+                && !self.verified.lock().contains_key(&object.path)
+            {
+                reads.push(self.verify_one(store, object));
+            }
+        }
+        stream::iter(reads)
+            .buffer_unordered(FILE_READS)
+            .try_collect()
+            .await
+    }
+
+    async fn verify_one(&self, store: &Store, object: &ObjectInfo) -> Result<(), StorageError> {
+        let problem = match store.verify(object).await {
+            Ok(()) => None,
+            Err(StorageError::Damaged { problem, .. }) => Some(problem),
+            Err(error) => return Err(error),
+        };
+        self.verified.lock().insert(object.path.clone(), problem);
+        Ok(())
+    }
+}
 
 /// What the names and manifests in an object store say about its shards.
 #[derive(Debug, Default)]
@@ -54,6 +93,8 @@ pub(crate) struct FoundShard {
     pub(crate) newest: Pointer,
     /// What is wrong with that manifest, or with an object that it names.
     pub(crate) problem: Option<String>,
+    /// Whether that is damage, and not an object that a copy may have missed.
+    pub(crate) is_damaged: bool,
     /// The last position that it covers; `None` if it can't be read.
     pub(crate) covers_lsn: Option<Lsn>,
     /// The newest manifest that has all its rows, without the indexes that are missing.
@@ -78,15 +119,24 @@ pub(crate) struct FirstManifest {
 /// # Errors
 /// The store is unreachable.
 pub(crate) async fn find(store: &Store) -> Result<FoundManifests, StorageError> {
-    find_some(store, None).await
+    find_some(store, None, false).await
+}
+
+/// Like [`find`], and reads every byte, so that a damaged object counts like a missing one.
+pub(crate) async fn find_verified(store: &Store) -> Result<FoundManifests, StorageError> {
+    find_some(store, None, true).await
 }
 
 /// Like [`find`], but reads the manifests of these shards only.
 async fn find_some(
     store: &Store,
     shards: Option<&BTreeSet<ShardId>>,
+    verifies: bool,
 ) -> Result<FoundManifests, StorageError> {
-    let mut sizes = Sizes::new();
+    let mut objects = Objects {
+        verifies,
+        ..Objects::default()
+    };
     let mut versions: BTreeMap<ShardId, BTreeMap<ManifestVersion, Vec<ObjectPath>>> =
         BTreeMap::new();
     let mut found = FoundManifests::default();
@@ -104,16 +154,16 @@ async fn find_some(
                     let of_shard = versions.entry(shard).or_default();
                     of_shard.entry(version).or_default().push(object.path);
                 }
-                _ => drop(sizes.insert(object.path, object.size)),
+                _ => drop(objects.sizes.insert(object.path, object.size)),
             }
         }
     }
     versions.retain(|shard, _| {
         !found.dropped.contains(&shard.collection) && shards.is_none_or(|some| some.contains(shard))
     });
-    let sizes = &sizes;
+    let objects = &objects;
     let reads = versions.into_iter().map(|(shard, versions)| async move {
-        let found = find_shard(store, &versions, sizes).await?;
+        let found = find_shard(store, &versions, objects).await?;
         Ok::<_, StorageError>(found.map(|found| (shard, found)))
     });
     let reads = stream::iter(reads).buffer_unordered(READS);
@@ -159,7 +209,7 @@ async fn ahead(
     if known.is_empty() {
         return Ok((Vec::new(), 0));
     }
-    let found = find_some(store, Some(&known)).await?;
+    let found = find_some(store, Some(&known), false).await?;
     let current = pointers(meta).await?;
     let ahead = found.shards.into_iter().filter_map(|(shard, found)| {
         let pointer = current.get(&shard).copied().unwrap_or(ManifestVersion(0));
@@ -252,6 +302,7 @@ struct Candidate {
     manifest: Option<Manifest>,
     problem: Option<String>,
     has_rows: bool,
+    is_damaged: bool,
 }
 
 /// Reads the manifests of a shard, back to the newest one that lacks nothing. `None` if all were
@@ -259,13 +310,13 @@ struct Candidate {
 async fn find_shard(
     store: &Store,
     versions: &BTreeMap<ManifestVersion, Vec<ObjectPath>>,
-    sizes: &Sizes,
+    objects: &Objects,
 ) -> Result<Option<FoundShard>, StorageError> {
     let mut found: Option<FoundShard> = None;
     for paths in versions.values().rev() {
         let mut candidates = Vec::new();
         for path in paths {
-            candidates.extend(load(store, path, sizes).await?);
+            candidates.extend(load(store, path, objects).await?);
         }
         let best = candidates.into_iter().max_by_key(|candidate| {
             let manifest = candidate.manifest.as_ref();
@@ -276,6 +327,7 @@ async fn find_shard(
         let shard = found.get_or_insert_with(|| FoundShard {
             newest: best.pointer.clone(),
             problem: best.problem.clone(),
+            is_damaged: best.is_damaged,
             covers_lsn: best.manifest.as_ref().map(|manifest| manifest.covers_lsn),
             state: None,
             first: None,
@@ -284,7 +336,7 @@ async fn find_shard(
         let Some(mut manifest) = best.manifest else {
             continue;
         };
-        let is_there = |object: &ObjectInfo| check_object(object, sizes).is_ok();
+        let is_there = |object: &ObjectInfo| check_object(object, objects).is_ok();
         let covered = shard.state.as_ref().map(|state| state.covers_lsn);
         if best.has_rows && covered < Some(manifest.covers_lsn) {
             for segment in &mut manifest.segments {
@@ -294,7 +346,9 @@ async fn find_shard(
         } else if covered.is_none() && manifest.previous.is_none() {
             shard.first = Some(FirstManifest {
                 is_flush: manifest.epoch > Epoch(0),
-                has_objects: manifest.paths().any(|path| sizes.contains_key(path)),
+                has_objects: manifest
+                    .paths()
+                    .any(|path| objects.sizes.contains_key(path)),
             });
         }
         if best.problem.is_none() {
@@ -309,7 +363,7 @@ async fn find_shard(
 async fn load(
     store: &Store,
     path: &ObjectPath,
-    sizes: &Sizes,
+    objects: &Objects,
 ) -> Result<Option<Candidate>, StorageError> {
     let ObjectName::Manifest {
         shard,
@@ -338,10 +392,12 @@ async fn load(
         manifest: None,
         problem: None,
         has_rows: false,
+        is_damaged: false,
     };
     let checked = match codec::decode_manifest(&bytes) {
         Ok(read) if (read.shard, read.version, read.epoch) == (shard, version, epoch) => {
-            let check = |object: &ObjectInfo| check_object(object, sizes);
+            objects.verify(store, &read).await?;
+            let check = |object: &ObjectInfo| check_object(object, objects);
             let files = read.segments.iter().flat_map(|segment| &segment.files);
             let deletes = read.delete_logs.iter().map(|log| &log.object);
             let rows = files
@@ -359,13 +415,17 @@ async fn load(
         }
         Err(problem) => Err(StorageError::damaged(path, problem)),
     };
+    candidate.is_damaged = matches!(checked, Err(StorageError::Damaged { .. }));
     candidate.problem = checked.err().map(|error| error.to_string());
     Ok(Some(candidate))
 }
 
-/// Checks that an object exists, with its size.
-fn check_object(object: &ObjectInfo, sizes: &Sizes) -> Result<(), StorageError> {
-    match sizes.get(&object.path) {
+/// Checks that an object exists with its size, and was not found damaged.
+fn check_object(object: &ObjectInfo, objects: &Objects) -> Result<(), StorageError> {
+    if let Some(Some(problem)) = objects.verified.lock().get(&object.path) {
+        return Err(StorageError::damaged(&object.path, problem.clone()));
+    }
+    match objects.sizes.get(&object.path) {
         Some(size) if *size == object.size => Ok(()),
         Some(size) => {
             let problem = format!("it has {size} bytes, not {}", object.size);

@@ -219,7 +219,10 @@ impl Mirror {
         let Some(mirrored) = self.read().await? else {
             return Ok(None);
         };
-        let found = found::find(&self.store).await?;
+        let found = match self.verifies {
+            true => found::find_verified(&self.store).await?,
+            false => found::find(&self.store).await?,
+        };
         let mut all = mirrored.keys;
         let log_nodes = all.extract_if(.., |key, _| key.starts_with(LOG_NODES));
         let log_nodes = log_nodes.collect();

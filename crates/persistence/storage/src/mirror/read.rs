@@ -134,7 +134,7 @@ impl Mirror {
         Ok(changes.filter(|change| change.revision > copied).collect())
     }
 
-    async fn load(&self, name: &Name) -> Result<Keys, StorageError> {
+    pub(super) async fn load(&self, name: &Name) -> Result<Keys, StorageError> {
         let path = name.to_string();
         let bytes = self.store.get_named(&path).await?;
         let keys =

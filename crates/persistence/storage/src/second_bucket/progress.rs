@@ -7,6 +7,9 @@ use metrics::{counter, gauge};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::claim;
+use crate::Store;
+
 /// Time between two updates of the metrics.
 const PUBLISH_EVERY: Duration = Duration::from_secs(1);
 
@@ -60,14 +63,20 @@ pub struct Status {
 
 /// Shows how far a second bucket is behind while this process writes to it. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub struct Progress(Arc<Mutex<Option<BTreeMap<Lane, Backlog>>>>);
+pub struct Progress {
+    lanes: Arc<Mutex<Option<BTreeMap<Lane, Backlog>>>>,
+    claimed: Arc<Mutex<Option<Claimed>>>,
+}
+
+/// A second bucket, and the cluster that has claimed it.
+type Claimed = (Arc<Store>, String);
 
 impl Progress {
     /// The present status; `None` unless this process writes to a second bucket.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         let mut status = Status::default();
-        for (lane, backlog) in self.0.lock().as_ref()? {
+        for (lane, backlog) in self.lanes.lock().as_ref()? {
             let lag = match lane {
                 Lane::Files => &mut status.files_lag,
                 _ => &mut status.lag,
@@ -81,16 +90,40 @@ impl Progress {
         Some(status)
     }
 
+    /// The second bucket, if this process has claimed it and it still belongs to this cluster.
+    ///
+    /// # Errors
+    /// It is unreachable, or belongs to another cluster.
+    pub async fn store(&self) -> Result<Option<Arc<Store>>, Failure> {
+        let Some((store, cluster)) = self.claimed.lock().clone() else {
+            return Ok(None);
+        };
+        Ok(claim::is_ours(&store, &cluster).await?.then_some(store))
+    }
+
+    /// Whether it is known to hold this server's history, and no later one.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.lanes
+            .lock()
+            .as_ref()
+            .is_some_and(|lanes| !lanes.contains_key(&Lane::Opening))
+    }
+
+    pub(super) fn note_claim(&self, store: &Arc<Store>, cluster: &str) {
+        *self.claimed.lock() = Some((Arc::clone(store), cluster.to_owned()));
+    }
+
     /// Keeps the metrics up to date. There is a status until this is dropped.
     pub(super) async fn publish(&self) -> Infallible {
         struct Active<'p>(&'p Progress);
         impl Drop for Active<'_> {
             fn drop(&mut self) {
-                *self.0.0.lock() = None;
+                *self.0.lanes.lock() = None;
                 self.0.set_gauges();
             }
         }
-        *self.0.lock() = Some(BTreeMap::new());
+        *self.lanes.lock() = Some(BTreeMap::new());
         let _active = Active(self);
         counter!("holdfast_second_bucket_gaps_total").increment(0);
         loop {
@@ -145,7 +178,7 @@ impl Progress {
 
     /// Notes that the lanes take over. Each inherits the lag until it has found its own.
     pub(super) fn opened(&self) {
-        if let Some(lanes) = self.0.lock().as_mut() {
+        if let Some(lanes) = self.lanes.lock().as_mut() {
             let since = lanes.remove(&Lane::Opening).and_then(|lane| lane.since);
             for (lane, backlog) in lanes {
                 if let Lane::Records(_) = lane {
@@ -158,11 +191,11 @@ impl Progress {
 
     /// Since when a lane has been behind.
     pub(super) fn since(&self, lane: Lane) -> Option<Instant> {
-        self.0.lock().as_ref()?.get(&lane)?.since
+        self.lanes.lock().as_ref()?.get(&lane)?.since
     }
 
     fn update(&self, lane: Lane, change: impl FnOnce(&mut Backlog)) {
-        if let Some(lanes) = self.0.lock().as_mut() {
+        if let Some(lanes) = self.lanes.lock().as_mut() {
             change(lanes.entry(lane).or_default());
         }
     }

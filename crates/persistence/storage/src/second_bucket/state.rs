@@ -16,7 +16,7 @@ use crate::{
 
 /// The key that names the first store. A cluster that is bootstrapped from the second one must not
 /// insist on that.
-const FIRST_STORE: &str = "cluster/store";
+pub(crate) const FIRST_STORE: &str = "cluster/store";
 
 /// What has to be put for some changes: first the notes and the history, then the definitions.
 #[derive(Debug, Default)]

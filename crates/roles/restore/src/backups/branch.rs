@@ -20,7 +20,7 @@ use super::{
     restore::{Naming, settle_ttl},
     resume::note_branch,
 };
-use crate::RestoreService;
+use crate::{RestoreService, scrub::is_index};
 
 /// Number of concurrent object lookups.
 const LOOKS: usize = 16;
@@ -99,7 +99,7 @@ impl RestoreService {
         }
     }
 
-    /// Makes a branch that clients do not see yet.
+    /// Makes a branch that clients do not see yet. Fails with `Corrupt` if a file is lost.
     pub(super) async fn branch_of(
         &self,
         state: &BackedUpState,
@@ -109,7 +109,30 @@ impl RestoreService {
         report: &mut BackupReport,
     ) -> Result<CollectionMeta, Failure> {
         let (target, placement) = (self.restore_target(), self.place(&parent.meta, to, points)?);
-        let (meta, note) = self.fit_load(target.branch(state, parent, &placement).await?);
+        let mut verifier = self.verifier();
+        let mut files = Vec::from_iter(
+            parent
+                .manifests
+                .iter()
+                .flatten()
+                .flat_map(|it| it.objects()),
+        );
+        // A read of the past verifies what it opens. Only a lost index has to be known before.
+        if parent.meta.moment.is_some() {
+            files.retain(|file| is_index(&file.path));
+            verifier = verifier.rereading(0);
+        }
+        // Side by side, so that verifying adds no round trip.
+        let (meta, lost) = tokio::join!(
+            Box::pin(target.branch(state, parent, &placement)),
+            Box::pin(verifier.verify_files(files))
+        );
+        let meta = meta?;
+        if lost.is_err() {
+            target.give_up(meta.id).await?;
+        }
+        verifier.remove_indexes(&meta, &lost?).await?;
+        let (meta, note) = self.fit_load(meta);
         report.notes.extend(note);
         Ok(meta)
     }

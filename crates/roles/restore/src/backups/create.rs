@@ -48,6 +48,7 @@ impl RestoreService {
         );
         Ok(BackupReport {
             backups: vec![summary],
+            damage: backup.lacks(None),
             notes: note.into_iter().collect(),
             ..BackupReport::default()
         })
@@ -73,10 +74,13 @@ impl RestoreService {
             begun = begun.in_full();
         }
         progress.enter("reading the state");
-        let PinnedState { state, pins, .. } = self.state_now(new).await?;
+        let (PinnedState { state, pins, .. }, left_out) = self.state_now(new).await?;
+        begun.left_out = left_out;
         claim.add_to_checkpoint(&[state.ts.0]).await?;
-        let store = &self.parts.store;
-        let made = location.complete(&begun, &state, store, progress).await;
+        if let Err(error) = self.remember_location(location.name()).await {
+            tracing::warn!(%error, "a backup location is not remembered for repairs");
+        }
+        let made = Box::pin(self.copy_intact(&location, begun, state, progress)).await;
         drop(pins);
         let note = match lifecycle {
             Lifecycle::Removes(rules) => Some(format!(
@@ -152,7 +156,7 @@ impl RestoreService {
     }
 
     /// A place that has backups.
-    pub(super) async fn open_location(&self, location: &str) -> Result<Location, Failure> {
+    pub(crate) async fn open_location(&self, location: &str) -> Result<Location, Failure> {
         if location == OWN_STORE {
             return self.own_backups.place().await;
         }

@@ -30,9 +30,18 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<Backup, Failure> {
-        let making = self.own_backups.begin(&new.backup.name).await?;
+        let mut making = self.own_backups.begin(&new.backup.name).await?;
         progress.enter("reading the state");
-        let PinnedState { state, pins, .. } = self.state_now(new).await?;
+        let (
+            PinnedState {
+                mut state, pins, ..
+            },
+            mut left_out,
+        ) = self.state_now(new).await?;
+        progress.enter("verifying");
+        self.leave_out_damaged(&self.verifier(), &mut state, &mut left_out)
+            .await?;
+        making.begun.left_out = left_out;
         claim.add_to_checkpoint(&[state.ts.0]).await?;
         let made = self.own_backups.complete(making, &state, pins, progress);
         made.await

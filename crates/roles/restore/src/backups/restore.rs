@@ -10,17 +10,22 @@ use futures::future::try_join_all;
 use holdfast_backup::{BackedUpCollection, Backup, Location, Placement, Progress, RestoreTarget};
 use holdfast_jobs::Claim;
 use holdfast_meta::{
-    AliasChanges, CollectionMeta, DatabaseMeta, LoadSpec, NameOf,
+    AliasChanges, CollectionMeta, DatabaseMeta, FormatLevel, LoadSpec, NameOf,
     RestoredCollection as Unpublished, check_name, property,
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
-    ChannelId, CollectionId, Failure, Lsn, Timestamp,
+    ChannelId, Code, CollectionId, Failure, Lsn, Timestamp,
     backup::{BackupReport, BackupScope, Logins, Restore, RestoredCollection},
     limits::MAX_NAME_LENGTH,
 };
 
-use super::{restore_users, resume::note_copies, users_of};
+use super::{
+    partial::{all_damaged, check_selected},
+    restore_users,
+    resume::note_copies,
+    users_of,
+};
 use crate::RestoreService;
 
 /// How long a restore waits until query-nodes serve the collection. After that they keep loading.
@@ -112,11 +117,8 @@ impl RestoreService {
             false => None,
         };
         progress.enter("checking");
-        let collections: Vec<_> = selected
-            .iter()
-            .map(|selected| selected.collection)
-            .collect();
-        let objects = location.check_objects(&backup, &collections).await?;
+        report.damage = backup.lacks(restore.scope.as_ref());
+        let (selected, objects) = check_selected(&location, &backup, selected, &mut report).await?;
         // They are needed until the end, even if somebody deletes the backup meanwhile.
         let _pin = self.pins.objects(objects);
         let pinned = self.parts.clock.monotonic();
@@ -124,13 +126,26 @@ impl RestoreService {
         let mut ready: Vec<(Selected<'_>, CollectionMeta)> = Vec::with_capacity(selected.len());
         for selected in selected {
             let restored = self.copy_collection(&location, &backup, &selected, &points, progress);
-            let (mut meta, note) = restored.await?;
+            let (mut meta, note) = match Box::pin(restored).await {
+                Err(failure) if failure.code == Code::Corrupt => {
+                    report.damage.push(
+                        backup
+                            .leave_out(selected.collection, failure.message)
+                            .to_string(),
+                    );
+                    continue;
+                }
+                restored => restored?,
+            };
             report
                 .notes
                 .extend(settle_ttl(&mut meta, restore.drops_ttl));
             self.check_shared_files(&meta, pinned).await?;
             report.notes.extend(note);
             ready.push((selected, meta));
+        }
+        if ready.is_empty() && report.restored.is_empty() && !report.damage.is_empty() {
+            return Err(all_damaged(&report.damage));
         }
         progress.enter("publishing");
         note_copies(&ready, claim).await?;
@@ -292,8 +307,22 @@ impl RestoreService {
         let collection = selected.collection;
         let placement = self.place(&collection.meta, &selected.to, points)?;
         let target = self.restore_target();
+        let (verifier, mut lost) = (self.verifier(), Vec::new());
+        // Copying verifies the files of other backups.
+        if location.is_own() {
+            let files = location.files(collection).await?;
+            lost = Box::pin(verifier.verify_files(files.iter().collect())).await?;
+        }
+        if !lost.is_empty() {
+            self.parts
+                .catalog
+                .snapshot()
+                .require_level(FormatLevel::V2, "a restore without a damaged index")?;
+        }
         let restored = location.restore(backup, collection, &target, &placement, progress);
-        Ok(self.fit_load(restored.await?))
+        let meta = restored.await?;
+        verifier.remove_indexes(&meta, &lost).await?;
+        Ok(self.fit_load(meta))
     }
 
     /// Chooses the channels of a new collection with the shards of `meta`.
@@ -573,6 +602,10 @@ fn select<'b>(backup: &'b Backup, restore: &Restore) -> Result<Vec<Selected<'b>>
                 to: destination.name_of(database, name),
             });
         }
+    }
+    let lacking = backup.lacks(scope.as_ref());
+    if selected.is_empty() && !lacking.is_empty() {
+        return Err(all_damaged(&lacking).within("restore an older backup"));
     }
     let what = match scope {
         Some(BackupScope::Collection {

@@ -5,13 +5,15 @@
 //! saved in the transaction that adds it. So the next coordinator resumes where this one stopped.
 
 use std::{
-    collections::{BTreeSet, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     time::Duration,
 };
 
 use futures::future::join_all;
 use holdfast_backup::Progress;
-use holdfast_meta::{Job, JobState, Schedule, ScheduleStep, StoredSchedule, Transition, Work};
+use holdfast_meta::{
+    Job, JobState, Retention, Schedule, ScheduleStep, StoredSchedule, Transition, Work,
+};
 use holdfast_runtime::Shutdown;
 use holdfast_types::{
     Code, Failure,
@@ -19,6 +21,7 @@ use holdfast_types::{
 };
 use tokio::time::{sleep, timeout};
 
+use super::partial::{self, Coverage};
 use crate::{RestoreService, metrics};
 
 /// Polling interval for the schedules, while there are any.
@@ -78,6 +81,19 @@ impl RestoreService {
         // A deletion that has failed is tried again after the next backup.
         if self.note_outcome(schedule, &mut status.deletion).await? == Some(false) {
             status.deletion.good_ms = newest_ms;
+        }
+        // A partial backup does not count as good, but older ones of its kind expire.
+        if let Some(id) = read.status.backup.job
+            && status.backup.job.is_none()
+            && status.backup.problem.is_some()
+            && self
+                .parts
+                .catalog
+                .job(id)
+                .await?
+                .is_some_and(|job| matches!(job.state, JobState::Completed))
+        {
+            status.deletion.good_ms = status.backup.started_ms;
         }
         let mut jobs = Vec::new();
         // A transition reads all backups, so it takes turns with deletions.
@@ -186,7 +202,7 @@ impl RestoreService {
         Ok(Some(step.problem.is_none()))
     }
 
-    /// A backup of a schedule that is to be deleted. Only those before its newest good one are, and
+    /// A backup of a schedule that is to be deleted. Only partial ones and those before its newest good one are, and
     /// none that a job is using.
     async fn next_expired(
         &self,
@@ -196,16 +212,34 @@ impl RestoreService {
         let location = self
             .open_location(&schedule.template.backup.location)
             .await?;
-        let (complete, unfinished) = location.names().await?;
+        let (mut complete, unfinished) = location.names().await?;
         let mut stalled = unfinished.clone();
         stalled.retain(|name| schedule.time_of(name).is_none());
         let times = |names: Vec<String>| -> BTreeSet<u64> {
             let times = names.iter().filter_map(|name| schedule.time_of(name));
             times.filter(|ms| *ms <= newest_ms).collect()
         };
+        let mut backups = BTreeMap::new();
+        // Without rules nothing expires, and there may be thousands.
+        complete.retain(|_| schedule.retention != Retention::default());
+        for name in complete {
+            let Some(ms) = schedule.time_of(&name) else {
+                continue;
+            };
+            let coverage = match location.read(&name).await {
+                // It expires like a whole one.
+                Err(unreadable) if matches!(unreadable.code, Code::Corrupt | Code::Unsupported) => {
+                    Coverage::default()
+                }
+                backup => Coverage::of(&backup?),
+            };
+            if ms <= newest_ms || coverage.is_partial() {
+                backups.insert(ms, coverage);
+            }
+        }
         // Unfinished ones first: while there is any, a deletion removes no objects.
         let expired = times(unfinished).into_iter();
-        let expired = expired.chain(schedule.retention.expired(&times(complete)));
+        let expired = expired.chain(partial::expired(&schedule.retention, &backups));
         let mut expired: Vec<BackupName> = expired.map(|ms| schedule.backup_at(ms)).collect();
         for job in self.parts.catalog.jobs().await? {
             // By name alone, because one location can be spelled in several ways.

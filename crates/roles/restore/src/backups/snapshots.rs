@@ -173,9 +173,8 @@ impl RestoreService {
             ));
         };
         // They are needed until the end, even if somebody drops the snapshot meanwhile.
-        let _pin = self
-            .pins
-            .objects(location.check_objects(&backup, &[collection]).await?);
+        let files = location.files(collection).await?.into_iter();
+        let _pin = self.pins.objects(files.map(|file| file.path).collect());
         let pinned = self.parts.clock.monotonic();
         let points = self.points_after(backup.ts).await?;
         let selected = Selected { collection, to };

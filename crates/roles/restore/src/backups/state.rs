@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
-use holdfast_backup::{BackedUpState, ExportedCollection};
+use holdfast_backup::{BackedUpState, ExportedCollection, LeftOut};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta};
 use holdfast_node_api::read::Guarantee;
 use holdfast_storage::{Manifest, decode_manifest, gc::Pin};
@@ -16,7 +16,7 @@ use holdfast_types::{
     backup::{BackupScope, Logins, NewBackup},
 };
 
-use super::trial::is_trial;
+use super::{partial::leave_out, trial::is_trial};
 use crate::{RestoreService, STORE_WAIT};
 
 /// Collections that are exported at the same time.
@@ -55,16 +55,18 @@ pub(crate) struct Selection {
 }
 
 impl RestoreService {
-    /// The present state of what a backup is to contain.
+    /// The present state of what a backup is to contain, and the damaged collections that it lacks.
     ///
     /// # Errors
-    /// `DatabaseNotFound`, `CollectionNotFound`; `Corrupt` if a collection is damaged; or a node or a
-    /// store is unreachable.
-    pub(crate) async fn state_now(&self, new: &NewBackup) -> Result<PinnedState, Failure> {
+    /// `DatabaseNotFound`, `CollectionNotFound`; or a node or a store is unreachable.
+    pub(crate) async fn state_now(
+        &self,
+        new: &NewBackup,
+    ) -> Result<(PinnedState, Vec<LeftOut>), Failure> {
         let (logins, users) = self.users_now(new.with_users).await?;
-        let mut pinned = self.present_state(&new.scopes).await?;
+        let (mut pinned, left_out) = self.intact_state(&new.scopes).await?;
         (pinned.state.logins, pinned.state.users) = (logins, users);
-        Ok(pinned)
+        Ok((pinned, left_out))
     }
 
     /// The present state of some collections, or of all, without users.
@@ -72,6 +74,13 @@ impl RestoreService {
         &self,
         scopes: &[BackupScope],
     ) -> Result<PinnedState, Failure> {
+        whole(self.intact_state(scopes).await?)
+    }
+
+    async fn intact_state(
+        &self,
+        scopes: &[BackupScope],
+    ) -> Result<(PinnedState, Vec<LeftOut>), Failure> {
         let mut tries = 0;
         loop {
             tries += 1;
@@ -96,10 +105,13 @@ impl RestoreService {
         select(&self.parts.catalog.snapshot(), scopes).is_ok()
     }
 
-    async fn try_state(&self, scopes: &[BackupScope]) -> Result<PinnedState, Failure> {
+    async fn try_state(
+        &self,
+        scopes: &[BackupScope],
+    ) -> Result<(PinnedState, Vec<LeftOut>), Failure> {
         self.wait_for_other_homes(scopes).await?;
         let (snapshot, ts) = self.present().await?;
-        self.export_all(select(&snapshot, scopes)?, ts).await
+        self.export_intact(select(&snapshot, scopes)?, ts).await
     }
 
     /// Waits for the writes to these collections that other sites have acknowledged. Their timestamps
@@ -137,20 +149,35 @@ impl RestoreService {
         selection: Selection,
         ts: Timestamp,
     ) -> Result<PinnedState, Failure> {
+        whole(self.export_intact(selection, ts).await?)
+    }
+
+    /// Like [`Self::export_all`], without the collections that are damaged beyond repair.
+    async fn export_intact(
+        &self,
+        selection: Selection,
+        ts: Timestamp,
+    ) -> Result<(PinnedState, Vec<LeftOut>), Failure> {
         let Selection {
             databases,
             collections,
         } = selection;
         let ids: Vec<CollectionId> = collections.iter().map(|meta| meta.id).collect();
-        let exports = collections.into_iter().map(|meta| self.export(meta, ts));
+        let exports = collections
+            .into_iter()
+            .map(|meta| self.export_repaired(&databases, meta, ts));
         let exports: Vec<_> = exports.collect();
         let exporting = stream::iter(exports).buffered(EXPORTS);
-        let exported: Vec<(ExportedCollection, Vec<Pin>)> = tokio::select! {
+        let exported: Vec<Result<_, LeftOut>> = tokio::select! {
             exported = exporting.try_collect() => exported?,
             never = self.keep_readable(&ids, ts) => match never {},
         };
-        let (collections, pins): (Vec<_>, Vec<_>) = exported.into_iter().unzip();
-        Ok(PinnedState {
+        let left_out = exported
+            .iter()
+            .filter_map(|it| it.as_ref().err().cloned())
+            .collect();
+        let (collections, pins): (Vec<_>, Vec<_>) = exported.into_iter().flatten().unzip();
+        let pinned = PinnedState {
             state: BackedUpState {
                 ts,
                 release: self.parts.release.clone(),
@@ -162,7 +189,26 @@ impl RestoreService {
             },
             pins: pins.into_iter().flatten().collect(),
             left_out: Vec::new(),
-        })
+        };
+        Ok((pinned, left_out))
+    }
+
+    async fn export_repaired(
+        &self,
+        databases: &[Arc<DatabaseMeta>],
+        meta: Arc<CollectionMeta>,
+        ts: Timestamp,
+    ) -> Result<Result<(ExportedCollection, Vec<Pin>), LeftOut>, Failure> {
+        let mut exported = self.export(Arc::clone(&meta), ts).await;
+        if exported.as_ref().is_err_and(|it| it.code == Code::Corrupt)
+            && self.repair_collection(meta.id).await
+        {
+            exported = self.export(Arc::clone(&meta), ts).await;
+        }
+        match exported {
+            Ok(exported) => Ok(Ok(exported)),
+            Err(failure) => leave_out(databases, &meta, failure).map(Err),
+        }
     }
 
     /// Makes merges keep the rows that these collections had at `ts`, as for an iterator. Otherwise
@@ -228,6 +274,13 @@ impl RestoreService {
         }
         Ok(())
     }
+}
+
+/// Refuses a state that lacks a collection.
+fn whole((pinned, mut left_out): (PinnedState, Vec<LeftOut>)) -> Result<PinnedState, Failure> {
+    left_out
+        .pop()
+        .map_or(Ok(pinned), |it| Err(Failure::new(Code::Corrupt, it.reason)))
 }
 
 pub(crate) fn select(

@@ -8,7 +8,7 @@ use holdfast_types::{Code, Failure, Lsn, SegmentId, ShardId};
 use holdfast_wal::record::{ImportPart, ImportRecord};
 
 use super::ChannelState;
-use crate::flush;
+use crate::{damage::Lost, flush};
 
 impl ChannelState {
     /// Fetches the rows of an import that another process logged, except for shards that do not need
@@ -51,7 +51,8 @@ impl ChannelState {
             match fetched {
                 Ok(rows) => part.rows = rows,
                 Err(failure) if failure.code == Code::Corrupt => {
-                    self.damage.note(id, &failure);
+                    let lost = self.lost_file(&part.segments).await;
+                    self.damage.note(id, &failure, lost);
                     self.shards.write().remove(&id);
                     self.changed.add(id);
                 }
@@ -63,6 +64,26 @@ impl ChannelState {
             }
         }
         Ok(())
+    }
+
+    /// The first file of these segments that can't be read.
+    async fn lost_file(&self, segments: &[bytes::Bytes]) -> Lost {
+        for segment in segments {
+            let files = holdfast_storage::imported::decode(segment).map(|it| it.files);
+            for file in files.unwrap_or_default() {
+                if self
+                    .node
+                    .components
+                    .store
+                    .verify(&file.object)
+                    .await
+                    .is_err()
+                {
+                    return Lost::Imported(file.object);
+                }
+            }
+        }
+        Lost::Unknown
     }
 
     /// Applies an import whose rows are there, as far as they are needed.

@@ -11,7 +11,12 @@ use holdfast_wal::{TailStream, WalError};
 use parking_lot::RwLock;
 
 use super::{ChangedShards, ChannelState, LogBytes, RecentRequests, StateAt, Upkeep};
-use crate::{checkpoint::CheckpointPosition, damage::Damage, node::Node, shard::Shard};
+use crate::{
+    checkpoint::CheckpointPosition,
+    damage::{Damage, Lost},
+    node::Node,
+    shard::Shard,
+};
 
 /// Manifests that are read concurrently.
 const READS: usize = 16;
@@ -106,7 +111,7 @@ impl ChannelState {
             // The manifest is lost or has to be put back. That is no reason to refuse all other
             // collections.
             Err(failure) if failure.code == Code::Corrupt => {
-                self.damage.note(id, &failure);
+                self.damage.note(id, &failure, Lost::Manifest);
                 return Ok(None);
             }
             current => current?,

@@ -70,6 +70,8 @@ pub enum Completeness {
 pub struct Outcome {
     /// Keys and values that replace those in [`Recovered::keys`].
     pub keys: Vec<(String, Bytes)>,
+    /// Whether a collection goes back to an earlier state because of damage.
+    pub has_damage: bool,
     /// What each collection has, by `database.collection`.
     pub collections: BTreeMap<String, Completeness>,
     /// The [`LogRemains::gaps`] of all channels.
@@ -166,6 +168,21 @@ impl Recovered {
             for (shard, channel) in collection.shard_ids().zip(&collection.shards) {
                 let of_shard =
                     self.judge(collection, shard, (*channel, &logs[channel]), accepts_loss);
+                // A second bucket gets a manifest only after its objects.
+                let is_damaged = self.was_second
+                    || self
+                        .found
+                        .shards
+                        .get(&shard)
+                        .is_some_and(|it| it.is_damaged);
+                outcome.has_damage |= is_damaged
+                    && matches!(
+                        of_shard,
+                        Completeness::UpTo {
+                            problem: Some(_),
+                            ..
+                        }
+                    );
                 all = all.and(of_shard);
             }
             // A collection that is refused stays as it is, so that what is missing can be put back.

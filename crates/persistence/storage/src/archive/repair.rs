@@ -1,0 +1,98 @@
+//! Verifies single files of the archive, and writes them again.
+
+use std::ops::RangeInclusive;
+
+use holdfast_types::Lsn;
+
+use super::{Archive, ArchivedRecord, Listing, listing::File, names::Kind};
+use crate::StorageError;
+
+/// A file of records.
+#[derive(Clone, Copy, Debug)]
+pub struct ArchivedFile(File);
+
+impl ArchivedFile {
+    /// The name of its object.
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.0.name.to_string()
+    }
+
+    /// Its size in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.0.size
+    }
+
+    /// The positions of its records.
+    #[must_use]
+    pub fn positions(&self) -> RangeInclusive<Lsn> {
+        self.0.first..=self.0.last
+    }
+
+    /// Whether records were removed from it on purpose. A repair would bring them back.
+    #[must_use]
+    pub fn is_filtered(&self) -> bool {
+        !matches!(self.0.name.kind, Kind::Records { .. })
+    }
+}
+
+impl Listing {
+    /// The listing in which filtered files are no gaps.
+    #[must_use]
+    pub fn with_filtered(mut self) -> Self {
+        let filtered = std::mem::take(&mut self.filtered);
+        self.add(filtered);
+        self
+    }
+
+    /// The files that readers use.
+    #[must_use]
+    pub fn files_in_use(&self) -> Vec<ArchivedFile> {
+        self.files
+            .iter()
+            .chain(&self.filtered)
+            .copied()
+            .map(ArchivedFile)
+            .collect()
+    }
+}
+
+impl Archive {
+    /// The records of one file.
+    ///
+    /// # Errors
+    /// It is missing, damaged or unreachable.
+    pub async fn verify(&self, file: ArchivedFile) -> Result<Vec<ArchivedRecord>, StorageError> {
+        self.read_file(file.0).await
+    }
+
+    /// Replaces a damaged file.
+    ///
+    /// # Errors
+    /// These are not its records, or the store fails.
+    pub async fn rewrite(
+        &self,
+        file: ArchivedFile,
+        records: Vec<ArchivedRecord>,
+    ) -> Result<(), StorageError> {
+        let (name, positions) = (file.0.name, records.iter().map(|record| record.lsn.0));
+        let is_whole = positions.eq(file.0.first.0..=file.0.last.0);
+        let (Kind::Records { start, last, .. }, true) = (name.kind, is_whole) else {
+            return Err(StorageError::damaged(
+                &name,
+                "other records can't replace it",
+            ));
+        };
+        let of_era = Self {
+            era: name.era,
+            ..self.clone()
+        };
+        of_era.put_into(start, records).await?;
+        // It had records after a fork, so the new file has another name.
+        if last != file.0.last {
+            self.store.delete_named(&file.name()).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! Verifies the mirror against the metadata store, and writes it again from there.
+
+use holdfast_meta::{Range, keys};
+
+use super::{
+    KeyChange, LOG_NODES, Mirror, Position, is_mirrored,
+    names::{FOLDER, Name},
+};
+use crate::{StorageError, second_bucket::FIRST_STORE};
+
+/// Prefixes of the keys whose loss is looked for.
+const COMPARED: [&str; 4] = [
+    keys::DATABASES,
+    keys::COLLECTIONS,
+    keys::SCHEDULES,
+    "access/",
+];
+
+impl Mirror {
+    /// The objects of an era that are damaged, each with what is wrong. If none is, but a change up to
+    /// `present` is missing, the folder stands for its object. That change may still be on its way.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn verify(
+        &self,
+        era: u64,
+        present: &Range,
+    ) -> Result<Vec<(String, String)>, StorageError> {
+        let (mut names, mut damaged) = (self.names().await?, Vec::new());
+        names.retain(|name| name.era == era);
+        for name in names {
+            match self.load(&name).await {
+                Ok(_) | Err(StorageError::NotFound { .. }) => {}
+                Err(error @ StorageError::Damaged { .. }) => {
+                    damaged.push((name.to_string(), error.to_string()))
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if !damaged.is_empty() {
+            return Ok(damaged);
+        }
+        let is_whole = self.last_changes().await?.is_some_and(|all| {
+            let is_compared = |key: &str| COMPARED.iter().any(|prefix| key.starts_with(prefix));
+            let has_puts = present
+                .items
+                .iter()
+                .filter(|item| is_compared(&item.key))
+                .all(|item| {
+                    let last = all.last.get(&item.key).map_or(0, |change| change.revision);
+                    last.max(all.copied) >= item.mod_revision
+                });
+            let has_deletes = all
+                .last
+                .values()
+                .filter(|change| is_compared(&change.key))
+                .all(|change| {
+                    change.value.is_none()
+                        || change.revision > present.revision
+                        || present
+                            .items
+                            .binary_search_by(|item| item.key.cmp(&change.key))
+                            .is_ok()
+                });
+            all.position.era > era || all.position.era == era && has_puts && has_deletes
+        });
+        if !is_whole {
+            damaged.push((
+                format!("{FOLDER}/"),
+                format!("an object with definitions is missing in {FOLDER}/"),
+            ));
+        }
+        Ok(damaged)
+    }
+
+    /// Writes a complete copy, and deletes an object that [`Self::verify`] has named. Returns whether
+    /// `present` is recent enough to replace it.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn repair(
+        &self,
+        era: u64,
+        present: &Range,
+        object: &str,
+        is_second_bucket: bool,
+    ) -> Result<bool, StorageError> {
+        let (name, revision) = (Name::parse(object), present.revision);
+        if name.is_some_and(|name| name.revision > revision) {
+            return Ok(false);
+        }
+        let items = present
+            .items
+            .iter()
+            .filter(|item| is_mirrored(&item.key) || item.key.starts_with(LOG_NODES));
+        let items = items.filter(|item| !is_second_bucket || item.key != FIRST_STORE);
+        let keys = items.map(|item| KeyChange {
+            key: item.key.clone(),
+            revision: item.mod_revision,
+            value: Some(item.value.clone()),
+        });
+        let keys = keys.collect();
+        self.write_complete(Position { era, revision }, keys)
+            .await?;
+        // The new copy may have the same name.
+        if let Some(name) = name
+            && matches!(self.load(&name).await, Err(StorageError::Damaged { .. }))
+        {
+            self.store.delete_named(object).await?;
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,161 @@
+//! Finds out whether an object has the bytes that were written, and puts them back.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use futures::{TryStreamExt, stream};
+use holdfast_proto::internal::node::DamagedObject;
+use holdfast_types::Failure;
+use object_store::ObjectStoreExt;
+
+use super::{Backing, ListedObject, Shared, Store, location};
+use crate::{
+    Digest, ObjectInfo, ObjectPath, StorageError, map,
+    paths::FOLDERS,
+    transfer::{self, Throttle},
+};
+
+/// Objects up to this size are read with one request.
+const SMALL_BYTES: u64 = 1 << 20;
+
+impl Store {
+    /// Like [`Self::verify`], at a limited rate.
+    ///
+    /// # Errors
+    /// The object is missing, damaged or unreachable.
+    pub async fn verify_throttled(
+        &self,
+        object: &ObjectInfo,
+        throttle: &dyn Throttle,
+    ) -> Result<(), StorageError> {
+        let read = if object.size <= SMALL_BYTES {
+            throttle.acquire(object.size).await;
+            self.read(object).await.map(drop)
+        } else {
+            transfer::verify(self.place(&location(&object.path)), object.into(), throttle).await
+        };
+        self.classify(object, read).await
+    }
+
+    /// Reports an unreadable block of a local disk as damage, and not as an outage.
+    pub(crate) async fn classify(
+        &self,
+        object: &ObjectInfo,
+        read: Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        if let (
+            Backing::Local { .. },
+            Err(StorageError::Unavailable {
+                operation: "get", ..
+            }),
+        ) = (&self.backing, &read)
+        {
+            self.verify(object).await?;
+        }
+        read
+    }
+
+    /// The objects of all shards.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn list_all(&self) -> Result<HashMap<ObjectPath, ListedObject>, StorageError> {
+        let mut all = HashMap::new();
+        for folder in FOLDERS {
+            let listed: Vec<ListedObject> = self.list(folder).try_collect().await?;
+            all.extend(
+                listed
+                    .into_iter()
+                    .map(|object| (object.path.clone(), object)),
+            );
+        }
+        Ok(all)
+    }
+
+    /// One object, as a listing has it.
+    ///
+    /// # Errors
+    /// It is missing, or the store is unreachable.
+    pub async fn head(&self, path: &ObjectPath) -> Result<ListedObject, StorageError> {
+        let found = self.objects.head(&location(path)).await;
+        let found = found.map_err(|e| StorageError::of_store("head", path, e))?;
+        Ok(ListedObject {
+            path: path.clone(),
+            size: found.size,
+            modified_ms: u64::try_from(found.last_modified.timestamp_millis()).unwrap_or(0),
+        })
+    }
+
+    /// Replaces an object by the one of the same name in another store.
+    ///
+    /// # Errors
+    /// That is missing or damaged too, or a store fails. Nothing was replaced.
+    pub async fn repair_from(
+        &self,
+        other: &Self,
+        object: &ObjectInfo,
+        throttle: &dyn Throttle,
+    ) -> Result<(), StorageError> {
+        self.copy_from(other.place(&location(&object.path)), object, throttle)
+            .await
+    }
+
+    /// Replaces an object by its copy in the local cache. Returns whether there is one.
+    ///
+    /// # Errors
+    /// The copy is damaged too, or the store fails.
+    pub async fn repair_from_cache(&self, object: &ObjectInfo) -> Result<bool, Failure> {
+        let Backing::Remote {
+            cache: Some(cache), ..
+        } = &self.backing
+        else {
+            return Ok(false);
+        };
+        let Some(copy) = cache.without_fetching(object).await else {
+            return Ok(false);
+        };
+        let bytes = Bytes::from_owner(Shared(copy));
+        // A mapping can change between being hashed and being sent.
+        let parts = (0..bytes.len())
+            .step_by(SMALL_BYTES as usize)
+            .map(move |start| {
+                Ok(Bytes::copy_from_slice(
+                    &bytes[start..bytes.len().min(start + SMALL_BYTES as usize)],
+                ))
+            });
+        self.receive(object, stream::iter(parts)).await?;
+        Ok(true)
+    }
+
+    /// Makes the readers of this process open a repaired object again, because their maps show the
+    /// damaged file. Copies in a cache were verified, and stay.
+    pub fn invalidate_maps(&self, object: &ObjectInfo) {
+        if let Backing::Local { .. } = self.backing {
+            map::mark_damaged(object.path.as_str());
+        }
+    }
+}
+
+impl From<&ObjectInfo> for DamagedObject {
+    fn from(object: &ObjectInfo) -> Self {
+        Self {
+            path: object.path.to_string(),
+            size: object.size,
+            blake3: object.blake3.to_string(),
+        }
+    }
+}
+
+impl TryFrom<&DamagedObject> for ObjectInfo {
+    type Error = Failure;
+
+    fn try_from(object: &DamagedObject) -> Result<Self, Failure> {
+        Ok(Self {
+            path: ObjectPath::parse(&object.path)
+                .map_err(|e| Failure::invalid(format!("path: {e}")))?,
+            size: object.size,
+            blake3: Digest::from_hex(&object.blake3)
+                .ok_or_else(|| Failure::invalid("blake3: it is not a hash"))?,
+        })
+    }
+}

@@ -1,0 +1,108 @@
+//! The scrub: finds objects that are damaged or missing, and puts them back from any copy.
+//!
+//! Each site scrubs its own store and its second bucket. A repair writes only verified bytes, so passes
+//! may overlap. Nothing is pinned: an object counts as damaged only if it is still needed after it has
+//! failed its check.
+//!
+//! | module        | what it knows                                             |
+//! |---------------|-----------------------------------------------------------|
+//! | `options`     | the settings                                              |
+//! | `background`  | when passes run by themselves                             |
+//! | `findings`    | the damage that is known                                  |
+//! | `pass`        | one pass, and the order of its parts                      |
+//! | `needed`      | which objects of shards a store must have                 |
+//! | `objects`     | verifies those, and has lost indexes rebuilt              |
+//! | `sources`     | where a good copy of an object may be                     |
+//! | `archive`     | verifies and repairs the archive                          |
+//! | `definitions` | the same for the history and the mirror                   |
+//! | `shared`      | verifies the files that a backup or a branch will rely on |
+
+mod archive;
+mod background;
+mod definitions;
+mod findings;
+mod needed;
+mod objects;
+mod options;
+mod pass;
+mod shared;
+mod sources;
+
+use std::{
+    collections::HashMap,
+    ops::RangeInclusive,
+    sync::{Arc, OnceLock, atomic::AtomicU64},
+};
+
+use async_trait::async_trait;
+use holdfast_storage::{
+    ObjectInfo, ObjectPath, Store,
+    archive::ArchivedRecord,
+    history::{Entry, StoredKey},
+    second_bucket,
+    transfer::Throttle,
+};
+use holdfast_types::{ChannelId, Failure, Lsn};
+use parking_lot::Mutex;
+
+pub use self::{findings::Findings, options::ScrubOptions};
+pub(crate) use self::{objects::is_index, pass::Pass};
+
+/// The copies that the logs and the other sites have. One that can't be read counts as absent.
+#[async_trait]
+pub trait Replicas: Send + Sync {
+    /// Replaces an object of `store` by that of another site. Returns the site's name.
+    async fn fetch_object(
+        &self,
+        object: &ObjectInfo,
+        store: &Store,
+        throttle: &dyn Throttle,
+    ) -> Option<String>;
+
+    /// Consecutive records from the start of a range, and where they were found.
+    async fn fetch_records(
+        &self,
+        channel: ChannelId,
+        range: RangeInclusive<Lsn>,
+    ) -> Option<(Vec<ArchivedRecord>, String)>;
+
+    /// An object of the history of another site, and that site's name.
+    async fn fetch_history(&self, entry: Entry) -> Option<(Vec<StoredKey>, String)>;
+}
+
+/// What the scrub needs of the process around the coordinator.
+#[derive(Clone)]
+pub struct ScrubComponents {
+    /// The settings.
+    pub options: ScrubOptions,
+    /// The logs and the other sites.
+    pub replicas: Arc<dyn Replicas>,
+    /// The second bucket, if there is one.
+    pub second_bucket: second_bucket::Progress,
+    /// The backup locations that the settings name.
+    pub locations: Vec<String>,
+    /// Whether the logs are archived.
+    pub has_archive: bool,
+    /// Receives the damage that is known.
+    pub findings: Findings,
+}
+
+/// What passes share.
+#[derive(Default)]
+pub(crate) struct Scrubber {
+    parts: OnceLock<ScrubComponents>,
+    /// The objects that this process has verified, each with the time at which it had been written.
+    verified: Mutex<HashMap<ObjectPath, u64>>,
+    /// When the last full pass began; zero if damage is known.
+    clean_ms: AtomicU64,
+    /// When the last full pass that could check everything began.
+    full_ms: AtomicU64,
+}
+
+/// `None` for what is damaged or missing, which another part of the pass reports.
+fn unless_damaged<T>(read: Result<T, impl Into<Failure>>) -> Result<Option<T>, Failure> {
+    match read.map_err(Into::<Failure>::into) {
+        Err(failure) if failure.code == holdfast_types::Code::Corrupt => Ok(None),
+        read => read.map(Some),
+    }
+}

@@ -1,0 +1,247 @@
+//! Verifies and repairs the archive. Each copy of it divides the records into files in its own way, so
+//! a repair goes by positions.
+
+use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
+
+use futures::{StreamExt, stream};
+use holdfast_storage::{
+    ObjectInfo, StorageError,
+    archive::{Archive, ArchivedFile, ArchivedRecord},
+    history::Kind,
+    imported,
+    transfer::Throttle,
+};
+use holdfast_types::{ChannelId, CollectionId, Failure, Lsn, Timestamp};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{
+    Pass,
+    pass::{ARRIVAL_MAX, POLL, READS, Target},
+    unless_damaged,
+};
+
+impl Target {
+    async fn archive(&self, channel: ChannelId) -> Result<Archive, Failure> {
+        Ok(Archive::new(
+            Arc::clone(&self.store),
+            self.history.era().await?,
+            channel,
+        ))
+    }
+}
+
+impl Pass<'_> {
+    /// Adds the files that its records name to `imported`.
+    pub(super) async fn scrub_archive(
+        &self,
+        target: &Target,
+        channel: ChannelId,
+        imported: &mut Vec<ObjectInfo>,
+    ) -> Result<(), Failure> {
+        let archive = &target.archive(channel).await?;
+        let reads = stream::iter(archive.list().await?.files_in_use()).map(|file| async move {
+            self.acquire(file.size()).await;
+            (file, archive.verify(file).await)
+        });
+        let (mut reads, mut damaged) = (reads.buffered(READS).boxed(), Vec::new());
+        while let Some((file, read)) = reads.next().await {
+            self.report.lock().objects += 1;
+            match read {
+                // It was combined with others, or leaves a gap.
+                Err(StorageError::NotFound { .. }) => {}
+                Err(error @ StorageError::Damaged { .. }) => {
+                    damaged.push((file, error.to_string()))
+                }
+                read => add_imported(&read?, imported)?,
+            }
+        }
+        for (file, problem) in damaged {
+            let mut repair = None;
+            if let Some((records, source)) = self.records_of(target, channel, file).await {
+                add_imported(&records, imported)?;
+                archive.rewrite(file, records).await?;
+                repair = Some(format!("copied from {source}"));
+            }
+            self.note_other(target, file.name(), problem, repair).await;
+        }
+        for gap in self.gaps(target, channel, archive).await? {
+            let (first, last) = gap.into_inner();
+            let (mut next, mut repair) = (first, None);
+            while next <= last
+                && let Some((records, source)) =
+                    self.fetch_records(target, channel, next..=last).await
+            {
+                next.0 += records.len() as u64;
+                add_imported(&records, imported)?;
+                archive.backfill(records).await?;
+                repair = (next > last).then(|| format!("copied from {source}"));
+            }
+            let problem = format!(
+                "the archive of channel {channel} has a gap: it lacks records {first} to {last}"
+            );
+            self.note_other(
+                target,
+                format!("archive/{channel}/{first}-{last}"),
+                problem,
+                repair,
+            )
+            .await;
+        }
+        Ok(())
+    }
+
+    /// Adds the imported files that a restart of the requested collections may read.
+    pub(super) async fn unflushed_imports(
+        &self,
+        imported: &mut Vec<ObjectInfo>,
+    ) -> Result<(), Failure> {
+        let snapshot = self.service.parts.catalog.snapshot();
+        let metas = self
+            .request
+            .collections
+            .iter()
+            .filter_map(|id| snapshot.collection(CollectionId(*id)));
+        let channels: BTreeSet<ChannelId> = metas.flat_map(|meta| meta.shards.clone()).collect();
+        let base = self.first.history.present_base(None).await?;
+        for channel in channels {
+            let mut batches = self
+                .first
+                .archive(channel)
+                .await?
+                .read(base.checkpoint(channel).next());
+            while let Some(batch) = batches.next().await {
+                add_imported(&unless_damaged(batch)?.unwrap_or_default(), imported)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The records that are needed and that no file has.
+    async fn gaps(
+        &self,
+        target: &Target,
+        channel: ChannelId,
+        archive: &Archive,
+    ) -> Result<Vec<RangeInclusive<Lsn>>, Failure> {
+        if !self.parts.is_some_and(|parts| parts.has_archive) {
+            return Ok(Vec::new());
+        }
+        // Only the owner of the channel can tell that the last files are gone.
+        let asking = self
+            .service
+            .parts
+            .streams
+            .point_of_channel(channel, Timestamp::ZERO);
+        let end = timeout(ARRIVAL_MAX, asking)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .map_or(Lsn(0), |it| it.lsn);
+        let (deadline, mut before) = (Instant::now() + ARRIVAL_MAX, Vec::new());
+        loop {
+            let listing = archive.list().await?.with_filtered();
+            let after = self.replayed_after(target, channel).await?;
+            let is_behind =
+                target.is_second && self.second_status().is_none_or(|it| !it.lag.is_zero());
+            let last = if is_behind {
+                listing.last()
+            } else {
+                listing.last().max(end)
+            };
+            let gaps = listing.missing(after.unwrap_or(listing.marked()), last);
+            // A listing is not a snapshot, and the last records may be on their way.
+            if gaps.is_empty()
+                || (gaps == before && last == listing.last())
+                || Instant::now() > deadline
+            {
+                return Ok(gaps);
+            }
+            before = gaps;
+            sleep(POLL).await;
+        }
+    }
+
+    /// The position after which the past needs every record. Before that, records that only a longer
+    /// window could use may have been removed.
+    async fn replayed_after(
+        &self,
+        target: &Target,
+        channel: ChannelId,
+    ) -> Result<Option<Lsn>, Failure> {
+        let listing = target.history.list().await?;
+        let mut base = listing.oldest_base();
+        if !target.is_second {
+            let window = self.service.parts.recovery.window;
+            let begin = self.service.start_of_window(window);
+            let earlier = listing
+                .bases()
+                .filter(|it| it.kind == Kind::Base(None) && it.ts <= begin);
+            base = earlier.max().or(base).filter(|_| !window.is_zero());
+        }
+        let base = match base {
+            Some(entry) => unless_damaged(target.history.base(entry).await)?,
+            None => None,
+        };
+        Ok(base.map(|base| base.checkpoint(channel)))
+    }
+
+    /// All records of a damaged file, and where the last of them were found.
+    async fn records_of(
+        &self,
+        target: &Target,
+        channel: ChannelId,
+        file: ArchivedFile,
+    ) -> Option<(Vec<ArchivedRecord>, String)> {
+        let ((mut next, last), mut all) = (file.positions().into_inner(), Vec::new());
+        while !file.is_filtered() {
+            let (records, source) = self.fetch_records(target, channel, next..=last).await?;
+            next.0 += records.len() as u64;
+            all.extend(records);
+            if next > last {
+                return Some((all, source));
+            }
+        }
+        None
+    }
+
+    /// At least one record from the start of a range, if this pass repairs.
+    async fn fetch_records(
+        &self,
+        target: &Target,
+        channel: ChannelId,
+        range: RangeInclusive<Lsn>,
+    ) -> Option<(Vec<ArchivedRecord>, String)> {
+        let parts = self.parts.filter(|_| self.request.repairs)?;
+        let mut found = None;
+        if let Some((other, name)) = self.other_in_step(target).await {
+            let batch = other
+                .archive(channel)
+                .await
+                .ok()?
+                .read(*range.start())
+                .next()
+                .await;
+            found = batch
+                .and_then(Result::ok)
+                .map(|records| (records, name.to_owned()));
+        }
+        let (mut records, source) = match found {
+            Some(found) => found,
+            None => parts.replicas.fetch_records(channel, range.clone()).await?,
+        };
+        records.retain(|record| range.contains(&record.lsn));
+        let bytes = records
+            .iter()
+            .map(|record| record.payload.len() as u64)
+            .sum();
+        self.acquire(bytes).await;
+        (records.first()?.lsn == *range.start()).then_some((records, source))
+    }
+}
+
+fn add_imported(records: &[ArchivedRecord], files: &mut Vec<ObjectInfo>) -> Result<(), Failure> {
+    for record in records {
+        files.extend(imported::objects(&record.payload)?);
+    }
+    Ok(())
+}

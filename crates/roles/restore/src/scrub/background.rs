@@ -1,0 +1,153 @@
+//! When passes run by themselves. The time of the last full one is stored, so that a restart does not
+//! read a whole bucket again.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use holdfast_meta::{DEFAULT_DATABASE, Txn, envelope, keys};
+use holdfast_node_api::coordinator::{ScrubReport, ScrubRequest};
+use holdfast_runtime::{Backoff, Shutdown};
+use holdfast_types::Failure;
+use metrics::{counter, gauge};
+use tokio::time::sleep;
+
+use super::{Pass, ScrubComponents, ScrubOptions};
+use crate::RestoreService;
+
+/// Time between two looks at whether a full pass is due. A start has this long to itself.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// First pause after a full pass that could not check everything.
+const RETRY_MIN: Duration = Duration::from_secs(600);
+/// The pause between quick passes grows by this for each object, which bounds the cost of listings.
+const PAUSE_PER_OBJECT: Duration = Duration::from_millis(5);
+
+impl RestoreService {
+    /// Scrubs in the background until `term` ends.
+    pub fn start_scrub(self: &Arc<Self>, parts: ScrubComponents, term: &Shutdown) {
+        let ScrubComponents {
+            options, findings, ..
+        } = self.scrubber.parts.get_or_init(|| parts).clone();
+        let (service, stop) = (Arc::clone(self), term.token());
+        // Only the active coordinator reports damage.
+        let reset = move || {
+            findings.retain(|_| false);
+            gauge!("holdfast_scrub_overdue_seconds").set(0);
+        };
+        reset();
+        counter!("holdfast_scrub_repaired_objects_total").increment(0);
+        drop(term.spawn(async move {
+            stop.run_until_cancelled(Box::pin(service.keep_scrubbing(&options)))
+                .await;
+            reset();
+        }));
+    }
+
+    async fn keep_scrubbing(&self, options: &ScrubOptions) {
+        let is_due = loop {
+            match self.read_last_scrub().await {
+                Ok(is_due) => break is_due,
+                Err(error) => {
+                    tracing::warn!(%error, "the time of the last scrub can't be read; trying again")
+                }
+            }
+            sleep(LOOK_EVERY).await;
+        };
+        let measuring = async {
+            while !options.interval.is_zero() {
+                gauge!("holdfast_scrub_overdue_seconds").set(self.overdue(options));
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        tokio::join!(
+            self.run_full_passes(options, is_due),
+            self.run_quick_passes(options),
+            measuring
+        );
+    }
+
+    async fn run_full_passes(&self, options: &ScrubOptions, mut is_due: bool) {
+        let mut backoff = Backoff::new(RETRY_MIN.min(options.interval), options.interval);
+        while !options.interval.is_zero() {
+            sleep(LOOK_EVERY.min(options.interval)).await;
+            if is_due || !self.overdue(options).is_zero() {
+                is_due = !self.run_pass(options, false).await.unchecked.is_empty();
+                match is_due {
+                    true => backoff.wait().await,
+                    false => backoff.reset(),
+                }
+            }
+        }
+    }
+
+    async fn run_quick_passes(&self, options: &ScrubOptions) {
+        let mut objects = 0;
+        while !options.quick_interval.is_zero() {
+            sleep(options.quick_interval.max(PAUSE_PER_OBJECT * objects)).await;
+            objects = self
+                .run_pass(options, true)
+                .await
+                .objects
+                .try_into()
+                .unwrap_or(u32::MAX);
+        }
+    }
+
+    async fn run_pass(&self, options: &ScrubOptions, only_live: bool) -> ScrubReport {
+        let request = ScrubRequest {
+            repairs: options.repair,
+            only_live,
+            bytes_per_second: options.bytes_per_second,
+            ..ScrubRequest::default()
+        };
+        let report = Pass::new(self, request).rereading(0).run().await;
+        for problem in &report.unchecked {
+            tracing::warn!(
+                problem,
+                "a scrub could not check everything; it is tried again"
+            );
+        }
+        report
+    }
+
+    /// For how long a full pass has been due.
+    fn overdue(&self, options: &ScrubOptions) -> Duration {
+        let due_ms = self.parts.clock.unix_ms_ago(options.interval);
+        Duration::from_millis(due_ms.saturating_sub(self.scrubber.full_ms.load(Relaxed)))
+    }
+
+    /// Returns whether a full pass is due whatever the time: damage was left, or the store is a folder,
+    /// which costs nothing to read and may have been through a crash.
+    async fn read_last_scrub(&self) -> Result<bool, Failure> {
+        let now_ms = self.parts.clock.unix_ms();
+        let stored = self.parts.manifests.meta().get(keys::SCRUBBED).await?;
+        let stored = stored.map(|stored| {
+            let payload = envelope::open(keys::SCRUBBED, &stored.value).unwrap_or_default();
+            let ms = u64::from_le_bytes(payload.first_chunk().copied().unwrap_or_default());
+            if ms > now_ms { 0 } else { ms }
+        });
+        let snapshot = self.parts.catalog.snapshot();
+        let created_ms = snapshot
+            .database(DEFAULT_DATABASE)
+            .map_or(0, |it| it.created.unix_ms());
+        let last_ms = stored.unwrap_or(created_ms).min(now_ms);
+        self.scrubber.clean_ms.store(stored.unwrap_or(0), Relaxed);
+        self.scrubber
+            .full_ms
+            .store(if last_ms == 0 { now_ms } else { last_ms }, Relaxed);
+        Ok(last_ms == 0 || self.parts.store.cache_bytes_max().is_none())
+    }
+
+    /// Stores when the last full pass began, or zero if there is damage.
+    pub(super) async fn note_clean(&self, ms: u64) {
+        self.scrubber.clean_ms.store(ms, Relaxed);
+        let txn = Txn::new().put(
+            keys::SCRUBBED,
+            envelope::seal(keys::SCRUBBED, &ms.to_le_bytes()),
+        );
+        if let Err(error) = self.parts.manifests.meta().txn(txn).await {
+            tracing::warn!(%error, "the time of the last scrub could not be stored");
+        }
+    }
+}

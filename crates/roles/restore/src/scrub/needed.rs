@@ -1,0 +1,294 @@
+//! Which objects of shards a store must have.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use holdfast_meta::Definition;
+use holdfast_storage::{
+    ObjectInfo, ObjectPath,
+    history::{Base, Listing, Subject},
+    imported::Replays,
+};
+use holdfast_types::{Code, CollectionId, Failure, ShardId, Timestamp};
+
+use super::{Pass, pass::Target, unless_damaged};
+
+/// An object, and what needs it.
+#[derive(Clone)]
+pub(super) struct Needed {
+    pub(super) object: ObjectInfo,
+    /// The first that was found to need it, for messages.
+    pub(super) user: Arc<str>,
+    /// The shards that can't be read without it.
+    pub(super) live: Vec<ShardId>,
+}
+
+/// What a store must have, as far as its manifests can be read.
+#[derive(Default)]
+pub(super) struct Needs {
+    pub(super) objects: BTreeMap<ObjectPath, Needed>,
+    /// The own backups that don't say what they need, and why.
+    pub(super) damaged_backups: BTreeMap<String, String>,
+}
+
+impl Needs {
+    fn add(&mut self, object: &ObjectInfo, user: &Arc<str>, live: Option<ShardId>) {
+        let new = || Needed {
+            object: object.clone(),
+            user: Arc::clone(user),
+            live: Vec::new(),
+        };
+        self.objects
+            .entry(object.path.clone())
+            .or_insert_with(new)
+            .live
+            .extend(live);
+    }
+}
+
+impl Pass<'_> {
+    /// `imported` has the files that records of the archive name.
+    pub(super) async fn needs(
+        &self,
+        target: &Target,
+        imported: &[ObjectInfo],
+    ) -> Result<Needs, Failure> {
+        let mut needs = Needs::default();
+        let mut present = Vec::new();
+        if self.request.collections.is_empty() {
+            present.push(self.first.history.present_base(None).await?);
+        }
+        for id in &self.request.collections {
+            present.push(
+                self.first
+                    .history
+                    .present_base(Some(CollectionId(*id)))
+                    .await?,
+            );
+        }
+        let snapshot = self.service.parts.catalog.snapshot();
+        let is_live = |id| {
+            snapshot
+                .collection(id)
+                .is_some_and(|meta| meta.moment.is_none())
+        };
+        for base in &present {
+            for (shard, manifest) in base.manifests() {
+                if is_live(shard.collection) {
+                    let live = (!target.is_second).then_some(*shard);
+                    self.add_manifest(
+                        target,
+                        manifest,
+                        self.name_of(shard.collection),
+                        live,
+                        &mut needs,
+                    )
+                    .await?;
+                }
+            }
+        }
+        for object in imported {
+            let Some(shard) = object.path.name().shard() else {
+                continue;
+            };
+            if is_live(shard.collection)
+                && self.covers(shard.collection)
+                && is_replayed(target, &present, shard, object).await?
+            {
+                needs.add(
+                    object,
+                    &self.name_of(shard.collection).into(),
+                    (!target.is_second).then_some(shard),
+                );
+            }
+        }
+        if target.is_second {
+            self.add_retained(target, imported, &mut needs).await?;
+        } else if !self.request.only_live {
+            self.add_own_backups(&mut needs).await?;
+            self.add_window(imported, &mut needs).await?;
+        }
+        Ok(needs)
+    }
+
+    pub(super) fn name_of(&self, id: CollectionId) -> String {
+        let snapshot = self.service.parts.catalog.snapshot();
+        let named = snapshot.collection(id).and_then(|meta| {
+            Some(format!(
+                "collection {}.{}",
+                snapshot.database_by_id(meta.database)?.name,
+                meta.name
+            ))
+        });
+        named.unwrap_or_else(|| format!("the dropped collection {id}"))
+    }
+
+    fn past_of(&self, object: &ObjectInfo) -> String {
+        format!(
+            "the past of {}",
+            self.name_of(object.path.name().collection())
+        )
+    }
+
+    async fn add_manifest(
+        &self,
+        target: &Target,
+        object: &ObjectInfo,
+        user: String,
+        live: Option<ShardId>,
+        needs: &mut Needs,
+    ) -> Result<(), Failure> {
+        if needs.objects.contains_key(&object.path) {
+            return Ok(());
+        }
+        let manifest = unless_damaged(target.history.manifest(object).await)?;
+        let is_copying = target.is_second
+            && self
+                .second_status()
+                .is_none_or(|it| !it.files_lag.is_zero());
+        if manifest.is_none() && is_copying && target.store.size(&object.path).await?.is_none() {
+            return Ok(());
+        }
+        let user = user.into();
+        for object in manifest.iter().flat_map(|it| it.objects()).chain([object]) {
+            needs.add(object, &user, live);
+        }
+        Ok(())
+    }
+
+    /// A second bucket keeps all that its bases name.
+    async fn add_retained(
+        &self,
+        target: &Target,
+        imported: &[ObjectInfo],
+        needs: &mut Needs,
+    ) -> Result<(), Failure> {
+        let listing = target.history.list().await?;
+        for entry in Vec::from_iter(listing.bases()) {
+            let Some(base) = unless_damaged(target.history.base(entry).await)? else {
+                continue;
+            };
+            for manifest in base.manifests().values() {
+                self.add_manifest(target, manifest, self.past_of(manifest), None, needs)
+                    .await?;
+            }
+            if Some(entry) != listing.oldest_base() {
+                continue;
+            }
+            let (oldest, snapshot) = ([base], self.service.parts.catalog.snapshot());
+            for object in imported {
+                if let Some(shard) = object.path.name().shard()
+                    && snapshot.collection(shard.collection).is_some()
+                    && is_replayed(target, &oldest, shard, object).await?
+                {
+                    needs.add(object, &self.past_of(object).into(), None);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_window(&self, imported: &[ObjectInfo], needs: &mut Needs) -> Result<(), Failure> {
+        let kept = self.service.retention().await?;
+        let mut begins = HashMap::new();
+        for (id, it) in &kept.collections {
+            begins.insert(*id, self.kept_since(&kept.listing, *id, it.window).await?);
+        }
+        for entry in Vec::from_iter(kept.listing.bases()) {
+            let Some(base) = unless_damaged(self.first.history.base(entry).await)? else {
+                continue;
+            };
+            for (shard, manifest) in base.manifests() {
+                if kept.objects.contains_key(&manifest.path)
+                    && begins.get(&shard.collection) <= Some(&entry.ts)
+                {
+                    self.add_manifest(&self.first, manifest, self.past_of(manifest), None, needs)
+                        .await?;
+                }
+            }
+        }
+        for object in imported {
+            let begin = begins.get(&object.path.name().collection());
+            if kept.replays.need(&object.path) && begin == Some(&Timestamp::ZERO) {
+                needs.add(object, &self.past_of(object).into(), None);
+            }
+        }
+        Ok(())
+    }
+
+    /// What was deleted before this, while the collection had a shorter window, is not damage.
+    async fn kept_since(
+        &self,
+        listing: &Listing,
+        id: CollectionId,
+        window: std::time::Duration,
+    ) -> Result<Timestamp, Failure> {
+        let (subject, mut since) = (Subject::Collection(id), Timestamp::ZERO);
+        for ts in Vec::from_iter(listing.changes(subject, Timestamp::ZERO)) {
+            let before = unless_damaged(self.first.history.definition_before(subject, ts).await)?;
+            if let Some(Some(Definition::Collection(meta))) = before
+                && self.service.window_of(&meta) < window
+            {
+                let shorter_ms = self.service.window_of(&meta).as_millis() as u64;
+                since = since.max(Timestamp::from_unix_ms(
+                    ts.unix_ms().saturating_sub(shorter_ms),
+                ));
+            }
+        }
+        Ok(since)
+    }
+
+    async fn add_own_backups(&self, needs: &mut Needs) -> Result<(), Failure> {
+        let Some(place) = self.service.own_backups.used_place().await? else {
+            return Ok(());
+        };
+        for name in place.names().await?.0 {
+            let reading = async {
+                let backup = place.read(&name).await?;
+                for collection in &backup.collections {
+                    let user = format!(
+                        "collection {}.{} in backup {name}",
+                        backup.database_of(collection),
+                        collection.meta.name
+                    )
+                    .into();
+                    for file in place.files(collection).await? {
+                        needs.add(&file, &user, None);
+                    }
+                }
+                Ok::<_, Failure>(())
+            };
+            match reading.await {
+                // It was deleted meanwhile.
+                Err(failure) if failure.code == Code::InvalidArgument => {}
+                Err(failure) if failure.code == Code::Corrupt => {
+                    drop(needs.damaged_backups.insert(name, failure.message))
+                }
+                read => read?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a replay from the manifest that one of these bases has for a shard needs an imported file.
+async fn is_replayed(
+    target: &Target,
+    bases: &[Base],
+    shard: ShardId,
+    object: &ObjectInfo,
+) -> Result<bool, Failure> {
+    let Some(manifest) = bases.iter().find_map(|base| base.manifests().get(&shard)) else {
+        return Ok(true);
+    };
+    let mut replays = Replays::default();
+    if let Some(manifest) = unless_damaged(target.history.manifest(manifest).await)? {
+        replays.add(
+            shard.collection,
+            HashMap::from([(shard.index, manifest.covers_lsn)]),
+        );
+    }
+    Ok(replays.need(&object.path))
+}

@@ -1,0 +1,355 @@
+//! One pass of the scrub, and the order of its parts.
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use holdfast_backup::{Location, Progress};
+use holdfast_node_api::coordinator::{ScrubFinding, ScrubReport, ScrubRequest};
+use holdfast_storage::{Store, history::History, second_bucket::Status, transfer::Throttle};
+use holdfast_types::{Code, CollectionId, Failure};
+use metrics::counter;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{OnceCell, Semaphore},
+    time::{sleep, timeout},
+};
+
+use super::{Findings, ScrubComponents};
+use crate::{RestoreService, STORE_WAIT};
+
+/// Objects that are read concurrently.
+pub(super) const READS: usize = 8;
+/// How long a pass waits for what may still be on its way to a store, and how often it looks.
+pub(super) const ARRIVAL_MAX: Duration = Duration::from_secs(10);
+pub(super) const POLL: Duration = Duration::from_millis(500);
+/// How long a repair waits for the nodes to serve its collections again.
+const REOPEN_MAX: Duration = Duration::from_secs(30);
+/// So many bytes are read even if they were verified before, because that takes next to no time.
+const REREAD_BYTES: u64 = 8 << 20;
+
+/// The store, or the second bucket.
+pub(super) struct Target {
+    pub(super) is_second: bool,
+    pub(super) store: Arc<Store>,
+    pub(super) history: History,
+}
+
+/// A scrub in progress.
+pub(crate) struct Pass<'s> {
+    pub(super) service: &'s RestoreService,
+    pub(super) request: ScrubRequest,
+    pub(super) parts: Option<&'s ScrubComponents>,
+    pub(super) known: Findings,
+    pub(super) first: Target,
+    second: OnceCell<Result<Option<Target>, Failure>>,
+    pub(super) locations: OnceCell<Vec<Location>>,
+    /// Bytes that may still be spent on objects that were verified before.
+    pub(super) rereads: AtomicU64,
+    /// Whether it reads the objects that no pass has verified yet.
+    pub(super) reads_new: bool,
+    pub(super) reads: Semaphore,
+    limit: Progress,
+    pub(super) report: Mutex<ScrubReport>,
+}
+
+impl RestoreService {
+    /// Scrubs at once. Returns when the nodes serve what was repaired.
+    ///
+    /// # Errors
+    /// A backup location of the request can't be opened.
+    pub async fn scrub(&self, request: &ScrubRequest) -> Result<ScrubReport, Failure> {
+        for location in &request.locations {
+            self.open_location(location).await?;
+        }
+        let mut request = request.clone();
+        // Only an operator's scrub overrides the setting.
+        request.repairs &= !request.only_live || self.repairs_by_itself();
+        let mut report = Pass::new(self, request).run().await;
+        let ids = |is_repaired: bool| -> BTreeSet<i64> {
+            let found = report
+                .findings
+                .iter()
+                .filter(|it| it.repair.is_some() == is_repaired);
+            found
+                .flat_map(|it| it.collections.iter().copied())
+                .collect()
+        };
+        let repaired = &ids(true) - &ids(false);
+        let serving = async {
+            for id in repaired {
+                while self.is_refused(CollectionId(id)).await {
+                    sleep(POLL).await;
+                }
+            }
+        };
+        if timeout(REOPEN_MAX, serving).await.is_err() {
+            report.unchecked.push(
+                "a repaired collection is not served yet: see `holdfast ctl status`".to_owned(),
+            );
+        }
+        Ok(report)
+    }
+
+    pub(super) fn repairs_by_itself(&self) -> bool {
+        self.scrubber
+            .parts
+            .get()
+            .is_none_or(|parts| parts.options.repair)
+    }
+
+    async fn is_refused(&self, id: CollectionId) -> bool {
+        let flushed = self.parts.queries.progress(id).await.err();
+        let fresh = self.parts.streams.fresh_segments(id.into()).await.err();
+        flushed
+            .iter()
+            .chain(&fresh)
+            .any(|failure| failure.code == Code::Corrupt)
+    }
+}
+
+impl<'s> Pass<'s> {
+    pub(super) fn new(service: &'s RestoreService, request: ScrubRequest) -> Self {
+        let parts = service.scrubber.parts.get();
+        let is_quick = request.only_live && request.collections.is_empty();
+        Self {
+            service,
+            parts,
+            known: parts
+                .map(|parts| parts.findings.clone())
+                .unwrap_or_default(),
+            first: Target {
+                is_second: false,
+                store: Arc::clone(&service.parts.store),
+                history: History::new(Arc::clone(&service.parts.manifests)),
+            },
+            second: OnceCell::new(),
+            locations: OnceCell::new(),
+            rereads: AtomicU64::new(if is_quick { REREAD_BYTES } else { u64::MAX }),
+            limit: Progress::new(Some(request.bytes_per_second).filter(|rate| *rate > 0)),
+            reads_new: true,
+            reads: Semaphore::new(READS),
+            report: Mutex::default(),
+            request,
+        }
+    }
+
+    /// Sets how many bytes that were verified before a quick pass reads again.
+    pub(crate) fn rereading(self, bytes: u64) -> Self {
+        self.rereads.store(bytes, Relaxed);
+        self
+    }
+
+    pub(super) fn run(self) -> BoxFuture<'s, ScrubReport> {
+        Box::pin(async move {
+            let began_ms = self.service.parts.clock.unix_ms();
+            self.scrub(&self.first).await;
+            if !self.request.only_live {
+                match self.second().await {
+                    Ok(Some(second)) => self.scrub(second).await,
+                    Ok(None) => {}
+                    Err(failure) => self
+                        .report
+                        .lock()
+                        .unchecked
+                        .push(format!("the second bucket: {failure}")),
+                }
+            }
+            let report = std::mem::take(&mut *self.report.lock());
+            if !self.request.only_live && report.unchecked.is_empty() {
+                self.service.scrubber.full_ms.store(began_ms, Relaxed);
+                self.service
+                    .note_clean(if self.known.is_empty() { began_ms } else { 0 })
+                    .await;
+                tracing::info!(
+                    objects = report.objects,
+                    bytes = report.bytes,
+                    damaged = report.findings.len(),
+                    "scrub finished"
+                );
+            }
+            report
+        })
+    }
+
+    /// A part that fails does not hold up the others. Each finds what the next one needs.
+    async fn scrub(&self, target: &Target) {
+        let ScrubRequest {
+            only_live,
+            collections,
+            ..
+        } = &self.request;
+        let (mut done, mut imported) = (Vec::new(), Vec::new());
+        if !only_live {
+            done.push(("definitions", Box::pin(self.scrub_mirror(target)).await));
+        }
+        if target.is_second && !self.wait_until_open().await {
+            let problem = "it does not follow this server: see `holdfast ctl status`";
+            done.push(("objects", Err(Failure::new(Code::Unavailable, problem))));
+        } else {
+            if !only_live {
+                done.push(("history", Box::pin(self.scrub_history(target)).await));
+                for channel in self.service.parts.channels.now() {
+                    done.push((
+                        "archive",
+                        Box::pin(self.scrub_archive(target, channel, &mut imported)).await,
+                    ));
+                }
+            } else if !collections.is_empty() {
+                done.push((
+                    "archive",
+                    Box::pin(self.unflushed_imports(&mut imported)).await,
+                ));
+            }
+            done.push((
+                "files",
+                Box::pin(self.scrub_objects(target, &imported)).await,
+            ));
+        }
+        let place = if target.is_second {
+            "second bucket"
+        } else {
+            "store"
+        };
+        let failed = done
+            .into_iter()
+            .filter_map(|(part, done)| Some(format!("the {part} in the {place}: {}", done.err()?)));
+        let (failed, mut report) = (Vec::from_iter(failed), self.report.lock());
+        if failed.is_empty() {
+            let found = report
+                .findings
+                .iter()
+                .filter(|it| it.in_second_bucket == target.is_second);
+            let found: HashSet<&str> = found.map(|it| it.object.as_str()).collect();
+            self.known.retain(|old| {
+                let is_covered = !only_live
+                    || old
+                        .collections
+                        .iter()
+                        .any(|id| self.covers(CollectionId(*id)));
+                old.in_second_bucket != target.is_second
+                    || !is_covered
+                    || found.contains(old.object.as_str())
+            });
+        }
+        report.unchecked.extend(failed);
+    }
+
+    /// Whether the request includes a collection.
+    pub(super) fn covers(&self, id: CollectionId) -> bool {
+        self.request.collections.is_empty() || self.request.collections.contains(&id.0)
+    }
+
+    /// Adds a finding to the report, and to what is known.
+    pub(super) async fn note(&self, target: &Target, mut found: ScrubFinding) {
+        if target.is_second {
+            found.in_second_bucket = true;
+            found.problem.insert_str(0, "in the second bucket: ");
+        }
+        if found.repair.is_none() && self.known.is_empty() {
+            // So that the next coordinator finds it again at once.
+            self.service.note_clean(0).await;
+        }
+        self.known.note(&found);
+        self.report.lock().findings.push(found);
+    }
+
+    /// Like [`Self::note`], for an object that reads of the present don't need.
+    pub(super) async fn note_other(
+        &self,
+        target: &Target,
+        object: String,
+        problem: String,
+        repair: Option<String>,
+    ) {
+        self.note(
+            target,
+            ScrubFinding {
+                object,
+                problem,
+                repair,
+                ..ScrubFinding::default()
+            },
+        )
+        .await;
+    }
+
+    /// How far the second bucket is behind, if there is one.
+    pub(super) fn second_status(&self) -> Option<Status> {
+        self.parts?.second_bucket.status()
+    }
+
+    async fn wait_until_open(&self) -> bool {
+        let opening = async {
+            while !self
+                .parts
+                .is_some_and(|parts| parts.second_bucket.is_open())
+            {
+                sleep(POLL).await;
+            }
+        };
+        timeout(ARRIVAL_MAX, opening).await.is_ok()
+    }
+
+    async fn second(&self) -> Result<Option<&Target>, Failure> {
+        let opened = self.second.get_or_init(|| self.open_second()).await;
+        opened.as_ref().map(Option::as_ref).map_err(Failure::clone)
+    }
+
+    async fn open_second(&self) -> Result<Option<Target>, Failure> {
+        let (Some(parts), Some(_)) = (self.parts, self.second_status()) else {
+            return Ok(None);
+        };
+        let claiming = async {
+            loop {
+                match parts.second_bucket.store().await.transpose() {
+                    Some(store) => return store,
+                    None => sleep(POLL).await,
+                }
+            }
+        };
+        let silent = |_| {
+            Failure::new(
+                Code::Unavailable,
+                "it can't be used: see `holdfast ctl status`",
+            )
+        };
+        let store = timeout(STORE_WAIT, claiming).await.map_err(silent)??;
+        let manifests = self.service.parts.manifests.in_store(Arc::clone(&store));
+        Ok(Some(Target {
+            is_second: true,
+            store,
+            history: History::new(Arc::new(manifests)),
+        }))
+    }
+
+    /// The other one of the two stores, with its name.
+    pub(super) async fn other(&self, target: &Target) -> Option<(&Target, &'static str)> {
+        match target.is_second {
+            true => Some((&self.first, "the store")),
+            false => Some((self.second().await.ok()??, "the second bucket")),
+        }
+    }
+
+    /// Like [`Self::other`], for what has no hash: the two must have the same history.
+    pub(super) async fn other_in_step(&self, target: &Target) -> Option<(&Target, &'static str)> {
+        self.other(target).await.filter(|_| {
+            self.parts
+                .is_some_and(|parts| parts.second_bucket.is_open())
+        })
+    }
+}
+
+impl Throttle for Pass<'_> {
+    fn acquire(&self, bytes: u64) -> BoxFuture<'_, ()> {
+        self.report.lock().bytes += bytes;
+        counter!("holdfast_scrub_read_bytes_total").increment(bytes);
+        self.limit.acquire(bytes)
+    }
+}

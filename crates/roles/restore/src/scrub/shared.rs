@@ -1,0 +1,122 @@
+//! Verifies the files that a backup or a branch will rely on without copying them. What can be repaired
+//! is, and a lost index is left for the new collection to build.
+
+use std::collections::HashMap;
+
+use holdfast_backup::ExportedCollection;
+use holdfast_meta::CollectionMeta;
+use holdfast_node_api::coordinator::ScrubRequest;
+use holdfast_storage::{Manifest, ObjectInfo, ObjectPath};
+use holdfast_types::{Code, CollectionId, Failure};
+
+use super::{Pass, needed::Needed, objects::is_index};
+use crate::RestoreService;
+
+impl RestoreService {
+    /// A quick pass over the files that it is given.
+    pub(crate) fn verifier(&self) -> Pass<'_> {
+        let mut pass = Pass::new(
+            self,
+            ScrubRequest {
+                repairs: self.repairs_by_itself(),
+                only_live: true,
+                ..ScrubRequest::default()
+            },
+        );
+        // A bucket keeps checksums of its own, and downloading all new files would make a branch as slow as a copy.
+        pass.reads_new = self.parts.store.cache_bytes_max().is_none();
+        pass
+    }
+
+    /// Scrubs one collection. Returns whether anything was repaired.
+    pub(crate) async fn repair_collection(&self, id: CollectionId) -> bool {
+        let request = ScrubRequest {
+            repairs: true,
+            only_live: true,
+            collections: vec![id.0],
+            ..ScrubRequest::default()
+        };
+        let report = Box::pin(self.scrub(&request)).await;
+        report.is_ok_and(|report| report.findings.iter().any(|it| it.repair.is_some()))
+    }
+}
+
+impl Pass<'_> {
+    /// Verifies an exported collection, and removes lost indexes from it.
+    ///
+    /// # Errors
+    /// `Corrupt` if it has lost another file.
+    pub(crate) async fn verify_export(
+        &self,
+        collection: &mut ExportedCollection,
+    ) -> Result<(), Failure> {
+        let objects = collection
+            .manifests
+            .iter()
+            .flatten()
+            .flat_map(Manifest::objects)
+            .collect();
+        let lost = Box::pin(self.verify_files(objects)).await?;
+        for segment in collection
+            .manifests
+            .iter_mut()
+            .flatten()
+            .flat_map(|it| &mut it.segments)
+        {
+            segment
+                .indexes
+                .retain(|index| !lost.contains(&index.object.path));
+        }
+        Ok(())
+    }
+
+    /// Removes lost indexes from a collection that is not published yet.
+    pub(crate) async fn remove_indexes(
+        &self,
+        meta: &CollectionMeta,
+        lost: &[ObjectPath],
+    ) -> Result<(), Failure> {
+        for shard in Vec::from_iter(meta.shard_ids()) {
+            for index in lost {
+                self.remove_index(shard, index).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the indexes that are lost.
+    ///
+    /// # Errors
+    /// `Corrupt` if another file is.
+    pub(crate) async fn verify_files(
+        &self,
+        objects: Vec<&ObjectInfo>,
+    ) -> Result<Vec<ObjectPath>, Failure> {
+        let mut lost = Vec::new();
+        for (object, problem) in self
+            .check_all(&self.first, objects, &HashMap::new())
+            .await?
+        {
+            let (name, path) = (object.path.name(), object.path.clone());
+            let live = Vec::from_iter(name.shard().filter(|_| !is_index(&path)));
+            let needed = Needed {
+                object,
+                user: self.name_of(name.collection()).into(),
+                live,
+            };
+            if self.handle(&self.first, &needed, &problem).await? {
+                continue;
+            }
+            if !is_index(&path) {
+                return Err(Failure::new(
+                    Code::Corrupt,
+                    format!(
+                        "{problem}; if a backup has it, run `holdfast store scrub --repair --from LOCATION`"
+                    ),
+                ));
+            }
+            lost.push(path);
+        }
+        Ok(lost)
+    }
+}

@@ -1,0 +1,277 @@
+"""Damage is found and repaired from any copy, and what can't be repaired is named and holds nothing else up."""
+
+import json
+import re
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from backups import Operator, moment
+from cluster import run_cluster
+from conftest import wait_for_indexes
+from pymilvus import MilvusClient, MilvusException
+from recovery import keys
+from regions import run_regions
+from s3 import BUCKET
+from server import Server, run_holdfast, wait_until
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
+
+ROWS = list(range(100))
+#: For tests of what the command itself reports and repairs.
+ON_COMMAND = {"HOLDFAST_SCRUB__REPAIR": "false"}
+INDEXED = {"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "64"}
+
+
+def rows(ids) -> list[dict]:
+    return [{"id": n, "vector": [n, 1.0]} for n in ids]
+
+
+def fill(client: MilvusClient, name: str) -> int:
+    """Makes a collection with one flushed segment, and returns its id."""
+    client.create_collection(name, dimension=2, metric_type="L2", consistency_level="Strong")
+    client.insert(name, rows(ROWS))
+    client.flush(name)
+    wait_for_indexes(client, name)
+    return client.describe_collection(name)["collection_id"]
+
+
+def nearest(client: MilvusClient, name: str) -> list[int] | None:
+    """`None` while the collection is refused."""
+    try:
+        return [hit["id"] for hit in client.search(name, [[7.2, 1.0]], limit=2)[0]]
+    except MilvusException:
+        return None
+
+
+def newest(store: Path, pattern: str) -> Path:
+    return max(path for path in store.glob(pattern) if "#" not in path.name)
+
+
+def flip(path: Path) -> None:
+    """Replaces a file by one with one other bit."""
+    content = bytearray(path.read_bytes())
+    content[len(content) // 2] ^= 1
+    path.unlink()
+    path.write_bytes(content)
+
+
+def scrub(server: Server, *words: str) -> tuple[int, list[dict]]:
+    """The exit code and the findings."""
+    done = run_holdfast("store", "scrub", "--json", *words, "--server", server.grpc_address, timeout=300)
+    assert done.stdout, done.stderr
+    report = json.loads(done.stdout)
+    assert report["unchecked"] == []
+    return done.returncode, report["findings"]
+
+
+def wait_for_copy(server: Server, second: Path) -> None:
+    store = server.data_dir / "objects"
+
+    def has_arrived() -> bool:
+        is_idle = json.loads(server.get("/status")[1])["second_bucket"] == {
+            "lag_ms": 0,
+            "files_lag_ms": 0,
+            "problems": [],
+        }
+        return is_idle and all((second / newest(it, "*").relative_to(store)).exists() for it in store.glob("man/*/0"))
+
+    wait_until("the second bucket has caught up", has_arrived, timeout=120, interval=0.1)
+
+
+def test_the_two_buckets_repair_each_other_without_a_restart(start_server, tmp_path):
+    second = tmp_path / "second"
+    server = start_server(env=ON_COMMAND | INDEXED | {"HOLDFAST_SECOND_BUCKET__LOCATION": str(second)})
+    store, operator = server.data_dir / "objects", Operator(server, None)
+    wait_until("it has a base", lambda: list(second.glob("history/*/*[0-9].base")), timeout=120)
+    with closing(MilvusClient(server.uri)) as client:
+        books = fill(client, "books")
+        before = moment()
+        client.delete("books", ids=[99])
+        client.flush("books")
+        client.insert("books", rows([100]))
+    assert scrub(server) == (0, [])
+    wait_for_copy(server, second)
+    server.stop()
+    flipped = [newest(store, it) for it in ("man/*/0/*", "del/*/0/*", "idx/*/0/*")] + [
+        newest(second, "data/*/0/*/keys")
+    ]
+    gone = [newest(store, "data/*/0/*/columns.arrow"), newest(store, f"history/*/*.collection.{books}")]
+    originals = {path: path.read_bytes() for path in flipped + gone}
+    for path in flipped:
+        flip(path)
+    for path in gone:
+        path.unlink()
+    server.start()
+    wait_for_copy(server, second)
+    for place in (store, second):
+        flip(newest(place, "catalog/*/*.complete"))
+    flip(min(store.glob("archive/*/*/*-*")))
+    min(second.glob("archive/*/*/*-*")).unlink()
+
+    assert scrub(server)[0] == 1
+    assert not gone[0].exists()
+    assert "damaged: collection default.books: object man/" in operator.run("ctl", "status")
+    assert re.search(r"^holdfast_scrub_damaged_objects [1-9]", server.get("/metrics")[1], re.MULTILINE)
+    code, findings = scrub(server, "--repair")
+    assert code == 0, findings
+    assert {(it["in_second_bucket"], it["object"].partition("/")[0]) for it in findings} == {
+        *((False, it) for it in ("man", "del", "idx", "data", "history", "archive", "catalog")),
+        *((True, it) for it in ("data", "archive", "catalog")),
+    }
+    assert {path: path.read_bytes() for path in originals} == originals
+    with closing(MilvusClient(server.uri)) as client:
+        client.insert("books", rows([101]))
+        assert keys(client, "books") == [*range(99), 100, 101]
+        operator.run("restore", "collection", "books", "--at", before, "--as", "earlier")
+        assert keys(client, "earlier") == ROWS
+    assert scrub(server) == (0, [])
+    assert "damaged" not in operator.run("ctl", "status")
+
+    wait_for_copy(server, second)
+    server.kill9()
+    flip(second / gone[0].relative_to(store))
+    done = run_holdfast("bootstrap", "--from", str(second), "--data-dir", str(tmp_path / "new"), timeout=120)
+    assert done.returncode == 1
+    assert re.search("default.earlier: can't be opened, because .*columns.arrow is damaged", done.stdout)
+    # The archive still has the rows of this one.
+    with closing(MilvusClient(start_server(name="new", data_dir=tmp_path / "new").uri)) as client:
+        assert keys(client, "books")[:99] == ROWS[:99]
+
+
+def test_damage_repairs_itself_from_a_backup_and_an_index_is_rebuilt(start_server, tmp_path):
+    server = start_server(env=INDEXED | {"HOLDFAST_SCRUB__QUICK_INTERVAL": "500ms"})
+    store, operator = server.data_dir / "objects", Operator(server, tmp_path / "backups")
+    with closing(MilvusClient(server.uri)) as client:
+        fill(client, "books")
+        operator.create("b")
+        operator.run("backup", "create", "own")
+        vectors = newest(store, "data/*/0/*/vector-*")
+        original = vectors.read_bytes()
+        # In place, so that the server's map of the file changes too.
+        with vectors.open("r+b") as file:
+            file.write(bytes(len(original)))
+        wait_until("it is repaired", lambda: "copied from a backup" in server.log.read_text(), timeout=120)
+        assert vectors.read_bytes() == original
+        assert client.get("books", [7])[0]["vector"] == [7, 1]
+    server.stop()
+    shutil.rmtree(operator.folder)
+    flip(index := newest(store, "idx/*/0/*"))
+    server.env.pop("HOLDFAST_SCRUB__QUICK_INTERVAL")
+    with closing(MilvusClient(server.start().uri)) as client:
+        wait_until("searches work", lambda: nearest(client, "books") == [7, 8], timeout=120, interval=0.5)
+        wait_for_indexes(client, "books")
+        assert set(store.glob("idx/*/0/*")) > {index}
+        operator.run("restore", "collection", "books", "--from", "own", "--as", "again")
+        assert nearest(client, "again") == [7, 8]
+    assert scrub(server) == (0, [])
+
+
+def test_a_lost_file_fails_what_needs_it_and_nothing_else(start_server, tmp_path):
+    server = start_server()
+    store, operator = server.data_dir / "objects", Operator(server, tmp_path / "backups")
+
+    def refusal(*words: str) -> str:
+        with pytest.raises(RuntimeError, match=r"columns\.arrow is damaged") as refused:
+            operator.run(*words)
+        return str(refused.value)
+
+    with closing(MilvusClient(server.uri)) as client:
+        fill(client, "books")
+        scratch = fill(client, "scratch")
+        operator.run("backup", "create", "before")
+        flip(newest(store, f"data/{scratch}/0/*/columns.arrow"))
+        refusal("branch", "scratch", "again")
+        refusal("restore", "collection", "scratch", "--at", moment(), "--as", "again")
+        refusal("restore", "collection", "scratch", "--from", "before", "--as", "again")
+        with pytest.raises(MilvusException, match="is damaged"):
+            client.create_snapshot(collection_name="scratch", snapshot_name="s")
+        assert sorted(client.list_collections()) == ["books", "scratch"]
+        refusal("store", "scrub", "--repair")
+    assert "store scrub --repair" in run_holdfast("ctl", "check", "--server", server.grpc_address).stdout
+    assert "default.scratch is left out" in refusal("backup", "create", "own")
+    assert "default.scratch is left out" in refusal("backup", "create", "b", "--to", str(operator.folder))
+    refusal("backup", "verify", "b", "--from", str(operator.folder))
+    copied = str(operator.folder / "b")
+    for n, source in enumerate([("--from", "own"), ("--from", "before"), ("--from", copied), ("--at", moment())]):
+        refusal("restore", "database", "default", *source, "--as", f"db{n}")
+        with closing(MilvusClient(server.uri, db_name=f"db{n}")) as client:
+            assert (client.list_collections(), keys(client, "books")) == (["books"], ROWS)
+    operator.restore("collection books", "b", "--as", "again")
+    done = run_holdfast("bootstrap", "--from", copied, "--data-dir", str(tmp_path / "new"), timeout=120)
+    assert done.returncode == 1
+    assert "1 collections with 100 rows" in done.stdout and "scratch is left out" in done.stdout
+
+
+def test_partial_backups_expire_and_the_last_whole_one_stays(start_server, tmp_path):
+    server = start_server()
+    store, operator = server.data_dir / "objects", Operator(server, tmp_path / "backups")
+    add = ("backup", "schedule", "add", "s", "--every", "2s", "--keep", "last=1", "--to", str(operator.folder))
+    with closing(MilvusClient(server.uri)) as client:
+        fill(client, "books")
+        scratch = fill(client, "scratch")
+        operator.create(whole := "s-20200101T000000Z")
+        client.insert("scratch", rows([100]))
+        client.flush("scratch")
+        flip(max(store.glob(f"data/{scratch}/0/*/columns.arrow"), key=lambda it: it.stat().st_mtime))
+        operator.run(*add)
+        seen: set[Path] = set()
+
+        def has_deleted() -> bool:
+            seen.update(present := set(operator.folder.glob("s-*/backup")))
+            return len(seen - present) > 0
+
+        wait_until("a backup has expired", has_deleted, timeout=120)
+        assert "scratch is left out" in operator.run("backup", "schedule", "list")
+        operator.restore("collection scratch", whole, "--as", "again")
+        assert keys(client, "again") == ROWS
+
+
+def test_sites_repair_each_other_and_a_damaged_standby_is_not_promoted(tmp_path, request):
+    with run_regions(tmp_path, request.getfixturevalue("_servers"), login="root:a-long-password") as regions:
+        east, west = regions.sites
+        regions.add_standby()
+        with closing(east.client()) as client:
+            fill(client, "books")
+        stores = [site.data_dir / "objects" for site in regions.sites]
+        wait_until("the standby has the files", lambda: list(stores[1].glob("man/*/0/*")), timeout=120)
+        assert "0 repaired, 0 damaged" in east.operate("store", "scrub")
+        assert "--token-file" in run_holdfast("store", "scrub", "--server", west.grpc_address).stderr
+        files = [newest(store, "data/*/0/*/columns.arrow") for store in stores]
+        original = files[0].read_bytes()
+        for file in files:
+            flip(file)
+            east.operate("store", "scrub", "--repair")
+            assert file.read_bytes() == original
+        for file in files:
+            file.unlink()
+        with pytest.raises(RuntimeError, match=r"can't become the primary.*columns\.arrow is missing"):
+            west.region("switchover")
+        west.kill9()
+        files[0].write_bytes(original)
+        west.start(120).wait_for("standby")
+        west.region("switchover")
+        with closing(west.client()) as client:
+            assert nearest(client, "books") == [7, 8]
+
+
+def test_a_cluster_repairs_its_bucket_from_the_cache_of_a_query_node(tmp_path, request):
+    layout = (
+        *(("log", n, "log-node") for n in (1, 2, 3)),
+        ("a", 1, "coordinator,stream-node,worker"),
+        ("b", 1, "proxy,query-node"),
+    )
+    with (
+        run_cluster(tmp_path, layout, request.getfixturevalue("_servers")) as cluster,
+        closing(MilvusClient(cluster.with_role("proxy")[0].uri)) as client,
+    ):
+        fill(client, "books")
+        assert nearest(client, "books") == [7, 8]
+        bucket = cluster.s3.client()
+        (name,) = (it for it in cluster.s3.names() if "/vector-" in it)
+        original = bucket.get_object(Bucket=BUCKET, Key=name)["Body"].read()
+        bucket.put_object(Bucket=BUCKET, Key=name, Body=bytes(len(original)))
+        assert scrub(cluster.with_role("proxy")[0], "--repair")[0] == 0
+        assert bucket.get_object(Bucket=BUCKET, Key=name)["Body"].read() == original
+        assert scrub(cluster.with_role("proxy")[0]) == (0, [])
