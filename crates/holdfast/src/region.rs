@@ -139,9 +139,19 @@ pub(crate) async fn run(
         "salvage/apply" => {
             let all: Vec<Applied> = serde_json::from_str(json).context(unknown)?;
             if all.iter().any(|it| !it.problem.is_empty()) {
-                outcome = Err(anyhow!("some of the salvaged writes have no place"));
+                outcome = Err(anyhow!("not everything has come back"));
             }
-            applied(&all)
+            let request = Request {
+                name: "salvage/list".to_owned(),
+                json: "{}".to_owned(),
+            };
+            let listed = client.run(request).await;
+            let listed = listed.map_err(|refused| remote::explain(flags, &refused))?;
+            let mut list: SalvageList =
+                serde_json::from_str(&listed.get_ref().json).context(unknown)?;
+            list.salvages
+                .retain(|it| options["id"] == "" || options["id"] == it.id);
+            applied(&all, &list)
         }
         _ => "done\n".to_owned(),
     };
@@ -301,7 +311,7 @@ fn salvages(list: &SalvageList) -> String {
     notes.iter().fold(text, |text, note| text + note + "\n")
 }
 
-fn applied(all: &[Applied]) -> String {
+fn applied(all: &[Applied], list: &SalvageList) -> String {
     let mut table = Table::new(&["ID", "COLLECTION", "ROWS", "DELETES", "SKIPPED", "PROBLEM"]);
     for it in all {
         let names = [it.id.clone(), format!("{}.{}", it.database, it.collection)];
@@ -310,5 +320,17 @@ fn applied(all: &[Applied]) -> String {
     }
     let mut text = String::new();
     table.print(&mut text, "there is nothing to write");
+    for it in all {
+        for note in &it.notes {
+            text += &format!("{}.{}: {note}\n", it.database, it.collection);
+        }
+    }
+    for salvage in list.salvages.iter().filter(|it| !it.definitions.is_empty()) {
+        text += &format!(
+            "{} has changed these definitions; except for new collections, partitions and fields, repeat by hand what you need:\n  {}\n",
+            salvage.site,
+            salvage.definitions.join("\n  ")
+        );
+    }
     text
 }

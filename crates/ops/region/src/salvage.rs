@@ -3,20 +3,35 @@
 //! A salvage stays in the store of the site that has saved it, until an operator discards it. Every
 //! site can list, apply and discard those of all.
 //!
-//! | module  | responsibility                                         |
-//! |---------|--------------------------------------------------------|
-//! | `save`  | a fenced site saves what only it has, before seeding   |
-//! | `apply` | writes the rows again, except keys that changed since  |
+//! | module        | responsibility                                          |
+//! |---------------|---------------------------------------------------------|
+//! | `save`        | a fenced site saves what only it has, before seeding    |
+//! | `copies`      | saves all rows where records don't tell what is lacking |
+//! | `definitions` | the changes of definitions, in words                    |
+//! | `apply`       | writes the rows again, except keys that changed since   |
+//! | `target`      | the collection, fields and partitions that take them    |
+//! | `pending`     | which keys of a collection are still to be written      |
+//! | `imports`     | rows that both sites have imported                      |
+//! | `rows`        | reads the rows that a collection has                    |
 
 mod apply;
+mod copies;
+mod definitions;
+mod imports;
+mod pending;
+mod rows;
 mod save;
+mod target;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_meta::{CatalogSnapshot, CollectionMeta, collection_from_bytes};
+use holdfast_meta::{CatalogSnapshot, CollectionMeta, Txn, collection_from_bytes, topology::Phase};
 use holdfast_proto::{
-    admin::{ApplySalvageRequest, DiscardSalvageRequest, ListSalvagesRequest, ReadSalvageRequest},
+    admin::{
+        AppliedCollection, ApplySalvageRequest, DiscardSalvageRequest, ListSalvagesRequest,
+        ReadSalvageRequest,
+    },
     persisted::salvage::{self as pb, Summary},
 };
 use holdfast_storage::{envelope, salvage::Salvages};
@@ -28,6 +43,8 @@ use crate::{
     Region,
     terms::{known_group, peer::Peer},
 };
+
+pub(crate) use definitions::with_tombstones;
 
 const MAGIC: [u8; 4] = *b"HFSV";
 const FORMAT_VERSION: u32 = 1;
@@ -58,8 +75,8 @@ pub struct Salvage {
     pub term: u64,
     /// When the next term began.
     pub forked: String,
-    /// Records that its log and its archive had lost by then. While there are any, the site stays
-    /// fenced, so that the rows can be read from it.
+    /// Records that its log and its archive had lost by then, and whose rows are not saved either.
+    /// While there are any, the site stays fenced, so that the rows can be read from it.
     pub missing_records: u64,
     /// The writes.
     pub collections: Vec<SalvagedCollection>,
@@ -95,10 +112,13 @@ pub struct Applied {
     pub rows: u64,
     /// Keys that were deleted.
     pub deletes: u64,
-    /// Keys that were left alone, because they have changed since, or their partition is gone.
+    /// Keys that were left alone, because they have changed since, have expired, or have no place.
     pub skipped: u64,
-    /// Why nothing was written to it; empty if it was.
+    /// What has not come back, and why; empty if everything has.
     pub problem: String,
+    /// What else the operator should know.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 /// A salvage, and the site that has it unless that is this one.
@@ -114,10 +134,10 @@ impl Region {
     /// There is no other site, or the store of this one fails.
     pub async fn salvage_list(&self) -> Result<SalvageList, Failure> {
         let (found, unreachable) = self.find_all().await?;
-        let snapshot = self.catalog.snapshot();
         let mut salvages = Vec::new();
         for Found { summary, .. } in found {
-            salvages.push(shown(summary, &snapshot)?);
+            let definitions = self.lost_definitions(&summary).await?;
+            salvages.push(shown(summary, definitions)?);
         }
         Ok(SalvageList {
             salvages,
@@ -133,12 +153,23 @@ impl Region {
     pub async fn salvage_apply(&self, id: &str, overwrite: bool) -> Result<Vec<Applied>, Failure> {
         let mut found = match id {
             "" => {
+                let fenced = self.fenced_sites().await?;
                 let (found, unreachable) = self.find_all().await?;
                 if let Some(why) = unreachable.first() {
                     let problem = format!(
                         "a site that may have a salvage can't be asked: name the one to apply ({why})"
                     );
                     return Err(Failure::new(Code::Unavailable, problem));
+                }
+                for (site, group, term) in fenced {
+                    let is_its =
+                        |it: &Summary| it.site == site && it.group == group && it.term == term;
+                    if !found.iter().any(|it| is_its(&it.summary)) {
+                        let problem = format!(
+                            "{site} has not saved its salvage yet: try again when it follows"
+                        );
+                        return Err(Failure::new(Code::Unavailable, problem));
+                    }
                 }
                 found
             }
@@ -151,8 +182,8 @@ impl Region {
         let mut applied = Vec::new();
         for Found { summary, .. } in found {
             let (topology, group) = known_group(&self.catalog, &summary.group)?;
-            let id = summary.id;
-            let collections = if group.primary == topology.me {
+            let (missing, id) = (missing_records(&summary), summary.id);
+            let mut collections = if group.primary == topology.me {
                 Box::pin(self.apply_here(&id, overwrite)).await?
             } else {
                 let peer = self.fence.peer(&topology, group.primary)?;
@@ -160,6 +191,17 @@ impl Region {
                 let asking = client.apply_salvage(ApplySalvageRequest { id, overwrite });
                 peer.answer(APPLY_MAX, asking).await?.collections
             };
+            if missing > 0 {
+                collections.push(AppliedCollection {
+                    database: "*".to_owned(),
+                    collection: "*".to_owned(),
+                    problem: format!(
+                        "{missing} records are missing, and their rows are only at {}",
+                        summary.site
+                    ),
+                    ..AppliedCollection::default()
+                });
+            }
             applied.extend(collections.into_iter().map(|it| Applied {
                 id: id.clone(),
                 database: it.database,
@@ -168,6 +210,7 @@ impl Region {
                 deletes: it.deletes,
                 skipped: it.skipped,
                 problem: it.problem,
+                notes: it.notes,
             }));
         }
         Ok(applied)
@@ -178,12 +221,39 @@ impl Region {
     /// # Errors
     /// There is no such salvage, or its site is unreachable.
     pub async fn salvage_discard(&self, id: &str) -> Result<(), Failure> {
-        let Some(peer) = self.find(id).await?.holder else {
-            return self.discard_own(id).await;
-        };
-        let (mut client, id) = (peer.client(), id.to_owned());
-        let asking = client.discard_salvage(DiscardSalvageRequest { id });
-        peer.answer(READ_MAX, asking).await.map(drop)
+        if let Some(peer) = self.find(id).await?.holder {
+            let (mut client, id) = (peer.client(), id.to_owned());
+            let asking = client.discard_salvage(DiscardSalvageRequest { id });
+            peer.answer(READ_MAX, asking).await?;
+        } else {
+            self.discard_own(id).await?;
+        }
+        for item in self.meta.range(&applied_prefix(id)).await?.items {
+            self.meta.txn(Txn::new().delete(item.key)).await.map(drop)?;
+        }
+        Ok(())
+    }
+
+    /// The name, the group and the last term of each fenced site that answers and is not being seeded.
+    async fn fenced_sites(&self) -> Result<Vec<(String, String, u64)>, Failure> {
+        let (ours, _) = self.fence.stored().await?;
+        let mut fenced = Vec::new();
+        for site in &ours.sites {
+            let groups = if site.id == ours.me {
+                ours.groups.clone()
+            } else {
+                let exchanged = self.fence.exchange(&ours, site.id).await;
+                exchanged.map(|it| it.topology.groups).unwrap_or_default()
+            };
+            for group in groups
+                .into_iter()
+                .filter(|it| it.phase == Phase::Fenced && !it.failover.is_reseeding)
+            {
+                let term = group.failover.diverged.map_or(group.term, |it| it.term);
+                fenced.push((site.name.clone(), group.name, term));
+            }
+        }
+        Ok(fenced)
     }
 
     /// The salvages of all sites that answer, the newest first, and why others do not.
@@ -293,20 +363,23 @@ fn database_of(snapshot: &CatalogSnapshot, collection: &CollectionMeta) -> Strin
     database.map(|it| it.name.clone()).unwrap_or_default()
 }
 
-fn shown(summary: Summary, snapshot: &CatalogSnapshot) -> Result<Salvage, Failure> {
-    let mut definitions = summary.definitions;
-    // A drop leaves no key behind. It shows when the collection is back.
-    for meta in snapshot.collections() {
-        let is_of_group = summary
-            .logs
-            .iter()
-            .any(|log| meta.shards[0].0 == log.channel);
-        if is_of_group && meta.created.0 < summary.forked && !summary.existing.contains(&meta.id.0)
-        {
-            let database = database_of(snapshot, meta);
-            definitions.push(format!("collection {database}.{} was dropped", meta.name));
-        }
-    }
+fn missing_records(summary: &Summary) -> u64 {
+    summary.logs.iter().map(|log| log.missing).sum()
+}
+
+/// Prefix of the keys that say which collections of a salvage this site has written.
+fn applied_prefix(id: &str) -> String {
+    format!("coordinator/salvaged/{id}/")
+}
+
+/// Reports something that has not come back.
+fn add_problem(report: &mut AppliedCollection, problem: impl std::fmt::Display) {
+    let separator = if report.problem.is_empty() { "" } else { "; " };
+    report.problem += &format!("{separator}{problem}");
+}
+
+fn shown(summary: Summary, definitions: Vec<String>) -> Result<Salvage, Failure> {
+    let missing_records = missing_records(&summary);
     let mut collections = Vec::new();
     for collection in summary.collections {
         collections.push(SalvagedCollection {
@@ -322,7 +395,7 @@ fn shown(summary: Summary, snapshot: &CatalogSnapshot) -> Result<Salvage, Failur
         site: summary.site,
         term: summary.term,
         forked: Timestamp(summary.forked).to_utc(),
-        missing_records: summary.logs.iter().map(|log| log.missing).sum(),
+        missing_records,
         collections,
         definitions,
     })

@@ -74,6 +74,7 @@ impl FormatLevel {
                 "the recovery window, which begins with it",
             ],
             Self::V3 => &[
+                "salvages of rows that are older than the archive",
                 "the property auto_id.reserved",
                 "purging the history of a collection",
                 "repeated full backups to a write-once bucket",

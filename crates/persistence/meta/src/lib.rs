@@ -10,6 +10,7 @@
 //! | [`epoch`]    | epochs of the processes that write channels               |
 //! | [`format_level`] | which formats may be written to a store               |
 //! | [`model`]    | databases, collections, partitions, indexes, aliases      |
+//! | `differences` | what has changed in a collection, in words               |
 //! | [`groups`]   | resource groups, and which query-nodes are in which       |
 //! | [`names`]    | which names are allowed                                   |
 //! | [`partition_key`] | the partition of a value, and mixed segments         |
@@ -27,6 +28,7 @@ pub mod channels;
 mod codec;
 #[cfg(any(test, feature = "testing"))]
 pub mod contract;
+mod differences;
 pub mod envelope;
 pub mod epoch;
 pub mod format_level;
@@ -64,6 +66,7 @@ pub use codec::{
     field_from_bytes, field_to_bytes, function_from_bytes, function_to_bytes, schema_from_bytes,
     schema_to_bytes, struct_from_bytes, struct_to_bytes,
 };
+pub use differences::differences;
 pub use epoch::{ClaimedEpoch, claim, claim_epoch, claim_from, claim_value, current_epoch};
 pub use format_level::FormatLevel;
 pub use groups::{

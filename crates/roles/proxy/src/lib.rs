@@ -75,3 +75,4 @@ pub use options::Options;
 pub use service::{Components, Proxy, PublicServer};
 pub use session::SERVER_VERSION;
 pub use slow::SlowRequest;
+pub use write::row_router::delete_parts;

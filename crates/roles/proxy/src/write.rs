@@ -6,6 +6,7 @@
 //! | `given_keys` | keeps generated keys away from those that rows bring              |
 //! | `upsert`     | rows that replace those with the same keys                        |
 //! | `partial`    | an upsert of some fields: read, merge, write, retry on a conflict |
+//! | `stored`     | rows that were stored before, under the definition of today       |
 //! | `delete`     | rows by key or filter                                             |
 //! | `functions`  | fills the fields that BM25 functions compute                      |
 //! | `embedding`  | vectors of texts, from a model server                             |
@@ -31,6 +32,7 @@ pub(crate) mod request;
 pub(crate) mod row_router;
 pub(crate) mod rows;
 pub(crate) mod send;
+mod stored;
 pub(crate) mod upsert;
 mod visibility;
 

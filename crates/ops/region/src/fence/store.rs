@@ -11,7 +11,7 @@ use holdfast_meta::{
 use parking_lot::Mutex;
 
 use super::Fence;
-use crate::terms::peer::Wanted;
+use crate::{salvage::with_tombstones, terms::peer::Wanted};
 
 struct FencedStore {
     fence: Arc<Fence>,
@@ -84,9 +84,8 @@ impl FencedStore {
                 let waited = fence.wait_for_lease(group).await;
                 waited.map_err(|failure| MetaError::NoLease(failure.message))?;
             }
-            let mut fenced = txn
-                .clone()
-                .expect(keys::TOPOLOGY, Expect::Revision(revision));
+            let mut fenced =
+                with_tombstones(&topology, &txn).expect(keys::TOPOLOGY, Expect::Revision(revision));
             let is_full = fenced.check().is_err();
             if is_full {
                 fenced.compares.pop();

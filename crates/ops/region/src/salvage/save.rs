@@ -1,12 +1,16 @@
 //! A fenced site saves what only it has, and then lets itself be seeded.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures::StreamExt;
+use holdfast_history::{Change, Rows};
 use holdfast_meta::{
-    CatalogSnapshot, CollectionMeta, collection_to_bytes, keys,
-    topology::{Fork, Group, Topology, group_of_key},
+    CatalogSnapshot, CollectionMeta, FormatLevel, Work, collection_to_bytes, database_to_bytes,
+    topology::{Fork, Group, Topology},
 };
 use holdfast_proto::persisted::salvage::{self as pb, Summary};
 use holdfast_storage::{
@@ -22,26 +26,19 @@ use holdfast_wal::{
     record::{EncodedRecord, EncodedRows, ImportRecord, Record, WritePart, rows_bytes},
 };
 
-use super::{BATCH_BYTES, database_of, decode, encode};
-use crate::{Region, terms::transitions::UNKNOWN_REVISION};
-
-/// What keys begin with, and what their definitions are called.
-const KINDS: [(&str, &str); 7] = [
-    (keys::DATABASES, "database"),
-    (keys::SCHEDULES, "schedule"),
-    (keys::FILE_RESOURCES, "file resource"),
-    (keys::IMPORTS, "import"),
-    ("access/user/", "user"),
-    ("access/role/", "role"),
-    ("access/privilege-group/", "privilege group"),
-];
+use super::{BATCH_BYTES, database_of, decode, encode, missing_records};
+use crate::Region;
 
 /// A salvage that is being written.
-struct Saver<'r> {
-    region: &'r Region,
-    snapshot: Arc<CatalogSnapshot>,
-    summary: Summary,
-    collections: BTreeMap<CollectionId, pb::Collection>,
+pub(super) struct Saver<'r> {
+    pub(super) region: &'r Region,
+    pub(super) snapshot: Arc<CatalogSnapshot>,
+    pub(super) summary: Summary,
+    pub(super) collections: BTreeMap<CollectionId, pb::Collection>,
+    /// The collections of which all rows are saved.
+    pub(super) whole: BTreeSet<CollectionId>,
+    /// Whether records are missing for another reason than a trimmed log.
+    pub(super) has_hole: bool,
     /// The records of the next file, and their bytes.
     records: Vec<ArchivedRecord>,
     bytes: usize,
@@ -56,11 +53,14 @@ impl Region {
         diverged: &Fork,
     ) -> Result<(), Failure> {
         let site = topology.site(topology.me).map_or("", |it| &it.name);
-        let id = format!("{site}-{}-{}", group.name, diverged.term);
-        let salvages = Salvages(&self.store);
-        let summary = match salvages.ids().await?.contains(&id) {
-            true => decode(&salvages.get(&id, None).await?)?,
-            false => {
+        let name = format!("{site}-{}-{}", group.name, diverged.term);
+        let (id, saved) = self.saved_before(&name, diverged).await?;
+        // An earlier release would take a copy for records, and miss the deletes.
+        let may_copy = self.catalog.snapshot().format_level() >= FormatLevel::V3;
+        let summary = match saved {
+            Some(it) if missing_records(&it) == 0 || it.has_tried_copies || !may_copy => it,
+            _ => {
+                Salvages(&self.store).delete(&id).await?;
                 let saver = Saver {
                     region: self,
                     snapshot: self.catalog.snapshot(),
@@ -70,16 +70,20 @@ impl Region {
                         site: site.to_owned(),
                         term: diverged.term,
                         forked: group.since.0,
+                        is_fork_dated: group.term == diverged.term + 1,
+                        has_tried_copies: may_copy,
                         ..Summary::default()
                     },
                     collections: BTreeMap::new(),
+                    whole: BTreeSet::new(),
+                    has_hole: false,
                     records: Vec::new(),
                     bytes: 0,
                 };
                 Box::pin(saver.save(topology, group, diverged)).await?
             }
         };
-        if summary.logs.iter().any(|log| log.missing > 0) {
+        if missing_records(&summary) > 0 {
             let id = summary.id;
             return Err(Failure::new(
                 Code::Unavailable,
@@ -91,6 +95,32 @@ impl Region {
         }
         self.begin_seeding(&group.name, group.term).await
     }
+
+    /// The id for the salvage of this fork, and its summary if it was saved. A site that rejoins after
+    /// a bootstrap can leave the same term more than once.
+    async fn saved_before(
+        &self,
+        name: &str,
+        diverged: &Fork,
+    ) -> Result<(String, Option<Summary>), Failure> {
+        let salvages = Salvages(&self.store);
+        let (ids, mut id, mut count) = (salvages.ids().await?, name.to_owned(), 1);
+        while ids.contains(&id) {
+            let summary = decode(&salvages.get(&id, None).await?)?;
+            let fork = |channel| {
+                diverged
+                    .positions
+                    .get(&ChannelId(channel))
+                    .map_or(0, |it| it.0)
+            };
+            if summary.logs.iter().all(|log| log.fork == fork(log.channel)) {
+                return Ok((id, Some(summary)));
+            }
+            count += 1;
+            id = format!("{name}-{count}");
+        }
+        Ok((id, None))
+    }
 }
 
 impl Saver<'_> {
@@ -101,6 +131,40 @@ impl Saver<'_> {
         diverged: &Fork,
     ) -> Result<Summary, Failure> {
         let region = self.region;
+        self.save_rows(group, diverged).await?;
+        let may_copy = self.summary.has_tried_copies && self.summary.is_fork_dated;
+        if may_copy && missing_records(&self.summary) > 0 {
+            Box::pin(self.replace_missing(group, diverged)).await?;
+        }
+        self.list_imports().await?;
+        let is_redefined = self
+            .list_definitions(topology, group, diverged.revision)
+            .await?;
+        let mut summary = self.summary;
+        summary.collections = self.collections.into_values().collect();
+        summary.existing = self.snapshot.collections().map(|it| it.id.0).collect();
+        let is_incomplete = missing_records(&summary) > 0;
+        if !summary.collections.is_empty() || is_redefined || is_incomplete {
+            Salvages(&region.store)
+                .put(&summary.id, None, encode(&summary))
+                .await?;
+            tracing::warn!(
+                id = summary.id,
+                rows = summary.collections.iter().map(|it| it.rows).sum::<u64>(),
+                definitions = summary.definitions.len(),
+                "this site has saved changes that the new primary lacks: see holdfast region salvage list"
+            );
+        }
+        Ok(summary)
+    }
+
+    /// Writes the files, over those of an earlier call.
+    async fn save_rows(&mut self, group: &Group, diverged: &Fork) -> Result<(), Failure> {
+        let region = self.region;
+        (self.summary.files, self.bytes) = (0, 0);
+        self.summary.logs.clear();
+        self.collections.clear();
+        self.records.clear();
         for channel in region.channels_of(group) {
             let fork = diverged
                 .positions
@@ -118,25 +182,45 @@ impl Saver<'_> {
                 missing,
             });
         }
-        let is_redefined = self
-            .list_definitions(topology, group, diverged.revision)
-            .await?;
-        let mut summary = self.summary;
-        summary.collections = self.collections.into_values().collect();
-        summary.existing = self.snapshot.collections().map(|it| it.id.0).collect();
-        let is_incomplete = summary.logs.iter().any(|log| log.missing > 0);
-        if !summary.collections.is_empty() || is_redefined || is_incomplete {
-            Salvages(&region.store)
-                .put(&summary.id, None, encode(&summary))
-                .await?;
-            tracing::warn!(
-                id = summary.id,
-                rows = summary.collections.iter().map(|it| it.rows).sum::<u64>(),
-                definitions = summary.definitions.len(),
-                "this site has saved changes that the new primary lacks: see holdfast region salvage list"
-            );
+        for id in self.whole.clone() {
+            if let Some(meta) = self.snapshot.collection(id).cloned() {
+                Box::pin(self.save_copy(&meta)).await?;
+            }
         }
-        Ok(summary)
+        Ok(())
+    }
+
+    /// Starts over, with all rows of the collections whose records are missing.
+    async fn replace_missing(&mut self, group: &Group, diverged: &Fork) -> Result<(), Failure> {
+        let (before, more) = (self.whole.clone(), self.with_missing_records().await?);
+        self.whole.extend(more);
+        match self.save_rows(group, diverged).await {
+            Ok(()) => self.summary.logs.iter_mut().for_each(|log| log.missing = 0),
+            Err(error) if error.code == Code::Corrupt => {
+                tracing::error!(%error, "the rows of missing records can't be salvaged either");
+                self.whole = before;
+                self.save_rows(group, diverged).await?;
+            }
+            Err(failure) => return Err(failure),
+        }
+        Ok(())
+    }
+
+    async fn list_imports(&mut self) -> Result<(), Failure> {
+        for job in self.region.catalog.jobs().await? {
+            if let Work::Import(import) = &job.work
+                && self.collections.contains_key(&import.collection)
+            {
+                self.summary.imports.push(pb::Import {
+                    job: job.id,
+                    collection: import.collection.0,
+                    keys: import.keys.clone(),
+                    rows: import.rows_total(),
+                    has_ended: job.has_ended(),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Saves the records after `fork` up to `last`. Returns how many of them are gone.
@@ -153,7 +237,10 @@ impl Saver<'_> {
                 Err(failure) if failure.code == Code::SnapshotTooOld => {
                     let first = match self.region.wal.tail(channel, next).await {
                         Err(WalError::Trimmed { first }) => first.clamp(next.next(), last.next()),
-                        _ => last.next(),
+                        _ => {
+                            self.has_hole = true;
+                            last.next()
+                        }
                     };
                     missing += first.0 - next.0;
                     next = first;
@@ -167,36 +254,44 @@ impl Saver<'_> {
     /// False if the rows of the record are gone.
     async fn add(&mut self, channel: ChannelId, payload: Bytes) -> Result<bool, Failure> {
         let record = Record::decode(payload.clone())?;
-        let id = match &record {
-            Record::Write(write) => write.collection,
-            Record::Import(import) => import.collection,
-            Record::Truncate { collection, .. } => *collection,
-        };
-        let ends_segments = matches!(&record, Record::Write(write)
-            if write.parts.iter().all(|it| it.rows.is_none() && it.deletes.is_none()));
+        let change = Change::of(&record);
         // The rows of a collection that was dropped afterwards are not wanted.
-        let Some(meta) = self
-            .snapshot
-            .collection(id)
-            .cloned()
-            .filter(|_| !ends_segments)
-        else {
+        let meta = self.snapshot.collection(change.collection).cloned();
+        let Some(meta) = meta.filter(|_| !change.is_empty()) else {
             return Ok(true);
         };
-        match record {
-            Record::Import(import) => return self.add_import(channel, &meta, &import).await,
-            Record::Truncate { .. } => self.entry(&meta).truncates += 1,
-            Record::Write(write) => {
-                let entry = self.entry(&meta);
-                for part in write.parts {
-                    match (part.rows, part.deletes) {
-                        (Some(rows), _) => entry.rows += rows.num_rows() as u64,
-                        (None, keys) => entry.deletes += keys.map_or(0, |it| it.len() as u64),
-                    }
-                }
+        // Of a collection that is saved whole, only what its rows don't show is needed.
+        let is_whole = self.whole.contains(&meta.id);
+        if let Record::Import(import) = &record {
+            return Ok(is_whole || self.add_import(channel, &meta, import).await?);
+        }
+        let (entry, mut deletes) = (self.entry(&meta), Vec::new());
+        entry.truncates += u64::from(change.truncates);
+        for part in &change.parts {
+            let rows = match part.rows {
+                Some(Rows::Logged(rows)) => rows.num_rows(),
+                Some(Rows::Imported(_)) | None => 0,
+            };
+            if rows == 0 {
+                entry.deletes += part.deletes.map_or(0, |keys| keys.len() as u64);
+            }
+            match part.deletes {
+                _ if !is_whole => entry.rows += rows as u64,
+                None => {}
+                Some(keys) => deletes.push(WritePart {
+                    shard: part.shard.index,
+                    partition: part.partition,
+                    rows: None,
+                    deletes: Some(keys.clone()),
+                }),
             }
         }
-        self.push(channel, payload).await?;
+        if !is_whole {
+            self.push(channel, payload).await?;
+        } else if !deletes.is_empty() {
+            let record = EncodedRecord::write(meta.id, None, &deletes);
+            self.push(channel, record.with_timestamp(change.ts)).await?;
+        }
         Ok(true)
     }
 
@@ -228,7 +323,7 @@ impl Saver<'_> {
                         rows: Some(rows.map_err(|it| Failure::internal(it.to_string()))?),
                         deletes: None,
                     };
-                    let record = EncodedRecord::write(meta.id, None, &[write]);
+                    let record = EncodedRecord::write(meta.id, import.request, &[write]);
                     self.push(channel, record.with_timestamp(import.ts)).await?;
                 }
                 self.entry(meta).rows += count as u64;
@@ -237,17 +332,22 @@ impl Saver<'_> {
         Ok(true)
     }
 
-    fn entry(&mut self, meta: &CollectionMeta) -> &mut pb::Collection {
+    pub(super) fn entry(&mut self, meta: &CollectionMeta) -> &mut pb::Collection {
         self.collections
             .entry(meta.id)
             .or_insert_with(|| pb::Collection {
                 database: database_of(&self.snapshot, meta),
                 definition: collection_to_bytes(meta),
+                database_definition: self
+                    .snapshot
+                    .database_by_id(meta.database)
+                    .map(|it| database_to_bytes(it))
+                    .unwrap_or_default(),
                 ..pb::Collection::default()
             })
     }
 
-    async fn push(&mut self, channel: ChannelId, payload: Bytes) -> Result<(), Failure> {
+    pub(super) async fn push(&mut self, channel: ChannelId, payload: Bytes) -> Result<(), Failure> {
         self.bytes += payload.len();
         self.records.push(ArchivedRecord {
             lsn: Lsn(self.records.len() as u64 + 1),
@@ -260,7 +360,7 @@ impl Saver<'_> {
         }
     }
 
-    async fn end_file(&mut self, channel: ChannelId) -> Result<(), Failure> {
+    pub(super) async fn end_file(&mut self, channel: ChannelId) -> Result<(), Failure> {
         if self.records.is_empty() {
             return Ok(());
         }
@@ -273,57 +373,6 @@ impl Saver<'_> {
         Salvages(&self.region.store).put(id, file, bytes).await?;
         (self.summary.files, self.bytes) = (self.summary.files + 1, 0);
         Ok(())
-    }
-
-    /// Lists the definitions that were changed after a revision. Returns whether any was changed or
-    /// dropped.
-    async fn list_definitions(
-        &mut self,
-        topology: &Topology,
-        group: &Group,
-        revision: u64,
-    ) -> Result<bool, Failure> {
-        if revision == UNKNOWN_REVISION {
-            self.collections
-                .values_mut()
-                .for_each(|it| it.is_new = true);
-            return Ok(false);
-        }
-        let mut changed = self.region.meta.range("").await?.items;
-        changed.retain(|item| item.mod_revision > revision);
-        let is_changed = |key: &str| changed.iter().any(|item| item.key == key);
-        let snapshot = Arc::clone(&self.snapshot);
-        for item in &changed {
-            let owner = group_of_key(topology, &item.key);
-            if owner.is_none_or(|owner| owner.name != group.name) {
-                continue;
-            }
-            if let Some(meta) =
-                keys::collection_id(&item.key).and_then(|id| snapshot.collection(id))
-            {
-                let is_new = is_changed(&keys::name(meta.database, &meta.name));
-                if is_new {
-                    self.entry(meta).is_new = true;
-                }
-                let what = if is_new {
-                    "created, restored or renamed"
-                } else {
-                    "changed"
-                };
-                let (database, name) = (database_of(&snapshot, meta), &meta.name);
-                self.summary
-                    .definitions
-                    .push(format!("collection {database}.{name} was {what}"));
-            }
-            for (prefix, kind) in KINDS {
-                if let Some(name) = item.key.strip_prefix(prefix) {
-                    self.summary
-                        .definitions
-                        .push(format!("{kind} {name} was created or changed"));
-                }
-            }
-        }
-        Ok(!self.summary.definitions.is_empty() || is_changed(keys::LAST_CHANGE))
     }
 }
 

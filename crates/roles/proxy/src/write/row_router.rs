@@ -129,10 +129,10 @@ fn part_of(shard: u32, partition: PartitionId, rows: RecordBatch) -> Result<Writ
 }
 
 /// The write that deletes the rows with these keys: one part per shard.
-pub(crate) fn delete_parts(
-    meta: &CollectionMeta,
-    keys: &PkList,
-) -> Result<Vec<WritePart>, Failure> {
+///
+/// # Errors
+/// The collection has no partition.
+pub fn delete_parts(meta: &CollectionMeta, keys: &PkList) -> Result<Vec<WritePart>, Failure> {
     // Deletes apply to the whole shard, so any partition will do.
     let partition =
         meta.partitions.first().map(|p| p.id).ok_or_else(|| {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_meta::{CollectionMeta, collection_not_found, collection_to_bytes};
+use holdfast_meta::{CollectionMeta, collection_not_found, collection_to_bytes, differences};
 use holdfast_node_api::coordinator::{
     ChannelStart, DefinitionsReply, DefinitionsRequest, Redefinition,
 };
@@ -12,7 +12,6 @@ use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 
 use super::{
     READS, WINDOW,
-    events::differences,
     moments::{Before, Past},
 };
 use crate::RestoreService;

@@ -1,0 +1,70 @@
+//! Saves all rows of a collection, for when no records tell what the new primary lacks.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use arrow_array::UInt32Array;
+use arrow_select::take::take;
+use holdfast_meta::CollectionMeta;
+use holdfast_types::{ChannelId, CollectionId, Failure, FieldId, Timestamp, columns};
+use holdfast_wal::record::EncodedRecord;
+
+use super::{rows::Pages, save::Saver};
+
+impl Saver<'_> {
+    /// The collections to which the missing records may belong.
+    pub(super) async fn with_missing_records(&self) -> Result<Vec<CollectionId>, Failure> {
+        let mut found = Vec::new();
+        for log in self.summary.logs.iter().filter(|log| log.missing > 0) {
+            for meta in self.snapshot.collections() {
+                for (shard, channel) in meta.shard_ids().zip(&meta.shards) {
+                    if *channel != ChannelId(log.channel) {
+                        continue;
+                    }
+                    // A log is trimmed only as far as its records are flushed.
+                    let manifest = self.region.manifests.current(shard).await?;
+                    if self.has_hole || manifest.is_some_and(|it| it.covers_lsn.0 > log.fork) {
+                        found.push(meta.id);
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Saves the rows as writes, one for each timestamp among those that are read together.
+    pub(super) async fn save_copy(&mut self, meta: &Arc<CollectionMeta>) -> Result<(), Failure> {
+        let (region, schema, channel) = (self.region, &meta.schema, meta.shards[0]);
+        let fields = schema.fields.iter().map(|field| field.id);
+        let fields: Vec<FieldId> = fields.filter(|id| !schema.is_computed(*id)).collect();
+        let mut pages = Pages::export(region, meta, Timestamp::MAX, fields.clone()).await?;
+        self.entry(meta).is_copy = true;
+        while let Some(page) = pages.next().await? {
+            let mut writes: BTreeMap<Timestamp, Vec<u32>> = BTreeMap::new();
+            for (row, ts) in (0..).zip(&page.written) {
+                writes.entry(*ts).or_default().push(row);
+            }
+            for (ts, rows) in writes {
+                let (rows, mut values) = (UInt32Array::from(rows), HashMap::new());
+                for id in &fields {
+                    let column = columns::column(&page.rows, *id);
+                    let column = column
+                        .ok_or_else(|| Failure::internal(format!("a query left out field {id}")))?;
+                    let column = take(column, &rows, None)
+                        .map_err(|it| Failure::internal(it.to_string()))?;
+                    values.insert(*id, column);
+                }
+                let parts = region
+                    .proxy
+                    .parts_of_stored(meta, page.partition, values)
+                    .await?;
+                let record = EncodedRecord::write(meta.id, None, &parts);
+                self.push(channel, record.with_timestamp(ts)).await?;
+            }
+            self.entry(meta).rows += page.written.len() as u64;
+        }
+        self.end_file(channel).await
+    }
+}

@@ -1,0 +1,330 @@
+//! The salvaged changes of one collection that are still to be written: the last one of each key,
+//! unless the primary has changed that key since the fork.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use arrow_array::BooleanArray;
+use arrow_select::filter::filter;
+use holdfast_history::{Change, Rows};
+use holdfast_proto::admin::AppliedCollection;
+use holdfast_types::{ChannelId, Failure, PartitionId, Pk, PkList, Timestamp, columns};
+use holdfast_wal::record::{WritePart, WriteRecord};
+
+use super::{
+    add_problem,
+    imports::Imports,
+    rows::{Pages, keys_of},
+    target::Target,
+};
+use crate::Region;
+
+/// The last salvaged change of a key.
+#[derive(Clone, Copy, Debug, Default)]
+struct Last {
+    /// The number of its record, from 1; 0 for a delete that has none.
+    record: u64,
+    ts: Timestamp,
+    /// Who wrote it; 0 if that is unknown.
+    client: u64,
+    /// The partition of the row; `None` for a delete.
+    partition: Option<PartitionId>,
+}
+
+pub(super) struct Pending {
+    pub(super) target: Target,
+    pub(super) report: AppliedCollection,
+    imports: Imports,
+    keys: HashMap<Pk, Last>,
+}
+
+impl Pending {
+    pub(super) fn new(target: Target, imports: Imports, report: AppliedCollection) -> Self {
+        Self {
+            target,
+            report,
+            imports,
+            keys: HashMap::new(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// Gives up the keys that are left.
+    pub(super) fn fail(&mut self, failure: &Failure) {
+        self.skip(|_, _| true);
+        add_problem(&mut self.report, &failure.message);
+    }
+
+    /// Leaves some keys alone, and returns how many.
+    fn skip(&mut self, mut is_skipped: impl FnMut(&Pk, &Last) -> bool) -> u64 {
+        let count = self
+            .keys
+            .extract_if(|key, last| is_skipped(key, last))
+            .count() as u64;
+        self.report.skipped += count;
+        count
+    }
+
+    /// Adds a record of the salvage.
+    pub(super) fn add(
+        &mut self,
+        channel: ChannelId,
+        record: u64,
+        client: u64,
+        change: &Change,
+    ) -> Result<(), Failure> {
+        let old = &self.target.old;
+        if change.truncates {
+            self.keys
+                .retain(|key, _| old.shards[old.shard_of(key) as usize] != channel);
+        }
+        let last = |partition| Last {
+            record,
+            ts: change.ts,
+            client,
+            partition,
+        };
+        for part in &change.parts {
+            for key in part.deletes.iter().flat_map(|keys| keys.iter()) {
+                self.keys.insert(self.imports.key_here(key), last(None));
+            }
+        }
+        for part in &change.parts {
+            // If its partition was dropped afterwards, all that is left of a row is that it has
+            // replaced the one before.
+            let partition = old.partition_by_id(part.partition).map(|it| it.id);
+            if let Some(Rows::Logged(rows)) = part.rows {
+                for key in keys_of(old, rows)? {
+                    self.keys
+                        .insert(self.imports.key_here(key), last(partition));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves the keys alone that a record of the primary has changed.
+    pub(super) fn note_changed(&mut self, client: u64, change: &Change) -> Result<(), Failure> {
+        if change.truncates {
+            self.skip(|_, _| true);
+        }
+        // What the former primary did to imported rows came after the import.
+        let is_shared_import = self.imports.note_write(client);
+        for part in &change.parts {
+            let changed = part.keys(self.target.meta.schema.primary().id)?;
+            for key in changed.iter().flat_map(PkList::iter) {
+                let is_outdated = |last: &Last| !is_shared_import || last.client == client;
+                if self.keys.get(&key).is_some_and(is_outdated) {
+                    self.keys.remove(&key);
+                    self.report.skipped += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The keys of the rows that the primary has, and when they were written.
+    async fn present<'r>(&self, region: &'r Region) -> Result<Pages<'r>, Failure> {
+        let (meta, mut at) = (&self.target.meta, region.coordinator.timestamp().await?);
+        for channel in &meta.shards {
+            at = at.max(region.acknowledged(*channel).await?.ts);
+        }
+        Pages::export(region, meta, at, Vec::new()).await
+    }
+
+    /// Reduces a copy of all rows to what has changed after the fork. A row from before the fork that
+    /// the copy lacks was deleted. `shared` has, for some channels, a timestamp that both sites had.
+    pub(super) async fn reduce_copy(
+        &mut self,
+        region: &Region,
+        forked: Timestamp,
+        mut shared: BTreeMap<ChannelId, Timestamp>,
+    ) -> Result<(), Failure> {
+        let mut pages = self.present(region).await?;
+        let Target { old, meta, .. } = &self.target;
+        let channel_of = |key: &Pk| meta.shards[meta.shard_of(key) as usize];
+        // Truncates, drops of partitions and a shorter TTL are not repeated.
+        let expired = old
+            .expired(|age| region.clock.unix_ms_ago(age))
+            .and_then(|it| it.written);
+        let removed = old.truncated.max(expired.unwrap_or_default());
+        while let Some(page) = pages.next().await? {
+            let rows = keys_of(meta, &page.rows)?.into_iter().zip(page.written);
+            for (key, ts) in rows.filter(|(_, ts)| *ts <= forked) {
+                let newest = shared.entry(channel_of(&key)).or_default();
+                *newest = ts.max(*newest);
+                if ts > removed && old.partition_by_id(page.partition).is_some() {
+                    self.keys.entry(key).or_default();
+                }
+            }
+        }
+        self.keys.retain(|key, last| {
+            last.partition.is_none() || Some(&last.ts) > shared.get(&channel_of(key))
+        });
+        Ok(())
+    }
+
+    /// Leaves the keys alone whose rows were written since the fork, for when no log tells any more.
+    pub(super) async fn note_newer_rows(
+        &mut self,
+        region: &Region,
+        forked: Timestamp,
+        was_applied: bool,
+    ) -> Result<(), Failure> {
+        if was_applied || self.target.meta.truncated > forked {
+            self.skip(|_, _| true);
+            return Ok(());
+        }
+        let mut pages = self.present(region).await?;
+        while let Some(page) = pages.next().await? {
+            for (key, ts) in keys_of(&self.target.meta, &page.rows)?
+                .iter()
+                .zip(page.written)
+            {
+                self.report.skipped += u64::from(ts > forked && self.keys.remove(key).is_some());
+            }
+        }
+        let note = "no log reaches back to the failover: newer rows are left alone, but a salvaged row is back even if its key was deleted since";
+        self.report.notes.push(note.to_owned());
+        Ok(())
+    }
+
+    /// Leaves out the rows that were imported again, have expired, or have no partition.
+    pub(super) fn skip_unwanted(&mut self, region: &Region) {
+        let imports = std::mem::take(&mut self.imports);
+        let again = self.skip(|_, last| imports.is_completed(last.client));
+        if again > 0 {
+            self.report
+                .notes
+                .push(format!("{again} rows were imported here too"));
+        }
+        for job in &imports.abandoned {
+            let problem =
+                format!("import {job} had not ended, and no site continues it: it may lack rows");
+            add_problem(&mut self.report, problem);
+        }
+        self.imports = imports;
+
+        let expired = self
+            .target
+            .meta
+            .expired(|age| region.clock.unix_ms_ago(age));
+        if let Some(until) = expired.and_then(|it| it.written) {
+            let count = self.skip(|_, last| last.partition.is_some() && last.ts <= until);
+            self.report.notes.push(format!(
+                "{count} rows have expired; the TTL of the others begins again"
+            ));
+        }
+        for partition in self.target.old.partitions.clone() {
+            if self.target.partitions.contains_key(&partition.id) {
+                continue;
+            }
+            let count = self.skip(|_, last| last.partition == Some(partition.id));
+            if count > 0 {
+                let problem = format!(
+                    "{count} rows belong to partition {}, which was dropped since: to get them, create it and use --overwrite",
+                    partition.name
+                );
+                add_problem(&mut self.report, problem);
+            }
+        }
+    }
+
+    /// The keys that are to be deleted.
+    pub(super) fn deletes(&self) -> Vec<Pk> {
+        let deleted = self
+            .keys
+            .iter()
+            .filter(|(_, last)| last.partition.is_none());
+        deleted.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The write that does what is left of a step on one channel, and its keys.
+    pub(super) async fn left_of(
+        &self,
+        region: &Region,
+        step: Step<'_>,
+        channel: ChannelId,
+    ) -> Result<(Vec<WritePart>, HashSet<Pk>), Failure> {
+        let Target {
+            old,
+            meta,
+            partitions,
+            fields,
+        } = &self.target;
+        let left = |key: &Pk| {
+            self.keys
+                .get(key)
+                .filter(|_| meta.shards[meta.shard_of(key) as usize] == channel)
+        };
+        let (number, write) = match step {
+            Step::Rows(number, write) => (number, write),
+            Step::Deletes(keys) => {
+                let keys: PkList = keys
+                    .iter()
+                    .filter(|key| left(key).is_some())
+                    .cloned()
+                    .collect();
+                return Ok((
+                    holdfast_proxy::delete_parts(meta, &keys)?,
+                    keys.iter().collect(),
+                ));
+            }
+        };
+        let (mut parts, mut written) = (Vec::new(), HashSet::new());
+        for part in &write.parts {
+            let (Some(rows), Some(partition)) = (&part.rows, partitions.get(&part.partition))
+            else {
+                continue;
+            };
+            let is_left = |key: &Pk| {
+                left(key)
+                    .is_some_and(|it| (it.record, it.partition) == (number, Some(part.partition)))
+            };
+            let keys = keys_of(old, rows)?.into_iter();
+            let keys: Vec<Pk> = keys.map(|key| self.imports.key_here(key)).collect();
+            let mask = BooleanArray::from(keys.iter().map(is_left).collect::<Vec<bool>>());
+            let keys: PkList = keys.into_iter().filter(is_left).collect();
+            if keys.is_empty() {
+                continue;
+            }
+            let mut values = HashMap::new();
+            for (from, to) in fields {
+                if let Some(column) = columns::column(rows, *from) {
+                    let column =
+                        filter(column, &mask).map_err(|it| Failure::internal(it.to_string()))?;
+                    values.insert(*to, column);
+                }
+            }
+            values.insert(meta.schema.primary().id, keys.to_array());
+            parts.extend(
+                region
+                    .proxy
+                    .parts_of_stored(meta, *partition, values)
+                    .await?,
+            );
+            written.extend(keys.iter());
+        }
+        Ok((parts, written))
+    }
+
+    /// Notes that the changes of these keys are stored.
+    pub(super) fn note_written(&mut self, keys: &HashSet<Pk>) {
+        for last in keys.iter().filter_map(|key| self.keys.remove(key)) {
+            match last.partition {
+                Some(_) => self.report.rows += 1,
+                None => self.report.deletes += 1,
+            }
+        }
+    }
+}
+
+/// What is written at a time.
+#[derive(Clone, Copy)]
+pub(super) enum Step<'s> {
+    /// The rows of the salvaged record with this number.
+    Rows(u64, &'s WriteRecord),
+    Deletes(&'s [Pk]),
+}

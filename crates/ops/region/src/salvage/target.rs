@@ -1,0 +1,378 @@
+//! Where salvaged rows go. After the fork each site has given ids of its own, so what is younger is
+//! matched by name. What only the former primary had is created; what was dropped since is not.
+
+use std::{collections::HashMap, sync::Arc};
+
+use holdfast_meta::{CollectionMeta, database_from_bytes, property::DYNAMIC};
+use holdfast_node_api::coordinator::{
+    AddStruct, AlterParams, CollectionName, CreateCollection, CreateIndexRequest, Pair,
+};
+use holdfast_proto::{
+    admin::AppliedCollection,
+    persisted::salvage::{self as pb, Summary},
+};
+use holdfast_types::{Failure, FieldId, FieldSchema, PartitionId};
+
+use super::{add_problem, damaged, database_of, definition};
+use crate::Region;
+
+/// A collection of a salvage, and the one that its rows go to.
+pub(super) struct Target {
+    /// As the former primary had it.
+    pub(super) old: Arc<CollectionMeta>,
+    pub(super) meta: Arc<CollectionMeta>,
+    /// The partitions and the stored fields that still exist, with their ids of today.
+    pub(super) partitions: HashMap<PartitionId, PartitionId>,
+    pub(super) fields: HashMap<FieldId, FieldId>,
+}
+
+/// A target that is being made ready.
+struct Fitting<'r> {
+    region: &'r Region,
+    name: CollectionName,
+    old: &'r CollectionMeta,
+    meta: Arc<CollectionMeta>,
+    /// The definition that both sites had. If it is unknown, nothing counts as dropped.
+    shared: Option<CollectionMeta>,
+    overwrites: bool,
+    report: &'r mut AppliedCollection,
+}
+
+impl Region {
+    /// Finds or makes the place for the rows of a salvaged collection.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if they have none.
+    pub(super) async fn target_of(
+        &self,
+        summary: &Summary,
+        salvaged: &pb::Collection,
+        overwrites: bool,
+        report: &mut AppliedCollection,
+    ) -> Result<Target, Failure> {
+        let old = Arc::new(definition(salvaged)?);
+        let snapshot = self.catalog.snapshot();
+        let namesake = snapshot
+            .resolve(&salvaged.database, &old.name)
+            .ok()
+            .cloned();
+        let mut shared = self.definition_at_fork(old.id, summary).await?;
+        let was_dropped = !salvaged.is_new || shared.is_some();
+        let meta = match (self.catalog.latest(old.id).await?, namesake) {
+            (Some(meta), _) => meta,
+            (None, Some(meta)) if overwrites || !was_dropped => meta,
+            (None, None) if !was_dropped => self.create_again(salvaged, &old).await?,
+            (None, _) => {
+                return Err(Failure::invalid(
+                    "it was dropped since: to write the rows to a collection of its name, restore or create one, and use --overwrite",
+                ));
+            }
+        };
+        let name = CollectionName {
+            database: database_of(&self.catalog.snapshot(), &meta),
+            collection: meta.name.clone(),
+        };
+        if (&name.database, &name.collection) != (&report.database, &report.collection) {
+            let (site, database) = (&summary.site, &salvaged.database);
+            report
+                .notes
+                .push(format!("at {site} its name was {database}.{}", old.name));
+            (report.database, report.collection) = (name.database.clone(), meta.name.clone());
+        }
+        let is_unchanged = summary.is_fork_dated
+            && !salvaged.is_new
+            && !summary.redefined.contains(&salvaged.definition);
+        if meta.id != old.id {
+            shared = None;
+        } else if is_unchanged {
+            shared = Some(CollectionMeta::clone(&old));
+        }
+        let mut fitting = Fitting {
+            region: self,
+            name,
+            old: &old,
+            meta,
+            shared,
+            overwrites,
+            report,
+        };
+        fitting.check_fields()?;
+        let fields = fitting.fit_fields().await?;
+        let partitions = fitting.fit_partitions().await?;
+        fitting.reserve_keys().await?;
+        if fitting.meta.id != old.id && !was_dropped {
+            fitting.add_indexes_and_aliases().await;
+        }
+        Ok(Target {
+            meta: fitting.meta,
+            old,
+            partitions,
+            fields,
+        })
+    }
+
+    async fn create_again(
+        &self,
+        salvaged: &pb::Collection,
+        old: &CollectionMeta,
+    ) -> Result<Arc<CollectionMeta>, Failure> {
+        let database = &salvaged.database;
+        if self.catalog.snapshot().database(database).is_err() {
+            let properties = match &salvaged.database_definition {
+                bytes if bytes.is_empty() => Vec::new(),
+                bytes => Pair::list(database_from_bytes(bytes).map_err(damaged)?.properties),
+            };
+            self.coordinator
+                .create_database(database, &properties)
+                .await?;
+        }
+        let create = CreateCollection {
+            name: CollectionName {
+                database: database.clone(),
+                collection: old.name.clone(),
+            },
+            schema: (*old.schema).clone(),
+            shards: u32::try_from(old.shards.len()).unwrap_or(u32::MAX),
+            consistency: old.consistency,
+            properties: old.properties.clone().into_iter().collect(),
+            key_partitions: Some(old.num_partitions).filter(|count| *count > 0),
+        };
+        self.coordinator.create_collection(create).await?;
+        self.catalog
+            .snapshot()
+            .resolve(database, &old.name)
+            .cloned()
+    }
+}
+
+impl<'r> Fitting<'r> {
+    async fn reload(&mut self) -> Result<(), Failure> {
+        let found = self.region.catalog.latest(self.meta.id).await?;
+        self.meta = found.ok_or_else(|| Failure::invalid("it was dropped meanwhile"))?;
+        Ok(())
+    }
+
+    /// The fields whose values the rows bring. Terms and signatures are computed again.
+    fn stored_fields(&self) -> Vec<&'r FieldSchema> {
+        let schema = &self.old.schema;
+        let fields = schema.fields.iter();
+        fields.filter(|it| !schema.is_computed(it.id)).collect()
+    }
+
+    fn shared_field(&self, field: &FieldSchema) -> Option<&FieldSchema> {
+        let found = self.shared.as_ref()?.schema.field_by_id(field.id);
+        found.filter(|it| it.name == field.name)
+    }
+
+    /// Also true if another field has got its name since.
+    fn was_dropped(&self, field: &FieldSchema) -> bool {
+        // Only a nullable field can have been added.
+        let is_original = self.meta.id == self.old.id && !field.nullable && !field.is_dynamic;
+        (is_original || self.shared_field(field).is_some())
+            && self.meta.schema.field_by_id(field.id).is_none()
+    }
+
+    /// Refuses a collection that can't take the rows, before it is changed.
+    fn check_fields(&self) -> Result<(), Failure> {
+        for field in self.stored_fields() {
+            let fits = match self.meta.schema.field(&field.name) {
+                _ if self.was_dropped(field) => true,
+                Some(now) => {
+                    (&now.data_type, now.dim, now.is_primary)
+                        == (&field.data_type, field.dim, field.is_primary)
+                        && !self.meta.schema.is_computed(now.id)
+                }
+                None => field.nullable || field.is_dynamic,
+            };
+            if !fits {
+                let name = &field.name;
+                return Err(Failure::invalid(match self.meta.id == self.old.id {
+                    true => format!(
+                        "its field {name} has another type than the salvaged values: drop that field, and apply the salvage again"
+                    ),
+                    false => format!(
+                        "another collection has its name, and no such field {name}: rename that one"
+                    ),
+                }));
+            }
+        }
+        Ok(())
+    }
+
+    async fn fit_fields(&mut self) -> Result<HashMap<FieldId, FieldId>, Failure> {
+        let mut fields = HashMap::new();
+        for field in self.stored_fields() {
+            let name = &field.name;
+            if self.was_dropped(field) {
+                let note = format!("field {name} was dropped since, so its values are left out");
+                self.report.notes.push(note);
+                continue;
+            }
+            if self.meta.schema.field(name).is_none() {
+                let added = self.add_field(field).await;
+                added.map_err(|it| it.within(format_args!("field {name} can't be added")))?;
+                self.report
+                    .notes
+                    .push(format!("field {} is added", field.top_name()));
+                self.reload().await?;
+            }
+            let now = self.meta.schema.field(name).cloned();
+            let now =
+                now.ok_or_else(|| Failure::invalid(format!("field {name} was dropped meanwhile")))?;
+            self.raise_limits(field, &now).await?;
+            fields.insert(field.id, now.id);
+        }
+        Ok(fields)
+    }
+
+    async fn add_field(&self, field: &FieldSchema) -> Result<(), Failure> {
+        let (coordinator, schema) = (&self.region.coordinator, &self.old.schema);
+        if field.is_dynamic {
+            let on = setting(vec![(DYNAMIC.to_owned(), "true".to_owned())]);
+            return coordinator.alter_collection(&self.name, &on).await;
+        }
+        let Some(parent) = field.parent.and_then(|id| schema.struct_by_id(id)) else {
+            return coordinator.add_field(&self.name, field.clone()).await;
+        };
+        let add = AddStruct {
+            name: self.name.clone(),
+            parent: parent.clone(),
+            fields: schema.fields_of(parent.id).cloned().collect(),
+        };
+        coordinator.add_struct(add).await
+    }
+
+    /// Makes room for the values that only the former primary has allowed.
+    async fn raise_limits(&mut self, old: &FieldSchema, now: &FieldSchema) -> Result<(), Failure> {
+        let shared = self.shared_field(old).unwrap_or(now);
+        let limits = [
+            (
+                "max_length",
+                &*old.name,
+                old.max_length,
+                now.max_length.max(shared.max_length),
+            ),
+            (
+                "max_capacity",
+                old.top_name(),
+                old.max_capacity,
+                now.max_capacity.max(shared.max_capacity),
+            ),
+        ];
+        for (key, field, wanted, known) in limits {
+            if let Some(limit) = wanted.filter(|_| wanted > known) {
+                let change = setting(vec![(key.to_owned(), limit.to_string())]);
+                self.region
+                    .coordinator
+                    .alter_field(&self.name, field, &change)
+                    .await?;
+                self.report
+                    .notes
+                    .push(format!("{key} of field {field} is raised to {limit}"));
+                self.reload().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn fit_partitions(&mut self) -> Result<HashMap<PartitionId, PartitionId>, Failure> {
+        let mut partitions = HashMap::new();
+        if self.old.num_partitions > 0 || self.meta.num_partitions > 0 {
+            // No client has chosen them, or the values of the rows will.
+            let first = self.meta.partitions[0].id;
+            return Ok(self
+                .old
+                .partitions
+                .iter()
+                .map(|it| (it.id, first))
+                .collect());
+        }
+        for partition in &self.old.partitions {
+            let (id, name) = (partition.id, &partition.name);
+            let is_new = self
+                .shared
+                .as_ref()
+                .is_none_or(|it| it.partition_by_id(id).is_none());
+            if is_new && self.meta.partition(name).is_none() {
+                self.region
+                    .coordinator
+                    .create_partition(&self.name, name)
+                    .await?;
+                self.report
+                    .notes
+                    .push(format!("partition {name} is created"));
+                self.reload().await?;
+            }
+            let by_name = self
+                .meta
+                .partition(name)
+                .filter(|_| is_new || self.overwrites);
+            if let Some(now) = self.meta.partition_by_id(id).or(by_name) {
+                partitions.insert(id, now.id);
+            }
+        }
+        Ok(partitions)
+    }
+
+    /// Keeps generated keys away from those that rows have brought to the former primary.
+    async fn reserve_keys(&mut self) -> Result<(), Failure> {
+        let set = self
+            .meta
+            .reserving(self.old.key_floor(), self.old.high_keys());
+        if set.is_empty() {
+            return Ok(());
+        }
+        self.region
+            .coordinator
+            .alter_collection(&self.name, &setting(set))
+            .await?;
+        self.reload().await
+    }
+
+    /// Completes a collection that was created again. Its rows are written even if this fails.
+    async fn add_indexes_and_aliases(&mut self) {
+        let (coordinator, old) = (&self.region.coordinator, self.old);
+        for index in &old.indexes {
+            let field = old.schema.field_by_id(index.field);
+            let Some(field) = field.and_then(|it| self.meta.schema.field(&it.name)) else {
+                continue;
+            };
+            if self
+                .meta
+                .indexes_on(field.id)
+                .any(|it| it.json_path == index.json_path)
+            {
+                continue;
+            }
+            let request = CreateIndexRequest {
+                name: self.name.clone(),
+                field: field.name.clone(),
+                index: index.name.clone(),
+                params: Pair::list(index.asked.clone()),
+            };
+            if let Err(error) = coordinator.create_index(&request).await {
+                add_problem(
+                    self.report,
+                    format_args!("index {} is missing: {error}", index.name),
+                );
+            }
+        }
+        for alias in &old.aliases {
+            if !self.meta.aliases.contains(alias)
+                && let Err(error) = coordinator.create_alias(&self.name, alias).await
+            {
+                add_problem(
+                    self.report,
+                    format_args!("alias {alias} is missing: {error}"),
+                );
+            }
+        }
+    }
+}
+
+fn setting(set: Vec<(String, String)>) -> AlterParams {
+    AlterParams {
+        set: Pair::list(set),
+        remove: Vec::new(),
+    }
+}

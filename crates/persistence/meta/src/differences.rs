@@ -1,0 +1,66 @@
+//! What has changed between two definitions of a collection, in words.
+
+use std::collections::BTreeSet;
+
+use crate::CollectionMeta;
+
+/// A human-readable description of a change. Loading and releasing are left out.
+#[must_use]
+pub fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMeta>) -> Vec<String> {
+    let (before, after) = match (before, after) {
+        (None, None) => return Vec::new(),
+        (None, Some(new)) => return vec![format!("created as {}", new.name)],
+        (Some(_), None) => return vec!["dropped".to_owned()],
+        (Some(before), Some(after)) => (before, after),
+    };
+    let mut found = Vec::new();
+    if before.name != after.name {
+        found.push(format!("renamed from {} to {}", before.name, after.name));
+    }
+    if before.database != after.database {
+        found.push("moved from another database".to_owned());
+    }
+    let (had, has) = (parts_of(before), parts_of(after));
+    found.extend(had.difference(&has).map(|part| format!("{part} dropped")));
+    found.extend(has.difference(&had).map(|part| format!("{part} added")));
+    for field in &after.schema.fields {
+        let mut old = before.schema.fields.iter();
+        if old.any(|old| old.id == field.id && old != field) {
+            found.push(format!("field {} altered", field.name));
+        }
+    }
+    let keys: BTreeSet<&String> = before
+        .properties
+        .keys()
+        .chain(after.properties.keys())
+        .collect();
+    for key in keys {
+        match after.properties.get(key) {
+            value if value == before.properties.get(key) => {}
+            Some(value) => found.push(format!("property {key} set to {value}")),
+            None => found.push(format!("property {key} removed")),
+        }
+    }
+    found
+}
+
+/// What a collection consists of, each by its kind and name.
+fn parts_of(meta: &CollectionMeta) -> BTreeSet<String> {
+    let mut parts = BTreeSet::new();
+    let schema = &meta.schema;
+    parts.extend(
+        meta.partitions
+            .iter()
+            .map(|p| format!("partition {}", p.name)),
+    );
+    parts.extend(schema.fields.iter().map(|f| format!("field {}", f.name)));
+    parts.extend(
+        schema
+            .functions
+            .iter()
+            .map(|f| format!("function {}", f.name)),
+    );
+    parts.extend(meta.indexes.iter().map(|i| format!("index {}", i.name)));
+    parts.extend(meta.aliases.iter().map(|alias| format!("alias {alias}")));
+    parts
+}
