@@ -114,3 +114,31 @@ def test_an_isolated_server_changes_neither_the_backups_nor_the_second_bucket_of
     server.stop()
     server.env[LOCATION] = str(tmp_path / "own")
     wait_for_second([server.start(TIMEOUT)], tmp_path / "own")
+
+
+def test_the_second_bucket_continues_after_a_failback_and_is_enough_alone(regions, tmp_path):
+    (east, west), second = regions.sites, tmp_path / "second-east"
+    create(east, "kept")
+    put(east, [1], "both", "kept")
+    call(east, "collections/flush", collectionName="kept")
+    assert rows(west, "kept") == {1: "both"}
+    west.kill9()
+    for key in range(10, 16):
+        put(east, [key], "lost")
+    call(east, "collections/flush", collectionName="books")
+    call(east, "collections/drop", collectionName="kept")
+    wait_until("the drop is in the second bucket", lambda: list(second.glob("man/*/dropped")), TIMEOUT)
+    wait_for_second([east], second)
+    east.kill9()
+
+    west.start(TIMEOUT).region("failover", "--assume-dead")
+    put(west, [20], "new")
+    east.start(TIMEOUT).wait_for("standby")
+    east.region("switchover")
+    put(east, [30], "back")
+    call(east, "databases/create", dbName="after")
+    wait_for_second([east], second)
+    west.kill9()
+    bootstrap(east, second)
+    assert rows(east.start(TIMEOUT)) == BOTH | {20: "new", 30: "back"}
+    assert rows(east, "kept") == {1: "both"}

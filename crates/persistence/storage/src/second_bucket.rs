@@ -13,6 +13,7 @@
 //! | `definitions` | the lane of the definitions                                      |
 //! | `records`     | the lane of a channel's archive                                  |
 //! | `files`       | the lane of manifests and what they name; flush marks and bases  |
+//! | `rewind`      | follows a site that has lost a failover, and was seeded          |
 //! | `garbage`     | deletes what is older than its retention                         |
 //! | `progress`    | how far each lane is behind, and why                             |
 //!
@@ -26,6 +27,7 @@ mod files;
 mod garbage;
 mod progress;
 mod records;
+mod rewind;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -173,6 +175,11 @@ impl SecondBucket {
         if position > Some(Position { era, revision }) {
             return Err(claim::has_more("definitions"));
         }
+        // In an earlier era it may have what this server has lost, and so has never salvaged.
+        let forks = match before.as_ref().filter(|it| it.position.era == era) {
+            Some(before) => rewind::forks(&before.keys, &present, &self.channels.now())?,
+            None => BTreeMap::new(),
+        };
         let session = Session {
             parts: self,
             second,
@@ -183,6 +190,10 @@ impl SecondBucket {
             state: Mutex::new(State::new(before.map(|before| before.keys))),
             records: parking_lot::Mutex::default(),
         };
+        if !forks.is_empty() {
+            Box::pin(session.rewind(&forks, &present)).await?;
+            files = Files::find(&session.second).await?;
+        }
         files.check_not_ahead(&present)?;
         let earlier = position.map(|at| at.era).filter(|earlier| *earlier < era);
         let channels = self.channels.now().into_iter();

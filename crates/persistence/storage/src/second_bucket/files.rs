@@ -299,7 +299,7 @@ impl Files {
 impl Session<'_> {
     /// Copies a manifest after its objects, and returns what it covers. `previous` is a manifest that
     /// the second bucket has with all its objects.
-    async fn copy_manifest(
+    pub(super) async fn copy_manifest(
         &self,
         object: &ObjectInfo,
         previous: Option<ObjectPath>,

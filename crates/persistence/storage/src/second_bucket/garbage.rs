@@ -192,7 +192,7 @@ impl Session<'_> {
         Ok(needed)
     }
 
-    async fn delete_all(&self, paths: Vec<ObjectPath>) -> Result<(), Failure> {
+    pub(super) async fn delete_all(&self, paths: Vec<ObjectPath>) -> Result<(), Failure> {
         let deletes = stream::iter(paths)
             .map(|path| async move { self.second.delete_named(path.as_str()).await });
         Ok(deletes.buffer_unordered(REQUESTS).try_collect().await?)

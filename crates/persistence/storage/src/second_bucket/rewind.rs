@@ -1,0 +1,170 @@
+//! Lets the second bucket of a site that has lost a failover follow the history that has won.
+//!
+//! The site has salvaged what only it had, and was seeded. So its records and manifests have positions
+//! and versions under which the second bucket has others. Those are deleted; the time before the fork
+//! stays. The definitions are written afterwards, so an interrupted attempt is repeated.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use holdfast_meta::{
+    Range, keys,
+    origin::Origin,
+    topology::{Group, Phase, SiteId, Topology},
+};
+use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, ShardId, Timestamp};
+
+use super::{Session, state::State};
+use crate::{ObjectPath, archive::Archive, manifests, paths::ObjectName};
+
+/// For each channel whose history was replaced, a record that both histories have.
+type Forks = BTreeMap<ChannelId, Lsn>;
+
+/// Compares the definitions that the second bucket has with the present ones of the same era.
+pub(super) fn forks(
+    before: &BTreeMap<String, Bytes>,
+    present: &Range,
+    channels: &[ChannelId],
+) -> Result<Forks, Failure> {
+    let value = |key: &str| {
+        present
+            .items
+            .iter()
+            .find(|it| it.key == key)
+            .map(|it| &it.value)
+    };
+    let mut forks = Forks::new();
+    let Some((before, now)) = before.get(keys::TOPOLOGY).zip(value(keys::TOPOLOGY)) else {
+        return Ok(forks);
+    };
+    let (before, now) = (Topology::from_bytes(before)?, Topology::from_bytes(now)?);
+    let origin = Origin::decode(value(keys::ORIGIN))?;
+    for channel in channels {
+        let (was, is) = (before.group_of(*channel), now.group_of(*channel));
+        if was.name != is.name || !was_seeded(now.me, was, is) {
+            continue;
+        }
+        // A position that is too early only costs some of the past.
+        let own = was.forks.iter().rfind(|fork| fork.primary == now.me);
+        let mut later = is
+            .forks
+            .iter()
+            .filter(|it| it.term >= own.map_or(0, |own| own.term));
+        let lost = later.find(|fork| !fork.is_planned && fork.primary != now.me);
+        let known = lost.into_iter().chain(&was.failover.diverged);
+        let known = known.map(|fork| fork.positions.get(channel).copied().unwrap_or_default());
+        let alone = origin
+            .positions
+            .get(channel)
+            .copied()
+            .filter(|_| origin.has_run);
+        forks.extend(known.chain(alone).min().map(|lsn| (*channel, lsn)));
+    }
+    Ok(forks)
+}
+
+/// Whether the site was seeded between two states of a group. The second bucket may have been
+/// unreachable while it was fenced.
+fn was_seeded(me: SiteId, was: &Group, is: &Group) -> bool {
+    let is_due = |group: &Group| group.phase == Phase::Seeding || group.failover.diverged.is_some();
+    let mut new = is.forks.iter().filter(|fork| !was.forks.contains(fork));
+    let has_lost = new.any(|fork| !fork.is_planned && fork.primary != me);
+    let has_rejoined = was.term == is.term && was.primary != is.primary;
+    !is_due(is) && (is_due(was) || has_lost || has_rejoined)
+}
+
+impl Session<'_> {
+    /// Deletes what the second bucket has after these forks.
+    pub(super) async fn rewind(&self, forks: &Forks, present: &Range) -> Result<(), Failure> {
+        let mut state = State::new(None);
+        state.jump(present.clone(), Timestamp::ZERO, Timestamp::ZERO);
+        let shards = state.shards();
+        let fork_of = |shard: ShardId| {
+            let channel = shards
+                .channels
+                .get(&shard.collection)?
+                .get(shard.index as usize)?;
+            forks.get(channel).copied()
+        };
+        // First, so that it is without the rows of a shard only for a moment.
+        let mut pointers = BTreeMap::new();
+        for item in &present.items {
+            if item.key.starts_with(keys::MANIFESTS)
+                && let Ok((shard, pointer)) = manifests::parse(&item.key, &item.value)
+                && fork_of(shard).is_some()
+            {
+                match self.copy_manifest(&pointer.manifest, None).await {
+                    // The lane of the files reports it, and the other shards go on.
+                    Err(failure) if failure.code == Code::Corrupt => {}
+                    copied => drop(copied?),
+                }
+                pointers.insert(shard, pointer);
+            }
+        }
+        let listed: Vec<_> = self.second.list("man").try_collect().await?;
+        let mut diverged = HashSet::new();
+        for object in listed {
+            let is_diverged = match object.path.name() {
+                ObjectName::Dropped { collection } => fork_of(ShardId {
+                    collection,
+                    index: 0,
+                })
+                .is_some(),
+                ObjectName::Manifest { shard, version, .. } => {
+                    match (fork_of(shard), pointers.get(&shard)) {
+                        (None, _) => false,
+                        (Some(_), Some(now)) if now.manifest.path == object.path => false,
+                        (Some(fork), Some(now)) if version < now.version => {
+                            let manifest = self.read_manifest(&object.path).await?;
+                            manifest.is_none_or(|it| it.covers_lsn > fork)
+                        }
+                        (Some(_), _) => true,
+                    }
+                }
+                _ => false,
+            };
+            diverged.extend(is_diverged.then_some(object.path));
+        }
+        self.delete_bases(forks, &diverged).await?;
+        for (channel, fork) in forks {
+            let archive = Archive::new(Arc::clone(&self.second), self.era, *channel);
+            archive.truncate(*fork).await?;
+        }
+        tracing::warn!(
+            ?forks,
+            manifests = diverged.len(),
+            "this site was seeded: the second bucket continues from where the histories have parted"
+        );
+        self.delete_all(diverged.into_iter().collect()).await
+    }
+
+    /// Deletes the bases from which a replay would skip records of the present history.
+    async fn delete_bases(
+        &self,
+        forks: &Forks,
+        diverged: &HashSet<ObjectPath>,
+    ) -> Result<(), Failure> {
+        let bases: BTreeSet<_> = self.history.list().await?.bases().collect();
+        for entry in bases {
+            let base = match self.history.base(entry).await {
+                Err(error) if error.code() == Code::Corrupt => continue,
+                base => base?,
+            };
+            if forks
+                .iter()
+                .any(|(channel, fork)| base.checkpoint(*channel) > *fork)
+                || base
+                    .manifests()
+                    .values()
+                    .any(|it| diverged.contains(&it.path))
+            {
+                self.second.delete_named(&entry.name(self.era)).await?;
+            }
+        }
+        Ok(())
+    }
+}
