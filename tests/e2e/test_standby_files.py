@@ -115,6 +115,11 @@ def test_restored_rows_that_a_failover_leaves_behind_are_never_read_short_and_ar
         assert "it lacks the files of default.copy" in east.ask("/check")[1]
         west.kill9()
         east.operate("branch", "books", "unknown")
+        before = datetime.now(UTC).isoformat(timespec="milliseconds")
+        assert rows(east) == first
+        put(east, [5], "mistake")
+        call(east, "entities/delete", collectionName="books", filter="id in [6]")
+        east.operate("restore", "collection", "books", "--at", before)
         call(east, "entities/delete", collectionName="copy", filter="id in [1]")
         east.kill9()
 
@@ -146,7 +151,7 @@ def test_restored_rows_that_a_failover_leaves_behind_are_never_read_short_and_ar
         for site in regions.sites:
             assert rows(site, "copy") == expected
             assert rows(site, "given_up") == first_and_both
-            assert rows(site, "unknown") == first
+            assert rows(site, "unknown") == rows(site) == first
         west.operate("region", "verify")
         with pytest.raises(RuntimeError, match="incomplete until"):
             east.operate("branch", "copy", "earlier", "--at", short)

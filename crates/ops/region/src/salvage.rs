@@ -8,6 +8,7 @@
 //! | `save`        | a fenced site saves what only it has, before seeding    |
 //! | `copies`      | saves all rows where records don't tell what is lacking |
 //! | `definitions` | the changes of definitions, in words                    |
+//! | `restored`    | finds the restored collections that only this site has  |
 //! | `apply`       | writes the rows again, except keys that changed since   |
 //! | `target`      | the collection, fields and partitions that take them    |
 //! | `pending`     | which keys of a collection are still to be written      |
@@ -19,6 +20,7 @@ mod copies;
 mod definitions;
 mod imports;
 mod pending;
+mod restored;
 mod rows;
 mod save;
 mod target;

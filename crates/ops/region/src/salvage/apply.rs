@@ -49,6 +49,8 @@ struct Replay<'r> {
     collections: BTreeMap<CollectionId, Pending>,
     /// The collections of which the salvage has all rows, and the primary those from before the fork.
     copies: Vec<CollectionId>,
+    /// The incomplete collections of which the salvage has all rows.
+    completes: Vec<CollectionId>,
     /// Up to where the logs were read.
     read: BTreeMap<ChannelId, (Lsn, Timestamp)>,
 }
@@ -65,8 +67,14 @@ impl Region {
         let summary = &found.summary;
         let (topology, group) = known_group(&self.catalog, &summary.group)?;
         topology.check_writable(&group)?;
+        // The copies of a standby site that was behind are older than the fork.
         let forks = summary.logs.iter();
-        let forks = forks.map(|log| (ChannelId(log.channel), (Lsn(log.fork), Timestamp::ZERO)));
+        let forks = forks.map(|log| {
+            (
+                ChannelId(log.channel),
+                (Lsn(log.fork.min(log.last)), Timestamp::ZERO),
+            )
+        });
         let mut replay = Replay {
             region: self,
             topology,
@@ -74,11 +82,13 @@ impl Region {
             overwrites,
             collections: BTreeMap::new(),
             copies: Vec::new(),
+            completes: Vec::new(),
             read: forks.collect(),
         };
         let mut reports = Box::pin(replay.prepare()).await?;
         Box::pin(replay.read_salvage()).await?;
         Box::pin(replay.reduce_copies()).await;
+        replay.prefer_restored();
         if !overwrites {
             Box::pin(replay.leave_newer_changes()).await?;
         }
@@ -87,6 +97,9 @@ impl Region {
             if pending.report.problem.is_empty() {
                 let applied = Txn::new().put(applied_key(summary, collection), Bytes::new());
                 self.meta.txn(applied).await.map(drop)?;
+                if replay.completes.contains(&collection) {
+                    self.mark_complete(&pending.target.meta).await?;
+                }
             }
             reports.push(pending.report);
         }
@@ -139,10 +152,14 @@ impl Replay<'_> {
             };
             match placing.await {
                 Ok((target, imports)) => {
-                    let is_shared =
-                        target.meta.id == old.id && !self.topology.incomplete.contains(&old.id);
-                    if salvaged.is_copy && summary.is_fork_dated && is_shared {
-                        self.copies.push(old.id);
+                    if salvaged.is_copy && target.meta.id == old.id {
+                        let lost = self.topology.lost.get(&old.id);
+                        let had_all = lost.is_none_or(|until| until.0 < summary.forked);
+                        if self.topology.incomplete.contains(&old.id) {
+                            self.completes.push(old.id);
+                        } else if summary.is_fork_dated && had_all {
+                            self.copies.push(old.id);
+                        }
                     }
                     self.collections
                         .insert(old.id, Pending::new(target, imports, report));
@@ -203,6 +220,25 @@ impl Replay<'_> {
                     .await
             {
                 pending.fail(&failure);
+            }
+        }
+    }
+
+    /// After a restore in place that the primary has missed, both states lead to the collection that
+    /// has the name here. The restored one is the later.
+    fn prefer_restored(&mut self) {
+        let mut pairs = Vec::new();
+        for (id, Pending { target, .. }) in &self.collections {
+            if target.meta.id != *id && target.old.is_restored() {
+                pairs.push((*id, target.meta.id));
+            }
+        }
+        for (restored, replaced) in pairs {
+            if let Some(mut earlier) = self.collections.remove(&replaced) {
+                if let Some(later) = self.collections.get_mut(&restored) {
+                    later.supersede(&mut earlier);
+                }
+                self.collections.insert(replaced, earlier);
             }
         }
     }

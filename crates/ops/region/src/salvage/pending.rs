@@ -67,6 +67,13 @@ impl Pending {
         count
     }
 
+    /// Makes the collection that this one has replaced by a restore leave these keys alone.
+    pub(super) fn supersede(&mut self, replaced: &mut Self) {
+        replaced.skip(|key, _| self.keys.contains_key(key));
+        let note = "it was restored in place: the restored rows are written again, but rows that the restore had removed stay";
+        self.report.notes.push(note.to_owned());
+    }
+
     /// Adds a record of the salvage.
     pub(super) fn add(
         &mut self,

@@ -131,10 +131,23 @@ impl Saver<'_> {
         diverged: &Fork,
     ) -> Result<Summary, Failure> {
         let region = self.region;
-        self.save_rows(group, diverged).await?;
+        self.whole = Box::pin(region.restored_only_here(topology, group, diverged)).await?;
+        let is_damaged = match self.save_rows(group, diverged).await {
+            Err(error) if error.code == Code::Corrupt && !self.whole.is_empty() => {
+                tracing::error!(%error, "the rows of a restored collection can't be salvaged");
+                self.whole.clear();
+                self.save_rows(group, diverged).await?;
+                true
+            }
+            saved => saved.map(|()| false)?,
+        };
         let may_copy = self.summary.has_tried_copies && self.summary.is_fork_dated;
         if may_copy && missing_records(&self.summary) > 0 {
             Box::pin(self.replace_missing(group, diverged)).await?;
+        }
+        // So that this site stays fenced with its files.
+        if let Some(log) = self.summary.logs.first_mut().filter(|_| is_damaged) {
+            log.missing += 1;
         }
         self.list_imports().await?;
         let is_redefined = self
