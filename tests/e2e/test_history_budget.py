@@ -144,6 +144,8 @@ def test_a_purge_leaves_the_history_of_other_collections(open_shop):
     shop.restart()
     assert (shop.version(f"kept@{then}"), shop.version(f"purged@{later}")) == (2, 4)
     assert "truncated" in shop.run("history", "kept")
+    changes = [json.loads(line)["op"] for line in shop.run("changes", "kept", "--since", then).splitlines()]
+    assert changes == ["definition", "truncate", "cursor"]
     shop.assert_refused("purged", then)
     with pytest.raises(RuntimeError, match="outside the recovery window"):
         shop.run("restore", "dropped", "dropped")

@@ -3,7 +3,7 @@
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use holdfast_node_api::stream_node::PositionsRequest;
 use holdfast_region::Region;
-use holdfast_types::{ChannelId, Code, Failure, Lsn};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn};
 use holdfast_wal::{WalEntry, record::Record};
 
 use crate::cursor::{Cursor, Position, in_lost_tail};
@@ -22,6 +22,7 @@ pub(crate) struct Next {
 
 /// A channel that is being read.
 pub(crate) struct Log {
+    collection: CollectionId,
     pub(crate) position: Position,
     /// `None` at the end.
     pub(crate) next: Option<Next>,
@@ -64,7 +65,8 @@ impl Log {
         let term = forks.last().map_or((1, 0), |it| (it.term, it.primary.0));
         let is_new = (position.term, position.primary) != term;
         (position.term, position.primary) = term;
-        Self::open_at(region, position, end, is_new, is_suspect).await
+        let collection = CollectionId(cursor.collection);
+        Self::open_at(region, collection, position, end, is_new, is_suspect).await
     }
 
     /// After a failover or a recovery, other records have the positions of those that were lost. So
@@ -73,6 +75,7 @@ impl Log {
     /// refused unless the comparison is possible.
     async fn open_at(
         region: &Region,
+        collection: CollectionId,
         position: Position,
         end: Lsn,
         is_new: bool,
@@ -84,6 +87,7 @@ impl Log {
             return Err(in_lost_tail(&what));
         }
         let mut log = Self {
+            collection,
             position,
             next: None,
             entries: None,
@@ -114,12 +118,8 @@ impl Log {
         }
         if log.next.is_none() && last < end {
             if log.entries.is_none() {
-                log.entries = Some(
-                    region
-                        .records(channel, last.next())
-                        .await
-                        .map_err(explain)?,
-                );
+                let entries = region.records_of(Some(collection), channel, last.next());
+                log.entries = Some(entries.await.map_err(explain)?);
             }
             log.advance(region).await?;
         }
@@ -132,7 +132,11 @@ impl Log {
         if last == Lsn(0) {
             return Ok(None);
         }
-        let entries = region.records(ChannelId(self.position.channel), last);
+        let entries = region.records_of(
+            Some(self.collection),
+            ChannelId(self.position.channel),
+            last,
+        );
         self.entries = Some(entries.await?);
         let entry = self.next_entry().await?;
         let mut seen = self.decode(region, entry).await?;

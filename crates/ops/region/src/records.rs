@@ -8,7 +8,7 @@ use holdfast_history::Reader;
 use holdfast_node_api::stream_node::ChannelPoint;
 use holdfast_storage::{archive::Archive, mirror::Position};
 use holdfast_stream_node::PrimarySite;
-use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, Timestamp};
 use holdfast_wal::WalEntry;
 
 use crate::{Primaries, Region, terms::within};
@@ -53,16 +53,29 @@ impl Region {
         channel: ChannelId,
         from: Lsn,
     ) -> Result<BoxStream<'static, Result<WalEntry, Failure>>, Failure> {
-        Box::pin(self.reader(channel, from).into_stream()).await
+        self.records_of(None, channel, from).await
     }
 
-    /// A reader of a channel from `from` on.
-    #[must_use]
-    pub fn reader(&self, channel: ChannelId, from: Lsn) -> Reader {
+    /// The same for a reader that may need only one collection. Purged records of others then read
+    /// as empty writes, which must not be stored anywhere.
+    ///
+    /// # Errors
+    /// As [`Reader::into_stream`].
+    pub async fn records_of(
+        &self,
+        only: Option<CollectionId>,
+        channel: ChannelId,
+        from: Lsn,
+    ) -> Result<BoxStream<'static, Result<WalEntry, Failure>>, Failure> {
         let (meta, store) = (Arc::clone(&self.meta), Arc::clone(&self.store));
-        Reader::new(&self.wal, channel, from, async move {
+        let reader = Reader::new(&self.wal, channel, from, async move {
             let era = Position::of(&*meta).await?.era;
-            Ok(Archive::new(store, era, channel))
-        })
+            let archive = Archive::new(store, era, channel);
+            Ok(match only {
+                Some(id) => archive.for_collections([(id, Lsn(from.0.saturating_sub(1)))]),
+                None => archive,
+            })
+        });
+        Box::pin(reader.into_stream()).await
     }
 }

@@ -115,12 +115,7 @@ fn applied_key(summary: &Summary, collection: CollectionId) -> String {
 
 /// The client that has written a record; 0 if it has none.
 fn client_of(record: &Record) -> u64 {
-    let request = match record {
-        Record::Write(write) => write.request,
-        Record::Import(import) => import.request,
-        Record::Truncate { .. } => None,
-    };
-    request.map_or(0, |(client, _)| client)
+    record.request().map_or(0, |(client, _)| client)
 }
 
 impl Replay<'_> {
