@@ -226,5 +226,7 @@ def test_a_copy_with_an_older_history_says_so_and_restores_the_rest(server, clie
     assert "collection default.scratch is left out" in str(partial.value)
     with pytest.raises(RuntimeError, match="history/"):
         new.run("restore", "dropped", "dropped")
+    with pytest.raises(RuntimeError, match=r"default\.dropped is left out"):
+        new.run("restore", "dropped", "--database", "default")
     with closing(MilvusClient(new.server.uri)) as later:
         assert values(later, "healthy") == BOTH

@@ -52,7 +52,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::lineage::are_related;
-pub(crate) use self::states::concerns_one;
+pub(crate) use self::states::{concerns_one, left_out_because};
 pub(crate) use self::{
     dropped::LATE_WRITES_MS,
     retention::{Retained, Retention},

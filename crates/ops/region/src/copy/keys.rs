@@ -13,7 +13,10 @@ use holdfast_meta::{
     topology::{Group, Phase, Topology, for_this_site, group_of_key},
 };
 use holdfast_proto::admin as pb;
-use holdfast_storage::{history::Subject, replica};
+use holdfast_storage::{
+    history::{Entry, Kind, Subject},
+    replica,
+};
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use super::{Copier, topology};
@@ -86,7 +89,12 @@ impl Copier {
             }
             let ts = changed_at.unwrap_or_default();
             match change_at(ts, &key, ours.as_ref(), new.as_ref())? {
-                Some(change) if ts > copied => {
+                Some(mut change) if ts > copied => {
+                    // The base of a restored collection is stored before its definition.
+                    if change.is_creation && change.collection.is_some() {
+                        let kind = Kind::Base(change.collection);
+                        change.has_base = history.base(Entry { ts, kind }).await.is_ok();
+                    }
                     history
                         .write_change(ts, Subject::from(&change), &(key.clone(), ours.clone()))
                         .await?;

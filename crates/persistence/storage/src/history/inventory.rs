@@ -123,15 +123,6 @@ impl History {
         Ok((listing, inventory))
     }
 
-    /// The names of all objects that must exist.
-    ///
-    /// # Errors
-    /// A store is unreachable.
-    pub async fn expected_names(&self) -> Result<Vec<String>, LoadError> {
-        let (era, (listing, _)) = (self.era().await?, self.list_expected().await?);
-        Ok(listing.entries().map(|entry| entry.name(era)).collect())
-    }
-
     /// Reads all bases and changes, and returns those that are missing or damaged.
     ///
     /// # Errors
@@ -203,15 +194,7 @@ impl History {
             return Ok(());
         }
         let oldest = self.list().await?.oldest_base();
-        let is_gone = |ts| oldest.is_none_or(|base| ts <= base.ts);
-        self.remove(&inventory, is_gone).await
-    }
-
-    async fn remove(
-        &self,
-        inventory: &Inventory,
-        is_gone: impl Fn(Timestamp) -> bool + Send,
-    ) -> Result<(), LoadError> {
+        let is_gone = |ts: Timestamp| oldest.is_none_or(|base| ts <= base.ts);
         let mut txn = Txn::new();
         for change in inventory.0.values().filter(|change| is_gone(change.ts)) {
             txn = txn.delete(change.key());

@@ -14,7 +14,10 @@ use super::{
     resume::{Published, note_branch},
     state::PinnedState,
 };
-use crate::{RestoreService, STORE_WAIT, window::concerns_one};
+use crate::{
+    RestoreService, STORE_WAIT,
+    window::{concerns_one, left_out_because},
+};
 
 impl RestoreService {
     pub(super) async fn restore_at(
@@ -164,10 +167,7 @@ impl RestoreService {
             if state.collections.len() == 1 || !concerns_one(&failure) {
                 return Err(failure);
             }
-            let (database, name) = (&name.database, &name.collection);
-            Ok(format!(
-                "collection {database}.{name} is left out: {failure}"
-            ))
+            Ok(left_out_because(&name.database, &name.collection, failure).message)
         };
         let mut named = Vec::with_capacity(state.collections.len());
         for collection in &state.collections {

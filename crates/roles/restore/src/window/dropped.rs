@@ -12,7 +12,7 @@ use holdfast_types::{
     Code, Coded, CollectionId, DatabaseId, Failure, Timestamp, backup::BackupScope,
 };
 
-use super::{moments::Past, replay::Target};
+use super::{concerns_one, left_out_because, moments::Past, names::Unreadable, replay::Target};
 use crate::{RestoreService, backups::PinnedState};
 
 /// Writes that were under way during a drop may have later timestamps, by less than this.
@@ -41,6 +41,7 @@ impl RestoreService {
         };
         let (database, mut dropped) = self.dropped_from(&past, name, only, past.now).await?;
         let in_window = |found: &Dropped| self.check_restorable(&past, found);
+        let mut left_out = Vec::new();
         match only {
             Some(collection) => {
                 in_window(
@@ -53,7 +54,21 @@ impl RestoreService {
                 let is_free =
                     |found: &Dropped| past.snapshot.resolve(name, &found.meta.name).is_err();
                 dropped.retain(|found| is_free(found) && in_window(found).is_ok());
-                if dropped.is_empty() && past.snapshot.database(name).is_ok() {
+                for (ts, lost) in self.unreadable_drops(&past, database.id).await? {
+                    let Some((_, lost_name)) = &lost.name else {
+                        left_out.push(lost.failure.message);
+                        continue;
+                    };
+                    // Only the last collection of a name comes back.
+                    dropped.retain(|other| other.meta.name != *lost_name || other.ts > ts);
+                    if dropped.iter().all(|other| other.meta.name != *lost_name)
+                        && past.snapshot.resolve(name, lost_name).is_err()
+                    {
+                        left_out.push(left_out_because(name, lost_name, lost.failure).message);
+                    }
+                }
+                if dropped.is_empty() && left_out.is_empty() && past.snapshot.database(name).is_ok()
+                {
                     return Err(Failure::invalid(format!(
                         "database {name} exists, and lacks no collection that was dropped within the recovery window"
                     )));
@@ -70,12 +85,47 @@ impl RestoreService {
                 base_until: ts,
                 first_rows: None,
             };
-            let (replayed, kept) = self.replay(&past.listing, &[target]).await?;
-            collections.extend(replayed);
-            pins.extend(kept);
+            let collection = target.meta.name.clone();
+            match self.replay(&past.listing, &[target]).await {
+                Ok((replayed, kept)) => {
+                    collections.extend(replayed);
+                    pins.extend(kept);
+                }
+                Err(failure) if only.is_none() && concerns_one(&failure) => {
+                    left_out.push(left_out_because(name, &collection, failure).message);
+                }
+                Err(failure) => return Err(failure),
+            }
         }
-        self.pinned_state(past.now, vec![database], collections, pins)
-            .await
+        let pinned = self.pinned_state(past.now, vec![database], collections, pins);
+        let mut pinned = pinned.await?;
+        pinned.left_out = left_out;
+        Ok(pinned)
+    }
+
+    /// The drops of collections from a database that are in holes of the history.
+    async fn unreadable_drops(
+        &self,
+        past: &Past,
+        database: DatabaseId,
+    ) -> Result<Vec<(Timestamp, Unreadable)>, Failure> {
+        let changed: Vec<(Subject, Timestamp)> = past.listing.changed().collect();
+        let mut found = Vec::new();
+        for (subject, ts) in changed {
+            if !matches!(subject, Subject::Collection(id) if past.snapshot.collection(id).is_none())
+            {
+                continue;
+            }
+            match self.window.history.key_before(subject, ts).await {
+                Ok(_) => {}
+                Err(error) if error.code() == Code::Corrupt => {
+                    let lost = past.unreadable(subject, ts, error);
+                    found.extend(lost.may_be_in(database).then_some((ts, lost)));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(found)
     }
 
     /// Those of these dropped collections that have left their windows.

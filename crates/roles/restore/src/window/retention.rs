@@ -157,7 +157,8 @@ impl RestoreService {
 
     /// The history and the horizons, none of them before `cut`.
     async fn horizons(&self, cut: Timestamp) -> Result<Retention, Failure> {
-        let listing = self.window.history.list().await?;
+        // A collection whose drop is in a hole keeps its files, because the object may come back.
+        let (listing, _) = self.window.history.list_expected().await?;
         // After the listing and at rest, so that it has the outcome of every change in there.
         let (snapshot, ()) = self.parts.catalog.at_rest(|| ()).await;
         let mut collections = HashMap::new();

@@ -305,6 +305,11 @@ fn unreadable_in(then: &CatalogAt, database: Option<&str>) -> Result<Vec<Failure
 fn leave_out(catalog: &CatalogSnapshot, database: DatabaseId, name: &str, why: Failure) -> Failure {
     let found = catalog.database_by_id(database);
     let database = found.map_or_else(|| database.to_string(), |found| found.name.clone());
+    left_out_because(&database, name, why)
+}
+
+/// Says that a task has left a collection out.
+pub(crate) fn left_out_because(database: &str, name: &str, why: Failure) -> Failure {
     why.within(format_args!("collection {database}.{name} is left out"))
 }
 
