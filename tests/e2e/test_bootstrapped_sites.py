@@ -105,7 +105,7 @@ def test_an_isolated_server_changes_neither_the_backups_nor_the_second_bucket_of
     assert "schedule daily is removed" in bootstrap(server, second, "--isolated")
     put(server.start(TIMEOUT), [1], "trial")
     assert json.loads(operator.run("backup", "schedule", "list", "--json"))["schedules"] == []
-    refused = run_holdfast("backup", "delete", f"{backups}/kept", "--server", server.grpc_address)
+    refused = run_holdfast("backup", "delete", "kept", "--from", str(backups), "--server", server.grpc_address)
     assert refused.returncode == 1 and "--isolated" in refused.stderr
     [problem] = wait_until("the second bucket is refused", lambda: report(server)["second_bucket"]["problems"])
     assert "isolated" in problem

@@ -42,11 +42,19 @@ impl Region {
     /// Makes this server the site that it was bootstrapped from.
     ///
     /// # Errors
-    /// It is isolated, its source had no other site, or the metadata store fails.
+    /// It is isolated, its source had no other site, or the metadata store fails. Or it has rejoined,
+    /// and another site does not answer.
     pub async fn rejoin(&self) -> Result<SiteStatus, Failure> {
         self.store_rejoined().await?;
         let topology = self.topology()?;
-        self.fence.tell_all(&topology).await;
+        for site in &topology.sites {
+            if site.id != topology.me {
+                let exchanged = self.fence.exchange(&topology, site.id).await;
+                exchanged.map_err(|failure| {
+                    failure.within("this server has rejoined, and keeps calling a site that does not take it yet")
+                })?;
+            }
+        }
         self.status(false).await
     }
 
