@@ -27,10 +27,11 @@ def fail_over(old, new) -> None:
 
 
 def apply(site, *flags: str) -> tuple[int, dict[str, dict]]:
-    """The exit code, and the report of each collection."""
+    """The exit code, and the report for each name; of two, that with a problem."""
     done = run_holdfast("region", "salvage", "apply", *flags, "--json", "--server", site.grpc_address, timeout=TIMEOUT)
     assert done.stdout, done.stderr
-    return done.returncode, {it["collection"]: it for it in json.loads(done.stdout)}
+    reports = sorted(json.loads(done.stdout), key=lambda it: it["problem"])
+    return done.returncode, {it["collection"]: it for it in reports}
 
 
 def query(site, name: str, *fields: str, **more) -> list[dict]:
@@ -42,7 +43,7 @@ def test_rows_come_back_after_both_sites_have_changed_definitions(start_regions)
     with start_regions({}) as regions:
         (east, west), row = regions.sites, {"id": 1, "vector": [1, 1], "by": "lost"}
         old = east.client()
-        for name in ("fields", "daily", "restored", "brief", "clash"):
+        for name in ("fields", "daily", "restored", "brief", "clash", "live"):
             create(east, name)
         old.create_partition("daily", "oldest")
         old.alter_collection_properties("brief", {"collection.ttl.seconds": 5})
@@ -67,6 +68,9 @@ def test_rows_come_back_after_both_sites_have_changed_definitions(start_regions)
         put(east, [1], "lost", "restored")
         create(east, "drafts")
         old.create_alias("drafts", "sketches")
+        old.rename_collection("live", "retired")
+        create(east, "live")
+        put(east, [1], "lost", "live")
         old.drop_user("leaver")
         old.drop_role("obsolete")
         fail_over(east, west)
@@ -86,7 +90,8 @@ def test_rows_come_back_after_both_sites_have_changed_definitions(start_regions)
         for change in ("user leaver was dropped", "role obsolete was dropped", "alias news added"):
             assert change in listed
         code, applied = apply(west)
-        assert (code, {name for name, it in applied.items() if it["problem"]}) == (1, {"daily", "clash"}), applied
+        failed = {name for name, it in applied.items() if it["problem"]}
+        assert (code, failed) == (1, {"daily", "clash", "live"}), applied
         expected = {"id": 1, "a": 7, "b": None, "only": True, "note": "longer"}
         assert query(west, "renamed", *expected) == [expected]
         assert query(west, "daily", "id", partition_names=["today"]) == [{"id": 1}]
@@ -97,9 +102,11 @@ def test_rows_come_back_after_both_sites_have_changed_definitions(start_regions)
         assert new.describe_alias("sketches")["collection_name"] == "drafts"
 
         new.create_partition("daily", "oldest")
+        new.rename_collection("live", "retired")
         new.drop_collection_field("clash", "a")
         code, applied = apply(west, "--overwrite")
         assert code == 0, applied
+        assert (applied["live"]["rows"], rows(west, "retired")) == (1, {})
         assert rows(west, "daily") == {1: "lost", 2: "lost"}
         assert query(west, "clash", "a") == [{"id": 1, "a": 7}]
 

@@ -60,6 +60,15 @@ impl Region {
         let was_dropped = !salvaged.is_new || shared.is_some();
         let meta = match (self.catalog.latest(old.id).await?, namesake) {
             (Some(meta), _) => meta,
+            // The former primary had both, so the rows of one must not replace those of the other.
+            (None, Some(meta))
+                if !was_dropped && !old.is_restored() && summary.existing.contains(&meta.id.0) =>
+            {
+                return Err(Failure::invalid(format!(
+                    "here its name still leads to a collection that {} has taken it from: rename that one or drop its alias, and apply the salvage again",
+                    summary.site
+                )));
+            }
             (None, Some(meta)) if overwrites || !was_dropped => meta,
             (None, None) if !was_dropped => self.create_again(salvaged, &old).await?,
             (None, _) => {
