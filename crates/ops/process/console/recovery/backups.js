@@ -41,8 +41,13 @@ function create(shown) {
     action: "Back up",
     run: async (onProgress) => {
       const backup = { name: name.value, location: location.value };
-      const { notes } = await runTask({ create: { backup, with_users: true } }, onProgress);
-      toast([`Created the backup ${backup.name}.`, ...notes].join(" "));
+      const { damage, notes } = await runTask({ create: { backup, with_users: true } }, onProgress);
+      if (damage.length)
+        inform(
+          `${backup.name} is incomplete`,
+          damage.map((it) => notice(it, "bad")),
+        );
+      else toast([`Created the backup ${backup.name}.`, ...notes].join(" "));
       go(href("backups", { location: backup.location }));
     },
   });
@@ -109,8 +114,8 @@ function remove(backup) {
     action: "Delete",
     destroys: backup.name,
     run: async (onProgress) => {
-      const { notes } = await runTask({ delete: backup }, onProgress);
-      toast([`Deleted ${backup.name}.`, ...notes].join(" "));
+      const { damage, notes } = await runTask({ delete: backup }, onProgress);
+      toast([`Deleted ${backup.name}.`, ...damage, ...notes].join(" "));
       refresh();
     },
   });

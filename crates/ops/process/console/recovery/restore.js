@@ -17,16 +17,13 @@ const scopeOf = (target) => ({ database: target.dbName, collection: target.colle
  * @param {(text: string) => void} onProgress
  */
 export async function restore(task, onProgress) {
-  const { restored, notes } = await runTask(task, onProgress);
+  const { restored, damage, notes } = await runTask(task, onProgress);
   for (const { database, name, rows, previous } of restored) {
     toast(`Restored ${name} with ${count(rows, "row")}.${previous ? ` What it had is kept as ${previous}.` : ""}`);
     go(hrefOf("collection", { dbName: database, collectionName: name }));
   }
-  if (notes.length)
-    inform(
-      "About this restore",
-      notes.map((note) => notice(note)),
-    );
+  const remarks = [...damage.map((it) => notice(it, "bad")), ...notes.map((note) => notice(note))];
+  if (remarks.length) inform(damage.length ? "This restore is incomplete" : "About this restore", remarks);
 }
 
 /**
@@ -38,7 +35,7 @@ export async function restore(task, onProgress) {
  */
 export async function restoreRows(target, about, ms, filter) {
   const request = { ...scopeOf(target), filter: filter || `${keyOf(about).name} is not null`, at: timestampOf(ms) };
-  const { rows } = await runTask({ restore_rows: { ...request, is_dry_run: true } });
+  const { rows, damage } = await runTask({ restore_rows: { ...request, is_dry_run: true } });
   const which = filter ? ["the rows that matched ", code(filter)] : "all rows";
   const content = [
     h(
@@ -53,6 +50,7 @@ export async function restoreRows(target, about, ms, filter) {
       ["Changed since", number(rows.changed)],
       ["Unchanged", number(rows.unchanged)],
     ]),
+    ...damage.map((it) => notice(it, "bad")),
   ];
   if (rows.deleted + rows.changed === 0) return void inform("Nothing to restore", content);
   ask({

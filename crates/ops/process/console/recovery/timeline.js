@@ -41,7 +41,8 @@ const SETTLE_MS = 300;
  */
 async function readWindow({ dbName: database, collectionName: collection }, deletesOf) {
   const deletes_since = timestampOf(Math.max(0, now() - deletesOf));
-  const { history, notes } = await runTask({ history: { database, collection, deletes_since } });
+  const { history, damage, notes } = await runTask({ history: { database, collection, deletes_since } });
+  notes.unshift(...damage);
   const [from, end] = [msOf(history.from), msOf(history.to)];
   // A moment includes its whole millisecond, and the last one is not over.
   const to = Math.max(from, end - 1);
