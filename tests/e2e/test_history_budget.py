@@ -88,14 +88,16 @@ def open_shop(start_server):
         shop.client.close()
 
 
-def test_a_trim_frees_the_history_and_spares_snapshots_and_branches(open_shop):
+def test_a_trim_frees_the_history_and_spares_snapshots_and_branches(open_shop, tmp_path):
     shop = open_shop()
     shop.make("books")
     shop.write("books", 1, flush=True)
     shop.client.create_snapshot("first", "books")
     shop.write("books", 2, flush=True)
     shop.run("branch", "books", "branch")
-    shop.write("books", 3, flush=True)
+    shop.write("books", 3)
+    shop.run("backup", "create", "elsewhere", "--to", str(tmp_path / "backups"))
+    shop.client.flush("books")
     then = moment()
     shop.write("books", 4)
     wait_until("the archive is measured", lambda: shop.storage()["archive_bytes"] // MIB == 4, timeout=120)

@@ -73,6 +73,8 @@ impl Usage {
 pub struct Space {
     usage: Mutex<Option<Usage>>,
     reserve: AtomicU64,
+    /// The free bytes at the last look.
+    pub(crate) free: AtomicU64,
     is_trimmed: AtomicBool,
     wanted: Notify,
     /// After each round that a write has asked for: whether more space may come free.
@@ -100,6 +102,13 @@ impl Space {
     /// Sets [`Self::reserve`].
     pub fn set_reserve(&self, bytes: u64) {
         self.reserve.store(bytes, Relaxed);
+    }
+
+    /// How much of a log may be unflushed, so that its archive and its flush still fit on the disk.
+    #[must_use]
+    pub fn unflushed_max(&self) -> u64 {
+        let room = self.free.load(Relaxed).saturating_sub(self.reserve());
+        room.max(self.reserve()) / 4
     }
 
     /// Whether a loop answers [`Self::ask_for_room`].

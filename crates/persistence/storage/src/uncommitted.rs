@@ -81,10 +81,11 @@ impl Uncommitted {
             Ok(done) => return Ok(done),
             Err(failure) => failure,
         };
+        // A lost answer is `OutcomeUnknown`, and becomes `Conflict` only if another manifest has won.
         // A bootstrap may adopt the manifest of a writer that was replaced or has lost its metadata.
         let is_refused = matches!(
             failure.code,
-            Code::QuotaExceeded | Code::Conflict | Code::CollectionNotFound | Code::Internal
+            Code::QuotaExceeded | Code::Conflict | Code::CollectionNotFound
         );
         if is_refused
             && let Ok(current) = manifests.current(shard).await

@@ -54,7 +54,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::lineage::are_related;
 pub(crate) use self::states::{concerns_one, left_out_because};
 pub(crate) use self::{
-    dropped::LATE_WRITES_MS,
+    dropped::last_write,
     retention::{Retained, Retention},
 };
 use self::{moments::Past, recording::Written};

@@ -83,6 +83,8 @@ pub struct Collector {
     policy: Policy,
     condemned: Condemned,
     window: Replays,
+    /// Objects that were pinned, such as those of exports. No commit of them is still to come.
+    released: HashSet<ObjectPath>,
     /// What the last pass has left, so that measuring a bucket needs no listing.
     sizes: Option<HashMap<ObjectPath, u64>>,
 }
@@ -98,6 +100,7 @@ impl Collector {
             condemned: Condemned::new(),
             window: Replays::default(),
             sizes: None,
+            released: HashSet::new(),
         }
     }
 
@@ -116,7 +119,7 @@ impl Collector {
     /// Cancel safe: a later pass deletes the rest.
     pub async fn run_once(&mut self, now: Now) -> Result<Report, LoadError> {
         let grace = self.policy.grace;
-        self.pins.begin_pass();
+        self.released.extend(self.pins.begin_pass());
         // In this order: a commit between the two is either in the evidence, or its objects are
         // young.
         let objects = self.list(now).await?;
@@ -170,6 +173,7 @@ impl Collector {
         let sizes = self
             .sizes
             .insert(listed.iter().map(|it| (it.path.clone(), it.size)).collect());
+        self.released.retain(|path| sizes.contains_key(path));
         let mut bytes = 0;
         for path in &*delete {
             self.manifests.evict(path);

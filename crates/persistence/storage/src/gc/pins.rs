@@ -53,9 +53,9 @@ impl Pins {
         self.0.lock().counts.keys().cloned().collect()
     }
 
-    /// Records that the collector begins a pass.
-    pub(super) fn begin_pass(&self) {
-        self.0.lock().released = HashSet::new();
+    /// Records that the collector begins a pass. Returns what was released since the last began.
+    pub(super) fn begin_pass(&self) -> HashSet<ObjectPath> {
+        std::mem::take(&mut self.0.lock().released)
     }
 
     /// The objects that were pinned at any moment of the pass. A pin is dropped once a manifest names

@@ -4,6 +4,7 @@ use std::{
     fs::{self, File},
     io::{self, Write},
     path::Path,
+    sync::atomic::Ordering,
 };
 
 use bytes::Bytes;
@@ -53,7 +54,9 @@ impl Store {
                 total: disk.f_blocks.saturating_mul(disk.f_frsize),
             })
         };
-        blocking("measure", &"the local disk", measure).await
+        let disk: DiskSpace = blocking("measure", &"the local disk", measure).await?;
+        self.space.free.store(disk.free, Ordering::Relaxed);
+        Ok(disk)
     }
 }
 

@@ -18,7 +18,7 @@ use holdfast_types::{ChannelId, CollectionId, Failure, Lsn, Timestamp};
 use super::Passes;
 use crate::{
     RestoreService,
-    window::{LATE_WRITES_MS, Retention},
+    window::{Retention, last_write},
 };
 
 /// How soon unneeded records go.
@@ -239,9 +239,4 @@ impl Sweep<'_> {
             .extend(purges.into_iter().map(|(key, own)| (key, own.max(cursor))));
         Ok(freed)
     }
-}
-
-/// No write to a collection that was dropped at `dropped` is later than this.
-fn last_write(dropped: Timestamp) -> Timestamp {
-    Timestamp::from_unix_ms(dropped.unix_ms() + LATE_WRITES_MS)
 }

@@ -168,18 +168,24 @@ impl RestoreService {
         only: Option<CollectionId>,
         patience: Duration,
     ) -> Result<(), Failure> {
+        let deadline = self.parts.clock.monotonic() + patience;
+        // A merge that was planned earlier writes dead rows into a segment that is too new to be rewritten.
+        self.wait_for_merges(deadline).await?;
         let now = self.hlc.next();
         self.note_trimmed(only, now)?;
         if patience.is_zero() {
             return Ok(());
         }
-        let deadline = self.parts.clock.monotonic() + patience;
         while self.start_of_window(DEAD_ROWS_MARGIN) <= now
             && self.parts.clock.monotonic() < deadline
         {
             sleep(POLL).await;
         }
         self.note_trimmed(only, now)?;
+        self.wait_for_merges(deadline).await
+    }
+
+    async fn wait_for_merges(&self, deadline: Duration) -> Result<(), Failure> {
         // There is a short pause between two merges.
         let mut idle_looks = 0;
         while idle_looks < 2 && self.parts.clock.monotonic() < deadline {

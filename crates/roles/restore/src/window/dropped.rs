@@ -16,7 +16,7 @@ use super::{concerns_one, left_out_because, moments::Past, names::Unreadable, re
 use crate::{RestoreService, backups::PinnedState};
 
 /// Writes that were under way during a drop may have later timestamps, by less than this.
-pub(crate) const LATE_WRITES_MS: u64 = 60_000;
+const LATE_WRITES_MS: u64 = 60_000;
 
 /// A collection when it was dropped.
 pub(super) struct Dropped {
@@ -236,7 +236,7 @@ impl RestoreService {
 }
 
 /// No write to a collection that was dropped at this timestamp is later.
-pub(super) fn last_write(dropped: Timestamp) -> Timestamp {
+pub(crate) fn last_write(dropped: Timestamp) -> Timestamp {
     Timestamp::from_unix_ms(dropped.unix_ms() + LATE_WRITES_MS)
 }
 

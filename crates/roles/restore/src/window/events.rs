@@ -9,8 +9,8 @@ use std::{
 };
 
 use holdfast_history::{Change, decode};
-use holdfast_storage::history::{Entry, Kind, Subject};
 use holdfast_meta::{CollectionMeta, differences};
+use holdfast_storage::history::{Entry, Kind, Subject};
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, PkList, Timestamp,
     backup::{BackupReport, History, HistoryEvent},

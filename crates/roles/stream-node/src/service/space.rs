@@ -28,6 +28,9 @@ impl OwnedChannel {
         let deadline = clock.monotonic() + ROOM_WAIT_MAX;
         let mut may_wait = space.is_trimmed();
         while may_wait {
+            if self.is_flush_overdue() {
+                Box::pin(self.flush_while_it_fits()).await;
+            }
             match write(request.clone()).await {
                 Err(failure) if is_disk_full(&failure) => {}
                 decided => return decided,
@@ -37,6 +40,31 @@ impl OwnedChannel {
                 .await;
         }
         write(request).await
+    }
+
+    fn is_flush_overdue(&self) -> bool {
+        let (state, components) = (&self.channel.state, &self.channel.node.components);
+        let unflushed = state
+            .first_unflushed()
+            .map_or(0, |lsn| state.log_since(lsn));
+        unflushed > components.store.space().unflushed_max()
+            && components.wal.check_reserve().is_ok()
+    }
+
+    /// Only flushed rows can leave the log and the archive. If writes filled the disk with others,
+    /// nothing could be trimmed.
+    async fn flush_while_it_fits(&self) {
+        let channel = &self.channel;
+        let request = FlushChannelRequest {
+            channel: channel.id.0,
+            upto: channel.applied().lsn.0,
+            dead_before: 0,
+        };
+        let flushed = self.flush_all(&request).await;
+        let measured = channel.node.components.store.disk_space().await;
+        if let Err(error) = flushed.and(measured.map_err(Failure::from)) {
+            tracing::debug!(channel = %channel.id, %error, "a flush on a nearly full disk failed");
+        }
     }
 
     /// See [`holdfast_node_api::StreamNode::flush_channel`].

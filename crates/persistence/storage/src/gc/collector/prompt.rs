@@ -35,7 +35,7 @@ impl Collector {
         now: Now,
         read_grace: Duration,
     ) -> Result<Reclaimed, LoadError> {
-        self.pins.begin_pass();
+        self.released.extend(self.pins.begin_pass());
         let mut objects = self.list(now).await?;
         // Before the evidence, which then has every later commit.
         let mut replaced = self.replaced_files().await?;
@@ -58,7 +58,9 @@ impl Collector {
                 // These are small, and later passes rely on them.
                 ObjectName::Dropped { .. } | ObjectName::Ancestor { .. } => Duration::ZERO,
                 ObjectName::Manifest { .. } if !is_dropped => Duration::ZERO,
-                _ if is_dropped || is_replaced => Duration::MAX,
+                _ if is_dropped || is_replaced || self.released.contains(&object.path) => {
+                    Duration::MAX
+                }
                 _ => object.age,
             };
         }
