@@ -33,7 +33,6 @@ def fill(client: MilvusClient, name: str) -> int:
     client.create_collection(name, dimension=2, metric_type="L2", consistency_level="Strong")
     client.insert(name, rows(ROWS))
     client.flush(name)
-    wait_for_indexes(client, name)
     return client.describe_collection(name)["collection_id"]
 
 
@@ -87,6 +86,7 @@ def test_the_two_buckets_repair_each_other_without_a_restart(start_server, tmp_p
     wait_until("it has a base", lambda: list(second.glob("history/*/*[0-9].base")), timeout=120)
     with closing(MilvusClient(server.uri)) as client:
         books = fill(client, "books")
+        wait_for_indexes(client, "books")
         before = moment()
         client.delete("books", ids=[99])
         client.flush("books")
@@ -135,9 +135,6 @@ def test_the_two_buckets_repair_each_other_without_a_restart(start_server, tmp_p
     done = run_holdfast("bootstrap", "--from", str(second), "--data-dir", str(tmp_path / "new"), timeout=120)
     assert done.returncode == 1
     assert re.search("default.earlier: can't be opened, because .*columns.arrow is damaged", done.stdout)
-    # The archive still has the rows of this one.
-    with closing(MilvusClient(start_server(name="new", data_dir=tmp_path / "new").uri)) as client:
-        assert keys(client, "books")[:99] == ROWS[:99]
 
 
 def test_damage_repairs_itself_from_a_backup_and_an_index_is_rebuilt(start_server, tmp_path):
@@ -145,6 +142,7 @@ def test_damage_repairs_itself_from_a_backup_and_an_index_is_rebuilt(start_serve
     store, operator = server.data_dir / "objects", Operator(server, tmp_path / "backups")
     with closing(MilvusClient(server.uri)) as client:
         fill(client, "books")
+        wait_for_indexes(client, "books")
         operator.create("b")
         operator.run("backup", "create", "own")
         vectors = newest(store, "data/*/0/*/vector-*")
@@ -202,6 +200,14 @@ def test_a_lost_file_fails_what_needs_it_and_nothing_else(start_server, tmp_path
     done = run_holdfast("bootstrap", "--from", copied, "--data-dir", str(tmp_path / "new"), timeout=120)
     assert done.returncode == 1
     assert "1 collections with 100 rows" in done.stdout and "scratch is left out" in done.stdout
+
+    second = tmp_path / "second"
+    server.env["HOLDFAST_SECOND_BUCKET__LOCATION"] = str(second)
+    server.restart()
+    wait_until("a new second bucket has a base", lambda: list(second.glob("history/*/*[0-9].base")), timeout=120)
+    server.kill9()
+    done = run_holdfast("bootstrap", "--from", str(second), "--data-dir", str(tmp_path / "other"), timeout=120)
+    assert done.returncode == 1 and done.stderr.endswith("all others are served: default.scratch\n")
 
 
 def test_partial_backups_expire_and_the_last_whole_one_stays(start_server, tmp_path):

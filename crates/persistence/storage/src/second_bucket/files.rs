@@ -203,7 +203,17 @@ impl Files {
         self.prove_drops(session).await?;
         if let Some(ts) = base {
             self.mark(session, &shards, &lacking).await?;
-            if failure.is_none() && self.base.as_ref() != Some(&shards) {
+            // A later base would let go of the records that stand in for a damaged file. Without a first
+            // one, no collection has a past here.
+            let is_allowed = match &failure {
+                None => true,
+                Some(failure) => {
+                    failure.code == Code::Corrupt
+                        && self.base.is_none()
+                        && session.history.list().await?.oldest_base().is_none()
+                }
+            };
+            if is_allowed && self.base.as_ref() != Some(&shards) {
                 let kind = Kind::Base(None);
                 session
                     .history
