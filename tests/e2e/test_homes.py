@@ -256,6 +256,10 @@ def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_dam
     west.wait_for("standby")
     call(east, "collections/release", collectionName="books")
     assert east.region("verify")["differences"] == []
+    # Or a scrub could repair the files before they are compared.
+    west.env["HOLDFAST_SCRUB__REPAIR"] = "false"
+    west.stop()
+    west.start(TIMEOUT).wait_for("standby")
     for file in west.data_dir.rglob("data/*/*/*/keys"):
         replacement = file.with_suffix(".damaged")
         replacement.write_bytes(file.read_bytes()[::-1])

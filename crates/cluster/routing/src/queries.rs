@@ -371,7 +371,7 @@ impl QueryNode for QueryRouter {
                 Ok(true) => return Ok(true),
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::info!(node = %node.node, %error, "the cache of a query-node can't be used for a repair")
+                    tracing::info!(node = %node.node, %error, "the cache of a query-node can't be used for a repair");
                 }
             }
         }

@@ -149,7 +149,7 @@ impl Replicas for Region {
             match received {
                 Ok(()) => return Some(site),
                 Err(error) => {
-                    tracing::info!(site, %error, "an object can't be copied from another site")
+                    tracing::info!(site, %error, "an object can't be copied from another site");
                 }
             }
         }

@@ -31,7 +31,7 @@ mod sources;
 use std::{
     collections::HashMap,
     ops::RangeInclusive,
-    sync::{Arc, OnceLock, atomic::AtomicU64},
+    sync::{Arc, atomic::AtomicU64},
 };
 
 use async_trait::async_trait;
@@ -90,7 +90,8 @@ pub struct ScrubComponents {
 /// What passes share.
 #[derive(Default)]
 pub(crate) struct Scrubber {
-    parts: OnceLock<ScrubComponents>,
+    /// Only until the term ends, because they refer back to the coordinator.
+    parts: Mutex<Option<Arc<ScrubComponents>>>,
     /// The objects that this process has verified, each with the time at which it had been written.
     verified: Mutex<HashMap<ObjectPath, u64>>,
     /// When the last full pass began; zero if damage is known.

@@ -123,7 +123,7 @@ impl Pass<'_> {
         channel: ChannelId,
         archive: &Archive,
     ) -> Result<Vec<RangeInclusive<Lsn>>, Failure> {
-        if !self.parts.is_some_and(|parts| parts.has_archive) {
+        if !self.parts.as_deref().is_some_and(|parts| parts.has_archive) {
             return Ok(Vec::new());
         }
         // Only the owner of the channel can tell that the last files are gone.
@@ -211,7 +211,7 @@ impl Pass<'_> {
         channel: ChannelId,
         range: RangeInclusive<Lsn>,
     ) -> Option<(Vec<ArchivedRecord>, String)> {
-        let parts = self.parts.filter(|_| self.request.repairs)?;
+        let parts = self.parts.as_deref().filter(|_| self.request.repairs)?;
         let mut found = None;
         if let Some((other, name)) = self.other_in_step(target).await {
             let batch = other

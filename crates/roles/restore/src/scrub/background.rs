@@ -28,7 +28,8 @@ impl RestoreService {
     pub fn start_scrub(self: &Arc<Self>, parts: ScrubComponents, term: &Shutdown) {
         let ScrubComponents {
             options, findings, ..
-        } = self.scrubber.parts.get_or_init(|| parts).clone();
+        } = parts.clone();
+        *self.scrubber.parts.lock() = Some(Arc::new(parts));
         let (service, stop) = (Arc::clone(self), term.token());
         // Only the active coordinator reports damage.
         let reset = move || {
@@ -41,6 +42,7 @@ impl RestoreService {
             stop.run_until_cancelled(Box::pin(service.keep_scrubbing(&options)))
                 .await;
             reset();
+            *service.scrubber.parts.lock() = None;
         }));
     }
 
@@ -49,7 +51,7 @@ impl RestoreService {
             match self.read_last_scrub().await {
                 Ok(is_due) => break is_due,
                 Err(error) => {
-                    tracing::warn!(%error, "the time of the last scrub can't be read; trying again")
+                    tracing::warn!(%error, "the time of the last scrub can't be read; trying again");
                 }
             }
             sleep(LOOK_EVERY).await;

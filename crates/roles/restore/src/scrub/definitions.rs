@@ -93,7 +93,7 @@ impl Pass<'_> {
                     .ok()
                     .map(|keys| (keys, name.to_owned()));
             }
-            if let (None, Some(parts)) = (&copy, self.parts) {
+            if let (None, Some(parts)) = (&copy, self.parts.as_deref()) {
                 copy = parts.replicas.fetch_history(entry).await;
             }
         }

@@ -264,7 +264,7 @@ impl Pass<'_> {
                 // It was deleted meanwhile.
                 Err(failure) if failure.code == Code::InvalidArgument => {}
                 Err(failure) if failure.code == Code::Corrupt => {
-                    drop(needs.damaged_backups.insert(name, failure.message))
+                    drop(needs.damaged_backups.insert(name, failure.message));
                 }
                 read => read?,
             }

@@ -45,7 +45,7 @@ pub(super) struct Target {
 pub(crate) struct Pass<'s> {
     pub(super) service: &'s RestoreService,
     pub(super) request: ScrubRequest,
-    pub(super) parts: Option<&'s ScrubComponents>,
+    pub(super) parts: Option<Arc<ScrubComponents>>,
     pub(super) known: Findings,
     pub(super) first: Target,
     second: OnceCell<Result<Option<Target>, Failure>>,
@@ -100,7 +100,8 @@ impl RestoreService {
     pub(super) fn repairs_by_itself(&self) -> bool {
         self.scrubber
             .parts
-            .get()
+            .lock()
+            .as_ref()
             .is_none_or(|parts| parts.options.repair)
     }
 
@@ -116,14 +117,15 @@ impl RestoreService {
 
 impl<'s> Pass<'s> {
     pub(super) fn new(service: &'s RestoreService, request: ScrubRequest) -> Self {
-        let parts = service.scrubber.parts.get();
+        let parts = service.scrubber.parts.lock().clone();
         let is_quick = request.only_live && request.collections.is_empty();
         Self {
             service,
-            parts,
             known: parts
+                .as_ref()
                 .map(|parts| parts.findings.clone())
                 .unwrap_or_default(),
+            parts,
             first: Target {
                 is_second: false,
                 store: Arc::clone(&service.parts.store),
@@ -282,13 +284,14 @@ impl<'s> Pass<'s> {
 
     /// How far the second bucket is behind, if there is one.
     pub(super) fn second_status(&self) -> Option<Status> {
-        self.parts?.second_bucket.status()
+        self.parts.as_deref()?.second_bucket.status()
     }
 
     async fn wait_until_open(&self) -> bool {
         let opening = async {
             while !self
                 .parts
+                .as_deref()
                 .is_some_and(|parts| parts.second_bucket.is_open())
             {
                 sleep(POLL).await;
@@ -303,7 +306,7 @@ impl<'s> Pass<'s> {
     }
 
     async fn open_second(&self) -> Result<Option<Target>, Failure> {
-        let (Some(parts), Some(_)) = (self.parts, self.second_status()) else {
+        let (Some(parts), Some(_)) = (self.parts.as_deref(), self.second_status()) else {
             return Ok(None);
         };
         let claiming = async {
@@ -341,6 +344,7 @@ impl<'s> Pass<'s> {
     pub(super) async fn other_in_step(&self, target: &Target) -> Option<(&Target, &'static str)> {
         self.other(target).await.filter(|_| {
             self.parts
+                .as_deref()
                 .is_some_and(|parts| parts.second_bucket.is_open())
         })
     }

@@ -77,7 +77,7 @@ impl Pass<'_> {
                 return Some(name.to_owned());
             }
         }
-        if let Some(parts) = self.parts
+        if let Some(parts) = self.parts.as_deref()
             && let Some(site) = parts.replicas.fetch_object(object, store, self).await
         {
             return Some(site);
@@ -122,7 +122,7 @@ impl Pass<'_> {
             match timeout(ARRIVAL_MAX, service.open_location(&name)).await {
                 Ok(Ok(location)) => locations.push(location),
                 Ok(Err(error)) => {
-                    tracing::info!(location = name, %error, "a backup location can't be used for repairs")
+                    tracing::info!(location = name, %error, "a backup location can't be used for repairs");
                 }
                 Err(_) => tracing::info!(
                     location = name,
