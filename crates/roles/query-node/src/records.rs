@@ -91,15 +91,14 @@ pub(crate) fn apply(
             shard.truncate(ts);
         }
     }
-    // The collection was dropped otherwise.
-    let Some(primary) = primary(collection) else {
-        return Ok(());
-    };
     let mut keys: BTreeMap<ShardId, Vec<PkList>> = BTreeMap::new();
     for part in parts.iter().filter(|part| shards.contains_key(&part.shard)) {
-        keys.entry(part.shard)
-            .or_default()
-            .extend(part.keys(primary)?);
+        let lists = keys.entry(part.shard).or_default();
+        match primary(collection) {
+            Some(primary) => lists.extend(part.keys(primary)?),
+            // The collection was dropped, and only its schema tells the keys of rows.
+            None => lists.extend(part.deletes.cloned()),
+        }
     }
     for (id, lists) in keys {
         shards[&id].apply(lsn, ts, lists);

@@ -45,7 +45,7 @@ impl World {
 
     pub(super) async fn over(meta: MemoryStore, options: Options) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let store = Arc::new(Store::open_local(folder.path()).unwrap());
+        let store = Arc::new(Store::open_local(&folder.path().join("objects")).unwrap());
         let meta: Arc<dyn MetaStore> = Arc::new(meta);
         let clock = ManualClock::new(50_000_000);
         let manifests = Arc::new(Manifests::new(Arc::clone(&meta), Arc::clone(&store)));
@@ -192,7 +192,7 @@ impl World {
 
     /// Number of files in the object store.
     pub(super) fn object_files(&self) -> usize {
-        let mut folders = vec![self.folder.path().to_owned()];
+        let mut folders = vec![self.folder.path().join("objects")];
         let mut files = 0;
         while let Some(folder) = folders.pop() {
             for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {

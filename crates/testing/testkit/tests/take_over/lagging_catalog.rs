@@ -92,15 +92,17 @@ async fn write_to_a_new_field(is_standby: bool) {
     if !is_standby {
         owner.take_over(ChannelId(0)).await.unwrap();
     }
-    let has_applied = async |ts| {
-        until("it has applied the write", async || {
+    let writer = if is_standby { &*rig.streams } else { &owner };
+    let catch_up = async || {
+        let end = writer.point_of_channel(ChannelId(0), Timestamp::ZERO).await;
+        let end = end.unwrap().lsn;
+        until("it has applied all records", async || {
             let point = owner.applied_point(rig.collection.into()).await;
-            point.is_ok_and(|point| point.ts >= ts)
+            point.is_ok_and(|point| point.shards[0].lsn >= end)
         })
         .await;
     };
-    let writer = if is_standby { &*rig.streams } else { &owner };
-    has_applied(writer.truncate(rig.collection.into()).await.unwrap()).await;
+    catch_up().await;
 
     lagging.is_behind.send_replace(true);
     let changed = rig.catalog.update_collection(rig.collection, None, |meta| {
@@ -122,7 +124,8 @@ async fn write_to_a_new_field(is_standby: bool) {
             rows: Some(rows::batch(&changed.schema, &[(1, 7)])),
         }],
     });
-    has_applied(written.await.unwrap().ts).await;
+    written.await.unwrap();
+    catch_up().await;
 
     components.catalog.latest(rig.collection).await.unwrap();
     if is_standby {
