@@ -14,7 +14,7 @@ use holdfast_node_api::{
     write::WritePart,
 };
 use holdfast_runtime::ManualClock;
-use holdfast_segment::SearchSpec;
+use holdfast_segment::{RowRef, SearchSpec};
 use holdfast_types::{Epoch, FieldId, Lsn, ManifestVersion, Metric, Pk, RowIdx, SegmentId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
