@@ -18,8 +18,6 @@ SETTINGS = {
     "HOLDFAST_REGION__PEER_TIMEOUT": "20s",
     "HOLDFAST_COORDINATOR__GC_PERIOD": "1s",
     "HOLDFAST_COORDINATOR__GC_GRACE": "10s",
-    # Checkpoints advance at once, so a site that is seeded gets few records with its log.
-    "HOLDFAST_STREAM_NODE__ARCHIVE_CLEANUP_PERIOD": "500ms",
 }
 
 
@@ -139,6 +137,7 @@ def test_after_a_failback_the_past_has_both_terms_and_no_lost_write(regions):
     do(west, "truncate_collection", "books")
     east.start(TIMEOUT)
     caught_up(east)
+    assert "snapshot lost was created" in west.operate("region", "salvage")
     east.region("switchover")
     west.kill9()
     check_undone(east, "books", first)
@@ -190,7 +189,7 @@ def test_a_standby_erases_the_files_that_it_copied_for_the_past(regions):
 
 
 def test_a_synchronous_snapshot_is_at_the_standby_when_its_call_returns(tmp_path, request):
-    env = SETTINGS | {"HOLDFAST_REGION__SYNCHRONOUS": "wait", "HOLDFAST_REGION__BANDWIDTH_MAX": "100KiB"}
+    env = SETTINGS | {"HOLDFAST_REGION__SYNCHRONOUS": "wait", "HOLDFAST_REGION__BANDWIDTH_MAX": "100000"}
     with run_regions(tmp_path, request.getfixturevalue("_servers"), env=env) as running:
         east, west = running.sites
         create(east, "default")

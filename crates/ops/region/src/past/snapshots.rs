@@ -88,11 +88,11 @@ async fn salvage(store: &Arc<Store>, snapshot: &CollectionSnapshot) -> Result<()
         .await
     {
         Ok(Some(backup)) => {
-            tracing::warn!(%collection, snapshot = name, backup, "the primary does not have this snapshot; it is kept as a backup in the own store of this site")
+            tracing::warn!(%collection, snapshot = name, backup, "the primary does not have this snapshot; it is kept as a backup in the own store of this site");
         }
         Ok(None) => {}
         Err(error) if error.code == Code::Corrupt => {
-            tracing::error!(%collection, snapshot = name, %error, "the primary does not have this snapshot, and it is damaged here; it is dropped")
+            tracing::error!(%collection, snapshot = name, %error, "the primary does not have this snapshot, and it is damaged here; it is dropped");
         }
         Err(error) => return Err(error),
     }

@@ -1,8 +1,10 @@
 //! The definitions that a former primary has changed after the fork, in words.
 
 use bytes::Bytes;
+use holdfast_backup::snapshots::salvaged_name;
 use holdfast_meta::{
-    CollectionMeta, Txn, collection_from_bytes, collection_to_bytes, differences, keys,
+    CollectionMeta, CollectionSnapshot, Txn, collection_from_bytes, collection_to_bytes,
+    differences, keys,
     topology::{Group, Topology, group_of_key},
 };
 use holdfast_node_api::coordinator::DefinitionsRequest;
@@ -93,6 +95,10 @@ impl Saver<'_> {
             } else if let Some(job) = key.strip_prefix(keys::IMPORTS) {
                 let job = job.trim_start_matches('0');
                 lines.push(format!("import {job} was created or changed"));
+            } else if key.starts_with(keys::SNAPSHOTS) {
+                let made = CollectionSnapshot::decode(key, &item.value)?;
+                let (name, backup, site) = (&made.name, salvaged_name(&made), &self.summary.site);
+                lines.push(format!("snapshot {name} was created or changed; if the primary lacks it, it is the backup {backup} at {site}"));
             } else if let Some(name) = named(key) {
                 lines.push(match dropped {
                     Some(_) if is_changed(key) => {

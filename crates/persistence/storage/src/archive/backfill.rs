@@ -1,12 +1,11 @@
 //! The older records at a site that was seeded: it keeps those that its primary has too, and gets the
 //! others from there.
 
-use std::{collections::HashSet, ops::RangeInclusive};
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_types::Lsn;
 
-use super::{Archive, ArchivedRecord, Listing, cleanup::DELETES, names};
+use super::{Archive, ArchivedRecord, Listing, names};
 use crate::StorageError;
 
 impl Listing {
@@ -39,15 +38,10 @@ impl Archive {
         } = self.list().await?;
         files.extend(filtered);
         files.retain(|file| file.name.era == self.era && file.last <= last);
-        let kept: HashSet<String> = files.iter().map(|file| file.name.to_string()).collect();
-        let mut deletes = Vec::new();
-        for (name, _) in self.store.list_sizes(&names::top(self.channel)).await? {
-            if !kept.contains(&name) {
-                deletes.push(async move { self.store.delete_named(&name).await });
-            }
-        }
-        let deletes = stream::iter(deletes).buffer_unordered(DELETES);
-        deletes.try_collect().await
+        let kept: BTreeSet<String> = files.iter().map(|file| file.name.to_string()).collect();
+        self.store
+            .delete_folder_except(&names::top(self.channel), &kept)
+            .await
     }
 
     /// Writes consecutive records from before the beginning of the log, while the channel's owner
@@ -71,6 +65,7 @@ impl Archive {
 mod tests {
     use std::sync::Arc;
 
+    use futures::TryStreamExt;
     use holdfast_types::{ChannelId, Epoch};
 
     use super::*;

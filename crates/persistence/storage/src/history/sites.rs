@@ -16,7 +16,7 @@ use crate::manifests::{self, LoadError};
 
 /// Key of the timestamp from which the history has every change that other sites have made.
 const COMPLETE: &str = "coordinator/history-complete";
-/// Objects that are written or deleted concurrently.
+/// Objects that are written concurrently.
 const REQUESTS: usize = 16;
 
 /// Objects of a history, with their keys.
@@ -222,14 +222,7 @@ impl History {
         self.commit(forgetting).await?;
         let (era, store) = (self.era().await?, self.manifests.store());
         let kept: BTreeSet<String> = kept.iter().map(|entry| entry.name(era)).collect();
-        let mut deletes = Vec::new();
-        for name in store.list_named(FOLDER).await? {
-            if !kept.contains(&name) {
-                deletes.push(async move { store.delete_named(&name).await });
-            }
-        }
-        let deletes = stream::iter(deletes).buffer_unordered(REQUESTS);
-        Ok(deletes.try_collect::<()>().await?)
+        Ok(store.delete_folder_except(FOLDER, &kept).await?)
     }
 }
 

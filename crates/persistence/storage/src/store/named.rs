@@ -1,5 +1,7 @@
 //! Objects that are not part of a shard: garbage collection neither lists nor deletes them.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use object_store::{Error, ObjectStoreExt, PutPayload, path::Path as Location};
@@ -95,11 +97,17 @@ impl Store {
         Ok((objects.collect(), folders.collect()))
     }
 
-    /// Deletes all objects in a folder.
-    pub(crate) async fn delete_folder(&self, folder: &str) -> Result<(), StorageError> {
+    /// Deletes all objects in a folder, except those with these names.
+    pub(crate) async fn delete_folder_except(
+        &self,
+        folder: &str,
+        kept: &BTreeSet<String>,
+    ) -> Result<(), StorageError> {
         let mut deletes = Vec::new();
         for (name, _) in self.list_sizes(folder).await? {
-            deletes.push(async move { self.delete_named(&name).await });
+            if !kept.contains(&name) {
+                deletes.push(async move { self.delete_named(&name).await });
+            }
         }
         let deletes = futures::stream::iter(deletes).buffer_unordered(32);
         deletes.try_collect().await
