@@ -112,8 +112,8 @@ def test_an_isolated_server_changes_neither_the_backups_nor_the_second_bucket_of
     assert files() == before
 
     server.stop()
-    server.env[LOCATION] = str(tmp_path / "own")
-    wait_for_second([server.start(TIMEOUT)], tmp_path / "own")
+    server.env[LOCATION] = str(tmp_path / "empty")
+    wait_for_second([server.start(TIMEOUT)], tmp_path / "empty")
 
 
 def test_the_second_bucket_continues_after_a_failback_and_is_enough_alone(regions, tmp_path):
@@ -121,6 +121,8 @@ def test_the_second_bucket_continues_after_a_failback_and_is_enough_alone(region
     create(east, "kept")
     put(east, [1], "both", "kept")
     call(east, "collections/flush", collectionName="kept")
+    wait_until("both are in the second bucket", lambda: len(list(second.glob("man/*/0"))) == 2, TIMEOUT)
+    wait_for_second([east], second)
     assert rows(west, "kept") == {1: "both"}
     west.kill9()
     for key in range(10, 16):
