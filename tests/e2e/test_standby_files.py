@@ -129,6 +129,8 @@ def test_restored_rows_that_a_failover_leaves_behind_are_never_read_short_and_ar
         assert "a failover has left default.copy" in west.ask("/check")[1]
         with pytest.raises(Refused, match="is incomplete"):
             call(west, "collections/get_stats", collectionName="copy")
+        with pytest.raises(RuntimeError, match=r"default\.copy is left out"):
+            west.operate("backup", "create", "partial")
         put(west, [2], "new", "copy")
         call(west, "entities/delete", collectionName="copy", filter="id in [3]")
         call(west, "collections/flush", collectionName="copy")

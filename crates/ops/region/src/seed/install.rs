@@ -63,6 +63,12 @@ impl Seeder<'_> {
         Box::pin(snapshots.keep(&mut base, self.store, true)).await?;
         // The history has the changes that lead to these definitions.
         base.remove(keys::LAST_CHANGE);
+        // The first group has this key, and may be seeded later. It only ever rises.
+        let channels = seed.base.logs.iter().map(|log| log.channel + 1).max();
+        if let Some(count) = channels {
+            let entry = base.entry(keys::CHANNEL_COUNT.to_owned());
+            entry.or_insert(Some(count.to_string().into()));
+        }
         let changes = copier.difference(base).await?;
         copier
             .store_keys(changes, &|_, group| group.phase == Phase::Seeding)
