@@ -53,7 +53,7 @@ drill-release *words:
 
 # Restore random moments of random histories and compare them with a model, 500 in each of two tests
 moments count="500":
-    HOLDFAST_MOMENTS={{count}} cargo test -p holdfast-testkit --test window any_moment -- --nocapture
+    HOLDFAST_MOMENTS={{count}} cargo test -p holdfast-testkit any_moment -- --nocapture
 
 # Run log-nodes as processes with random faults, by default for half an hour: just drill-log --seconds 600 --seed 7
 drill-log *flags="--seconds 1800":

@@ -106,8 +106,8 @@ pub fn check_paths(source: Source<'_>) -> Vec<String> {
 const MAY_SLEEP: [&str; 4] = [
     "crates/cluster/jobs/src/tests.rs",
     "crates/roles/coordinator/src/tests/world.rs",
-    "crates/testing/testkit/tests/nodes.rs",
-    "crates/testing/testkit/tests/random.rs",
+    "crates/testing/testkit/tests/roles/nodes.rs",
+    "crates/testing/testkit/tests/roles/random.rs",
 ];
 
 const SLEEPS: [&str; 3] = ["thread::sleep(", "time::sleep(", "sleep_until("];

@@ -1,6 +1,5 @@
 //! What clients see while rows move from memory to the object store, during faults and crashes.
 
-#[path = "nodes/flushes.rs"]
 mod flushes;
 
 use std::{

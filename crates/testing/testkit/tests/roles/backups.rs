@@ -3,7 +3,6 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-#[path = "backups/branches.rs"]
 mod branches;
 
 use std::{collections::BTreeMap, sync::Arc};

@@ -1,8 +1,6 @@
 //! Channels that move between nodes while they are written and read.
 
-#[path = "take_over/lagging_catalog.rs"]
 mod lagging_catalog;
-#[path = "take_over/standby_reads.rs"]
 mod standby_reads;
 
 use std::{

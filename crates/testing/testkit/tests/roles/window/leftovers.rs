@@ -7,7 +7,7 @@ use holdfast_storage::{archive::Archive, paths::FOLDERS};
 use holdfast_testkit::until;
 use holdfast_types::Timestamp;
 
-use crate::{THINGS, WINDOW_MS, World, files_in};
+use super::{THINGS, WINDOW_MS, World, files_in};
 
 impl World {
     /// Drops all other collections and lets the window pass: only the files that the newest manifests

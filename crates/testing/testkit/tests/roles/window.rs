@@ -6,11 +6,8 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-#[path = "window/clocks.rs"]
 mod clocks;
-#[path = "window/leftovers.rs"]
 mod leftovers;
-#[path = "window/past.rs"]
 mod past;
 
 use std::{

@@ -2,7 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-#[path = "query_nodes/on_demand.rs"]
 mod on_demand;
 
 use std::{sync::Arc, time::Duration};
