@@ -171,6 +171,28 @@ def test_seeding_one_group_leaves_the_past_of_another(regions):
         assert at(east, "books", before, database) == [1, 2]
 
 
+def test_history_says_which_moments_lack_their_files(regions):
+    east, west = regions.sites
+    create(east, "default")
+    put(east, "default", [1, 2])
+    east.operate("branch", "books", "copy")
+    before = now(east)
+    do(east, "drop_collection", "books")
+    do(east, "truncate_collection", "copy")
+    do(east, "flush", "copy")
+    regions.add_standby()
+    caught_up(west, name="copy")
+    east.kill9()
+    west.stop()
+    for file in (west.data_dir / "objects" / "data").rglob("columns.arrow"):
+        file.unlink()
+    west.start(TIMEOUT).region("failover", "--assume-dead")
+    with pytest.raises(RuntimeError, match="not all moments from"):
+        west.operate("history", "copy")
+    with pytest.raises(RuntimeError, match="is gone"):
+        at(west, "copy", before)
+
+
 def test_a_standby_erases_the_files_that_it_copied_for_the_past(regions):
     east, west = regions.sites
     create(east, "default")
@@ -190,6 +212,8 @@ def test_a_standby_erases_the_files_that_it_copied_for_the_past(regions):
 
 def test_a_synchronous_snapshot_is_at_the_standby_when_its_call_returns(tmp_path, request):
     env = SETTINGS | {"HOLDFAST_REGION__SYNCHRONOUS": "wait", "HOLDFAST_REGION__BANDWIDTH_MAX": "100000"}
+    # Pairing takes a multiple of it.
+    env["HOLDFAST_REGION__PEER_TIMEOUT"] = "5s"
     with run_regions(tmp_path, request.getfixturevalue("_servers"), env=env) as running:
         east, west = running.sites
         create(east, "default")
