@@ -61,7 +61,8 @@ def count(client):
 @pytest.mark.timeout(300)
 def test_a_full_disk_refuses_writes_and_recovers(start_server, small_disk):
     ballast = small_disk / "ballast"
-    ballast.write_bytes(b"\0" * (64 << 20))
+    # More than the log's next file needs.
+    ballast.write_bytes(b"\0" * (96 << 20))
     server = start_server(data_dir=small_disk / "data")
     client = MilvusClient(server.uri)
     make(client)

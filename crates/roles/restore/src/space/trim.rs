@@ -176,6 +176,12 @@ impl RestoreService {
         if patience.is_zero() {
             return Ok(());
         }
+        // Any read of the past leaves such a note, which would outlast the operator's command.
+        for note in self.parts.catalog.protected().await? {
+            if note.ts < now && only.is_none_or(|id| id == note.collection) {
+                self.parts.catalog.unprotect(&note).await?;
+            }
+        }
         while self.start_of_window(DEAD_ROWS_MARGIN) <= now
             && self.parts.clock.monotonic() < deadline
         {

@@ -1,0 +1,34 @@
+//! What a store has on the local disk: its objects, or their cache.
+
+use super::{Backing, Store};
+use crate::{cache::Cache, space::Space};
+
+impl Store {
+    /// Whether objects are files on a local disk.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        matches!(self.backing, Backing::Local { .. })
+    }
+
+    /// What the roles of this process know about the store's space.
+    #[must_use]
+    pub fn space(&self) -> &Space {
+        &self.space
+    }
+
+    pub(crate) fn cache(&self) -> Option<&Cache> {
+        match &self.backing {
+            Backing::Local { .. } => None,
+            Backing::Remote { cache, .. } => cache.as_ref(),
+        }
+    }
+
+    /// Size of the local cache in bytes. `None` if objects are local files, which need none.
+    #[must_use]
+    pub fn cache_bytes_max(&self) -> Option<u64> {
+        match &self.backing {
+            Backing::Local { .. } => None,
+            Backing::Remote { cache, .. } => cache.as_ref().map(Cache::bytes_max),
+        }
+    }
+}
