@@ -51,7 +51,7 @@ pub(crate) fn runs(
         match part.rows {
             None => {}
             Some(Rows::Logged(rows)) => {
-                inserts.push(run(Content::Rows(part.partition, rows.clone())))
+                inserts.push(run(Content::Rows(part.partition, rows.clone())));
             }
             Some(Rows::Imported(import)) => {
                 for segment in &import.segments {

@@ -429,7 +429,7 @@ impl World {
             }
             Message::Refused(rank) => self.tell(site, rank),
             Message::Checked(began, is_healthy) => {
-                self.processes[process].machine.checked(began, is_healthy)
+                self.processes[process].machine.checked(began, is_healthy);
             }
             Message::Publish { over, value } => {
                 if self.witness.version == over {

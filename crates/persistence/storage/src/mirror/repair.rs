@@ -33,7 +33,7 @@ impl Mirror {
             match self.load(&name).await {
                 Ok(_) | Err(StorageError::NotFound { .. }) => {}
                 Err(error @ StorageError::Damaged { .. }) => {
-                    damaged.push((name.to_string(), error.to_string()))
+                    damaged.push((name.to_string(), error.to_string()));
                 }
                 Err(error) => return Err(error),
             }

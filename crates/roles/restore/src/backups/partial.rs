@@ -49,7 +49,7 @@ impl RestoreService {
             match verifier.verify_export(&mut collection).await {
                 Ok(()) => state.collections.push(collection),
                 Err(failure) => {
-                    left_out.push(leave_out(&state.databases, &collection.meta, failure)?)
+                    left_out.push(leave_out(&state.databases, &collection.meta, failure)?);
                 }
             }
         }

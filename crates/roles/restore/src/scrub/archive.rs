@@ -50,7 +50,7 @@ impl Pass<'_> {
                 // It was combined with others, or leaves a gap.
                 Err(StorageError::NotFound { .. }) => {}
                 Err(error @ StorageError::Damaged { .. }) => {
-                    damaged.push((file, error.to_string()))
+                    damaged.push((file, error.to_string()));
                 }
                 read => add_imported(&read?, imported)?,
             }

@@ -279,7 +279,7 @@ impl RestoreService {
                     if busy.code == Code::RateLimited
                         && self.parts.clock.monotonic() < deadline =>
                 {
-                    sleep(POLL).await
+                    sleep(POLL).await;
                 }
                 Ok(done) if done.waiting > 0 && !has_waited => {
                     has_waited = true;

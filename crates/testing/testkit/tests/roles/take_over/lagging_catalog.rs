@@ -1,5 +1,7 @@
 //! An owner or a standby whose catalog is behind that of the proxy.
 
+#![expect(clippy::unwrap_used, reason = "tests")]
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
