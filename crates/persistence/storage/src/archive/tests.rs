@@ -65,6 +65,7 @@ async fn objects(archive: &Archive) -> Vec<String> {
         Kind::Records { first, last, .. } => format!("{era}/{first}-{last}"),
         Kind::Mark(lsn) => format!("{era}/flushed.{lsn}"),
         Kind::Fork { parent, last } => format!("{era}/fork.{parent}.{last}"),
+        Kind::Filtered { first, last, .. } => format!("{era}/{first}-{last}.filtered"),
     });
     let mut short: Vec<String> = short.collect();
     short.sort();
