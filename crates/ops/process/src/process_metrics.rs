@@ -183,6 +183,7 @@ mod tests {
         let shown = shown();
         // These are created in other crates.
         let elsewhere = [
+            "holdfast_history_trims_total",
             "holdfast_runtime_memory_refusals_total",
             "holdfast_second_bucket_gaps_total",
             "holdfast_wal_rejected_records_total",
