@@ -349,7 +349,10 @@ async fn a_collection_that_has_not_arrived_is_refused_and_holds_up_no_other() {
     world.check_problem(&format!("{file} is damaged"));
     world.stop().await;
     assert!(!world.has(&file).await);
-    assert_eq!(objects(&world.server.second, "history").await, []);
+    // The intact collection has a past there.
+    let history = objects(&world.server.second, "history").await;
+    let kinds = Vec::from_iter(history.iter().map(|it| it.location.extension()));
+    assert_eq!(kinds, [Some("base")]);
     let found = world.bootstrap().await;
     assert!(matches!(found["default.books"], Completeness::UpTo { .. }));
     let refused = format!("{:?}", found["default.torn"]);
