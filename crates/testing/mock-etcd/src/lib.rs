@@ -1,0 +1,1 @@
+//! A mock of etcd's gRPC API, with faults.

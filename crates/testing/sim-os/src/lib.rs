@@ -1,0 +1,1 @@
+//! A simulated operating system: threads, time, network and disks under one seed.
