@@ -121,6 +121,9 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("admin", "*"),
     ("process", "*"),
     ("holdfast", "*"),
+    // Servers for tests. They share no code with the product.
+    ("mock-etcd", ""),
+    ("mock-s3", ""),
     // Drills with real processes. Nothing depends on it. A separate crate so that fault injection
     // is never part of the product.
     ("drill", "types runtime proto meta meta-etcd members wal-protocol wal quorum-wal log-store \
