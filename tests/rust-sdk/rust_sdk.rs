@@ -1,4 +1,4 @@
-//! Tests the built binary with the Rust SDK of Milvus.
+//! Tests the binary in `HOLDFAST_BIN` with the Rust SDK of Milvus.
 
 use std::{
     collections::HashMap,
@@ -26,7 +26,8 @@ struct Server {
 impl Server {
     fn start() -> Self {
         let data = tempfile::tempdir().expect("a temporary directory");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+        let binary = std::env::var_os("HOLDFAST_BIN").expect("HOLDFAST_BIN names the server");
+        let mut command = Command::new(binary);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("HOLDFAST_")) {
             command.env_remove(name);
         }
