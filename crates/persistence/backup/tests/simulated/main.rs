@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod bucket;
+mod folders;
 mod world;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

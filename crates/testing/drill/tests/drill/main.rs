@@ -1,11 +1,12 @@
-//! Runs one drill. The test counts as ignored if etcd or the built server is missing. The other
+//! Runs two drills. They count as ignored if etcd or the built server is missing. The other
 //! drills need the machine for themselves: see `scripts/test`.
 
-use std::process::ExitCode;
+use std::{process::ExitCode, time::Duration};
 
 use holdfast_drill::{
     drills,
     programs::{built_binary, holdfast_binary},
+    quorum_log::faults,
     testbed::{self, Plan},
 };
 use holdfast_meta_etcd::testing;
@@ -17,12 +18,13 @@ fn main() -> ExitCode {
     let ready = testing::program().is_some() && programs.iter().all(Result::is_ok);
     if !ready {
         eprintln!(
-            "etcd or the holdfast binary is missing: the drill is IGNORED. Install the package etcd-server, and build \
+            "etcd or the holdfast binary is missing: the drills are IGNORED. Install the package etcd-server, and build \
              holdfast or name it in HOLDFAST_BIN."
         );
     }
     let drill = Trial::test("nothing_is_lost_with_a_log_node", drill).with_ignored_flag(!ready);
-    libtest_mimic::run(&arguments, vec![drill]).exit_code()
+    let log = Trial::test("nothing_is_lost_under_faults", log_faults).with_ignored_flag(!ready);
+    libtest_mimic::run(&arguments, vec![drill, log]).exit_code()
 }
 
 fn drill() -> Result<(), Failed> {
@@ -39,5 +41,28 @@ fn drill() -> Result<(), Failed> {
     match outcome.violations.counts.is_empty() && outcome.figures.len() == 1 {
         true => Ok(()),
         false => Err(format!("{:#}", outcome.to_json()).into()),
+    }
+}
+
+/// A short run of the quorum log alone, with every fault that this machine allows.
+fn log_faults() -> Result<(), Failed> {
+    let plan = faults::Plan {
+        time: Duration::from_secs(45),
+        seed: 1,
+        nodes: 4,
+        logs: 2,
+        rate: 20,
+        plain: false,
+        dir: None,
+        keep: false,
+        only: Vec::new(),
+    };
+    let runtime = tokio::runtime::Runtime::new()?;
+    let report = runtime.block_on(faults::run(&plan));
+    let report = report.map_err(|e| format!("{e:#}"))?;
+    eprint!("{}", report.to_table());
+    match report.is_clean() && report.counts.acked > 0 {
+        true => Ok(()),
+        false => Err(format!("{:#}", report.to_json()).into()),
     }
 }

@@ -1,7 +1,5 @@
 //! Making, sharing, damaging, deleting and restoring backups of a store with made-up files.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
-
 use std::{
     fs,
     path::{Path, PathBuf},
