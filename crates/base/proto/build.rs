@@ -49,15 +49,16 @@ fn main() -> Result<(), Box<dyn Error>> {
             prepare_calls_between_roles(&mut set);
         }
         // The server of the public API measures its requests before they are decoded.
-        let codec = match descriptor {
-            "public.bin" => "crate::codec::SizedCodec",
-            _ => "crate::codec::BoundedCodec",
+        let (codec, decode) = match descriptor {
+            "public.bin" => ("crate::codec::SizedCodec", "crate::codec::decode"),
+            _ => ("crate::codec::BoundedCodec", "crate::codec::decode_bounded"),
         };
         tonic_prost_build::configure()
             .build_client(true)
             // The generated `connect` would collide with the RPC of that name in the public API.
             .build_transport(false)
             .codec_path(codec)
+            .share_unary_code("crate::unary", decode)
             .bytes(".")
             .extern_path(
                 ".milvus.proto.schema.FloatArray",

@@ -327,10 +327,6 @@ fn serve_roles(
     let catalog = Arc::clone(&roles.admin.reporter.catalog);
     let routes = rpc::routes(roles.services.clone(), cluster, catalog);
     let server = rpc::server().add_routes(routes);
-    let stopping = shutdown.clone();
-    shutdown.spawn(async move {
-        server
-            .serve_with_incoming_shutdown(listener, async move { stopping.triggered().await })
-            .await
-    })
+    let stop = Box::pin(shutdown.token().cancelled_owned());
+    shutdown.spawn(listener.serve(server, stop))
 }

@@ -94,15 +94,24 @@ impl Grpc {
     }
 
     /// Sends a request for this caller. Returns the answer as bytes.
-    pub(crate) async fn send<C: Rpc>(
+    pub(crate) fn send<'a, C: Rpc>(
+        &'a self,
+        caller: &'a Caller,
+        request: Encoded<C>,
+    ) -> BoxFuture<'a, Result<Pieces, Refusal>> {
+        Box::pin(self.exchange(caller, C::NAME, request.bytes))
+    }
+
+    async fn exchange(
         &self,
         caller: &Caller,
-        request: Encoded<C>,
+        name: &str,
+        request: Bytes,
     ) -> Result<Pieces, Refusal> {
-        let mut call = http::Request::new(Body::new(axum::body::Body::from(request.bytes)));
+        let mut call = http::Request::new(Body::new(axum::body::Body::from(request)));
         *call.method_mut() = http::Method::POST;
         *call.version_mut() = http::Version::HTTP_2;
-        *call.uri_mut() = http::Uri::try_from(format!("{SERVICE}{}", C::NAME))
+        *call.uri_mut() = http::Uri::try_from(format!("{SERVICE}{name}"))
             .expect("names of calls are valid in a path");
         *call.headers_mut() = caller.headers.clone();
         *call.extensions_mut() = caller.extensions.clone();

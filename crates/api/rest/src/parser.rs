@@ -44,28 +44,7 @@ impl<'de> Deserializer<'de> for Text<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Refusal> {
-        let (mut members, mut count) = (Vec::<(Cow<'de, str>, &'de str)>::new(), 0);
-        json::each_member(self.0, |key, value| {
-            count += 1;
-            if count > KEYS_MAX {
-                return Err(Refusal::invalid(format!(
-                    "an object has more than {KEYS_MAX} keys"
-                )));
-            }
-            if value == "null" {
-                return Ok(());
-            }
-            let Some(field) = fields.iter().find(|field| keys::is_same(field, &key)) else {
-                return keys::check_unused(&key, value, fields);
-            };
-            // The type refuses a key that is repeated with a different value.
-            let member = (Cow::Borrowed(*field), value);
-            if !members.contains(&member) {
-                members.push(member);
-            }
-            Ok(())
-        })?;
-        visitor.visit_map(Members::new(members))
+        visitor.visit_map(Members::of_struct(self.0, fields)?)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
@@ -121,6 +100,32 @@ struct Members<'de> {
 }
 
 impl<'de> Members<'de> {
+    /// The members of an object that are among these fields.
+    fn of_struct(text: &'de str, fields: &'static [&'static str]) -> Result<Self, Refusal> {
+        let (mut members, mut count) = (Vec::<(Cow<'de, str>, &'de str)>::new(), 0);
+        json::each_member(text, |key, value| {
+            count += 1;
+            if count > KEYS_MAX {
+                return Err(Refusal::invalid(format!(
+                    "an object has more than {KEYS_MAX} keys"
+                )));
+            }
+            if value == "null" {
+                return Ok(());
+            }
+            let Some(field) = fields.iter().find(|field| keys::is_same(field, &key)) else {
+                return keys::check_unused(&key, value, fields);
+            };
+            // The type refuses a key that is repeated with a different value.
+            let member = (Cow::Borrowed(*field), value);
+            if !members.contains(&member) {
+                members.push(member);
+            }
+            Ok(())
+        })?;
+        Ok(Self::new(members))
+    }
+
     fn new(members: Vec<(Cow<'de, str>, &'de str)>) -> Self {
         Self {
             left: members.into_iter(),

@@ -2,7 +2,7 @@
 
 use std::{iter, marker::PhantomData};
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use holdfast_types::limits::MAX_NODE_MESSAGE_BYTES;
 use prost::Message;
 use tonic::{
@@ -15,6 +15,33 @@ use crate::decoded_size::Measured;
 
 /// Maximum memory of a decoded message between processes.
 const DECODED_BYTES_MAX: u64 = 4 * MAX_NODE_MESSAGE_BYTES as u64;
+
+/// Decodes a message, as [`SizedCodec`] does.
+///
+/// # Errors
+/// The bytes are not such a message.
+pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
+    M::decode(bytes).map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Decodes a message, as [`BoundedCodec`] does.
+///
+/// # Errors
+/// The bytes are not such a message, or it would take too much memory.
+pub fn decode_bounded<M: Message + Measured + Default>(bytes: Bytes) -> Result<M, Status> {
+    check_size::<M>(&bytes)?;
+    decode(bytes)
+}
+
+fn check_size<M: Measured>(encoded: &[u8]) -> Result<(), Status> {
+    let bytes = M::TYPE.decoded_bytes(iter::once(encoded), DECODED_BYTES_MAX);
+    if bytes > DECODED_BYTES_MAX {
+        return Err(Status::out_of_range(format!(
+            "decoded, the message takes more than the {DECODED_BYTES_MAX} bytes of memory that one between processes can have: send fewer elements at a time"
+        )));
+    }
+    Ok(())
+}
 
 /// Like [`tonic_prost::ProstCodec`], but reserves memory for a message before it is encoded.
 /// Otherwise the buffer grows by doubling and copies its contents each time, which took a tenth of
@@ -87,12 +114,7 @@ impl<U: Message + Measured + Default> Decoder for BoundedDecoder<U> {
     type Error = Status;
 
     fn decode(&mut self, buf: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        let bytes = U::TYPE.decoded_bytes(iter::once(buf.chunk()), DECODED_BYTES_MAX);
-        if bytes > DECODED_BYTES_MAX {
-            return Err(Status::out_of_range(format!(
-                "decoded, the message takes more than the {DECODED_BYTES_MAX} bytes of memory that one between processes can have: send fewer elements at a time"
-            )));
-        }
+        check_size::<U>(buf.chunk())?;
         self.0.decode(buf)
     }
 }

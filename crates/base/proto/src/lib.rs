@@ -8,6 +8,7 @@
 //! | [`admin`]       | generated: calls of operators                           |
 //! | [`descriptor`]  | descriptor of the public API: reflection, names of RPCs |
 //! | [`codec`]       | the codec of gRPC messages                              |
+//! | [`unary`]       | one copy of tonic's code for all unary calls            |
 //! | [`decoded_size`] | the memory that a request takes once it is decoded     |
 //! | [`status`]      | errors as clients see them                              |
 //! | [`schema`]      | collection schemas, checked                             |
@@ -42,6 +43,7 @@ pub mod placeholder;
 pub mod schema;
 pub mod status;
 pub mod template;
+pub mod unary;
 
 #[cfg(test)]
 mod testing;

@@ -65,6 +65,8 @@ pub struct CpuPool {
     in_place_from: AtomicU64,
 }
 
+type AnyJob = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
+
 impl CpuPool {
     /// Starts `threads` threads (at least one).
     ///
@@ -94,6 +96,12 @@ impl CpuPool {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Cancelled> {
+        let done = self.run_any(Box::new(move || Box::new(job()))).await?;
+        Ok(*done.downcast().expect("a job returns its own type"))
+    }
+
+    /// Not generic, because there are hundreds of types of jobs.
+    async fn run_any(&self, job: AnyJob) -> Result<Box<dyn Any + Send>, Cancelled> {
         let pending = Pending::new();
         let slot = Arc::clone(&self.free_slots)
             .acquire_owned()

@@ -62,6 +62,8 @@ impl Shutdown {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
+        // Otherwise tokio's task code is compiled for each caller.
+        let task: std::pin::Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(task);
         self.tasks.spawn(task)
     }
 

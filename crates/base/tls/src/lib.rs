@@ -6,6 +6,7 @@
 //! | [`options`]      | settings: [`Options`] for clients, [`PeerOptions`] between nodes   |
 //! | [`certificates`] | [`Certificates`]: what the files say, and what follows from it     |
 //! | [`listener`]     | [`Listener`]: a port that accepts connections                      |
+//! | `serve`          | the HTTP server behind a port                                      |
 //! | [`connector`]    | [`Connector`]: connections to other processes of the cluster       |
 //! | [`connection`]   | [`Connection`]: the bytes of one connection                        |
 //! | [`status`]       | short requests of an operator to the HTTP port of a process        |
@@ -18,6 +19,7 @@ pub mod dev;
 pub mod listener;
 mod opening;
 pub mod options;
+mod serve;
 pub mod status;
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::{io, path::Path};
 use prost_types::FileDescriptorSet;
 use tonic_build::CodeGenBuilder;
 
-use crate::service::Generator;
+use crate::service::{Generator, SharedUnary};
 
 /// What is generated, and how.
 #[derive(Clone, Debug)]
@@ -14,6 +14,7 @@ pub struct Builder {
     servers: bool,
     transport: bool,
     codec: String,
+    unary: Option<SharedUnary>,
     bytes: Vec<String>,
     extern_paths: Vec<(String, String)>,
 }
@@ -26,6 +27,7 @@ pub fn configure() -> Builder {
         servers: true,
         transport: true,
         codec: "tonic_prost::ProstCodec".to_owned(),
+        unary: None,
         bytes: Vec::new(),
         extern_paths: Vec::new(),
     }
@@ -57,6 +59,14 @@ impl Builder {
     #[must_use]
     pub fn codec_path(mut self, path: impl Into<String>) -> Self {
         self.codec = path.into();
+        self
+    }
+
+    /// Makes unary calls go through `module`, which is `holdfast_proto::unary`, and decode their
+    /// messages with the function `decode`. The published crate has no such setting.
+    #[must_use]
+    pub fn share_unary_code(mut self, module: &'static str, decode: &'static str) -> Self {
+        self.unary = Some(SharedUnary { module, decode });
         self
     }
 
@@ -104,6 +114,7 @@ impl Builder {
                 clients: self.clients,
                 servers: self.servers,
                 codec: self.codec,
+                unary: self.unary,
                 code,
             }))
             .compile_fds(files)

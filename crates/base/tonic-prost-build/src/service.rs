@@ -9,15 +9,48 @@ pub(crate) struct Generator {
     pub(crate) servers: bool,
     /// The path of the codec's type.
     pub(crate) codec: String,
+    pub(crate) unary: Option<SharedUnary>,
     pub(crate) code: CodeGenBuilder,
+}
+
+/// The paths of the code that all unary calls share.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SharedUnary {
+    pub(crate) module: &'static str,
+    pub(crate) decode: &'static str,
+}
+
+impl Generator {
+    fn codec_of(&self, call: &prost_build::Method) -> String {
+        match self.unary {
+            Some(unary) if !call.client_streaming && !call.server_streaming => {
+                format!("{}::AnyCodec", unary.module)
+            }
+            _ => self.codec.clone(),
+        }
+    }
+
+    /// tonic has no hook for this. If it changes these two expressions, its messages don't fit the
+    /// codec, and the generated code does not compile.
+    fn text(&self, code: &TokenStream) -> String {
+        let text = code.to_string();
+        let Some(SharedUnary { module, decode }) = self.unary else {
+            return text;
+        };
+        let request = format!("req.map({module}::Outgoing::new)");
+        let call = format!("{module}::call(&mut self.inner, {request}, path, codec, {decode})");
+        let serve = format!("grpc.unary({module}::Handler::new(method, {decode}), req)");
+        text.replace("self . inner . unary (req , path , codec)", &call)
+            .replace("grpc . unary (method , req)", &serve)
+    }
 }
 
 impl prost_build::ServiceGenerator for Generator {
     fn generate(&mut self, mut service: prost_build::Service, module: &mut String) {
         let calls = std::mem::take(&mut service.methods);
         let calls = calls.into_iter().map(|call| Call {
+            codec: self.codec_of(&call),
             call,
-            codec: self.codec.clone(),
         });
         let service = Service {
             calls: calls.collect(),
@@ -25,10 +58,10 @@ impl prost_build::ServiceGenerator for Generator {
         };
         // Both are written into modules of their own, next to the messages.
         if self.clients {
-            *module += &self.code.generate_client(&service, "super").to_string();
+            *module += &self.text(&self.code.generate_client(&service, "super"));
         }
         if self.servers {
-            *module += &self.code.generate_server(&service, "super").to_string();
+            *module += &self.text(&self.code.generate_server(&service, "super"));
         }
     }
 }

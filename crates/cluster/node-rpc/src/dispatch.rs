@@ -9,17 +9,25 @@ use std::{
 
 use futures::{FutureExt, future::BoxFuture};
 use holdfast_node_api::calls::{Call, Calls, Handle, Service, Visit};
-use holdfast_proto::codec::BoundedCodec;
+use holdfast_proto::{
+    codec::decode_bounded,
+    unary::{AnyCodec, Outgoing},
+};
 use tonic::{
     Request, Status,
     body::Body,
+    codegen::Bytes,
     server::{Grpc, NamedService},
 };
 
-use crate::{codec::WireMessage, limits::MESSAGE_BYTES_MAX, services::Gate};
+use crate::{
+    codec::WireMessage,
+    limits::MESSAGE_BYTES_MAX,
+    services::{Begin, Gate, Work},
+};
 
-type Handler<S> =
-    fn(Arc<S>, Arc<Gate>, http::Request<Body>) -> BoxFuture<'static, http::Response<Body>>;
+/// Decodes a request.
+type Handler<S> = fn(Arc<S>, Bytes) -> Result<Begin, Status>;
 
 /// The handlers of a service, by the names of its calls.
 pub(crate) struct Handlers<S: ?Sized>(HashMap<&'static str, Handler<S>>);
@@ -30,19 +38,20 @@ where
     C::Answer: WireMessage<Wire = C::WireAnswer>,
 {
     fn visit(&mut self) {
-        self.0.insert(C::NAME, |service, gate, request| {
-            let method = tower::service_fn(move |request: Request<C::WireRequest>| {
-                let (service, gate) = (Arc::clone(&service), Arc::clone(&gate));
-                async move {
-                    let work = |question: C::Request| S::handle(&service, question);
-                    gate.answer(request, work).await
-                }
-                .boxed()
-            });
-            let mut grpc = Grpc::new(BoundedCodec::<C::WireAnswer, C::WireRequest>::default())
-                .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                .max_encoding_message_size(MESSAGE_BYTES_MAX);
-            async move { grpc.unary(method, request).await }.boxed()
+        self.0.insert(C::NAME, |service, bytes| {
+            let message: C::WireRequest = decode_bounded(bytes)?;
+            Ok(Box::new(move || {
+                let question = C::Request::from_wire(message)?;
+                let (only, explanation) = (question.only_collection(), question.explanation());
+                let answer = async move {
+                    let answer = S::handle(&service, question).await?;
+                    Ok(Outgoing::new(answer.into_answer(explanation.as_ref())?))
+                };
+                Ok(Work {
+                    only,
+                    answer: answer.boxed(),
+                })
+            }))
         });
     }
 }
@@ -80,7 +89,7 @@ impl<S: Service + ?Sized> NamedService for Dispatcher<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S: ?Sized> tower::Service<http::Request<Body>> for Dispatcher<S> {
+impl<S: ?Sized + Send + Sync + 'static> tower::Service<http::Request<Body>> for Dispatcher<S> {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
@@ -96,6 +105,14 @@ impl<S: ?Sized> tower::Service<http::Request<Body>> for Dispatcher<S> {
             return std::future::ready(Ok(unknown.into_http())).boxed();
         };
         let (service, gate) = (Arc::clone(&self.service), Arc::clone(&self.gate));
-        handler(service, gate, request).map(Ok).boxed()
+        let method = tower::service_fn(move |request: Request<Bytes>| {
+            let (metadata, _, bytes) = request.into_parts();
+            let (begin, gate) = (handler(Arc::clone(&service), bytes), Arc::clone(&gate));
+            async move { gate.answer(&metadata, begin?).await }.boxed()
+        });
+        let mut grpc = Grpc::new(AnyCodec::default())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        async move { Ok(grpc.unary(method, request).await) }.boxed()
     }
 }

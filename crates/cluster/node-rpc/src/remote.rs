@@ -12,14 +12,17 @@ use holdfast_node_api::{
     Coordinator, NodeClients, QueryNode, StreamNode, Topology, Worker,
     calls::{Call, Handle, Idempotency, Service},
 };
-use holdfast_proto::{codec::BoundedCodec, decoded_size::Measured};
+use holdfast_proto::{
+    codec::decode_bounded,
+    decoded_size::Measured,
+    unary::{AnyCodec, Outgoing},
+};
 use holdfast_runtime::{blocking::SHORT_MESSAGE_BYTES_MAX, steady_clock::Reading, trace_context};
 use holdfast_tls::Connector;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, CollectionId, Failure};
 use holdfast_wal_protocol::messages::ClusterId;
-use prost::Message;
 use tokio::time::Instant;
-use tonic::{Request, client::Grpc};
+use tonic::{Request, Status, client::Grpc, codegen::Bytes};
 
 use crate::{
     catalog_sync::CatalogSync,
@@ -203,12 +206,31 @@ impl Peer {
         Q: WireMessage<Wire: 'static>,
         A: WireMessage<Wire: Measured + 'static>,
     {
-        let path = http::uri::PathAndQuery::try_from(path)
-            .map_err(|error| Failure::internal(format!("the path of a call: {error}")))?;
         let only_reads = idempotency == Idempotency::NoSideEffects;
         let (only, explanation) = (question.only_collection(), question.explanation());
-        let message = question.into_wire()?;
-        let bytes = message.encoded_len();
+        let message = Outgoing::new(question.into_wire()?);
+        let answer = self.exchange(path, only_reads, only, message).await?;
+        let answer = decode_bounded(answer).map_err(|status| self.broken(!only_reads, &status))?;
+        A::from_answer(answer, explanation.as_ref()).map_err(|malformed| {
+            let code = match only_reads {
+                true => Code::Internal,
+                false => Code::OutcomeUnknown,
+            };
+            self.failure(code, format_args!("its answer is malformed: {malformed}"))
+        })
+    }
+
+    /// The part of a call that does not depend on its types.
+    async fn exchange(
+        &self,
+        path: String,
+        only_reads: bool,
+        only: Option<CollectionId>,
+        message: Outgoing,
+    ) -> Result<Bytes, Failure> {
+        let path = http::uri::PathAndQuery::try_from(path)
+            .map_err(|error| Failure::internal(format!("the path of a call: {error}")))?;
+        let bytes = message.bytes();
         if bytes > MESSAGE_BYTES_MAX {
             return Err(Failure::invalid(format!(
                 "the request takes {bytes} bytes between nodes, more than the maximum of {MESSAGE_BYTES_MAX}"
@@ -235,8 +257,7 @@ impl Peer {
         let mut grpc = Grpc::with_origin(call, origin())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let codec = BoundedCodec::<Q::Wire, A::Wire>::default();
-        let answer = grpc.unary(request, path, codec).await;
+        let answer = grpc.unary(request, path, AnyCodec::default()).await;
 
         let metadata = match &answer {
             Ok(response) => response.metadata(),
@@ -247,15 +268,7 @@ impl Peer {
             tracing::debug!(node = &*self.address, %behind, "using an answer although this node's catalog is behind");
         }
         match answer {
-            Ok(response) => {
-                A::from_answer(response.into_inner(), explanation.as_ref()).map_err(|malformed| {
-                    let code = match only_reads {
-                        true => Code::Internal,
-                        false => Code::OutcomeUnknown,
-                    };
-                    self.failure(code, format_args!("its answer is malformed: {malformed}"))
-                })
-            }
+            Ok(response) => Ok(response.into_inner()),
             Err(status) => Err(match from_status(&status) {
                 Some(failure) if only_reads && is_too_new(&failure) => {
                     let why = failure.message;
@@ -270,16 +283,18 @@ impl Peer {
                     };
                     self.failure(Code::Unavailable, format_args!("{why}"))
                 }
-                None => {
-                    let begun = sent.load(Ordering::Acquire);
-                    let code = match begun && !only_reads {
-                        true => Code::OutcomeUnknown,
-                        false => Code::Unavailable,
-                    };
-                    self.failure(code, format_args!("{}", status.message()))
-                }
+                None => self.broken(sent.load(Ordering::Acquire) && !only_reads, &status),
             }),
         }
+    }
+
+    /// The failure of a call whose answer did not arrive.
+    fn broken(&self, may_have_effect: bool, status: &Status) -> Failure {
+        let code = match may_have_effect {
+            true => Code::OutcomeUnknown,
+            false => Code::Unavailable,
+        };
+        self.failure(code, format_args!("{}", status.message()))
     }
 
     fn failure(&self, code: Code, why: std::fmt::Arguments<'_>) -> Failure {

@@ -1,21 +1,21 @@
 //! The server: offers the services of this process to others.
 
-use std::{future::Future, sync::Arc};
+use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use holdfast_meta::Catalog;
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
-use holdfast_proto::internal::node::clock_server::ClockServer;
+use holdfast_proto::{internal::node::clock_server::ClockServer, unary::Outgoing};
 use holdfast_runtime::{SteadyClock, trace_context};
-use holdfast_types::Failure;
+use holdfast_types::{CollectionId, Failure};
 use holdfast_wal_protocol::messages::ClusterId;
-use prost::Message;
-use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes, transport::Server};
+use tonic::{Response, Status, metadata::MetadataMap, service::Routes, transport::Server};
 use tracing::Instrument;
 
 use crate::{
     catalog_sync::CatalogSync,
     clock::ClockService,
-    codec::WireMessage,
+    codec::Malformed,
     dispatch::Dispatcher,
     failure::to_status,
     handshake::{self, Handshake},
@@ -88,6 +88,16 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
     routes.routes()
 }
 
+/// Turns a decoded request into its work, once the call has passed the gate.
+pub(crate) type Begin = Box<dyn FnOnce() -> Result<Work, Malformed> + Send>;
+
+/// A call of any type that has not been polled yet.
+pub(crate) struct Work {
+    /// The collection, if the call depends on no other definition.
+    pub(crate) only: Option<CollectionId>,
+    pub(crate) answer: BoxFuture<'static, Result<Outgoing, Failure>>,
+}
+
 /// Checks every call before it reaches the service.
 pub(crate) struct Gate {
     cluster: ClusterId,
@@ -95,24 +105,14 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    /// Answers a call with the result of `work`, which is dropped when the caller is gone.
-    pub(crate) async fn answer<Q, A, F>(
+    /// Answers a call. Its work is dropped when the caller is gone.
+    pub(crate) async fn answer(
         &self,
-        request: Request<Q::Wire>,
-        work: impl FnOnce(Q) -> F,
-    ) -> Result<Response<A::Wire>, Status>
-    where
-        Q: WireMessage,
-        A: WireMessage,
-        F: Future<Output = Result<A, Failure>>,
-    {
-        let (metadata, _, message) = request.into_parts();
+        metadata: &MetadataMap,
+        begin: Begin,
+    ) -> Result<Response<Outgoing>, Status> {
         let mut only = None;
-        let answer = self.work(&metadata, message, |question: Q| {
-            only = question.only_collection();
-            work(question)
-        });
-        let answer = answer.await;
+        let answer = self.work(metadata, begin, &mut only).await;
         let mut metadata = MetadataMap::new();
         handshake::write_revision(&mut metadata, self.catalog_sync.revision(only));
         match answer {
@@ -121,29 +121,23 @@ impl Gate {
         }
     }
 
-    async fn work<Q, A, F>(
+    async fn work(
         &self,
         metadata: &MetadataMap,
-        message: Q::Wire,
-        work: impl FnOnce(Q) -> F,
-    ) -> Result<A::Wire, Failure>
-    where
-        Q: WireMessage,
-        A: WireMessage,
-        F: Future<Output = Result<A, Failure>>,
-    {
+        begin: Begin,
+        only: &mut Option<CollectionId>,
+    ) -> Result<Outgoing, Failure> {
         let caller = Handshake::check(metadata, self.cluster)?;
         self.catalog_sync
             .wait_for(handshake::revision(metadata))
             .await?;
-        let question = Q::from_wire(message).map_err(|e| {
+        let work = begin().map_err(|e| {
             Failure::internal(format!("malformed request from {}: {e}", caller.node))
         })?;
         let span = tracing::debug_span!("call", from = caller.node);
-        let explanation = question.explanation();
-        let answer = work(question).instrument(span).await?;
-        let answer = answer.into_answer(explanation.as_ref())?;
-        let bytes = answer.encoded_len();
+        *only = work.only;
+        let answer = work.answer.instrument(span).await?;
+        let bytes = answer.bytes();
         if bytes > MESSAGE_BYTES_MAX {
             return Err(Failure::invalid(format!(
                 "the answer takes {bytes} bytes between nodes, more than the maximum of {MESSAGE_BYTES_MAX}: request less at a time"

@@ -7,9 +7,8 @@ use holdfast_disk::{Disk, RealDisk};
 use holdfast_journal::{ExpectedIdentity, Journal, JournalThread, stored_identity};
 use holdfast_log_maintenance::{Dependencies, Maintenance};
 use holdfast_log_node::{
-    Device, LogNode, Registration, ThreadDevice, detect_old_copy,
-    grpc::{self, Service},
-    keep_registered, register,
+    Device, LogNode, Registration, ThreadDevice, detect_old_copy, grpc::Service, keep_registered,
+    register,
 };
 use holdfast_members::occupant::{Occupant, who_listens};
 use holdfast_meta::{MetaError, MetaStore};
@@ -60,10 +59,10 @@ pub(super) fn serve(
         registering,
         maintenance,
     } = opened;
-    let server = grpc::server().add_service(service.into_server());
+    let server = service.into_router();
     let stopping = shutdown.clone();
     shutdown.spawn(async move {
-        let served = server.serve_with_incoming_shutdown(listener, stopping.triggered());
+        let served = listener.serve(server, Box::pin(stopping.token().cancelled_owned()));
         tokio::select! {
             served = served => Ok(served?),
             // Otherwise the port would stay open and the node registered, but no request would be

@@ -10,8 +10,9 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use holdfast_proto::{
-    codec::SizedCodec,
+    codec::decode,
     milvus::{common::Status, milvus as api},
+    unary::{AnyCodec, Outgoing},
 };
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
@@ -313,6 +314,14 @@ impl Server {
     }
 
     async fn send<C: Call>(&self, message: C) -> Result<C::Answer, tonic::Status> {
+        decode(self.exchange(C::PATH, Outgoing::new(message)).await?)
+    }
+
+    async fn exchange(
+        &self,
+        path: &'static str,
+        message: Outgoing,
+    ) -> Result<tonic::codegen::Bytes, tonic::Status> {
         let mut request = Request::new(message);
         if let Some(login) = &self.login {
             let headers = request.metadata_mut();
@@ -327,8 +336,8 @@ impl Server {
         let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         let ready = grpc.ready().await;
         ready.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-        let path = PathAndQuery::from_static(C::PATH);
-        let codec = SizedCodec::<C, C::Answer>::default();
+        let path = PathAndQuery::from_static(path);
+        let codec = AnyCodec::default();
         Ok(grpc.unary(request, path, codec).await?.into_inner())
     }
 }

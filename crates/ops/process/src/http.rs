@@ -220,12 +220,13 @@ impl Endpoints {
         let app = app.layer(browsers).layer(reading);
         // Uses the same server as the public port, because axum's own waits forever for request
         // headers.
-        Server::builder()
+        let server = Server::builder()
             .accept_http1(true)
             // Without it, the connection of a dead HTTP/2 client would stay open forever.
             .http2_keepalive_interval(Some(Duration::from_secs(30)))
-            .add_routes(app.into())
-            .serve_with_incoming_shutdown(listener, async move { shutdown.triggered().await })
+            .add_routes(app.into());
+        listener
+            .serve(server, Box::pin(shutdown.token().cancelled_owned()))
             .await
     }
 }

@@ -58,12 +58,8 @@ pub async fn serve(
         .http2_keepalive_interval(Some(Duration::from_secs(30)))
         .trace_fn(trace_context::server_span)
         .add_routes(routes.into());
-    let stopping = shutdown.clone();
-    let serving = shutdown.spawn(async move {
-        server
-            .serve_with_incoming_shutdown(listener, async move { stopping.triggered().await })
-            .await
-    });
+    let stop = Box::pin(shutdown.token().cancelled_owned());
+    let serving = shutdown.spawn(listener.serve(server, stop));
     Ok((health, serving))
 }
 

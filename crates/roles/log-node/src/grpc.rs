@@ -75,6 +75,12 @@ impl Service {
             .max_decoding_message_size(MAX_NODE_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_NODE_MESSAGE_BYTES)
     }
+
+    /// A server with only this service.
+    #[must_use]
+    pub fn into_router(self) -> tonic::transport::server::Router {
+        server().add_service(self.into_server())
+    }
 }
 
 impl From<Stopped> for Status {

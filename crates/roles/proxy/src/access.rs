@@ -32,6 +32,7 @@ use tonic::{Code, Request, Status, metadata::MetadataMap, transport::server::Tcp
 use crate::{
     Proxy,
     audit::{AuditLog, Class, Names, Pending},
+    call::AnyRequest,
     metrics,
     session::Caller,
 };
@@ -97,22 +98,22 @@ impl Entrance {
 ///
 /// Nobody reads the message of a request that was `cut_off` for lack of memory, so only its sender
 /// is checked.
-pub(crate) async fn admit<T: Needs>(
+pub(crate) async fn admit(
     proxy: &Proxy,
     call: &'static str,
-    request: Request<T>,
+    request: Request<Box<dyn AnyRequest>>,
     cut_off: bool,
-) -> Result<(Caller, T, Option<Pending>), Status> {
+) -> Result<(Caller, Box<dyn AnyRequest>, Option<Pending>), Status> {
     let signed_in = sign_in(proxy, call, request.metadata(), request.extensions());
     let principal = signed_in.await?;
     let (caller, request) = Caller::of(request, principal);
     let peer = caller.peer;
-    let target = request.target();
+    let ((class, privilege), target) = (request.kind(), request.subject());
     let user = caller.principal().name();
     let names = || target.names(&caller);
-    let pending = Pending::of(&proxy.entrance.audit, call, T::CLASS, user, peer, names);
+    let pending = Pending::of(&proxy.entrance.audit, call, class, user, peer, names);
     if !cut_off
-        && let Some(privilege) = T::PRIVILEGE
+        && let Some(privilege) = privilege
         && !target.allows(proxy, &caller, privilege)
     {
         metrics::refused(call, PERMISSION_DENIED);

@@ -19,14 +19,19 @@ use holdfast_meta::topology::{Phase, Topology};
 use holdfast_runtime::{Backoff, MemoryKind, Reservation};
 use holdfast_types::{Code, Failure};
 use parking_lot::Mutex;
-use prost::Message;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
 use tonic::{metadata::MetadataMap, transport::Channel};
 
-use crate::{Proxy, access::Needs, limits, reply::Reply, session::Caller};
+use crate::{
+    Proxy,
+    call::{AnyRequest, Replying},
+    limits,
+    reply::{AnyReply, Reply},
+    session::Caller,
+};
 use route::Route;
 use send::Unanswered;
 pub(crate) use send::{Change, NOT_PRIMARY, Origin};
@@ -77,8 +82,8 @@ pub trait Sites: Send + Sync {
 pub(crate) struct Running(Mutex<watch::Sender<()>>);
 
 /// The answer of a call.
-pub(crate) struct Answered<T> {
-    pub(crate) reply: Reply<T>,
+pub(crate) struct Answered {
+    pub(crate) reply: AnyReply,
     /// Whether another site has made it. It may then contain a failure.
     pub(crate) is_forwarded: bool,
     /// For the site that has forwarded the call: the term and the revision that have its change.
@@ -111,42 +116,40 @@ impl Proxy {
     }
 }
 
-/// Answers a call with `function`, or with the answer of another site.
-pub(crate) async fn run<Q, T, R, F>(
+/// Answers a call with `handler`, or with the answer of another site.
+pub(crate) async fn run<'h>(
     proxy: &Proxy,
     call: &'static str,
     caller: &Caller,
     origin: Option<Box<Origin>>,
-    mut request: Q,
-    function: impl Fn(Q) -> F,
-) -> Result<Answered<T>, Failure>
-where
-    Q: Needs + Message + Default,
-    T: Default,
-    R: Into<Reply<T>>,
-    F: Future<Output = Result<R, Failure>>,
-{
+    mut request: Box<dyn AnyRequest>,
+    handler: &(dyn Fn(Box<dyn AnyRequest>) -> Replying<'h> + Sync),
+) -> Result<Answered, Failure> {
     let mut attempts = origin.and_then(|origin| {
-        let route = Route::of(&proxy.snapshot(), call, caller, Q::CLASS, &request.target())?;
-        let bytes = request.encode_to_vec().into();
-        Some(Box::new(Attempts::new(proxy, call, *origin, route, bytes)))
+        let (class, _) = request.kind();
+        let route = Route::of(&proxy.snapshot(), call, caller, class, &request.subject())?;
+        let (bytes, decode) = request.encoded();
+        Some((
+            Box::new(Attempts::new(proxy, call, *origin, route, bytes)),
+            decode,
+        ))
     });
     loop {
         let _running = match &mut attempts {
             None => None,
-            Some(attempts) => match Box::pin(attempts.next()).await? {
+            Some((attempts, _)) => match Box::pin(attempts.next()).await? {
                 Next::RunHere(running) => Some(running),
                 Next::Answer(bytes) => return Ok(forwarded(proxy, bytes)),
             },
         };
         if let denials @ [_, ..] = limits::denial_of(call) {
-            limits::admit_definition(proxy, caller, denials, &request.target())?;
+            limits::admit_definition(proxy, caller, denials, &request.subject())?;
         }
-        let failure = match function(request).await.map(R::into) {
+        let failure = match handler(request).await {
             Err(failure) => failure,
             Ok(reply) => {
                 let change = match &attempts {
-                    Some(attempts) => Box::pin(attempts.change()).await,
+                    Some((attempts, _)) => Box::pin(attempts.change()).await,
                     None => None,
                 };
                 return Ok(Answered {
@@ -157,8 +160,8 @@ where
             }
         };
         match &mut attempts {
-            Some(attempts) if failure.code == Code::NotPrimary => {
-                request = Q::decode(attempts.request.clone())
+            Some((attempts, decode)) if failure.code == Code::NotPrimary => {
+                request = decode(attempts.request.clone())
                     .map_err(|error| Failure::internal(format!("{call}: {error}")))?;
                 attempts.refusal = Some(failure);
             }
@@ -167,11 +170,11 @@ where
     }
 }
 
-fn forwarded<T: Default>(proxy: &Proxy, bytes: Bytes) -> Answered<T> {
+fn forwarded(proxy: &Proxy, bytes: Bytes) -> Answered {
     let memory = proxy.budget.charge(MemoryKind::Query, bytes.len() as u64);
     Answered {
         reply: Reply {
-            message: T::default(),
+            message: Box::new(()),
             encoded: Some((vec![bytes], memory)),
         },
         is_forwarded: true,

@@ -3,25 +3,20 @@
 //! A call reports its failure inside its answer, with gRPC status OK, as Milvus clients expect it.
 //! Calls that are not built report that in the same way.
 
-use std::panic::AssertUnwindSafe;
-
-use futures::{FutureExt, future, stream};
+use futures::{future, stream};
 use holdfast_proto::{
     milvus::{common, feder, milvus, milvus::milvus_service_server::MilvusService},
     status,
 };
 use holdfast_types::{Code, Failure};
-use prost::Message;
-use tonic::{Request, Response, Status, Streaming, metadata::AsciiMetadataValue};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    Proxy, access,
-    answer::CanFail,
-    audit, ddl,
+    Proxy, access, call, ddl,
     ddl::{file_resource, groups},
-    forward::{self, Answered},
-    imports, info, jobs, metered, metrics, read, replication, reply, session, slow, snapshots,
-    write,
+    imports, info, jobs, read, replication,
+    reply::Reply,
+    session, snapshots, write,
 };
 
 /// What a call returns.
@@ -45,46 +40,6 @@ pub(crate) fn known_name(call: &str) -> &'static str {
         .unwrap_or("unknown")
 }
 
-/// Runs a call and puts its outcome into an answer.
-async fn answer_call<T: CanFail + Message + Default>(
-    proxy: &Proxy,
-    rpc: &'static str,
-    event: Option<audit::Pending>,
-    call: impl Future<Output = Result<Answered<T>, Failure>> + Send,
-) -> Answer<T> {
-    let timer = metrics::Call::start(rpc, &*proxy.clock);
-    // A panic fails its own call only. Without an answer the client would retry the call, and panic
-    // again here.
-    let done = AssertUnwindSafe(call).catch_unwind().await;
-    let result = done.unwrap_or_else(|_| Err(Failure::internal(format!("{rpc} panicked"))));
-    let bytes_max = proxy.options.answer_bytes_max;
-    let success = match &result {
-        Ok(answer) if answer.is_forwarded => metrics::FORWARDED,
-        _ => "ok",
-    };
-    let answer = result.and_then(|answer| {
-        let mut response = reply::encode(&proxy.budget, bytes_max, answer.reply)?;
-        if let Some(change) = answer.change {
-            change.put(response.metadata_mut());
-        }
-        Ok(response)
-    });
-    let failure = answer.as_ref().err();
-    let outcome = failure.map_or(success, |failure| failure.code.name());
-    if let Some(event) = event {
-        event.done(outcome);
-    }
-    timer.done(&*proxy.clock, outcome, failure);
-    Ok(answer.unwrap_or_else(|why| {
-        let mut answer = Response::new(T::failed(status::from_failure(&why)));
-        if why.code == Code::NotPrimary {
-            let yes = AsciiMetadataValue::from_static("1");
-            answer.metadata_mut().insert(forward::NOT_PRIMARY, yes);
-        }
-        answer
-    }))
-}
-
 /// The service from a table. Each row has the name of a call, its method, the types of its request
 /// and answer, and the function that answers it.
 macro_rules! service {
@@ -104,28 +59,20 @@ macro_rules! service {
         #[tonic::async_trait]
         impl MilvusService for Proxy {
             $(async fn $method(&self, request: Request<$request>) -> Answer<$answer> {
-                let refused = metered::refused(&request);
-                let (name, cut_off) = (stringify!($call), refused.is_some());
-                let origin = self.origin(request.metadata());
-                let admitted = access::admit(self, name, request, cut_off).await?;
-                let (caller, request, event) = admitted;
-                let names = access::Needs::target(&request).names(&caller);
-                let _stopwatch = slow::Stopwatch::start(self, name, &caller, names);
-                answer_call(self, name, event, async {
-                    let function = |request| $function(self, &caller, request);
-                    match refused {
-                        Some(failure) => Err(failure),
-                        None => forward::run(self, name, &caller, origin, request, function).await,
-                    }
-                })
-                .await
+                let handler: call::Handler = |proxy, caller, request| {
+                    let request: $request = call::typed(request);
+                    Box::pin(async move {
+                        let reply: Reply<$answer> = $function(proxy, caller, request).await?.into();
+                        Ok(reply.erase())
+                    })
+                };
+                let running = call::run(self, stringify!($call), call::erase(request), handler);
+                call::respond(running.await)
             })*
 
             $(async fn $none(&self, request: Request<$asked>) -> Answer<$nothing> {
                 let name = stringify!($not);
-                access::admit_any(self, name, request.metadata(), request.extensions()).await?;
-                let failed = future::err(unbuilt(name));
-                answer_call::<$nothing>(self, name, None, failed).await
+                call::respond(call::refuse(self, name, request.map(drop), unbuilt(name)).await)
             })*
 
             type DumpMessagesStream =
@@ -135,11 +82,10 @@ macro_rules! service {
                 &self,
                 request: Request<milvus::DumpMessagesRequest>,
             ) -> Answer<Self::DumpMessagesStream> {
-                access::admit_any(self, "DumpMessages", request.metadata(), request.extensions()).await?;
-                type Dumped = milvus::DumpMessagesResponse;
-                let failed = future::err(unbuilt("DumpMessages"));
-                let answer = answer_call::<Dumped>(self, "DumpMessages", None, failed).await;
-                Ok(Response::new(stream::once(future::ready(answer.map(Response::into_inner)))))
+                let name = "DumpMessages";
+                let outcome = call::refuse(self, name, request.map(drop), unbuilt(name)).await;
+                let answer = call::respond(outcome)?.into_inner();
+                Ok(Response::new(stream::once(future::ready(Ok(answer)))))
             }
 
             // The answers of these two have no field for a failure.
@@ -148,8 +94,9 @@ macro_rules! service {
                 &self,
                 request: Request<milvus::GetReplicateInfoRequest>,
             ) -> Answer<milvus::GetReplicateInfoResponse> {
-                let (_, request, event) = access::admit(self, "GetReplicateInfo", request, false).await?;
-                jobs::answer(replication::info(self, &request).await, event)
+                let admitted = access::admit(self, "GetReplicateInfo", call::erase(request), false);
+                let (_, request, event) = admitted.await?;
+                jobs::answer(replication::info(self, &call::typed(request)).await, event)
             }
 
             type CreateReplicateStreamStream =
@@ -436,5 +383,7 @@ service! {
     }
 }
 
+#[cfg(test)]
+mod compatibility;
 #[cfg(test)]
 mod tests;

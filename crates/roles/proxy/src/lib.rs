@@ -12,6 +12,7 @@
 //! | [`refusal`] | failures of requests that never reach their call                               |
 //! | [`reply`]   | answers as bytes, with the memory that they take until they are sent           |
 //! | [`grpc`]    | the public service, call by call                                               |
+//! | [`call`]    | what happens around the handler of every call                                  |
 //! | [`forward`] | sends calls on to the primary, and holds them during a switchover              |
 //! | [`replication`] | the sites, as Milvus's clients ask for them                                |
 //! | [`answer`]  | how each answer carries a failure                                              |
@@ -39,6 +40,7 @@ mod access;
 mod answer;
 pub mod audit;
 mod backups;
+mod call;
 mod ddl;
 #[cfg(test)]
 mod fakes;

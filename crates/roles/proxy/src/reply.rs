@@ -38,6 +38,29 @@ impl<T> From<T> for Reply<T> {
     }
 }
 
+/// The answer of any call.
+pub(crate) type AnyReply = Reply<Box<dyn AnyMessage>>;
+
+/// A message whose type is hidden.
+pub(crate) trait AnyMessage: Message {
+    fn append_to(&self, bytes: &mut Vec<u8>);
+}
+
+impl<T: Message> AnyMessage for T {
+    fn append_to(&self, bytes: &mut Vec<u8>) {
+        self.encode_raw(bytes);
+    }
+}
+
+impl<T: Message + 'static> Reply<T> {
+    pub(crate) fn erase(self) -> AnyReply {
+        Reply {
+            message: Box::new(self.message),
+            encoded: self.encoded,
+        }
+    }
+}
+
 #[cfg(test)]
 impl<T: Message + Default> Reply<T> {
     /// The answer as a client decodes it.
@@ -68,11 +91,11 @@ struct Pieces(VecDeque<Bytes>);
 /// library would refuse it with a status on which clients retry the call.
 ///
 /// [`send`] replaces the message with the bytes.
-pub(crate) fn encode<T: Message + Default>(
+pub(crate) fn encode(
     budget: &Arc<MemoryBudget>,
     bytes_max: usize,
-    reply: Reply<T>,
-) -> Result<tonic::Response<T>, Failure> {
+    reply: AnyReply,
+) -> Result<tonic::Response<()>, Failure> {
     let Reply { message, encoded } = reply;
     let (encoded, mut memory) =
         encoded.unwrap_or_else(|| (Vec::new(), budget.charge(MemoryKind::Query, 0)));
@@ -84,9 +107,7 @@ pub(crate) fn encode<T: Message + Default>(
     let mut first = Vec::with_capacity(HEAD_BYTES + own_bytes);
     first.push(0);
     first.extend(length.to_be_bytes());
-    message
-        .encode(&mut first)
-        .map_err(|e| Failure::internal(format!("the answer can't be encoded: {e}")))?;
+    message.append_to(&mut first);
     let pieces = std::iter::once(Bytes::from(first)).chain(encoded);
     let pieces = pieces.map(|bytes| {
         Bytes::from_owner(Accounted {
@@ -95,7 +116,7 @@ pub(crate) fn encode<T: Message + Default>(
         })
     });
     let pieces = Pieces(pieces.collect());
-    let mut response = tonic::Response::new(T::default());
+    let mut response = tonic::Response::new(());
     response.extensions_mut().insert(pieces);
     Ok(response)
 }
@@ -160,7 +181,7 @@ mod tests {
         let budget = MemoryBudget::new(1 << 20);
         let ask = |bytes_max| {
             let reply = Reply::from("twelve bytes".to_owned());
-            encode(&budget, bytes_max, reply).map(drop)
+            encode(&budget, bytes_max, reply.erase()).map(drop)
         };
         assert_eq!(ask(14), Ok(()), "the text, its length and its tag");
         let refused = ask(13).unwrap_err();
@@ -177,7 +198,7 @@ mod tests {
             // The field that the message has, again: the last one counts.
             encoded: Some((vec![Bytes::from_static(b"\x0a\x02"), "bc".into()], reserved)),
         };
-        let response = encode(&budget, 100, reply).unwrap();
+        let response = encode(&budget, 100, reply.erase()).unwrap();
         assert_eq!(budget.used(MemoryKind::Query), 5 + 3 + 4);
         let answer = http::Response::new(Body::empty());
         let (mut parts, body) = answer.into_parts();

@@ -31,9 +31,9 @@ async fn set(proxy: &Proxy, phase: Phase, primary: u32) {
 }
 
 /// An insert that is answered with `function` if it runs here.
-async fn insert<F: Future<Output = Result<common::Status, Failure>>>(
+async fn insert<F: Future<Output = Result<common::Status, Failure>> + Send + 'static>(
     proxy: &Proxy,
-    function: impl Fn(milvus::InsertRequest) -> F,
+    function: impl Fn(milvus::InsertRequest) -> F + Sync,
 ) -> Result<(), Failure> {
     let origin = Some(Box::new(Origin::of(&MetadataMap::new())));
     let request = milvus::InsertRequest {
@@ -41,8 +41,18 @@ async fn insert<F: Future<Output = Result<common::Status, Failure>>>(
         ..Default::default()
     };
     let caller = fakes::caller("");
-    let running =
-        run::<_, common::Status, _, _>(proxy, "Insert", &caller, origin, request, function);
+    let handler = |request| {
+        let answer = function(crate::call::typed(request));
+        async move { Ok(Reply::from(answer.await?).erase()) }.boxed()
+    };
+    let running = run(
+        proxy,
+        "Insert",
+        &caller,
+        origin,
+        Box::new(request),
+        &handler,
+    );
     running.await.map(drop)
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{DataType, Metric};
 
-const PAGE: &str = include_str!("../../../../docs/compatibility.md");
+const PAGE: &str = include_str!("../../../../../docs/compatibility.md");
 const SERVICE: &str = "milvus.proto.milvus.MilvusService/";
 
 /// The page between two headings.
@@ -71,8 +71,8 @@ fn a_call_is_listed_as_working_if_and_only_if_a_function_answers_it() {
         found.map(|(name, ..)| name).collect()
     };
     let set = |names: &[&'static str]| names.iter().copied().collect();
-    assert_eq!(of(false), set(holdfast_proxy::UNBUILT));
-    assert_eq!(of(true), set(holdfast_proxy::BUILT));
+    assert_eq!(of(false), set(crate::UNBUILT));
+    assert_eq!(of(true), set(crate::BUILT));
 }
 
 #[test]

@@ -1,0 +1,162 @@
+//! What happens around the handler of every public call: admission, forwarding, metrics and audit.
+//!
+//! Requests and replies pass through here without their types, so this code is compiled once and
+//! not for each call.
+
+use std::{any::Any, panic::AssertUnwindSafe};
+
+use bytes::Bytes;
+use futures::{FutureExt, future::BoxFuture};
+use holdfast_access::Privilege;
+use holdfast_proto::status;
+use holdfast_types::{Code, Failure};
+use prost::{DecodeError, Message};
+use tonic::{Request, Response, Status, metadata::AsciiMetadataValue};
+
+use crate::{
+    Proxy,
+    access::{self, Needs, Target},
+    answer::CanFail,
+    audit::{self, Class},
+    forward::{self, Answered},
+    metered, metrics,
+    reply::{self, AnyReply},
+    session::Caller,
+    slow,
+};
+
+/// The request of any public call.
+pub(crate) trait AnyRequest: Any + Send + Sync {
+    /// What it does, and the privilege that it needs.
+    fn kind(&self) -> (Class, Option<Privilege>);
+    /// What it is about.
+    fn subject(&self) -> Target<'_>;
+    /// Its bytes, and the function that decodes them.
+    fn encoded(&self) -> (Bytes, Decode);
+}
+
+pub(crate) type Decode = fn(Bytes) -> Result<Box<dyn AnyRequest>, DecodeError>;
+
+impl<Q: Needs + Message + Default + 'static> AnyRequest for Q {
+    fn kind(&self) -> (Class, Option<Privilege>) {
+        (Q::CLASS, Q::PRIVILEGE)
+    }
+
+    fn subject(&self) -> Target<'_> {
+        self.target()
+    }
+
+    fn encoded(&self) -> (Bytes, Decode) {
+        let decode: Decode = |bytes| Ok(Box::new(Q::decode(bytes)?));
+        (self.encode_to_vec().into(), decode)
+    }
+}
+
+/// Answers a request, which it takes back to its type with [`typed`].
+pub(crate) type Handler = for<'a> fn(&'a Proxy, &'a Caller, Box<dyn AnyRequest>) -> Replying<'a>;
+pub(crate) type Replying<'a> = BoxFuture<'a, Result<AnyReply, Failure>>;
+
+/// Hides the type of a request.
+pub(crate) fn erase(request: Request<impl AnyRequest>) -> Request<Box<dyn AnyRequest>> {
+    let (metadata, extensions, message) = request.into_parts();
+    Request::from_parts(metadata, extensions, Box::new(message))
+}
+
+/// The reverse of [`erase`].
+pub(crate) fn typed<Q: AnyRequest>(request: Box<dyn AnyRequest>) -> Q {
+    let request: Box<dyn Any> = request;
+    *request.downcast().expect("a handler gets its own request")
+}
+
+/// A response whose bytes are in its extensions, or a failure for its message. A caller who is not
+/// admitted gets a gRPC status.
+type Outcome = Result<Response<Option<Failure>>, Status>;
+
+/// Admits a call and runs it, here or at another site.
+pub(crate) fn run<'p>(
+    proxy: &'p Proxy,
+    name: &'static str,
+    request: Request<Box<dyn AnyRequest>>,
+    handler: Handler,
+) -> BoxFuture<'p, Outcome> {
+    Box::pin(async move {
+        let refused = metered::refused(&request);
+        let origin = proxy.origin(request.metadata());
+        let admitted = access::admit(proxy, name, request, refused.is_some());
+        let (caller, request, event) = admitted.await?;
+        let names = request.subject().names(&caller);
+        let _stopwatch = slow::Stopwatch::start(proxy, name, &caller, names);
+        let handler = |request| handler(proxy, &caller, request);
+        let call = async {
+            match refused {
+                Some(failure) => Err(failure),
+                None => forward::run(proxy, name, &caller, origin, request, &handler).await,
+            }
+        };
+        Ok(record(proxy, name, event, call).await)
+    })
+}
+
+/// Admits a call that needs no privilege, and fails it.
+pub(crate) fn refuse<'p>(
+    proxy: &'p Proxy,
+    name: &'static str,
+    request: Request<()>,
+    failure: Failure,
+) -> BoxFuture<'p, Outcome> {
+    Box::pin(async move {
+        access::admit_any(proxy, name, request.metadata(), request.extensions()).await?;
+        Ok(record(proxy, name, None, std::future::ready(Err(failure))).await)
+    })
+}
+
+/// Gives an outcome the type of its call's answer.
+pub(crate) fn respond<A: CanFail + Default>(outcome: Outcome) -> Result<Response<A>, Status> {
+    let (metadata, failure, extensions) = outcome?.into_parts();
+    let message = match failure {
+        Some(failure) => A::failed(status::from_failure(&failure)),
+        None => A::default(),
+    };
+    Ok(Response::from_parts(metadata, message, extensions))
+}
+
+/// Runs a call, encodes its answer, and records how it ended.
+async fn record(
+    proxy: &Proxy,
+    rpc: &'static str,
+    event: Option<audit::Pending>,
+    call: impl Future<Output = Result<Answered, Failure>> + Send,
+) -> Response<Option<Failure>> {
+    let timer = metrics::Call::start(rpc, &*proxy.clock);
+    // A panic fails its own call only. Without an answer the client would retry the call, and panic
+    // again here.
+    let done = AssertUnwindSafe(call).catch_unwind().await;
+    let result = done.unwrap_or_else(|_| Err(Failure::internal(format!("{rpc} panicked"))));
+    let bytes_max = proxy.options.answer_bytes_max;
+    let success = match &result {
+        Ok(answer) if answer.is_forwarded => metrics::FORWARDED,
+        _ => "ok",
+    };
+    let answer = result.and_then(|answer| {
+        let mut response = reply::encode(&proxy.budget, bytes_max, answer.reply)?;
+        if let Some(change) = answer.change {
+            change.put(response.metadata_mut());
+        }
+        Ok(response.map(|()| None))
+    });
+    let failure = answer.as_ref().err();
+    let outcome = failure.map_or(success, |failure| failure.code.name());
+    if let Some(event) = event {
+        event.done(outcome);
+    }
+    timer.done(&*proxy.clock, outcome, failure);
+    answer.unwrap_or_else(|why| {
+        let is_not_primary = why.code == Code::NotPrimary;
+        let mut answer = Response::new(Some(why));
+        if is_not_primary {
+            let yes = AsciiMetadataValue::from_static("1");
+            answer.metadata_mut().insert(forward::NOT_PRIMARY, yes);
+        }
+        answer
+    })
+}
