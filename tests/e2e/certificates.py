@@ -1,10 +1,11 @@
-"""Certificates for servers with TLS, as `holdfast certs dev` writes them."""
+"""Certificates for servers with TLS, as `holdfast certs dev` writes them, and the settings that use them."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from server import run_holdfast
+from cluster import Cluster, Etcd
+from server import free_port, run_holdfast
 
 
 def write_certificates(folder: Path) -> Path:
@@ -20,4 +21,56 @@ def client_settings(certs: Path) -> dict[str, str]:
         "HOLDFAST_TLS__CERT_FILE": str(certs / "server.pem"),
         "HOLDFAST_TLS__KEY_FILE": str(certs / "server.key"),
         "HOLDFAST_TLS__CA_FILE": str(certs / "ca.pem"),
+    }
+
+
+class SecureEtcd(Etcd):
+    """etcd that accepts only clients with a certificate."""
+
+    def __init__(self, folder: Path, certs: Path):
+        super().__init__(folder)
+        self.certs = certs
+        self.metrics_port = free_port()
+
+    @property
+    def endpoint(self) -> str:
+        """The address for clients."""
+        return f"https://127.0.0.1:{self.client_port}"
+
+    def launch(self, command: list[str], url: str, answers) -> None:
+        """Adds the certificates. Its health is asked for at a port without TLS."""
+        health = f"http://127.0.0.1:{self.metrics_port}"
+        command = [
+            *command,
+            f"--cert-file={self.certs / 'peer.pem'}",
+            f"--key-file={self.certs / 'peer.key'}",
+            f"--trusted-ca-file={self.certs / 'peer-ca.pem'}",
+            "--client-cert-auth",
+            f"--listen-metrics-urls={health}",
+        ]
+        super().launch(command, health + "/health", answers)
+
+
+def secure(cluster: Cluster, certs: Path, password: str) -> None:
+    """Gives the cluster an etcd with TLS, and its nodes authentication and certificates for all but their own calls."""
+    cluster.etcd = SecureEtcd(cluster.folder, certs)
+    for node in cluster.nodes:
+        node.etcd = cluster.etcd.endpoint
+        node.scheme = "https"
+        node.env |= client_settings(certs) | {
+            "HOLDFAST_AUTH__ENABLED": "true",
+            "HOLDFAST_AUTH__ROOT_PASSWORD": password,
+            "HOLDFAST_ETCD__TLS__CA_FILE": str(certs / "peer-ca.pem"),
+            "HOLDFAST_ETCD__TLS__CERT_FILE": str(certs / "peer.pem"),
+            "HOLDFAST_ETCD__TLS__KEY_FILE": str(certs / "peer.key"),
+        }
+
+
+def peer_settings(certs: Path, mode: str) -> dict[str, str]:
+    """The settings of mutual TLS between processes."""
+    return {
+        "HOLDFAST_PEER_TLS__CERT_FILE": str(certs / "peer.pem"),
+        "HOLDFAST_PEER_TLS__KEY_FILE": str(certs / "peer.key"),
+        "HOLDFAST_PEER_TLS__CA_FILE": str(certs / "peer-ca.pem"),
+        "HOLDFAST_PEER_TLS__MODE": mode,
     }

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import grpc
 import numpy as np
 from channel import open_channel
-from pymilvus import DataType, MilvusException
+from pymilvus import DataType, MilvusClient, MilvusException
 from pymilvus.grpc_gen import common_pb2, milvus_pb2, milvus_pb2_grpc, schema_pb2
 from regions import TIMEOUT, Site
 
@@ -106,17 +106,26 @@ class Ledger:
 
         return step
 
+    def delete_oldest(self, client: MilvusClient, keep: int) -> None:
+        """Deletes whole writes until about this many rows are left. Nobody may write meanwhile."""
+        self.writes = [write for write in self.writes if write.keys.stop > self._next_key - keep]
+        first = min(write.keys.start for write in self.writes)
+        self.failures = [(keys, why) for keys, why in self.failures if keys.start >= first]
+        client.delete(COLLECTION, filter=f"id < {first}", consistency_level="Strong", timeout=TIMEOUT)
+
     def shows(self, site: Site, key: int) -> bool:
         """Whether a read that waits for nothing finds a row."""
         answer = self._query(site, f"id == {key}", common_pb2.Eventually, ["id"])
         return any(field.scalars.long_data.data for field in answer)
 
-    def content(self, site: Site) -> tuple[set[int], str]:
+    def content(self, site: Site, collection: str = COLLECTION) -> tuple[set[int], str]:
         """All keys of a site, and a hash of all its rows."""
         keys: list[int] = []
         digest = hashlib.sha256()
         while True:
-            page = self._query(site, f"id > {keys[-1] if keys else -1}", common_pb2.Strong, ["id", "vector"])
+            page = self._query(
+                site, f"id > {keys[-1] if keys else -1}", common_pb2.Strong, ["id", "vector"], collection
+            )
             found = [key for field in page for key in field.scalars.long_data.data]
             if not found:
                 return set(keys), digest.hexdigest()
@@ -157,9 +166,9 @@ class Ledger:
         self.writes.append(write)
         return write
 
-    def _query(self, site: Site, condition: str, level: int, fields: list[str]):
+    def _query(self, site: Site, condition: str, level: int, fields: list[str], collection: str = COLLECTION):
         request = milvus_pb2.QueryRequest(
-            collection_name=COLLECTION,
+            collection_name=collection,
             expr=condition,
             output_fields=fields,
             consistency_level=level,

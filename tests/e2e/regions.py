@@ -38,6 +38,13 @@ class Site(Server):
                 "HOLDFAST_REGION__TOKEN_FILE": str(token),
             }
 
+    def use_tls(self, authority: Path) -> None:
+        """Makes clients, commands and the other site call it with TLS. Both sites must do so, before they start."""
+        self.scheme, self.address = "https", self.address.replace("http:", "https:")
+        self.args = [word.replace("http:", "https:") for word in self.args]
+        self.env |= {"HOLDFAST_REGION__ADDRESS": self.address, "HOLDFAST_REGION__CA_FILE": str(authority)}
+        self._flags += ["--ca-file", str(authority)]
+
     def client(self, login: str | None = None) -> MilvusClient:
         """A client with a connection of its own."""
         return MilvusClient(self.uri, token=login or self.login, dedicated=True)

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import grpc
 import pytest
-from certificates import client_settings, write_certificates
-from cluster import ALL_ROLES, Cluster, Etcd, run_cluster
+from certificates import client_settings, peer_settings, secure, write_certificates
+from cluster import ALL_ROLES, run_cluster
 from pymilvus import MilvusClient, MilvusException
 from pymilvus.grpc_gen import milvus_pb2, milvus_pb2_grpc
-from server import free_port, run_holdfast, wait_until
+from server import run_holdfast, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -161,64 +161,12 @@ def test_config_check_names_the_file_and_what_is_wrong(certs, tmp_path):
     check("the certificate is not for db.example, but for", **node)
 
 
-class SecureEtcd(Etcd):
-    """etcd that accepts only clients with a certificate."""
-
-    def __init__(self, folder: Path, certs: Path):
-        super().__init__(folder)
-        self.certs = certs
-        self.metrics_port = free_port()
-
-    @property
-    def endpoint(self) -> str:
-        """The address for clients."""
-        return f"https://127.0.0.1:{self.client_port}"
-
-    def launch(self, command: list[str], url: str, answers) -> None:
-        """Adds the certificates. Its health is asked for at a port without TLS."""
-        health = f"http://127.0.0.1:{self.metrics_port}"
-        command = [
-            *command,
-            f"--cert-file={self.certs / 'peer.pem'}",
-            f"--key-file={self.certs / 'peer.key'}",
-            f"--trusted-ca-file={self.certs / 'peer-ca.pem'}",
-            "--client-cert-auth",
-            f"--listen-metrics-urls={health}",
-        ]
-        super().launch(command, health + "/health", answers)
-
-
-def secure(cluster: Cluster, certs: Path) -> None:
-    """Gives the cluster an etcd with TLS, and its nodes authentication and certificates for all but their own calls."""
-    cluster.etcd = SecureEtcd(cluster.folder, certs)
-    for node in cluster.nodes:
-        node.etcd = cluster.etcd.endpoint
-        node.scheme = "https"
-        node.env |= client_settings(certs) | {
-            "HOLDFAST_AUTH__ENABLED": "true",
-            "HOLDFAST_AUTH__ROOT_PASSWORD": PASSWORD,
-            "HOLDFAST_ETCD__TLS__CA_FILE": str(certs / "peer-ca.pem"),
-            "HOLDFAST_ETCD__TLS__CERT_FILE": str(certs / "peer.pem"),
-            "HOLDFAST_ETCD__TLS__KEY_FILE": str(certs / "peer.key"),
-        }
-
-
-def peer_settings(certs: Path, mode: str) -> dict[str, str]:
-    """The settings of mutual TLS between processes."""
-    return {
-        "HOLDFAST_PEER_TLS__CERT_FILE": str(certs / "peer.pem"),
-        "HOLDFAST_PEER_TLS__KEY_FILE": str(certs / "peer.key"),
-        "HOLDFAST_PEER_TLS__CA_FILE": str(certs / "peer-ca.pem"),
-        "HOLDFAST_PEER_TLS__MODE": mode,
-    }
-
-
 @pytest.fixture
 def cluster(tmp_path, _servers, certs):
     """Three nodes with all roles. Clients and etcd use TLS; calls between the nodes do not."""
     own = tmp_path / "certs"
     shutil.copytree(certs, own)
-    with run_cluster(tmp_path, ALL_ROLES, _servers, lambda cluster: secure(cluster, own)) as running:
+    with run_cluster(tmp_path, ALL_ROLES, _servers, lambda cluster: secure(cluster, own, PASSWORD)) as running:
         yield running
 
 

@@ -115,7 +115,7 @@ pub fn create_counters(config: &Config) {
     }
 }
 
-/// Updates the metrics of the process itself. They have the names that Prometheus's client
+/// Updates the metrics of the process itself. Most have the names that Prometheus's client
 /// libraries use.
 pub(crate) fn update() {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -124,6 +124,9 @@ pub(crate) fn update() {
     }
     if let Some(threads) = number(&status, "Threads:") {
         gauge!("process_threads").set(threads as f64);
+    }
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        gauge!("holdfast_process_tasks").set(runtime.metrics().num_alive_tasks() as f64);
     }
     if let Ok(files) = fs::read_dir("/proc/self/fd") {
         gauge!("process_open_fds").set(files.count() as f64);
