@@ -139,7 +139,7 @@ def test_what_cannot_be_opened_is_named_and_fails_the_command(history, start_ser
     assert sorted(moments(done.stdout)) == ["doomed", "idle"]
     with closing(MilvusClient(start_server(data_dir=tmp_path / "new").uri)) as client:
         assert keys(client, "idle") == []
-        with pytest.raises(MilvusException):
+        with pytest.raises(MilvusException, match=r"object (data/\S+/keys is missing|man/\S+ is damaged)"):
             client.query("books", filter="id >= 0", output_fields=["*"], timeout=10)
         client.drop_collection("books")
 

@@ -401,7 +401,7 @@ def test_unreadable_strings_in_use_end_the_process_once_and_name_the_file(intact
         disk.fail()
         # Without a deadline, which could end the query before it reaches the file, and without a new connection.
         client._get_connection()._on_rpc_error = lambda error: False
-        with pytest.raises(MilvusException):
+        with pytest.raises(MilvusException, match="UNAVAILABLE"):
             client.query(VICTIM, filter="id >= 0", output_fields=["*"], limit=1000, retry_times=0)
         client.close()
         wait_until("the process ends", lambda: not server.running())
@@ -422,7 +422,7 @@ def test_a_damaged_index_can_be_rebuilt(intact, start_server, tmp_path):
         noise(path, path)
     server = start_server(data_dir=data, env=SETTINGS)
     client = MilvusClient(server.uri)
-    with pytest.raises(MilvusException):
+    with pytest.raises(MilvusException, match=r"idx/\S+ is damaged"):
         assert_right(client, VICTIM)
     client.release_collection(VICTIM)
     for index in ("v", "n"):

@@ -264,7 +264,7 @@ def test_a_primary_that_went_back_in_time_gets_no_confirmation_for_a_position_th
         shutil.rmtree(east.data_dir)
         (tmp_path / "earlier").rename(east.data_dir)
         east.start(TIMEOUT)
-        with pytest.raises(Refused):
+        with pytest.raises(Refused, match="the standby site does not confirm"):
             put(east, [100], "after")
         east.kill9()
         west.region("failover", "--assume-dead")

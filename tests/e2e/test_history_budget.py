@@ -226,7 +226,7 @@ def test_failed_flushes_leave_no_files(open_shop):
     next(path for path in files_in(shop.objects / "data") if path.name == "keys").unlink()
     shop.write("books", 2)
     for _ in range(3):
-        with pytest.raises(MilvusException):
+        with pytest.raises(MilvusException, match="/keys is missing"):
             shop.client.flush("books")
     wait_until("their files are gone", lambda: bytes_in(shop.objects / "data") <= before)
 

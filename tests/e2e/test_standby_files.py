@@ -219,5 +219,5 @@ def test_a_file_that_the_primary_has_lost_keeps_no_other_collection_from_being_s
         put(east, KEYS, "first")
         west.start(TIMEOUT)
         assert rows(west) == dict.fromkeys(KEYS, "first")
-        with pytest.raises(Refused):
+        with pytest.raises(Refused, match=r"columns\.arrow is missing"):
             query(west, "damaged")

@@ -548,7 +548,7 @@ async fn histories(mut settings: Settings) {
     };
     let (histories, moments) = (
         setting("HOLDFAST_HISTORIES", 2),
-        setting("HOLDFAST_MOMENTS", 0),
+        setting("HOLDFAST_MOMENTS", 10),
     );
     settings.stream.archive_cleanup_period = Duration::from_millis(100);
     let (mut seed, mut counts) = (0, Counts::from([(MOMENTS, 0)]));
