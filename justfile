@@ -3,13 +3,17 @@
 default:
     @just --list
 
-# Run all checks and tests, as CI does
+# Run the checks and tests of CI
 test:
     scripts/test
 
 # The same without the long end-to-end tests
 quick:
     scripts/test quick
+
+# Run what CI leaves out, for hours, or parts of it: just release drills upgrade
+release *parts:
+    scripts/test release {{parts}}
 
 # Check format, lints and the rules of the repository
 check:
@@ -69,6 +73,11 @@ drill-upgrade *flags:
 drill-regions *flags:
     cargo build --release --bin holdfast
     HOLDFAST_BIN=target/release/holdfast .venv/bin/python tests/e2e/region_drill.py {{flags}}
+
+# Run two clusters as sites under load and faults for an hour, and watch for leaks: just soak --minutes 10
+soak *flags:
+    cargo build --release -p holdfast -p holdfast-mock-s3
+    HOLDFAST_BIN=target/release/holdfast .venv/bin/python tests/e2e/soak.py {{flags}}
 
 # Compare the quorum log with the speed of the hardware: just drill-bench --dir FOLDER
 drill-bench *flags:

@@ -16,7 +16,7 @@ from recovery import Ledger, keys, wait_for_archive
 from s3 import BUCKET, S3
 from server import free_port, run_holdfast, wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.release, pytest.mark.process, pytest.mark.timeout(400)]
 
 KINDS = {"az": "azure", "gs": "gcs"}
 

@@ -10,7 +10,7 @@ import client_polling
 import pytest
 from server import PROJECT, find_binary
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.slow, pytest.mark.timeout(600)]
 
 FOLDER = PROJECT / "tests" / "libraries"
 PACKAGE = PROJECT / "deploy" / "python" / "src"

@@ -7,6 +7,9 @@ stored, for a quick check with an unoptimised build.
 import os
 from pathlib import Path
 
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 import real_embeddings
 
@@ -15,9 +18,22 @@ FOLDER = Path(os.environ.get("HOLDFAST_DATA", real_embeddings.DEFAULT_FOLDER))
 QUERIES = 250
 
 
+def test_recall_on_generated_embeddings_with_and_without_filters(server, name, tmp_path):
+    """Like real ones, they lie in clusters near a space of few dimensions, and a filter's field follows the vector."""
+    random, rows = np.random.default_rng(1), 6_000
+    points = random.standard_normal((40, 16))[random.integers(40, size=rows + 40)]
+    points += random.normal(0, 0.6, points.shape)
+    vectors = points @ random.standard_normal((16, 64)) + random.normal(0, 0.3, (len(points), 64))
+    np.save(tmp_path / "base_f16.npy", vectors[:rows].astype(np.float16))
+    np.save(tmp_path / "query_f32.npy", vectors[rows:].astype(np.float32))
+    pq.write_table(pa.table({"rank": points[:rows, 0].argsort().argsort()}), tmp_path / "attributes.parquet")
+    assert_recall(real_embeddings.run(server.uri, tmp_path, name))
+
+
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-def test_recall_on_real_embeddings_with_and_without_filters(server, shared_client, new_name, monkeypatch, capsys):
+def test_recall_on_real_embeddings_with_and_without_filters(server, name, monkeypatch):
     if not FOLDER.is_dir():
         pytest.skip(
             f"no folder {FOLDER}: set HOLDFAST_DATA to one with base_f16.npy, query_f32.npy and attributes.parquet"
@@ -34,12 +50,10 @@ def test_recall_on_real_embeddings_with_and_without_filters(server, shared_clien
         return data
 
     monkeypatch.setattr(real_embeddings, "load", load_part)
-    name = new_name("c")
-    try:
-        lines = real_embeddings.run(server.uri, FOLDER, name)
-    finally:
-        if shared_client.has_collection(name):
-            shared_client.drop_collection(name)
+    assert_recall(real_embeddings.run(server.uri, FOLDER, name))
+
+
+def assert_recall(lines):
     unfiltered, *filtered = lines
     assert unfiltered.filter == "" and unfiltered.recall >= 0.98, unfiltered
     assert [round(m.kept, 2) > 0 for m in filtered] == [True] * 3
