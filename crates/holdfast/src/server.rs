@@ -35,11 +35,11 @@ use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
-    VERSION, login,
+    Host, VERSION, login,
     roles::{Process, Roles},
     site::{self, Site},
     standalone::{DRAIN_MAX, bind},
-    supervision::{TERMINATE, console_url, report_ready, stop_signal},
+    supervision::{TERMINATE, console_url, report_ready},
 };
 use membership::Node;
 
@@ -77,7 +77,7 @@ struct Serving {
 }
 
 /// Runs the process until it receives a signal to stop.
-pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
+pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
     let transport = Transport::open(&config)?;
     let audit = Audit::open(&config.audit, &config.node)?;
     let data = DataDir::open(&config.data_dir)?;
@@ -108,11 +108,12 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
     if has_clients {
         names += &format!(" console={}", console_url(&config, http_address));
     }
-    let endpoints =
-        Endpoints::install(&config.role_names(), VERSION, &config.auth).context("metrics")?;
+    let install = |recorder| host.install_recorder(recorder);
+    let endpoints = Endpoints::install(&config.role_names(), VERSION, &config.auth, install)
+        .context("metrics")?;
     process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
-    let mut stop = std::pin::pin!(stop_signal()?);
+    let mut stop = host.stop_signal()?;
     transport.keep_current(&shutdown);
     let http = Listener::new(http, transport.http.clone());
     let serving_http = shutdown.spawn(endpoints.clone().serve(http, shutdown.clone()));
@@ -265,7 +266,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<()> {
             }
         }
     };
-    let again = stop_signal()?;
+    let again = host.stop_signal()?;
     endpoints.set(Readiness::Stopping);
     let went_back = ended
         .as_ref()

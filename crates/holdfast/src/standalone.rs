@@ -30,10 +30,10 @@ use tokio::net::TcpListener;
 
 use self::public_address::PublicAddress;
 use crate::{
-    VERSION, login,
+    Host, VERSION, login,
     roles::{Backends, Process, Roles},
     site::{self, Site},
-    supervision::{console_url, end_of_input, report_ready, stop_signal},
+    supervision::{console_url, end_of_input, report_ready},
 };
 
 /// Time for requests and background jobs to finish at shutdown.
@@ -45,7 +45,7 @@ const BATCH_SHARE: u64 = 32;
 
 /// Runs the server until it receives a signal to stop or, with `stop_at_eof`, until its standard
 /// input ends.
-pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(host: &dyn Host, config: Config, stop_at_eof: bool) -> anyhow::Result<()> {
     let started = std::time::Instant::now();
     let transport = Transport::open(&config)?;
     let audit = Audit::open(&config.audit, "standalone")?;
@@ -56,10 +56,12 @@ pub(crate) async fn run(config: Config, stop_at_eof: bool) -> anyhow::Result<()>
     }
     let http = bind(config.http_address, "http_address").await?;
     let http_address = http.local_addr()?;
-    let endpoints = Endpoints::install("standalone", VERSION, &config.auth).context("metrics")?;
+    let install = |recorder| host.install_recorder(recorder);
+    let endpoints =
+        Endpoints::install("standalone", VERSION, &config.auth, install).context("metrics")?;
     process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
-    let signal = stop_signal()?;
+    let signal = host.stop_signal()?;
     let input = match stop_at_eof {
         true => Some(end_of_input()?),
         false => None,

@@ -96,18 +96,26 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
-    /// Installs the metrics recorder, for a process with these roles, of this version.
+    /// Creates the metrics recorder for a process with these roles, of this version, and passes it
+    /// to `install`.
     ///
     /// # Errors
-    /// A recorder is installed already.
-    pub fn install(roles: &str, version: &'static str, auth: &Options) -> anyhow::Result<Self> {
-        let metrics = PrometheusBuilder::new()
+    /// Those of `install`.
+    pub fn install(
+        roles: &str,
+        version: &'static str,
+        auth: &Options,
+        install: impl FnOnce(Box<dyn metrics::Recorder + Send + Sync>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Self> {
+        let recorder = PrometheusBuilder::new()
             .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &LATENCY_BUCKETS)?
             .set_buckets_for_metric(
                 Matcher::Full("holdfast_jobs_duration_seconds".to_owned()),
                 &JOB_BUCKETS,
             )?
-            .install_recorder()?;
+            .build_recorder();
+        let metrics = recorder.handle();
+        install(Box::new(recorder))?;
         process_metrics::describe();
         Ok(Self {
             roles: roles.into(),

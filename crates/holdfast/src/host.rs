@@ -1,0 +1,73 @@
+//! What exists only once in a process. The simulator runs many servers in one, and gives each its own.
+
+use std::{env, ffi::OsString, io, os::unix::process::CommandExt, process::Command};
+
+use anyhow::anyhow;
+use futures::future::BoxFuture;
+use holdfast_runtime::{telemetry, traces::Traces};
+use holdfast_settings::Config;
+use metrics::Recorder;
+
+use crate::{allocator, supervision};
+
+/// The process that the program runs in.
+pub trait Host {
+    /// Starts the log, and the export of traces if it is configured.
+    ///
+    /// # Errors
+    /// Their settings are invalid.
+    fn start_logging(&self, config: &Config) -> anyhow::Result<Option<Traces>>;
+
+    /// Sends the metrics of this process to `recorder`.
+    ///
+    /// # Errors
+    /// It has a recorder already.
+    fn install_recorder(&self, recorder: Box<dyn Recorder + Send + Sync>) -> anyhow::Result<()>;
+
+    /// Resolves with the name of the first signal that asks this process to stop.
+    ///
+    /// # Errors
+    /// The signal handlers can't be installed.
+    fn stop_signal(&self) -> anyhow::Result<BoxFuture<'static, &'static str>>;
+
+    /// Replaces this process with a fresh start of the program, whose exit code is then its own.
+    ///
+    /// # Errors
+    /// The program can't be started.
+    fn restart(&self, arguments: &[OsString]) -> io::Result<u8>;
+}
+
+/// A process of the operating system.
+#[derive(Debug)]
+pub struct System(());
+
+impl System {
+    /// Sets up the allocator and the report of panics. Must be called before there are other threads.
+    pub fn init() -> Self {
+        allocator::configure();
+        telemetry::escape_panics();
+        Self(())
+    }
+}
+
+impl Host for System {
+    fn start_logging(&self, config: &Config) -> anyhow::Result<Option<Traces>> {
+        config.trace.init(&config.log, config.name())
+    }
+
+    fn install_recorder(&self, recorder: Box<dyn Recorder + Send + Sync>) -> anyhow::Result<()> {
+        metrics::set_global_recorder(recorder).map_err(|error| anyhow!("{error}"))
+    }
+
+    fn stop_signal(&self) -> anyhow::Result<BoxFuture<'static, &'static str>> {
+        Ok(Box::pin(supervision::stop_signal()?))
+    }
+
+    fn restart(&self, arguments: &[OsString]) -> io::Result<u8> {
+        let mut command = Command::new(env::current_exe()?);
+        if let [name, arguments @ ..] = arguments {
+            command.arg0(name).args(arguments);
+        }
+        Err(command.exec())
+    }
+}
