@@ -15,7 +15,7 @@ from pathlib import Path
 import certifi
 from companion import Companion
 from s3 import S3
-from server import Server, find_binary, free_port, wait_until
+from server import Server, find_binary, free_port, run_holdfast, wait_until
 
 
 class Etcd(Companion):
@@ -191,6 +191,22 @@ class Cluster:
         """The stream-node that last claimed this channel."""
         holder = self.etcd.value(f"channel/{channel:020}/epoch")
         return next(node for node in self.with_role("stream-node") if holder.endswith(node.name.encode()))
+
+    def settle_channels(self) -> None:
+        """Waits until each channel is open on the node where it stays.
+
+        A node that has started takes its channels some seconds after it is ready, and needs etcd to finish that.
+        """
+
+        def is_settled() -> bool:
+            rebalanced = run_holdfast("ctl", "--etcd", self.etcd.endpoint, "rebalance", "--json")
+            if rebalanced.returncode != 0 or json.loads(rebalanced.stdout)["moves"]:
+                return False
+            states = {node: json.loads(node.get("/status")[1])["channels"] for node in self.with_role("stream-node")}
+            parts = {(node, each["channel"]): each["part"] for node, channels in states.items() for each in channels}
+            return all(parts.get((self.owner(channel), channel)) == "owner" for _, channel in parts)
+
+        wait_until("no channel is moving", is_settled, timeout=90)
 
     def active_coordinator(self) -> Node:
         """The coordinator that was elected last."""

@@ -461,6 +461,7 @@ def test_without_etcd_rows_are_written_and_read_but_catalog_changes_wait(cluster
     name = new_name("c")
     one, other = clients
     create(one, name)
+    cluster.settle_channels()
     one.insert(name, rows(range(100)))
     # Longer than the sessions of all nodes last.
     cluster.etcd.stop()

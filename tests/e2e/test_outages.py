@@ -184,6 +184,7 @@ def check_outage(down: str, outage, deployments) -> None:
 def test_without_etcd(world):
     @contextmanager
     def outage():
+        world.cluster.settle_channels()
         world.cluster.etcd.stop()
         try:
             # More keys than a block of ids has without a reserve.

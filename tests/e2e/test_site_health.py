@@ -45,6 +45,7 @@ def test_a_cluster_without_etcd_sends_its_records_and_all_its_nodes_are_fenced(s
         east, west = regions.sites
         call(east, "collections/create", collectionName="books", dimension=2, params={"shardsNum": 3})
         regions.add_standby()
+        east.cluster.settle_channels()
         put(east, range(20), "before")
         assert len(rows(west)) == 20
 
