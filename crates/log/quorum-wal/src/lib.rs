@@ -8,6 +8,7 @@
 //! | `writer`           | runs the writer of an open log                            |
 //! | `recovery`         | runs a recovery to its end                                |
 //! | `tail`             | follows a log                                             |
+//! | `known_views`      | the last known metadata, for when its store is down       |
 //! | `writer_monitor`   | notices that a log's writer is dead                       |
 //! | `sessions`         | sessions with log-nodes                                   |
 //! | [`segment_repair`] | re-replication and repair of sealed segments              |
@@ -17,6 +18,7 @@
 //! | [`registry`]       | the metadata store as the state machines see it           |
 
 pub mod connect;
+mod known_views;
 pub mod options;
 pub mod quorum;
 mod recovery;

@@ -32,6 +32,7 @@ use tokio::{
 
 use crate::{
     connect::Connect,
+    known_views::KnownViews,
     options::Options,
     recovery::Recovery,
     registry::{Registry, RegistryError},
@@ -43,6 +44,9 @@ use crate::{
 
 /// Maximum time to ask log-nodes where a log ends. Then the best answer so far counts.
 const ASK_MAX: Duration = Duration::from_secs(2);
+
+/// How long a new reader waits for the metadata store before it tries the last known metadata.
+const VIEW_WAIT: Duration = Duration::from_millis(500);
 
 /// The list of old segments is rewritten once this many of them were trimmed, or a quarter of them.
 const LIST_REWRITE_MIN: usize = 64;
@@ -89,6 +93,7 @@ pub struct QuorumWal {
     cluster: ClusterId,
     owner: ProcessId,
     registry: Registry,
+    known: KnownViews,
     network: Network,
     objects: Option<LogStore>,
     /// Number of segment lists that this process has written. It makes their names unique.
@@ -146,6 +151,7 @@ impl QuorumWal {
             options,
             cluster: components.cluster,
             owner: components.owner,
+            known: KnownViews::start(Arc::clone(registry.store())),
             registry,
             network,
             objects: components.objects,
@@ -218,15 +224,63 @@ impl QuorumWal {
             return Ok(LogEnd::exactly(*writer.committed().borrow()));
         }
         let view = self.view(channel).await?;
+        Ok(self.log_end_in(channel, &view).await)
+    }
+
+    async fn log_end_in(&self, channel: ChannelId, view: &LogView) -> LogEnd {
         let Some((segment, descriptor)) = view.last() else {
-            return Ok(LogEnd::exactly(Lsn(0)));
+            return LogEnd::exactly(Lsn(0));
         };
-        Ok(match &descriptor.state {
+        match &descriptor.state {
             SegmentState::Open => self.ask_log_end(channel, segment, descriptor).await,
             SegmentState::Sealed { end } | SegmentState::Tiered { end, .. } => {
                 LogEnd::exactly(*end)
             }
-        })
+        }
+    }
+
+    /// Checks that a reader can begin at `from`. Returns the last known metadata if that had to do.
+    async fn check_start(
+        &self,
+        channel: ChannelId,
+        from: Lsn,
+    ) -> Result<Option<LogView>, WalError> {
+        // If the position is in the list of old segments, the reader finds out when it reads the
+        // list.
+        let check_kept = |view: &LogView| match view.gap_at(from, None) {
+            Some(gap) if !gap.begins_here => Err(WalError::Trimmed { first: gap.first }),
+            Some(_) | None => Ok(()),
+        };
+        let mut reading = Box::pin(self.registry.view(channel));
+        let read = tokio::time::timeout(VIEW_WAIT, &mut reading).await.ok();
+        if matches!(read, None | Some(Err(RegistryError::Store(_))))
+            && let Some(known) = self.known.get(channel)
+        {
+            check_kept(&known)?;
+            // It may lack the last segments, so it can't prove that a position is beyond the end.
+            if from <= self.log_end_in(channel, &known).await.held.next() {
+                return Ok(Some(known));
+            }
+        }
+        let view = match read {
+            Some(view) => view,
+            None => reading.await,
+        };
+        check_kept(&view.map_err(broken)?)?;
+        let began = Instant::now();
+        loop {
+            // A caller that has read up to there knows that it is committed. Log-nodes that have
+            // restarted may not know it.
+            let last = self.log_end(channel).await?.held;
+            if from <= last.next() {
+                return Ok(None);
+            }
+            // A log-node that knows the last entries may be restarting.
+            if self.local_writer(channel).is_some() || began.elapsed() >= ASK_MAX {
+                return Err(WalError::BeyondEnd { from, last });
+            }
+            tokio::time::sleep(self.options.heartbeat_interval).await;
+        }
     }
 
     /// Where the open segment ends, according to its holders.
@@ -440,29 +494,11 @@ impl Wal for QuorumWal {
 
     async fn tail(&self, channel: ChannelId, from: Lsn) -> Result<TailStream, WalError> {
         let from = from.max(Lsn(1));
-        let view = self.view(channel).await?;
-        // If the position is in the list of old segments, the reader finds out when it reads the
-        // list.
-        if let Some(gap) = view.gap_at(from, None).filter(|gap| !gap.begins_here) {
-            return Err(WalError::Trimmed { first: gap.first });
-        }
-        let began = Instant::now();
-        loop {
-            // A caller that has read up to there knows that it is committed. Log-nodes that have
-            // restarted may not know it.
-            let last = self.log_end(channel).await?.held;
-            if from <= last.next() {
-                break;
-            }
-            // A log-node that knows the last entries may be restarting.
-            if self.local_writer(channel).is_some() || began.elapsed() >= ASK_MAX {
-                return Err(WalError::BeyondEnd { from, last });
-            }
-            tokio::time::sleep(self.options.heartbeat_interval).await;
-        }
+        let known = self.check_start(channel, from).await?;
         Ok(tail::follow(Tail {
             log: channel,
             from,
+            known,
             cluster: self.cluster,
             owner: self.owner.clone(),
             options: self.options.clone(),

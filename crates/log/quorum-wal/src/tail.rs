@@ -40,6 +40,8 @@ const ANSWER_BYTES: usize = 1 << 20;
 pub(crate) struct Tail {
     pub(crate) log: ChannelId,
     pub(crate) from: Lsn,
+    /// The metadata to begin with, if the store does not answer.
+    pub(crate) known: Option<LogView>,
     pub(crate) cluster: ClusterId,
     pub(crate) owner: ProcessId,
     pub(crate) options: Options,
@@ -111,7 +113,10 @@ async fn deliver(
     let disks = given_up(&nodes.borrow_and_update());
     // This event never leads to an action.
     let _nothing = reader.step(ReaderEvent::GivenUpDisks(disks), tail.began.elapsed());
-    let mut event = ReaderEvent::Tick;
+    let mut event = tail
+        .known
+        .take()
+        .map_or(ReaderEvent::Tick, ReaderEvent::View);
     loop {
         let mut next = None;
         for action in reader.step(event, tail.began.elapsed()) {
