@@ -12,6 +12,7 @@
 //! | `apply`       | writes the rows again, except keys that changed since   |
 //! | `target`      | the collection, fields and partitions that take them    |
 //! | `pending`     | which keys of a collection are still to be written      |
+//! | `requests`    | tells applied salvages from newer writes                |
 //! | `imports`     | rows that both sites have imported                      |
 //! | `rows`        | reads the rows that a collection has                    |
 
@@ -20,6 +21,7 @@ mod copies;
 mod definitions;
 mod imports;
 mod pending;
+mod requests;
 mod restored;
 mod rows;
 mod save;
@@ -279,7 +281,8 @@ impl Region {
                 }
             }
         }
-        found.sort_by_key(|it| std::cmp::Reverse(it.summary.term));
+        let end = |it: &Found| it.summary.logs.iter().map(|log| log.last).sum::<u64>();
+        found.sort_by_key(|it| std::cmp::Reverse((it.summary.term, end(it))));
         Ok((found, unreachable))
     }
 

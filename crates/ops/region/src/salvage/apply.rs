@@ -294,7 +294,7 @@ impl Replay<'_> {
                 let change = Change::of(&record);
                 for pending in self.collections.values_mut() {
                     if pending.target.meta.id == change.collection {
-                        pending.note_changed(client_of(&record), &change)?;
+                        pending.note_changed(record.request(), &change)?;
                     }
                 }
                 next = next.next();
@@ -398,7 +398,7 @@ impl Replay<'_> {
             let request = WriteRequest {
                 collection: pending.target.meta.id,
                 unchanged_since: read.map(|it| it.1),
-                request: None,
+                request: Some(pending.request_for(&keys)),
                 parts,
             };
             let Err(failure) = self.region.streams.write(request).await else {

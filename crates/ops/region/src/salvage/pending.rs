@@ -13,6 +13,7 @@ use holdfast_wal::record::{WritePart, WriteRecord};
 use super::{
     add_problem,
     imports::Imports,
+    requests::{first_made, salvage_request},
     rows::{Pages, keys_of},
     target::Target,
 };
@@ -113,16 +114,24 @@ impl Pending {
     }
 
     /// Leaves the keys alone that a record of the primary has changed.
-    pub(super) fn note_changed(&mut self, client: u64, change: &Change) -> Result<(), Failure> {
+    pub(super) fn note_changed(
+        &mut self,
+        request: Option<(u64, u64)>,
+        change: &Change,
+    ) -> Result<(), Failure> {
         if change.truncates {
             self.skip(|_, _| true);
         }
+        let (client, salvaged) = (request.map_or(0, |it| it.0), first_made(request));
         // What the former primary did to imported rows came after the import.
         let is_shared_import = self.imports.note_write(client);
         for part in &change.parts {
             let changed = part.keys(self.target.meta.schema.primary().id)?;
             for key in changed.iter().flat_map(PkList::iter) {
-                let is_outdated = |last: &Last| !is_shared_import || last.client == client;
+                let is_outdated = |last: &Last| {
+                    (!is_shared_import || last.client == client)
+                        && salvaged.is_none_or(|made| made >= last.ts)
+                };
                 if self.keys.get(&key).is_some_and(is_outdated) {
                     self.keys.remove(&key);
                     self.report.skipped += 1;
@@ -315,6 +324,20 @@ impl Pending {
             written.extend(keys.iter());
         }
         Ok((parts, written))
+    }
+
+    /// The request id for a write of the changes of these keys.
+    pub(super) fn request_for(&self, keys: &HashSet<Pk>) -> (u64, u64) {
+        // A delete that was found by comparing has no timestamp.
+        let made = |last: &Last| {
+            if last.record == 0 {
+                Timestamp::MAX
+            } else {
+                last.ts
+            }
+        };
+        let changes = keys.iter().filter_map(|key| self.keys.get(key));
+        salvage_request(changes.map(made).max().unwrap_or_default())
     }
 
     /// Notes that the changes of these keys are stored.
